@@ -90,7 +90,7 @@ struct Connected {
 }
 
 impl Attachment {
-    /// `is_named`: the task has named the networks.
+    /// `is_named`: the task asked for its networks by name, so its status reports their names.
     fn new(network: Network, interfaces: &[Interface], is_named: bool) -> Attachment {
         let address = interfaces.iter().flat_map(|interface| &interface.addresses).next().copied();
         let infos = interfaces.iter().map(|interface| network_info(interface, is_named)).collect();
@@ -98,6 +98,7 @@ impl Attachment {
     }
 }
 
+/// Describes an interface for the task's status. `is_named`: the task asked for the network by name.
 fn network_info(interface: &Interface, is_named: bool) -> v1::NetworkInfo {
     let addresses = interface.addresses.iter().map(|address| {
         let protocol = if address.is_ipv4() { Protocol::IPv4 } else { Protocol::IPv6 };
@@ -122,6 +123,7 @@ impl NetworkManager {
     pub async fn attach(&self, request: &Request<'_>, cancelled: impl Future) -> Result<Attachment, Error> {
         // A task can't override the operator's isolation.
         let has_no_network = self.0.config.isolation.network != Network::Host;
+        // A nested container shares its parent's network.
         if let Some(parent) = &request.parent {
             let id = runtime::ContainerId::new(parent.as_str())
                 .map_err(|error| Error::Invalid(error.to_string()))?;
@@ -147,7 +149,7 @@ impl NetworkManager {
                     .to_owned(),
             )),
             Mode::Bridge => self.attach_to_bridge(request).await,
-            Mode::Named(wanted) => self.attach_to_named(request, &wanted, cancelled).await,
+            Mode::Named(requested) => self.attach_to_named(request, &requested, cancelled).await,
             Mode::Host if !has_no_network => Ok(Attachment::default()),
             Mode::Host | Mode::None => Ok(Attachment { network: Network::None, ..Attachment::default() }),
         }
@@ -155,39 +157,43 @@ impl NetworkManager {
 
     async fn attach_to_bridge(&self, request: &Request<'_>) -> Result<Attachment, Error> {
         let container = request.container.clone();
-        let wanted = BridgeRequest {
+        let bridge_request = BridgeRequest {
             ports: request.ports()?,
             is_docker: request.is_docker(),
             is_named: request.names_bridge(),
         };
         let connected = self.blocking(move |networks| {
-            let member = networks.bridge.connect(&container, wanted)?;
+            let member = networks.bridge.connect(&container, bridge_request)?;
             networks.bridge.isolate(&networks.isolation).map(|()| member)
         });
-        let what =
+        let error_context =
             "This agent can't give the task a network of its own (docker.network BRIDGE, port mappings)";
-        let member = connected.await?.context(what)?;
+        let member = connected.await?.context(error_context)?;
         let attachment =
             Attachment::new(plugin::bridge_network(&member.network), &[member.interface()], member.is_named);
         Ok(Attachment { gateway: Some(member.network.gateway), ..attachment })
     }
 
+    /// Attaches a container to overlay and CNI networks. Only the wait for overlay addresses can be cancelled.
     async fn attach_to_named(
         &self,
         request: &Request<'_>,
-        wanted: &[WantedInterface],
+        requested: &[WantedInterface],
         cancelled: impl Future,
     ) -> Result<Attachment, Error> {
         let overlay = &self.0.overlay;
-        let ports = request.ports_by_network(wanted)?;
-        let in_overlays: Vec<_> =
-            wanted.iter().filter(|interface| !overlay.is_cni_network(&interface.network)).cloned().collect();
+        let ports = request.ports_by_network(requested)?;
+        let in_overlays: Vec<_> = requested
+            .iter()
+            .filter(|interface| !overlay.is_cni_network(&interface.network))
+            .cloned()
+            .collect();
         let mut leases = tokio::select! {
             leases = overlay.lease(request.container, &in_overlays) => leases.context(CONNECT)?,
             _ = cancelled => return Err(Error::Cancelled),
         };
         let interfaces =
-            wanted.iter().zip(interface_names(wanted)).zip(ports).map(|((interface, name), ports)| {
+            requested.iter().zip(interface_names(requested)).zip(ports).map(|((interface, name), ports)| {
                 PlannedInterface {
                     name,
                     ports,
@@ -213,6 +219,7 @@ impl NetworkManager {
         mut attachment: Attachment,
     ) -> Result<Attachment, Error> {
         let Network::Attached(network) = &attachment.network else { return Ok(attachment) };
+        // Other containers stay as they are.
         let Some((member, resolv_conf)) = Member::of(request, &network.resolv_conf) else {
             return Ok(attachment);
         };
@@ -233,6 +240,7 @@ impl NetworkManager {
     /// Blocks.
     pub fn detach(&self, container: &ContainerId) -> Result<(), Error> {
         let released = self.0.bridge.disconnect(container);
+        // Both steps run even if the first one fails.
         self.0.disconnect_namespace(container).and(released)?;
         if self.0.ports.remove(container)? {
             self.0.maintain_port_filter();
@@ -325,6 +333,7 @@ impl Networks {
         Ok(Attachment { agent_port, guard, ..Attachment::new(network, &interfaces, true) })
     }
 
+    /// Creates an interface in an overlay network if `planned` has a lease, and otherwise in a CNI network.
     fn connect_interface(
         &self,
         container: &ContainerId,
@@ -378,6 +387,7 @@ impl Networks {
                 format!("ports can't be mapped in network '{}', which has no IPv4 addresses", info.name());
             return Err(Error::Unavailable(why));
         }
+        // The agent maps only the ports that no plugin has mapped.
         let ports = interface.ipv4().map(|address| (address, added.unmapped));
         Ok(Connected {
             interface,
@@ -423,6 +433,7 @@ impl Networks {
         namespace: NetworkNamespace,
         listener: Option<TcpListener>,
     ) -> NamespaceGuard {
+        // The guard holds `end_sender`; dropping it completes `ended`.
         let socket = listener.and_then(|listener| {
             let (end_sender, ended) = oneshot::channel();
             let socket = ExecutorSocket { container: container.clone(), listener, ended };
@@ -432,7 +443,7 @@ impl Networks {
     }
 }
 
-/// Listens on the loopback interface of a container. Port 0 means any free one.
+/// Listens on the loopback interface of a container. Port 0 means any free one; the bound port is returned.
 fn listen(namespace: &NetworkNamespace, port: u16) -> io::Result<(TcpListener, u16)> {
     let listener = namespace.run(|| TcpListener::bind((Ipv4Addr::LOCALHOST, port)))??;
     let port = listener.local_addr()?.port();

@@ -14,6 +14,7 @@ use crate::{firewall, nat, port_filter};
 /// forwarding that they have turned on. Agents and containers must have stopped; network namespaces end with them.
 pub fn clean_host() -> Result<(), Error> {
     let socket = route_socket()?;
+    // The agents' devices are named with the prefix and an IPv4 address in hex.
     let is_tepui_device = |name: &&String| {
         name.strip_prefix(DEVICES)
             .is_some_and(|rest| rest.len() == 8 && u32::from_str_radix(rest, 16).is_ok())
@@ -23,7 +24,7 @@ pub fn clean_host() -> Result<(), Error> {
     {
         links::remove(&socket, device).map_err(Error::of("remove a network device"))?;
     }
-    // Before the rules that keep the host from routing are removed.
+    // Forwarding must be off before the rules that keep the host from routing are removed.
     forwarding::turn_off().map_err(Error::of("turn off forwarding"))?;
     routes::remove_all(&socket).map_err(Error::of("remove a route"))?;
     match remove_rules() {

@@ -51,15 +51,15 @@ pub struct NetworkSettings {
 }
 
 impl NetworkSettings {
-    /// The operator's DNS settings for containers of type DOCKER or MESOS in such a network. Settings without a name
-    /// are those of all other networks.
-    pub fn dns_of(&self, docker: bool, network: &str) -> Option<&Dns> {
+    /// The operator's DNS settings for containers of type DOCKER or MESOS in an overlay or CNI network. Falls back to
+    /// the settings that name no network.
+    pub fn dns_of(&self, is_docker: bool, network: &str) -> Option<&Dns> {
         let find = |name: Option<&str>| {
             self.dns_of_named
                 .iter()
-                .find(|entry| entry.is_docker == docker && entry.network.as_deref() == name)
+                .find(|entry| entry.is_docker == is_docker && entry.network.as_deref() == name)
         };
-        find(Some(network)).or_else(|| find(None)).map(|found| &found.dns)
+        find(Some(network)).or_else(|| find(None)).map(|entry| &entry.dns)
     }
 }
 

@@ -84,7 +84,7 @@ impl Connections {
         Ok(())
     }
 
-    /// Blocks.
+    /// Forgets a container, and deletes its record. Blocks.
     pub(crate) fn remove(&self, container: &ContainerId) -> Result<(), Error> {
         self.records.remove(container.as_str())?;
         self.all().remove(container);
@@ -103,8 +103,8 @@ impl Connections {
 
     /// Ports of the host that lead to containers in CNI networks. Plugins may map them without the agent's table.
     pub(crate) fn cni_ports(&self) -> Vec<PublishedPorts> {
-        let all = self.all();
-        let interfaces = all.values().flat_map(|connection| &connection.interfaces);
+        let connections = self.all();
+        let interfaces = connections.values().flat_map(|connection| &connection.interfaces);
         let ports = interfaces.filter(|interface| interface.vni.is_none()).filter_map(|interface| {
             Some(PublishedPorts {
                 table: String::new(),

@@ -63,7 +63,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// Converts errors of this operation.
+    /// Returns a function for `map_err` that reports "can't {operation}", or a missing privilege.
     pub(crate) fn of<E: Into<io::Error>>(operation: &'static str) -> impl Fn(E) -> Self {
         move |error| {
             let source: io::Error = error.into();

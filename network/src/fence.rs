@@ -61,6 +61,7 @@ impl FenceTable {
             return Ok(());
         }
         let local_addresses = serving::address::own_addresses();
+        // A removed host doesn't fence itself.
         fence.hosts.retain(|host| !local_addresses.contains(host));
         let update = |filter: Netlink| {
             let is_current = written.as_ref() == Some(&fence) && nftables::has_table(&filter, IPV4, TABLE)?;
@@ -72,6 +73,7 @@ impl FenceTable {
     }
 }
 
+/// Writes the whole table. Packets from or to a removed host jump to the chain `removed`, which passes only the open ports.
 fn write(filter: &Netlink, fence: &HostFence) -> Result<(), Errno> {
     let mut transaction = Transaction::new(IPV4, TABLE);
     transaction.create_table();

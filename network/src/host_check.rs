@@ -110,8 +110,9 @@ impl NetworkCheck {
         let servers: Vec<_> =
             settings.servers.ipv4().iter().map(|server| *server.ip()).filter(is_remote).collect();
         // The agent itself accepts VXLAN packets only from its peers, so a closed port may be opened to all.
-        let has_others = !vxlan.is_empty() || !servers.is_empty();
-        let from_any = has_others.then(|| NeededPorts::vxlan(settings.vxlan_port, None));
+        let has_remote_hosts = !vxlan.is_empty() || !servers.is_empty();
+        let from_any = has_remote_hosts.then(|| NeededPorts::vxlan(settings.vxlan_port, None));
+        // If the port isn't closed to all hosts, look for rules that block single peers.
         let mut overlay_obstacles = firewall::blocked_ports(Some(local_address), from_any.as_slice());
         if overlay_obstacles.is_empty() {
             overlay_obstacles = firewall::blocked_ports(Some(local_address), &vxlan);
@@ -140,6 +141,7 @@ impl NetworkCheck {
         let warning = |kind: ProblemKind, obstacle: &Obstacle| {
             Problem::warning(kind, Subject::this_host(), &obstacle.cause, obstacle.remedy())
         };
+        // A closed VXLAN port is critical only once there are overlay peers on other hosts.
         let overlay_obstacles = overlay_obstacles.iter().map(|obstacle| {
             if vxlan.is_empty() {
                 warning(ProblemKind::FirewallBlocksOverlay, obstacle)
@@ -161,7 +163,7 @@ fn is_reachable(server: SocketAddr) -> bool {
     TcpStream::connect_timeout(&server, CONNECT_TIMEOUT).is_ok()
 }
 
-/// The kernel fails a send that an output rule drops. A peer ignores the empty packet.
+/// Detects an output rule that drops VXLAN by sending a peer an empty packet, which it ignores: the kernel fails such a send.
 fn blocked_output(networks: &Networks) -> Option<Problem> {
     let port = networks.config.settings.vxlan_port;
     let peer = networks.overlay.peers().into_iter().find(|peer| !serving::address::is_own((*peer).into()))?;
@@ -226,6 +228,7 @@ impl<'a> Member<'a> {
         let namespace = NetworkNamespace::create().context("can't create a network namespace")?;
         let id = ContainerId::new(name);
         let veth = networks.bridge.connect(&id, BridgeRequest::default())?.network;
+        // Build the value first, so that `Drop` releases the address if the next step fails.
         let member = Member { networks, id, veth, namespace };
         member.veth.reconnect(&member.namespace, name).context("can't create a veth pair (module veth)")?;
         Ok(member)
@@ -238,7 +241,7 @@ impl<'a> Member<'a> {
 
 impl Drop for Member<'_> {
     fn drop(&mut self) {
-        // Otherwise the kernel removes it a little later.
+        // If this fails, the kernel removes the veth pair with the namespace a little later.
         let _ =
             Netlink::route().and_then(|host| links::remove(&host, &links::device_name(self.veth.address)));
         if let Err(error) = self.networks.bridge.disconnect(&self.id) {
@@ -247,9 +250,11 @@ impl Drop for Member<'_> {
     }
 }
 
+/// Connects two test namespaces to the bridge network. From one, tries DNS, the other one, and a server on another host.
 fn run_trial(networks: &Networks, circumstances: &Circumstances) -> Result<Vec<Problem>, Error> {
     let mut servers = networks.config.settings.servers.ipv4().into_iter().map(SocketAddr::V4);
     let server = servers.find(|server| !serving::address::is_own(server.ip()) && is_reachable(*server));
+    // The lock is held to the end, so that a shutdown waits for the trial.
     let is_shut_down = locking::lock(&networks.is_shut_down);
     if *is_shut_down {
         return Ok(Vec::new());
@@ -263,6 +268,7 @@ fn run_trial(networks: &Networks, circumstances: &Circumstances) -> Result<Vec<P
     let neighbour = SocketAddr::from((peer.veth.address, 80));
     let _listener =
         peer.run(|| TcpListener::bind(neighbour))?.context("can't listen in a network namespace")?;
+    // A server that the host can't reach either is not a problem of the container network.
     let unreachable = match server {
         _ if !client.run(|| is_reachable(neighbour))? => "another container".to_owned(),
         Some(server) if !client.run(|| is_reachable(server))? && is_reachable(server) => server.to_string(),
@@ -273,6 +279,7 @@ fn run_trial(networks: &Networks, circumstances: &Circumstances) -> Result<Vec<P
     Ok(problems)
 }
 
+/// Queries the DNS forwarder from a test namespace. Returns a problem if it can't start or doesn't answer.
 fn try_dns(client: &Member<'_>, circumstances: &Circumstances) -> Result<Option<Problem>, Error> {
     let gateway = client.veth.gateway;
     if let Err(error) = client.networks.bridge.serve_dns(gateway) {
@@ -295,6 +302,7 @@ fn try_dns(client: &Member<'_>, circumstances: &Circumstances) -> Result<Option<
     Ok(Some(critical(ProblemKind::ContainerDnsFailed, cause, &remedy)))
 }
 
+/// Blames a failed trial on the known firewalls, else on iptables-legacy. Without either, it is only a warning.
 fn explain_forwarding(symptom: &str, circumstances: &Circumstances) -> Vec<Problem> {
     if !circumstances.obstacles.is_empty() {
         let problem = |obstacle: &Obstacle| {

@@ -122,6 +122,7 @@ impl NetworkManager {
     /// addresses of the cluster, until `cancelled` is ready. So it must precede any download for the container.
     pub async fn register(&self, request: &Request<'_>, cancelled: impl Future) -> Result<(), Error> {
         let is_isolated = self.0.isolation.applies_at(request.path);
+        // A nested container is covered by its parent. Others are recorded if they are isolated, or could be later.
         if request.parent.is_some() || !(request.mode().has_addresses() || is_isolated) {
             return Ok(());
         }
@@ -152,12 +153,12 @@ impl NetworkManager {
     /// The containers that may have to be detached or unregistered, also those from before a reboot. Blocks.
     #[must_use]
     pub fn containers(&self) -> Vec<ContainerId> {
-        let mut all = self.0.bridge.containers();
-        all.extend(self.0.connections.all().keys().cloned());
-        all.extend(self.0.cni.iter().flat_map(CniNetworks::containers));
-        all.extend(self.0.isolation.containers());
-        all.extend(self.0.ports.containers());
-        all
+        let mut containers = self.0.bridge.containers();
+        containers.extend(self.0.connections.all().keys().cloned());
+        containers.extend(self.0.cni.iter().flat_map(CniNetworks::containers));
+        containers.extend(self.0.isolation.containers());
+        containers.extend(self.0.ports.containers());
+        containers
     }
 
     /// Takes over the devices and rules of an earlier agent process, and repairs them. Containers that are gone must have
@@ -175,7 +176,7 @@ impl NetworkManager {
     /// Applies the master's updates, and repairs the host's networks, until the agent exits: a firewall removes the rules
     /// of other programs when it is restarted.
     pub async fn run(self) {
-        // None of them waits for another one, which may take long.
+        // Each loop runs by itself, so that a slow one doesn't delay the others.
         tokio::select! {
             _ = self.repair_networks() => {}
             _ = self.apply_vips() => {}
@@ -205,6 +206,7 @@ impl NetworkManager {
         }
     }
 
+    /// Maintains the services on each change, and whenever the deadline that the last run returned has passed.
     async fn apply_services(&self) -> Result<(), Error> {
         loop {
             let due = self.blocking(|networks| networks.services.maintain(networks)).await?;
@@ -235,6 +237,7 @@ impl NetworkManager {
         bridge.shut_down();
         self.0.isolate();
         isolation.remove_empty();
+        // VIPs keep working without the agent, so their rules stay as long as any container runs.
         if !runtime.containers().iter().any(|id| runtime.has_keeper(id)) {
             vips.shut_down();
         }
@@ -331,10 +334,11 @@ impl Networks {
 
     /// Brings the filter of mapped ports in line with containers, the cluster's hosts and other firewalls. Blocks.
     pub(crate) fn filter_ports(&self) -> Result<(), Error> {
-        let in_cni = self.connections.cni_ports().iter().map(|container| container.address).collect();
-        self.ports.maintain(self.bridge.mapped_ports(), in_cni)
+        let cni_addresses = self.connections.cni_ports().iter().map(|container| container.address).collect();
+        self.ports.maintain(self.bridge.mapped_ports(), cni_addresses)
     }
 
+    /// Updates the filter of mapped ports and the fence against removed hosts. Errors are only logged. Blocks.
     pub(crate) fn maintain_port_filter(&self) {
         if let Err(error) = self.filter_ports() {
             warn_once(&format!("other hosts may reach internal or denied ports: {}", error_chain(&error)));

@@ -42,6 +42,7 @@ pub(crate) fn create_for_bridge(filter: &Netlink, name: &str) -> Result<(), Errn
     transaction.commit(filter)
 }
 
+/// Adds the table with its empty sets, and the chains that all of these tables have.
 fn fill(transaction: &mut Transaction<'_>) {
     transaction.create_table();
     transaction.set("ports4", &[Part::Protocol, Part::Port], &[Part::Ipv4Address, Part::Port]);
@@ -126,6 +127,7 @@ pub(crate) fn publish(published: &Published<'_>) -> io::Result<()> {
 pub(crate) fn add_ports(filter: &Netlink, published: &Published<'_>) -> Result<(), Errno> {
     let mut transaction = Transaction::new(INET, published.table);
     for &address in &published.addresses {
+        // The pair (address, address) masquerades a container's connections to its own mapped ports (hairpin NAT).
         let [ports, selves] = sets(address);
         transaction.add_element(selves, &octets(address).repeat(2), &[]);
         for port in published.ports {

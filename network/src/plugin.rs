@@ -29,6 +29,7 @@ pub fn supervise_main() -> ! {
     runtime::supervise_main(Some(NetworkPlugin { open, run_daemon }))
 }
 
+/// Runs the service resolver or the DNS forwarder, whichever the settings are for.
 fn run_daemon(settings: Value) -> io::Result<()> {
     match settings.get(resolver::DAEMON) {
         Some(resolver_settings) => resolver::run(resolver_settings.clone()),
@@ -70,6 +71,7 @@ struct Hooks {
     sockets: Vec<OwnedFd>,
 }
 
+/// Parses a container's [`Setup`], and binds its host ports, which fails if one is in use.
 fn open(setup: Value) -> io::Result<Box<dyn NetworkHooks>> {
     let setup: Setup = serde_json::from_value(setup)?;
     let sockets =
@@ -84,6 +86,7 @@ impl NetworkHooks for Hooks {
     }
 
     fn connect(&self, container: &ContainerId, host: &NetworkNamespace) -> io::Result<()> {
+        // The thread starts and ends in the container's namespace, and switches to the host's in between.
         let inside = NetworkNamespace::current()?;
         if let Setup::Veth(veth) = &self.setup {
             host.enter()?;
@@ -107,6 +110,7 @@ impl Drop for Hooks {
     }
 }
 
+/// Rewords the error of binding a host port for the task's user.
 fn refused(port: PortMapping, error: &io::Error) -> io::Error {
     let protocol = port.protocol.as_str();
     let number = port.host_port;
@@ -126,7 +130,7 @@ fn reserve(port: PortMapping) -> io::Result<OwnedFd> {
 
 /// Binds a port, so that no other program can.
 pub(crate) fn hold(port: TransportAddress) -> io::Result<OwnedFd> {
-    // A server that only listens on IPv6 would be hidden, too. On a host without IPv6 there is none.
+    // A mapping would also hide an IPv6-only server, so probe for one. Other errors, as without IPv6, are ignored.
     if port.address.is_unspecified()
         && let Err(Errno::ADDRINUSE) = bind_at(port, Ipv6Addr::UNSPECIFIED.into())
     {

@@ -30,6 +30,7 @@ fn remove(vip_table: &str) -> Result<(), Errno> {
     let vip_tables = nftables::tables(&filter, IPV4)?;
     let routes = routes::all(&Netlink::route()?)?;
     for name in port_tables {
+        // A table is named after its agent's range, or after the address of its DNS forwarder.
         let address = name.trim_end_matches(ISOLATION).strip_prefix(nat::TABLES);
         let Some(first) = address.and_then(|address| address.parse::<Ipv4Addr>().ok()) else { continue };
         let mut ranges = routes.iter().filter_map(routes::Route::reserved);

@@ -37,7 +37,7 @@ impl Forwarding {
         Ok(Self { ipv4, ipv6, enabled_by_operator, has_ipv6 })
     }
 
-    /// Enables forwarding.
+    /// Enables forwarding on these external interfaces and on the containers' interfaces, wherever it is off.
     pub(super) fn turn_on(&self) -> io::Result<()> {
         for device in &self.ipv4 {
             change(&forwarding(device), "0", OURS)?;
@@ -55,12 +55,13 @@ impl Forwarding {
 
 /// Prevents the host from forwarding packets between external interfaces, where forwarding is enabled only for
 /// containers. Tables of earlier versions lack these chains.
-pub(super) fn separate(filter: &Netlink, name: &str, outside: &Forwarding) -> Result<(), Errno> {
-    let mut transaction = Transaction::new(INET, name);
+pub(super) fn separate(filter: &Netlink, table: &str, outside: &Forwarding) -> Result<(), Errno> {
+    let mut transaction = Transaction::new(INET, table);
     // Replaces the rules of earlier versions, which `nft -f` rejects.
     nat::masquerade(&mut transaction);
     transaction.base_chain("outside", "filter", Hook::Forward, 0);
     transaction.flush("outside");
+    // A packet that arrives on one of `devices` jumps to `chain`, which drops it if it also leaves through one.
     for (family, chain, devices) in
         [(nftables::IPV4, "onward4", &outside.ipv4), (nftables::IPV6, "onward6", &outside.ipv6)]
     {
@@ -90,10 +91,12 @@ pub(crate) fn turn_off() -> io::Result<()> {
     ipv6().0.iter().try_for_each(|device| change(&force_forwarding(device), "1", "0"))
 }
 
+/// Path of an interface's sysctl for IPv4 forwarding.
 fn forwarding(device: &str) -> String {
     format!("{IPV4}/conf/{device}/forwarding")
 }
 
+/// Path of an interface's sysctl for IPv6 forwarding.
 fn force_forwarding(device: &str) -> String {
     format!("{IPV6}/{device}/force_forwarding")
 }
@@ -142,7 +145,7 @@ fn read(path: &str) -> io::Result<String> {
     fs::read_to_string(path).map(|text| text.trim().to_owned()).map_err(|error| named(path, &error))
 }
 
-/// Replaces a value, if it is the expected one. Ignores interfaces that have been removed meanwhile.
+/// Sets a sysctl to `to` if it is `from`. Ignores interfaces that have been removed meanwhile.
 fn change(path: &str, from: &str, to: &str) -> io::Result<()> {
     match read(path) {
         Ok(value) if value == from => fs::write(path, to).map_err(|error| named(path, &error)),
@@ -151,6 +154,7 @@ fn change(path: &str, from: &str, to: &str) -> io::Result<()> {
     }
 }
 
+/// Prefixes an error with the path.
 fn named(path: &str, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{path}: {error}"))
 }
@@ -160,6 +164,7 @@ fn named(path: &str, error: &io::Error) -> io::Error {
 fn devices_with_ipv6(table: &str) -> Vec<String> {
     let device = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
+        // Scope `00` is global.
         let [_, _, _, "00", _, name] = fields[..] else { return None };
         (name != "lo" && !name.starts_with(DEVICES)).then(|| name.to_owned())
     };

@@ -38,7 +38,7 @@ pub(crate) struct HostNetwork {
     isolation: IsolationTable,
 }
 
-/// For messages.
+/// The action that an error names when forwarding can't be enabled.
 const FORWARD: &str = "turn on forwarding";
 /// Name suffix of the agents' tables for isolation.
 pub(crate) const ISOLATION: &str = "-isolation";
@@ -81,6 +81,7 @@ impl HostNetwork {
         let found = Netlink::route().ok().and_then(|socket| Some((routes::all(&socket).ok()?, socket)));
         let found = found.map(|(routes, socket)| mtu_of(mtu, &socket, &routes));
         let network = Self::new(range, found.or(mtu).unwrap_or(DEFAULT_MTU));
+        // Adopt the existing table, so that `maintain` doesn't create it again.
         let handle =
             Netlink::netfilter().and_then(|filter| nftables::table_handle(&filter, INET, &network.table()));
         Self { handle: handle.ok().flatten(), ..network }
@@ -104,33 +105,35 @@ impl HostNetwork {
         let forwarding = Forwarding::needed().map_err(Error::of(FORWARD))?;
         let has_ipv6 = forwarding.has_ipv6;
         let socket = route_socket()?;
+        // Reserve the IPv4 range, and the IPv6 range if containers can have IPv6.
         for is_ipv6 in [false, true].into_iter().filter(|is_ipv6| has_ipv6 || !is_ipv6) {
             ignore(Errno::EXIST, routes::reserve(&socket, self.range, is_ipv6))
                 .map_err(Error::of("add a route"))?;
         }
         let filter = filter_socket()?;
-        let name = self.table();
-        let current_handle = || nftables::table_handle(&filter, INET, &name).map_err(Error::of_nftables);
+        let table = self.table();
+        let current_handle = || nftables::table_handle(&filter, INET, &table).map_err(Error::of_nftables);
+        // A table with another handle is not the one that this agent created, so it counts as missing.
         let has_table = self.handle.is_some() && self.handle == current_handle()?;
-        let mut mapped = Ok(());
+        let mut mapping_result = Ok(());
         if !has_table {
-            nat::create(&filter, &name).map_err(Error::of_nftables)?;
+            nat::create(&filter, &table).map_err(Error::of_nftables)?;
             self.handle = current_handle()?;
             // Map the remaining containers' ports even after an error: this runs only once for each new table.
             for published in ports {
-                mapped = mapped.and(nat::add_ports(&filter, &published));
+                mapping_result = mapping_result.and(nat::add_ports(&filter, &published));
             }
             if let Some(access) = &self.access {
-                access.apply(&filter, &name, false).map_err(Error::of_nftables)?;
+                access.apply(&filter, &table, false).map_err(Error::of_nftables)?;
             }
         }
         // The rules that keep the host from routing between external interfaces come first.
         if !has_table || self.separated.as_ref() != Some(&forwarding) {
-            forwarding::separate(&filter, &name, &forwarding).map_err(Error::of_nftables)?;
+            forwarding::separate(&filter, &table, &forwarding).map_err(Error::of_nftables)?;
             self.separated = Some(forwarding.clone());
         }
         forwarding.turn_on().map_err(Error::of(FORWARD))?;
-        mapped.map_err(Error::of("map the ports of a container"))?;
+        mapping_result.map_err(Error::of("map the ports of a container"))?;
         if let Err(errno) = firewall::admit_containers(&filter) {
             warn_once(&format!("can't admit containers in the FORWARD chain of iptables: {errno}"));
         }

@@ -140,11 +140,11 @@ impl Bridge {
 
     pub(crate) async fn container_at(&self, address: IpAddr) -> Option<ContainerId> {
         let state = self.state.lock().await;
-        let found = state.containers.iter().find(|(_, member)| member.network.addresses().contains(&address));
-        found.map(|(id, _)| id.clone())
+        let entry = state.containers.iter().find(|(_, member)| member.network.addresses().contains(&address));
+        entry.map(|(id, _)| id.clone())
     }
 
-    /// The containers with an address, with those of overlay networks. Blocks.
+    /// The containers that have an address in this network, including those of overlay networks. Blocks.
     pub(crate) fn containers(&self) -> Vec<ContainerId> {
         self.state.blocking_lock().containers.keys().cloned().collect()
     }
@@ -153,8 +153,8 @@ impl Bridge {
     pub(crate) fn mapped_ports(&self) -> Ports {
         let state = self.state.blocking_lock();
         let bridge_ports = state.containers.values().flat_map(|member| &member.network.ports);
-        let others = state.published.values().flat_map(|published| &published.ports);
-        bridge_ports.chain(others).map(|port| (port.protocol, port.host_port)).collect()
+        let other_network_ports = state.published.values().flat_map(|published| &published.ports);
+        bridge_ports.chain(other_network_ports).map(|port| (port.protocol, port.host_port)).collect()
     }
 
     /// The network of a container, if it uses this one.
@@ -162,7 +162,7 @@ impl Bridge {
         self.state.lock().await.containers.get(container).cloned()
     }
 
-    /// The same for blocking code.
+    /// The network of a container, if it uses this one. Blocks.
     pub(crate) fn blocking_get(&self, container: &ContainerId) -> Option<Member> {
         self.state.blocking_lock().containers.get(container).cloned()
     }
@@ -192,6 +192,7 @@ impl Bridge {
         Ok((host, ipv6))
     }
 
+    /// Picks a free address and the name servers for a container, and records it as a member.
     fn add(
         &self,
         state: &mut State,
@@ -310,8 +311,8 @@ impl Bridge {
         let mut state = self.state.blocking_lock();
         if state.host.is_some() {
             let bridge_ports = state.containers.get(container).map(|member| member.network.published());
-            let others = state.published.get(container).map(PublishedPorts::published);
-            for published in bridge_ports.into_iter().chain(others) {
+            let other_network_ports = state.published.get(container).map(PublishedPorts::published);
+            for published in bridge_ports.into_iter().chain(other_network_ports) {
                 nat::withdraw(&published).map_err(Error::of("unmap the ports of a container"))?;
             }
         }

@@ -114,6 +114,7 @@ impl VethNetwork {
         for (address, gateway) in self.pairs() {
             links::add_address(&mut batch, index, address);
             links::add_neighbour(&mut batch, index, gateway, GATEWAY_MAC);
+            // A direct route to the gateway, then the default route through it.
             routes::add(&mut batch, index, Some(gateway), None);
             routes::add(&mut batch, index, None, Some(gateway));
         }

@@ -34,7 +34,7 @@ impl VxlanAccess {
             transaction.set("agents4", &[Part::Ipv4Address], &[]);
             transaction.base_chain("vxlan", "filter", Hook::Input, -10);
             transaction.flush("vxlan");
-            // Tracking would take a tenth of the throughput between agents.
+            // Connection tracking would cost a tenth of the throughput between agents. Priority -300 (`raw`) precedes it.
             for (chain, hook) in [("vxlan-in", Hook::Prerouting), ("vxlan-out", Hook::Output)] {
                 transaction.base_chain(chain, "filter", hook, -300);
                 transaction.flush(chain);

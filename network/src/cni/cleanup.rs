@@ -25,6 +25,7 @@ impl CniNetworks {
         }
     }
 
+    /// Retries failed DELs, starting with the container whose last attempt is the oldest.
     fn retry_failed(&self) {
         let mut waiting: Vec<(Instant, ContainerId)> =
             lock(&self.failed).iter().map(|(container, last)| (*last, container.clone())).collect();
@@ -32,6 +33,7 @@ impl CniNetworks {
         let mut failures = 0;
         for (_, container) in waiting {
             let _retrying = lock(&self.retrying);
+            // Check again under the lock: the container may have been released since the list was made.
             if failures == MAX_FAILED_RETRIES || !self.has_failed(&container) {
                 continue;
             }
@@ -77,6 +79,7 @@ impl CniNetworks {
     /// Runs GC with each plugin of a network, also after one has failed. Returns their errors.
     fn collect_in(&self, network: &NetworkConfig, valid_attachments: &Value) -> Vec<String> {
         let deadline = Instant::now() + TIMEOUT;
+        // If the plugins agree on another version, GC is skipped without an error.
         match self.plugins.choose_version(network, deadline) {
             Ok(version) if version.as_deref() == Some(GC_VERSION) => {}
             other => return other.err().into_iter().collect(),

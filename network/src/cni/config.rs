@@ -50,24 +50,27 @@ pub(super) fn read(directory: &Path) -> Result<Configuration, String> {
         .map_err(|error| format!("can't read the CNI configurations in {}: {error}", directory.display()))?;
     paths.retain(|path| !path.is_dir());
     paths.sort();
-    let mut found = Configuration::default();
+    let mut configuration = Configuration::default();
     for (position, path) in paths.into_iter().enumerate() {
         if position == MAX_FILES {
             let directory = directory.display();
-            found
+            configuration
                 .warnings
                 .insert(format!("only the first {MAX_FILES} CNI configurations in {directory} are used"));
             break;
         }
-        let added = read_file(&path).and_then(|network| found.add(network));
+        let added = read_file(&path).and_then(|network| configuration.add(network));
         if let Err(why) = added {
-            found.warnings.insert(format!("the CNI configuration {} is ignored: {why}", path.display()));
+            configuration
+                .warnings
+                .insert(format!("the CNI configuration {} is ignored: {why}", path.display()));
         }
     }
-    Ok(found)
+    Ok(configuration)
 }
 
 impl Configuration {
+    /// Adds a network. Of two files with the same network name, the first one wins.
     fn add(&mut self, network: NetworkConfig) -> Result<(), String> {
         if let Some(first) = self.networks.get(&network.name) {
             return Err(format!("{} has a network '{}' already", first.file.display(), network.name));
@@ -94,8 +97,10 @@ fn read_file(path: &Path) -> Result<NetworkConfig, String> {
     parse(path, &content)
 }
 
+/// Parses a list of plugins, or the configuration of a single one. `path` is only recorded.
 fn parse(path: &Path, content: &[u8]) -> Result<NetworkConfig, String> {
     let text = str::from_utf8(content).map_err(|_| "its text is not in UTF-8; save it again as UTF-8")?;
+    // Skip a byte order mark.
     let text = text.trim_start_matches('\u{feff}');
     if text.trim().is_empty() {
         return Err("it is empty".to_owned());
@@ -109,6 +114,7 @@ fn parse(path: &Path, content: &[u8]) -> Result<NetworkConfig, String> {
     let listed = network["cniVersions"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let mut versions: Vec<String> = listed.map(str::to_owned).collect();
     let is_gc_disabled = network["disableGC"] == true || network["disableGC"] == "true";
+    // Without `plugins`, the whole file is the object of the only plugin.
     let plugins = match network.get_mut("plugins").map(Value::take) {
         None => vec![network],
         Some(Value::Array(plugins)) if !plugins.is_empty() => plugins,
@@ -142,9 +148,10 @@ fn unwrap_port_mapper(mut plugin: Value) -> Result<Value, String> {
 
 /// The message of the JSON parser, and a hint if a comment is the cause.
 fn explain(text: &str, error: &serde_json::Error) -> String {
-    let line = error.line().checked_sub(1).and_then(|before| text.lines().nth(before)).unwrap_or_default();
+    // The parser counts lines and columns from 1.
+    let line = error.line().checked_sub(1).and_then(|index| text.lines().nth(index)).unwrap_or_default();
     let rest = line.get(error.column().saturating_sub(1)..).unwrap_or_default();
-    let is_comment = ["//", "/*", "#"].iter().any(|start| rest.starts_with(start));
+    let is_comment = ["//", "/*", "#"].iter().any(|marker| rest.starts_with(marker));
     let hint = if is_comment { "; remove the comment, which JSON doesn't allow" } else { "" };
     format!("it is not valid JSON: {error}{hint}")
 }

@@ -90,6 +90,7 @@ impl CniNetworks {
     /// # Errors
     /// The directory with the configuration can't be read.
     pub(crate) fn new(settings: &CniSettings, runtime_dir: &Path, work_dir: &Path) -> Result<Self, Error> {
+        // With `persists`, the records are kept in the work directory only.
         let directories = [runtime_dir, work_dir];
         let networks = CniNetworks {
             config_dir: settings.config_dir.clone(),
@@ -112,7 +113,7 @@ impl CniNetworks {
     /// Names of all networks.
     pub(crate) fn names(&self) -> Vec<String> {
         match self.load() {
-            Ok(found) => found.networks.into_keys().collect(),
+            Ok(configuration) => configuration.networks.into_keys().collect(),
             Err(why) => {
                 self.warn(BTreeSet::from([why]));
                 Vec::new()
@@ -138,6 +139,7 @@ impl CniNetworks {
         connected.context(format_args!("This agent can't connect the task to the network '{}'", info.name()))
     }
 
+    /// Runs ADD with each plugin of the network in order, passing on the previous plugin's result, and records the interface.
     fn add(
         &self,
         container: &ContainerId,
@@ -198,10 +200,12 @@ impl CniNetworks {
     /// # Errors
     /// A plugin fails. The interface stays in the container's record, and [`CniNetworks::clean_up`] retries.
     pub(crate) fn disconnect(&self, container: &ContainerId) -> Result<(), Error> {
+        // Wait for a background retry, which may be running DEL for the same container.
         let _retrying = self.has_failed(container).then(|| lock(&self.retrying));
         self.release(container).map_err(Error::Unavailable)
     }
 
+    /// Whether the container's last DEL failed and awaits a retry.
     fn has_failed(&self, container: &ContainerId) -> bool {
         lock(&self.failed).contains_key(container)
     }
@@ -209,10 +213,12 @@ impl CniNetworks {
     /// Runs DEL for a container, and notes whether it must be retried.
     fn release(&self, container: &ContainerId) -> Result<(), String> {
         let namespace = lock(&self.namespaces).remove(container);
+        // Plugins get an empty path if the namespace is no longer open.
         let released = self.delete_all(container, &namespace.as_ref().map(path_of).unwrap_or_default());
         let mut failed = lock(&self.failed);
         failed.remove(container);
         if released.is_err() {
+            // Keep the namespace open for the retry, up to a limit.
             if let Some(file) = namespace
                 && failed.len() < MAX_FAILED_NAMESPACES
             {
@@ -239,6 +245,7 @@ impl CniNetworks {
         if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
     }
 
+    /// Runs DEL for one interface with each plugin, in the reverse order of ADD. Stops at the first failure.
     fn delete(
         &self,
         container: &ContainerId,
@@ -270,8 +277,11 @@ impl CniNetworks {
 
     /// The connected interfaces of a container, in order.
     pub(crate) fn interfaces(&self, container: &ContainerId) -> Vec<CniConnection> {
-        let all = self.records.read(container).into_iter();
-        all.filter(|attachment| attachment.result.is_some()).map(|attachment| attachment.connection).collect()
+        let attachments = self.records.read(container).into_iter();
+        attachments
+            .filter(|attachment| attachment.result.is_some())
+            .map(|attachment| attachment.connection)
+            .collect()
     }
 
     /// Reads the configuration, and logs new problems.
@@ -282,12 +292,13 @@ impl CniNetworks {
     }
 
     /// Logs the warnings that are new since the last call.
-    fn warn(&self, present: BTreeSet<String>) {
+    fn warn(&self, warnings: BTreeSet<String>) {
         let mut logged = lock(&self.warnings);
-        present.difference(&logged).for_each(|warning| tracing::warn!("{warning}"));
-        *logged = present;
+        warnings.difference(&logged).for_each(|warning| tracing::warn!("{warning}"));
+        *logged = warnings;
     }
 
+    /// Reads a network's configuration from disk. The error lists the available networks and some ignored files.
     fn find(&self, name: &str) -> Result<NetworkConfig, String> {
         let mut configuration = self.load()?;
         configuration.networks.remove(name).ok_or_else(|| {
@@ -324,7 +335,7 @@ fn with_result(request: &Value, result: Option<&Value>) -> Value {
     request
 }
 
-/// The id of a container for plugins, which accept fewer characters than Mesos.
+/// The id of a container for plugins, which accept fewer characters than Mesos. Other ids are hex-encoded.
 fn plugin_id(container: &ContainerId) -> String {
     let id = container.as_str();
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-');

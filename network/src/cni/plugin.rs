@@ -62,12 +62,12 @@ impl Plugins {
     pub(super) fn run(&self, call: Call<'_>, request: &Value) -> Result<Vec<u8>, String> {
         let name = name_of(request);
         let program = self.find(name)?;
-        let done = self.execute(&program, call, request);
-        let done = done.map_err(|why| format!("the CNI plugin '{name}' failed: {why}"))?;
-        if !done.status.success() {
-            return Err(format!("the CNI plugin '{name}' failed: {}", explain(&done)));
+        let finished = self.execute(&program, call, request);
+        let finished = finished.map_err(|why| format!("the CNI plugin '{name}' failed: {why}"))?;
+        if !finished.status.success() {
+            return Err(format!("the CNI plugin '{name}' failed: {}", explain(&finished)));
         }
-        Ok(done.output)
+        Ok(finished.output)
     }
 
     /// Runs ADD. Returns the result.
@@ -93,6 +93,7 @@ impl Plugins {
         let mut common = VERSIONS.to_vec();
         for plugin in &network.plugins {
             let supported = self.versions(name_of(plugin), deadline)?;
+            // A plugin that reports no versions rules none out.
             common.retain(|version| supported.is_empty() || supported.iter().any(|other| other == version));
         }
         let configured =
@@ -102,25 +103,26 @@ impl Plugins {
         chosen.map(Some).ok_or_else(|| why.to_owned())
     }
 
-    /// The versions that a plugin supports; empty if it doesn't know the command.
+    /// The CNI versions that a plugin supports; empty if it doesn't know VERSION. Cached until its binary changes.
     fn versions(&self, name: &str, deadline: Instant) -> Result<Vec<String>, String> {
         let program = self.find(name)?;
         let modified =
-            fs::metadata(&program).and_then(|found| found.modified()).unwrap_or(SystemTime::UNIX_EPOCH);
-        let known = lock(&self.versions)
+            fs::metadata(&program).and_then(|metadata| metadata.modified()).unwrap_or(SystemTime::UNIX_EPOCH);
+        let cached = lock(&self.versions)
             .get(&program)
-            .filter(|(when, _)| *when == modified)
-            .map(|(_, all)| all.clone());
-        if let Some(versions) = known {
+            .filter(|(cached_at, _)| *cached_at == modified)
+            .map(|(_, versions)| versions.clone());
+        if let Some(versions) = cached {
             return Ok(versions);
         }
         // Old plugins need all variables even here.
         let call =
             Call { command: "VERSION", container: "none", interface: "none", namespace: "none", deadline };
         let newest = VERSIONS.last().copied().unwrap_or_default();
-        let done = self.execute(&program, call, &json!({"cniVersion": newest}));
-        let done = done.map_err(|why| format!("the CNI plugin '{name}' can't report its versions: {why}"))?;
-        let answer: Value = serde_json::from_slice(&done.output).unwrap_or_default();
+        let finished = self.execute(&program, call, &json!({"cniVersion": newest}));
+        let finished =
+            finished.map_err(|why| format!("the CNI plugin '{name}' can't report its versions: {why}"))?;
+        let answer: Value = serde_json::from_slice(&finished.output).unwrap_or_default();
         let versions = answer["supportedVersions"].as_array().into_iter().flatten();
         let versions: Vec<String> =
             versions.filter_map(|version| version.as_str().map(str::to_owned)).collect();
@@ -131,8 +133,10 @@ impl Plugins {
     /// The program of a plugin, from the first directory that has it.
     fn find(&self, name: &str) -> Result<PathBuf, String> {
         let is_program = |path: &PathBuf| {
-            fs::metadata(path).is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
+            fs::metadata(path)
+                .is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
         };
+        // A name with a directory part could lead out of the plugin directories.
         let is_name = Path::new(name).file_name().is_some_and(|file| file == name);
         let mut candidates = self.directories.iter().map(|directory| directory.join(name));
         if is_name && let Some(program) = candidates.find(is_program) {
@@ -146,6 +150,7 @@ impl Plugins {
         ))
     }
 
+    /// Runs a plugin with the `CNI_*` variables, and `request` on standard input. A non-zero exit status is not an error here.
     fn execute(&self, program: &Path, call: Call<'_>, request: &Value) -> Result<Finished, String> {
         let mut command = Command::new(program);
         command.env_clear().env("PATH", env::var_os("PATH").unwrap_or_else(|| OsString::from(DEFAULT_PATH)));
@@ -170,15 +175,16 @@ pub(super) fn is_deleted_with_result(request: &Value) -> bool {
 }
 
 /// The reason of a failure: the error object on standard output or else any text there, and the end of standard error.
-fn explain(done: &Finished) -> String {
-    let error: Value = serde_json::from_slice(&done.output).unwrap_or_default();
+fn explain(finished: &Finished) -> String {
+    let error: Value = serde_json::from_slice(&finished.output).unwrap_or_default();
     let reported = ["msg", "details"].map(|key| one_line(error[key].as_str().unwrap_or_default().as_bytes()));
     let is_reported = reported.iter().any(|text| !text.is_empty());
-    let mut texts = if is_reported { Vec::from(reported) } else { vec![one_line(&done.output)] };
-    texts.push(one_line(&done.errors));
+    let mut texts = if is_reported { Vec::from(reported) } else { vec![one_line(&finished.output)] };
+    texts.push(one_line(&finished.errors));
     texts.retain(|text| !text.is_empty());
     texts.dedup();
-    let code = error["code"].as_u64().map_or_else(|| done.status.to_string(), |code| format!("code {code}"));
+    let code =
+        error["code"].as_u64().map_or_else(|| finished.status.to_string(), |code| format!("code {code}"));
     if texts.is_empty() { code } else { format!("{} ({code})", texts.join("; ")) }
 }
 

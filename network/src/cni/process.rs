@@ -34,13 +34,13 @@ pub(super) struct Finished {
 pub(super) fn run(command: &mut Command, input: &[u8], deadline: Instant) -> io::Result<Finished> {
     command.stdin(memory_file(input)?).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
     let mut child = command.spawn()?;
-    let written = read(&mut child, deadline);
-    if written.is_err() {
+    let outputs = read(&mut child, deadline);
+    if outputs.is_err() {
         // Fails if the whole group has exited.
         let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
     }
     let status = child.wait()?;
-    let (output, errors) = written?;
+    let (output, errors) = outputs?;
     Ok(Finished { status, output, errors })
 }
 
@@ -54,7 +54,7 @@ fn memory_file(content: &[u8]) -> io::Result<File> {
     Ok(file)
 }
 
-/// Reads both outputs until the program exits.
+/// Reads until the program exits. Returns its standard output and the end of its standard error.
 fn read(child: &mut Child, deadline: Instant) -> io::Result<(Vec<u8>, Vec<u8>)> {
     let pidfd = pidfd_open(Pid::from_child(child), PidfdFlags::empty())?;
     let mut output = Pipe::new(child.stdout.take().map(OwnedFd::from));
@@ -82,9 +82,9 @@ fn read(child: &mut Child, deadline: Instant) -> io::Result<(Vec<u8>, Vec<u8>)> 
 }
 
 /// Waits until a descriptor has data or its other end is closed. Returns the number of such descriptors.
-fn count_ready(descriptors: &[BorrowedFd<'_>], longest: Duration) -> io::Result<usize> {
+fn count_ready(descriptors: &[BorrowedFd<'_>], max_wait: Duration) -> io::Result<usize> {
     let polled = descriptors.iter().map(|descriptor| PollFd::from_borrowed_fd(*descriptor, PollFlags::IN));
-    let timeout = Timespec::try_from(longest).map_err(io::Error::other)?;
+    let timeout = Timespec::try_from(max_wait).map_err(io::Error::other)?;
     match poll(&mut polled.collect::<Vec<_>>(), Some(&timeout)) {
         Err(Errno::INTR) => Ok(0),
         ready => Ok(ready?),

@@ -55,7 +55,7 @@ impl Records {
         names.into_iter().map(ContainerId::new).collect()
     }
 
-    /// The interfaces of a container, in the order in which they were connected.
+    /// The interfaces of a container in the order of their ADDs, from the first readable copy. Empty if there is none.
     pub(super) fn read(&self, container: &ContainerId) -> Vec<Attachment> {
         let name = encode(container.as_str());
         let mut contents =

@@ -19,23 +19,24 @@ pub(super) fn requests(
     info: &v1::NetworkInfo,
     ports: &[PortMapping],
 ) -> Vec<Value> {
-    let message: Value = serde_json::from_slice(&wire::json::to_vec(info)).unwrap_or_default();
+    let info_json: Value = serde_json::from_slice(&wire::json::to_vec(info)).unwrap_or_default();
     let addresses = chosen_addresses(info);
     let mappings = ports.iter().map(|port| {
         json!({"hostPort": port.host_port, "containerPort": port.container_port, "protocol": port.protocol.as_str()})
     });
-    let arguments = [(PORT_MAPPINGS, mappings.collect()), (IPS, json!(addresses))];
+    let capability_args = [(PORT_MAPPINGS, mappings.collect()), (IPS, json!(addresses))];
     let request = |plugin: &Value| {
         let mut request = base(network, version, plugin);
+        // A plugin gets only the non-empty arguments for which it declares the capability.
         let is_wanted = |(name, value): &&(&str, Value)| *value != json!([]) && has_capability(plugin, name);
         let runtime_config =
-            arguments.iter().filter(is_wanted).map(|(name, value)| ((*name).to_owned(), value.clone()));
+            capability_args.iter().filter(is_wanted).map(|(name, value)| ((*name).to_owned(), value.clone()));
         let runtime_config: Map<String, Value> = runtime_config.collect();
         if !runtime_config.is_empty() {
             request["runtimeConfig"] = Value::Object(runtime_config);
         }
         let args = as_object(&mut request["args"]);
-        args["org.apache.mesos"] = json!({"network_info": message});
+        args["org.apache.mesos"] = json!({"network_info": info_json});
         // The older way to choose an address, which `host-local` and others understand without a capability.
         if !addresses.is_empty() && !any_has_capability(network, IPS) {
             as_object(&mut args["cni"])[IPS] = json!(addresses);

@@ -57,8 +57,8 @@ fn address_of(value: &Value) -> Result<IpAddr, String> {
 /// Mesos: without name servers the other settings don't count, since some plugins always return an object.
 fn resolv_conf(dns: &Value) -> String {
     let texts = |name: &str| -> Vec<String> {
-        let all = dns[name].as_array().into_iter().flatten().filter_map(Value::as_str);
-        all.map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned).collect()
+        let values = dns[name].as_array().into_iter().flatten().filter_map(Value::as_str);
+        values.map(str::trim).filter(|text| !text.is_empty()).map(str::to_owned).collect()
     };
     let servers = texts("nameservers");
     if servers.is_empty() {

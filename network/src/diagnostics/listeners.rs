@@ -25,11 +25,11 @@ impl NetworkManager {
         let addresses: Vec<IpAddr> =
             interfaces.into_iter().flat_map(|interface| interface.addresses).collect();
         let is_local_agent = target.agent.is_some_and(|agent| agent.ip().is_loopback());
-        let check = move |is_of_host: bool| -> Vec<NetworkTest> {
+        let check = move |on_host_network: bool| -> Vec<NetworkTest> {
             let listeners = Listeners::read();
             let test = |port: u16| {
                 let mapping = PortMapping { protocol: Protocol::Tcp, host_port: port, container_port: port };
-                let outcome = if is_of_host {
+                let outcome = if on_host_network {
                     listeners.check_on_host(port, is_local_agent)
                 } else {
                     listeners.check(&mapping, &addresses)
@@ -43,12 +43,13 @@ impl NetworkManager {
     }
 
     /// Connects to a TCP port of a running container from within its network, so the server may listen on any of its
-    /// addresses, including the loopback one.
+    /// addresses, including the loopback one. The inner error is that of the connection.
     pub async fn connect_to_port(&self, target: Target, port: u16) -> Result<io::Result<TcpStream>, Error> {
         let connect = move |_| {
             let connect_to = |address: IpAddr| {
                 TcpStream::connect_timeout(&SocketAddr::new(address, port), CONNECT_TIMEOUT)
             };
+            // Try 127.0.0.1 first. If that refuses, look up the address on which the server listens.
             connect_to(Ipv4Addr::LOCALHOST.into()).or_else(|error| match error.kind() {
                 io::ErrorKind::ConnectionRefused => {
                     connect_to(Listeners::read().address_of(port).ok_or(error)?)

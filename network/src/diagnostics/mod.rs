@@ -63,6 +63,7 @@ impl NetworkManager {
         let (interfaces, _) = self.interfaces(&owner).await;
         let namespace = self.namespace(&owner).await;
         let isolation = self.blocking(move |networks| networks.isolation.filter_of(&owner)).await?;
+        // Isolation applies only to a container with interfaces of its own.
         let isolation = if interfaces.is_empty() { None } else { isolation };
         let mut probes = Vec::new();
         if let Some((policy, _)) = &isolation {
@@ -83,6 +84,7 @@ impl NetworkManager {
             let resolv_conf = resolv_conf.await;
             let hosts_addresses = server.addresses_in(&hosts.await.unwrap_or_default());
             let gateway = *self.gateway().borrow();
+            // If `/etc/hosts` leads to a port that this host's firewall closes, that explains a failure of the probe.
             let socket = if isolation.is_none() {
                 hosts_addresses.first().copied().zip(server.port).map(SocketAddr::from)
             } else {
@@ -133,6 +135,7 @@ fn is_closed(address: SocketAddr, gateway: Option<Ipv4Addr>) -> bool {
 }
 
 /// Probes the connection to the gateway of each interface.
+/// `port` need not be open: a refused connection also shows that the gateway is reachable.
 fn probe_gateways(interfaces: &[Interface], port: u16) -> Vec<Probe> {
     let probe = |interface: &Interface| {
         let gateway = interface.gateway?;
@@ -170,8 +173,8 @@ async fn probe_master(master: Option<HostPort>) -> Probe {
         return Probe::untested(KIND, "leading master", "this agent is not connected to a master now");
     };
     let target = format!("leading master {master}");
-    let found = timeout(LOOKUP_TIMEOUT, lookup_host((master.host.as_str(), master.port))).await;
-    let addresses: Vec<SocketAddr> = found.ok().and_then(Result::ok).into_iter().flatten().collect();
+    let lookup = timeout(LOOKUP_TIMEOUT, lookup_host((master.host.as_str(), master.port))).await;
+    let addresses: Vec<SocketAddr> = lookup.ok().and_then(Result::ok).into_iter().flatten().collect();
     let address = addresses.iter().find(|address| address.is_ipv4()).or(addresses.first()).copied();
     match address {
         None => Probe::untested(KIND, target, "the agent's host can't resolve the name of the master"),
@@ -195,16 +198,16 @@ fn test(
     probes: Vec<Probe>,
     firewall_advice: impl Fn() -> Vec<String>,
 ) -> io::Result<ContainerNetwork> {
-    let is_of_host = is_on_host_network(pid)?;
+    let on_host_network = is_on_host_network(pid)?;
     let (kind, headline) = match interfaces {
-        _ if is_of_host => {
+        _ if on_host_network => {
             ("host", "It uses the network of its host: its addresses and ports are those of the host")
         }
         [] => ("none", "It has no network, only a loopback interface: it reaches no other container or host"),
         _ => ("own", ""),
     };
     let has_nothing_to_test = interfaces.is_empty() && probes.is_empty();
-    let can_skip_namespace = is_of_host || has_nothing_to_test;
+    let can_skip_namespace = on_host_network || has_nothing_to_test;
     let run_probes = || {
         let mut findings = in_parallel(probes, Probe::run);
         findings.extend(check_ports(interfaces));

@@ -120,7 +120,7 @@ impl Finding {
     }
 }
 
-/// Does the same with all items at once, each on its own thread. The threads are in the caller's network namespace.
+/// Maps the items in parallel and keeps their order. Each gets a thread, which inherits the caller's network namespace.
 pub(super) fn in_parallel<T: Send, R: Send>(items: Vec<T>, act: impl Fn(T) -> R + Sync) -> Vec<R> {
     let mut results: Vec<Option<R>> = items.iter().map(|_| None).collect();
     thread::scope(|scope| {

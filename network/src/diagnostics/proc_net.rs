@@ -59,6 +59,7 @@ impl Listeners {
     /// An address for a TCP port whose server doesn't listen on 127.0.0.1.
     pub(super) fn address_of(&self, port: u16) -> Option<IpAddr> {
         let address = self.addresses_of(port).next()?;
+        // A wildcard listener that doesn't serve 127.0.0.1 is an IPv6-only one.
         Some(if address.is_unspecified() { Ipv6Addr::LOCALHOST.into() } else { address })
     }
 
@@ -83,17 +84,17 @@ impl Listeners {
     /// Whether a server gets the connections of a published port, which arrive at one of these addresses.
     pub(super) fn check(&self, port: &PortMapping, addresses: &[IpAddr]) -> Outcome {
         let is_reached = |address: &IpAddr| address.is_unspecified() || addresses.contains(address);
-        let PortMapping { protocol, container_port: container_port_number, .. } = *port;
+        let PortMapping { protocol, container_port: target_port, .. } = *port;
         let same_protocol = self.0.iter().filter(move |(other, ..)| *other == protocol);
-        let on_port = same_protocol.clone().filter(move |(_, number, _)| *number == container_port_number);
+        let on_port = same_protocol.clone().filter(move |(_, number, _)| *number == target_port);
         let mut on_port = on_port.map(|(.., address)| address);
         if on_port.clone().any(is_reached) {
             return Outcome::Works(String::new());
         }
         if let Some(address) = on_port.next() {
             return Outcome::failed(
-                format!("the server on port {container_port_number} listens only on {address}"),
-                format!("Let the server on port {container_port_number} listen on all addresses (0.0.0.0)"),
+                format!("the server on port {target_port} listens only on {address}"),
+                format!("Let the server on port {target_port} listen on all addresses (0.0.0.0)"),
             );
         }
         let other_ports =
@@ -105,11 +106,11 @@ impl Listeners {
             "`tepui task logs` shows whether the server in the task has started".to_owned()
         } else {
             format!(
-                "The task listens on {}: publish that port, or let its server use port {container_port_number}",
+                "The task listens on {}: publish that port, or let its server use port {target_port}",
                 other_ports.join(", ")
             )
         };
-        Outcome::failed(format!("nothing listens on port {container_port_number} in the container"), remedy)
+        Outcome::failed(format!("nothing listens on port {target_port} in the container"), remedy)
     }
 }
 
@@ -118,6 +119,7 @@ pub(super) fn has_answered(neighbour: IpAddr) -> bool {
     ArpEntries::from_file(format!("{TABLES}/arp")).is_ok_and(|table| is_answered(&table, neighbour))
 }
 
+/// Whether the ARP table has a completed (`COM`) entry for a neighbour.
 fn is_answered(table: &ArpEntries, neighbour: IpAddr) -> bool {
     let mut entries = table.0.iter().filter(|entry| entry.ip_address == neighbour);
     // A permanent entry was configured, not learned.

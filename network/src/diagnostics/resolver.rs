@@ -107,7 +107,8 @@ impl ResolvConf {
         names.iter().filter_map(|name| Name::from_ascii(name).ok()).collect()
     }
 
-    /// The first usable response. Servers that send none are not queried again.
+    /// Asks the servers in order until one answers NOERROR or NXDOMAIN, and adds the reasons of the others to `failures`.
+    /// Servers that don't respond at all are removed, so that later queries skip them.
     fn query(
         &mut self,
         name: &Name,

@@ -34,21 +34,21 @@ impl fmt::Display for Server {
 impl Server {
     /// Reads a name, which may have a port.
     pub fn parse(text: &str) -> Result<Server, Error> {
-        let refused = || {
+        let invalid = || {
             Error::Invalid(format!(
                 "'{text}' is not a valid server name; expected one such as web.marathon.mesos:80, not an IP address"
             ))
         };
         let (name, port) = match text.split_once(':') {
             Some((name, port)) => {
-                (name, Some(port.parse::<u16>().ok().filter(|port| *port != 0).ok_or_else(refused)?))
+                (name, Some(port.parse::<u16>().ok().filter(|port| *port != 0).ok_or_else(invalid)?))
             }
             None => (text, None),
         };
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
         let is_name = !name.is_empty() && name.len() <= MAX_NAME && name.chars().all(is_allowed);
         if !is_name || name.parse::<IpAddr>().is_ok() {
-            return Err(refused());
+            return Err(invalid());
         }
         Ok(Server { name: name.to_owned(), port })
     }
@@ -63,18 +63,18 @@ impl Server {
         hosts.lines().filter_map(address).collect()
     }
 
-    /// Resolves the name unless it has `listed` addresses, and connects to the port if there is one. `resolv_conf` is the
+    /// Resolves the name unless `/etc/hosts` lists it, and connects to the port if there is one. `resolv_conf` is the
     /// container's, or why it can't be read. `bridge` has the address ranges of the bridge network.
     pub(super) fn test(
         &self,
-        listed: Vec<IpAddr>,
+        hosts_addresses: Vec<IpAddr>,
         resolv_conf: Result<String, String>,
         bridge: &[Subnet],
         isolation: Option<&(Path, EgressFilter)>,
     ) -> Outcome {
         let resolved = match resolv_conf {
             // `/etc/hosts` takes precedence over DNS.
-            _ if !listed.is_empty() => Ok(listed),
+            _ if !hosts_addresses.is_empty() => Ok(hosts_addresses),
             Ok(text) => ResolvConf::parse(&text).resolve(&self.name),
             Err(why) => {
                 return Outcome::failed(
@@ -125,28 +125,32 @@ impl Server {
         })
     }
 
+    /// Succeeds if any of the addresses accepts a connection, or if no port was given. `bridge` has the bridge network's ranges.
     fn connect(&self, addresses: &[IpAddr], bridge: &[Subnet]) -> Outcome {
-        let found = addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-        let Some(port) = self.port else { return Outcome::Works(found) };
+        let address_list = addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        let Some(port) = self.port else { return Outcome::Works(address_list) };
         let allowed = addresses.iter().filter(|address| !is_link_local(**address)).take(MAX_ADDRESSES);
         let servers: Vec<SocketAddr> = allowed.map(|address| SocketAddr::new(*address, port)).collect();
         if servers.is_empty() {
-            return Outcome::Untested(format!("{found} is a link-local address, which is never probed"));
+            return Outcome::Untested(format!(
+                "{address_list} is a link-local address, which is never probed"
+            ));
         }
         let replies = in_parallel(servers, connect);
         if replies.contains(&Ok(true)) {
-            return Outcome::Works(found);
+            return Outcome::Works(address_list);
         }
         let is_in_bridge = addresses.iter().any(|address| match address {
             IpAddr::V4(address) => bridge.iter().any(|range| range.contains(*address)),
             IpAddr::V6(_) => false,
         });
-        explain_failure(replies, &format!("port {port} of {found}"), is_in_bridge)
+        explain_failure(replies, &format!("port {port} of {address_list}"), is_in_bridge)
     }
 }
 
 /// Explains why no address of a server accepted a connection. `is_in_bridge`: it has one in the bridge network.
 fn explain_failure(replies: Vec<Result<bool, Outcome>>, server: &str, is_in_bridge: bool) -> Outcome {
+    // Without any error, all addresses refused the connection.
     let cause = match replies.into_iter().find_map(Result::err) {
         None => format!("nothing listens on {server}"),
         Some(Outcome::Lost(symptom)) if is_in_bridge => format!("{symptom} from {server}"),

@@ -115,6 +115,7 @@ impl DnsForwarder {
 pub(crate) fn open_sockets(address: SocketAddr) -> io::Result<(OwnedFd, OwnedFd)> {
     let open = |kind| -> io::Result<OwnedFd> {
         let socket = socket_with(AddressFamily::INET, kind, SocketFlags::CLOEXEC, None)?;
+        // `IP_FREEBIND` allows an address that no interface has yet.
         set_ip_freebind(&socket, true)?;
         set_socket_reuseaddr(&socket, kind == SocketType::STREAM)?;
         set_socket_reuseport(&socket, true)?;
@@ -142,6 +143,7 @@ pub(crate) fn run(settings: Value) -> io::Result<()> {
         settings.splits,
     )?;
     let mut idle_checks = 0;
+    // The log loses its last link when a newer forwarder's log replaces it.
     while idle_checks < MAX_IDLE_CHECKS && log.metadata()?.nlink() > 0 {
         std::thread::park_timeout(CHECK_INTERVAL);
         let is_needed = getppid() == Pid::from_raw(settings.parent) || may_exist(settings.gateway);

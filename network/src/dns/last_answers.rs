@@ -18,18 +18,20 @@ pub(super) struct LastAnswers {
 }
 
 impl LastAnswers {
+    /// Remembers the response to a query with one question. A full `recent` generation replaces the `older` one.
     pub(super) fn insert(&mut self, query: &Message, response: &[u8]) {
         let [question] = query.queries.as_slice() else { return };
         if self.recent.len() >= MAX_ANSWERS {
             self.older = std::mem::take(&mut self.recent);
         }
-        // An empty entry hides an outdated one.
+        // An oversized response is stored as an empty entry, which hides an outdated one in `older`.
         self.recent.insert(
             question.clone(),
             if response.len() <= MAX_SIZE { response.to_vec() } else { Vec::new() },
         );
     }
 
+    /// The last response to the same question, adapted to this query and with a short TTL.
     pub(super) fn answer(&self, query: &Message) -> Option<Vec<u8>> {
         let [question] = query.queries.as_slice() else { return None };
         let mut response =

@@ -56,11 +56,12 @@ pub(crate) fn of_gateway(gateway: Ipv4Addr, is_relayed: bool) -> String {
     by_gateway(gateway, &fs::read_to_string(HOST_FILE).unwrap_or_default())
 }
 
-fn by_gateway(gateway: Ipv4Addr, host: &str) -> String {
-    let others = host.lines().map(str::trim);
-    let others =
-        others.filter(|line| ["domain", "search", "options"].iter().any(|word| line.starts_with(word)));
-    format!("nameserver {gateway}\n{}", others.map(|line| format!("{line}\n")).collect::<String>())
+/// A resolv.conf with the gateway as its only name server, and the domains and options of the host's file.
+fn by_gateway(gateway: Ipv4Addr, host_resolv_conf: &str) -> String {
+    let settings = host_resolv_conf.lines().map(str::trim);
+    let settings =
+        settings.filter(|line| ["domain", "search", "options"].iter().any(|word| line.starts_with(word)));
+    format!("nameserver {gateway}\n{}", settings.map(|line| format!("{line}\n")).collect::<String>())
 }
 
 /// The IPv4 name servers that containers may be given. `gateway` is that of the bridge network.

@@ -26,6 +26,7 @@ pub(crate) fn listener(gateway: Ipv4Addr) -> SocketAddrV4 {
     SocketAddrV4::new(Ipv4Addr::new(LISTENER_PREFIX[0], LISTENER_PREFIX[1], b, c ^ d), LISTENER_PORT)
 }
 
+/// Name of the nftables table that redirects the queries to this gateway.
 pub(crate) fn table(gateway: Ipv4Addr) -> String {
     format!("{}{}", nat::TABLES, listener(gateway).ip())
 }
@@ -38,6 +39,7 @@ pub(crate) fn maintain(gateway: Ipv4Addr) -> Result<(), Errno> {
         let mut transaction = Transaction::new(INET, &name);
         transaction.create_table();
         transaction.base_chain("dns", "nat", Hook::Prerouting, PRIORITY);
+        // `has` takes an inclusive range, and whether the match is negated.
         let address = u128::from(gateway.to_bits());
         let port = u128::from(DNS_PORT);
         for protocol in [Protocol::Udp, Protocol::Tcp] {

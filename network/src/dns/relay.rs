@@ -79,6 +79,7 @@ impl Relay {
     fn poll_upstreams(&self) {
         let Some(upstreams) = &self.upstreams else { return };
         loop {
+            // Refresh a copy, so that queries don't wait for the lock while servers time out.
             let mut refreshed = lock(upstreams).clone();
             refreshed.refresh();
             *lock(upstreams) = refreshed;
@@ -86,7 +87,8 @@ impl Relay {
         }
     }
 
-    /// The response of the first server that has a usable one.
+    /// The first response of a server. With split DNS it must be usable; the fallbacks are a stale answer, the last
+    /// server's rejection, and SERVFAIL.
     fn resolve(&self, query: &[u8], ask: fn(SocketAddr, &[u8]) -> io::Result<Vec<u8>>) -> Option<Vec<u8>> {
         let Some(upstreams) = &self.upstreams else {
             return self.servers.iter().find_map(|server| ask(*server, query).ok());
@@ -121,15 +123,15 @@ impl Relay {
     fn serve(
         &self,
         client: SocketAddr,
-        open: &Arc<AtomicUsize>,
+        open_count: &Arc<AtomicUsize>,
         limit: usize,
         work: impl FnOnce() + Send + 'static,
     ) {
         // Other hosts could reach the address through this host.
         let is_container = matches!(client.ip(), IpAddr::V4(address) if self.clients.contains(address));
-        let others = open.fetch_add(1, Ordering::Relaxed);
-        let permit = Permit(open.clone());
-        if is_container && others < limit {
+        let already_open = open_count.fetch_add(1, Ordering::Relaxed);
+        let permit = Permit(open_count.clone());
+        if is_container && already_open < limit {
             // If no thread can be spawned, the query is dropped and the client retries.
             let _ = thread::Builder::new().spawn(move || {
                 let _permit = permit;
@@ -170,6 +172,7 @@ impl Relay {
         }
     }
 
+    /// Serves a TCP client. With split DNS each query is routed by itself; otherwise the stream is piped to one server.
     fn relay_connection(&self, client: &TcpStream) -> io::Result<()> {
         if self.upstreams.is_some() {
             client.set_read_timeout(Some(CONNECTION_TIMEOUT))?;
@@ -200,10 +203,10 @@ pub(crate) fn is_usable(response: &[u8]) -> bool {
     response.get(3).is_some_and(|flags| !matches!(flags & 0x0f, 2 | 5))
 }
 
-/// Copies until the sender closes its side, fails or times out.
-fn copy(mut from: &TcpStream, mut to: &TcpStream, then: Shutdown) {
+/// Copies until the sender closes its side, fails or times out, and then shuts `to` down.
+fn copy(mut from: &TcpStream, mut to: &TcpStream, shutdown: Shutdown) {
     let _ = io::copy(&mut from, &mut to);
-    let _ = to.shutdown(then);
+    let _ = to.shutdown(shutdown);
 }
 
 /// A UDP socket that receives only a server's responses, and to which errors are reported.
@@ -215,6 +218,7 @@ pub(crate) fn connect_udp(server: SocketAddr) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
+/// Reads a DNS message from TCP, where two bytes with its length precede it.
 pub(crate) fn read_message(mut stream: &TcpStream) -> io::Result<Vec<u8>> {
     let mut length = [0; 2];
     stream.read_exact(&mut length)?;
@@ -223,6 +227,7 @@ pub(crate) fn read_message(mut stream: &TcpStream) -> io::Result<Vec<u8>> {
     Ok(message)
 }
 
+/// Writes a DNS message to TCP, preceded by two bytes with its length.
 pub(crate) fn write_message(mut stream: &TcpStream, message: &[u8]) -> io::Result<()> {
     let length = u16::try_from(message.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes()[..], message].concat())
@@ -236,6 +241,7 @@ pub(crate) fn query_by_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u
     read_message(&stream)
 }
 
+/// Sends a query over UDP, and waits for the response with the default timeout.
 pub(crate) fn query_server(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     query_within(server, query, SERVER_TIMEOUT)
 }

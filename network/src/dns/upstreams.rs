@@ -35,15 +35,15 @@ impl Upstreams {
         });
         self.is_cluster_up = answered.is_some();
         let Some((index, response)) = answered else { return };
-        // Ask the server that has answered first from now on.
+        // Move the server that has answered to the front.
         self.cluster.rotate_left(index);
-        let listed = response.answers.iter().filter_map(|record| match &record.data {
+        let zones = response.answers.iter().filter_map(|record| match &record.data {
             RData::PTR(zone) => Some(zone.0.clone()),
             _ => None,
         });
-        let listed: Vec<Name> = listed.collect();
+        let zones: Vec<Name> = zones.collect();
         // Servers of earlier versions list none, and may have `--resolvers`.
-        self.zones = if listed.is_empty() || response.metadata.truncation { with_root() } else { listed };
+        self.zones = if zones.is_empty() || response.metadata.truncation { with_root() } else { zones };
     }
 
     /// Whether only the cluster's servers can answer.
@@ -67,11 +67,12 @@ impl Upstreams {
     }
 }
 
+/// The zones to assume while the servers have listed none: the cluster's own, and the root, which stands for all names.
 fn with_root() -> Vec<Name> {
     OWN_ZONES.iter().filter_map(|zone| Name::from_ascii(zone).ok()).chain([Name::root()]).collect()
 }
 
-/// A query that the cluster's servers answer even without a master.
+/// The query for the list of zones, which the cluster's servers answer even without a master.
 pub(crate) fn zones_query() -> Vec<u8> {
     let mut message = Message::new(1, MessageType::Query, OpCode::Query);
     message.add_query(Query::query(Name::from_ascii(DNS_ZONES_NAME).expect("a valid name"), RecordType::PTR));

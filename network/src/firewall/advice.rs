@@ -60,6 +60,7 @@ impl NeededPorts {
         NeededPorts { protocol: Protocol::Udp, first: port, last: port, client, effect }
     }
 
+    /// Formats the ports as `80`, or as a range such as `80-90`.
     fn range(self, separator: char) -> String {
         let NeededPorts { first, last, .. } = self;
         if first == last { first.to_string() } else { format!("{first}{separator}{last}") }
@@ -77,6 +78,7 @@ impl NeededPorts {
         format!("`{ufw}`, `{firewalld}` or `{nftables}`")
     }
 
+    /// The command that opens these ports. `place` is the family, table and chain, which only `nft` needs.
     fn command(self, program: Program, place: &str) -> String {
         let protocol = self.protocol.as_str();
         let ports = self.range(if matches!(program, Program::Ufw | Program::Iptables) { ':' } else { '-' });
@@ -148,6 +150,7 @@ fn obstacles(
         let socket = Netlink::route().ok()?;
         index_to_name(&socket, links::interface_of(&socket, address).ok()??).ok()
     });
+    // A sample packet to the first port stands for the whole range.
     let packet = |ports: &NeededPorts| {
         let mut packet: Vec<(Field, u128)> = vec![
             (Field::Family, IPV4.into()),
@@ -198,6 +201,7 @@ fn obstacles(
 
 /// The firewalls that drop forwarded packets of containers, except those that the agent opens itself.
 pub(crate) fn blocked_forwarding() -> Vec<Obstacle> {
+    // Any name with the prefix of the containers' interfaces will do for the sample packet.
     let device = Field::Interface.pad(links::device_name(Ipv4Addr::UNSPECIFIED).as_bytes(), 0);
     let mut chains = read_chains(Hook::Forward);
     chains.retain(|chain| {

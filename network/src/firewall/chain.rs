@@ -57,9 +57,11 @@ pub(super) enum Program {
 pub(super) type Packet<'a> = &'a [(Field, u128)];
 
 impl Chain {
+    /// Reads the base chains of type `filter` that other programs have at a hook, with their rules.
     pub(super) fn read_all(filter: &Netlink, hook: Hook) -> Result<Vec<Chain>, Errno> {
         const DROP: &[u8] = &NF_DROP.to_be_bytes();
         let read = |message: &[u8]| {
+            // The first byte of a message is its address family.
             let attributes = body_of(message)?;
             let is_filter = find(find(attributes, NFTA_CHAIN_HOOK)?, NFTA_HOOK_HOOKNUM)?
                 == (hook as u32).to_be_bytes()
@@ -85,6 +87,7 @@ impl Chain {
         Ok(chains)
     }
 
+    /// Reads the rules of the base chain, and of all chains that can be reached from it.
     fn read_rules(&mut self, filter: &Netlink) -> Result<(), Errno> {
         let mut unread = vec![self.name.clone()];
         while let Some(name) = unread.pop() {
@@ -135,16 +138,18 @@ impl Chain {
         format!("{family} {} {chain}", self.table)
     }
 
+    /// Whether this is INPUT or FORWARD in the `filter` table of iptables-nft.
     pub(super) fn is_of_iptables(&self) -> bool {
         self.family != INET && self.table == "filter" && ["INPUT", "FORWARD"].contains(&self.name.as_str())
     }
 
+    /// Guesses the program that manages the chain from the names of its table and its subchains.
     pub(super) fn program(&self) -> Program {
-        let has = |start: &str| self.rules.keys().any(|name| name.starts_with(start));
+        let has_chain = |prefix: &str| self.rules.keys().any(|name| name.starts_with(prefix));
         // Older versions of firewalld use iptables.
-        if self.table == "firewalld" || has("INPUT_ZONES") {
+        if self.table == "firewalld" || has_chain("INPUT_ZONES") {
             Program::Firewalld
-        } else if has("ufw") {
+        } else if has_chain("ufw") {
             Program::Ufw
         } else if self.is_of_iptables() {
             Program::Iptables
@@ -187,6 +192,7 @@ impl Chain {
                 outcome: Outcome::DeniedByDefault,
             });
         }
+        // An `ip` or `ip6` chain sees only packets of its family.
         if self.family != INET {
             for decision in &mut decisions {
                 decision.conditions.insert(0, Condition::equal(Field::Family, self.family.into()));
@@ -195,7 +201,7 @@ impl Chain {
         decisions
     }
 
-    /// Whether the denials behind a rule's jump are explicit.
+    /// Whether the denials behind a rule's jump are explicit: aimed at a port or a client, not part of the default policy.
     pub(super) fn is_explicit_jump(&self, rule: &Rule, target: &str) -> bool {
         !target.contains(UFW_POLICY)
             && rule.is_explicit(rule.names_client && only_denies(&self.flatten(target, 1)))
@@ -216,6 +222,7 @@ impl Chain {
                 }
                 Some(Action::Return) if rule.is_unconditional() => break,
                 Some(Action::Return) => {
+                    // Later rules see only packets that didn't return. That can be expressed only for a single condition.
                     match &rule.conditions[..] {
                         [condition] if !rule.is_partial => {
                             path_conditions
@@ -268,6 +275,7 @@ impl Chain {
         self.first_outcome(applies) != Outcome::Accepted
     }
 
+    /// The outcome of the first decision that applies. Without one, the packet is accepted.
     fn first_outcome(&self, applies: impl Fn(&Decision) -> bool) -> Outcome {
         self.decisions().into_iter().find(applies).map_or(Outcome::Accepted, |decision| decision.outcome)
     }

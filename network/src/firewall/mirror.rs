@@ -148,12 +148,14 @@ struct Copier<'a> {
 }
 
 impl Copier<'_> {
-    /// Returns the name of the copy. All denials are explicit behind a jump that names a port or a client.
+    /// Copies a chain's rules that may concern the ports, and returns the name of the copy. `is_explicit`: the jump to it
+    /// names a port or a client, so all its denials are explicit.
     fn copy_chain(&mut self, name: &str, is_explicit: bool) -> Result<String, Errno> {
         let copy = format!("{}-{name}", if is_explicit { "explicit" } else { "copy" });
         if self.mirror.chains.contains_key(&copy) {
             return Ok(copy);
         }
+        // The placeholder keeps the recursion from copying this chain again.
         self.mirror.chains.insert(copy.clone(), Vec::new());
         let original = self.original;
         let mut rules = Vec::new();
@@ -182,6 +184,7 @@ impl Copier<'_> {
                 self.original.place_of(chain)
             );
             self.mirror.unsupported.push(name);
+            // Fail closed: an unsupported rule that would let packets pass is left out.
             if matches!(roles.last(), Some(Role::Verdict(RawVerdict::Accept | RawVerdict::Return))) {
                 return Ok(None);
             }
@@ -220,6 +223,7 @@ impl Copier<'_> {
         Ok(Some(copy))
     }
 
+    /// Translates a verdict for the copy, and copies the chain that it leads to. `is_explicit`: an earlier jump was explicit.
     fn copy_verdict(
         &mut self,
         rule: &Rule,
@@ -269,6 +273,7 @@ impl Copier<'_> {
                 element.verdict = Some(self.copy_verdict(rule, verdict, is_explicit)?);
             }
         }
+        // Rules share the copy of a named set. A verdict map is copied for each use, as its verdicts depend on the rule.
         let is_shared = !set.is_anonymous() && role(expression) != Role::VerdictMap;
         let copy = if is_shared { format!("copy-{name}") } else { format!("set-{}", self.mirror.sets.len()) };
         if expression.name == "lookup" || !self.mirror.sets.contains_key(&copy) {

@@ -48,11 +48,12 @@ pub(crate) fn forward_decisions(filter: &Netlink) -> Result<Vec<Vec<Decision>>, 
 
 /// The denials of forwarded connections in all firewalls.
 pub(crate) fn forward_denials(filter: &Netlink) -> Result<Vec<Decision>, Errno> {
-    let mut all = forward_decisions(filter)?.concat();
-    all.retain(|decision| decision.outcome != Outcome::Accepted);
-    Ok(all)
+    let mut decisions = forward_decisions(filter)?.concat();
+    decisions.retain(|decision| decision.outcome != Outcome::Accepted);
+    Ok(decisions)
 }
 
+/// The condition that the input or output interface is a container's.
 fn of_containers(field: Field) -> Condition {
     Condition::prefix(field, DEVICES.as_bytes())
 }
@@ -61,11 +62,13 @@ fn is_accepting(rule: &Rule) -> bool {
     rule.action == Some(Action::Accept) && !rule.is_partial
 }
 
+/// Whether this is one of the two rules that [`admit_containers`] adds.
 fn is_forward_exception(rule: &Rule) -> bool {
     let directions = [Field::Interface, Field::OutputInterface];
     is_accepting(rule) && directions.iter().any(|field| rule.conditions == [of_containers(*field)])
 }
 
+/// Whether this is the rule that [`admit_dns`] adds.
 fn is_dns_exception(rule: &Rule) -> bool {
     is_accepting(rule)
         && rule.conditions.contains(&of_containers(Field::Interface))
@@ -143,8 +146,12 @@ pub(crate) fn admit_dns(filter: &Netlink, listener: SocketAddrV4) -> Result<(), 
 
 /// Removes the agents' rules from the chains of other programs.
 pub(crate) fn remove_exceptions(filter: &Netlink) -> Result<(), Errno> {
-    let remove = |chain: &Chain, is_own: fn(&Rule) -> bool| {
-        if chain.rules().iter().any(is_own) { without(chain, is_own).commit(filter) } else { Ok(()) }
+    let remove = |chain: &Chain, is_exception: fn(&Rule) -> bool| {
+        if chain.rules().iter().any(is_exception) {
+            without(chain, is_exception).commit(filter)
+        } else {
+            Ok(())
+        }
     };
     for chain in Chain::read_all(filter, Hook::Forward)?.iter().filter(|chain| chain.is_of_iptables()) {
         remove(chain, is_forward_exception)?;

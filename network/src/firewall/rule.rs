@@ -83,6 +83,7 @@ impl Condition {
 }
 
 impl Action {
+    /// `None` for `continue`, which decides nothing. A `goto` is treated as a jump.
     fn of(verdict: RawVerdict) -> Option<Action> {
         match verdict {
             RawVerdict::Continue => None,
@@ -135,10 +136,12 @@ impl Rule {
     }
 }
 
+/// Reads the attribute `kind` as a big-endian number.
 fn number(data: &[u8], kind: u16) -> Option<u32> {
     find(data, kind)?.first_chunk().copied().map(u32::from_be_bytes)
 }
 
+/// The bytes of the `NFTA_DATA_VALUE` nested in the attribute `kind`.
 fn value(data: &[u8], kind: u16) -> Option<&[u8]> {
     find(find(data, kind)?, NFTA_DATA_VALUE)
 }
@@ -150,19 +153,21 @@ fn payload_start(data: &[u8]) -> Option<(u32, u32)> {
 
 /// Its methods return `None` for what isn't understood.
 impl Decoder<'_> {
+    /// Decodes one expression into the rule. Returns `None` if it isn't understood, which makes the rule partial.
     fn read(&mut self, name: &str, data: &[u8]) -> Option<()> {
         match name {
             "counter" | "log" => {}
             "meta" | "payload" | "ct" => self.loaded = self.load(name, data)?,
             "bitwise" => {
                 let mask = value(data, NFTA_BITWISE_MASK)?;
+                // Only a plain mask is understood, which has an XOR of zero.
                 value(data, NFTA_BITWISE_XOR).filter(|xor| xor.iter().all(|byte| *byte == 0))?;
                 match &mut self.loaded {
                     Loaded::Field(field, bits) => {
                         *bits &= field.pad(mask, 0);
-                        // Only a prefix gives a range.
-                        let rest = field.pad(&[], 0xff) & !*bits;
-                        (rest & rest.wrapping_add(1) == 0).then_some(())?;
+                        // Only a prefix mask gives a range: the cleared bits must be the lowest ones, a number 2^n - 1.
+                        let cleared_bits = field.pad(&[], 0xff) & !*bits;
+                        (cleared_bits & cleared_bits.wrapping_add(1) == 0).then_some(())?;
                     }
                     Loaded::State(bits) => *bits &= native(mask)?,
                     _ => {}
@@ -191,6 +196,8 @@ impl Decoder<'_> {
         Some(())
     }
 
+    /// Decodes an expression that loads a register, and notes whether it concerns the port or the client.
+    /// Returns the new content of register 1, or `None` for an unknown value or another register.
     fn load(&mut self, name: &str, data: &[u8]) -> Option<Loaded> {
         let loaded = self.identify(name, data);
         let is_mac = name == "payload" && payload_start(data) == Some(payload::MAC_SOURCE.start());
@@ -206,6 +213,7 @@ impl Decoder<'_> {
         if number(data, register) == Some(NFT_REG_1) { loaded } else { None }
     }
 
+    /// What a `ct`, `meta` or `payload` expression loads, if that is understood. A field starts with all its bits unmasked.
     fn identify(&self, name: &str, data: &[u8]) -> Option<Loaded> {
         let field = match name {
             "ct" => match number(data, NFTA_CT_KEY)? {
@@ -247,11 +255,13 @@ impl Decoder<'_> {
                 let max = field.pad(&[], 0xff);
                 let first = field.pad(bytes, 0);
                 let last = field.pad(bytes, 0xff) | (max & !bits);
+                // `!=`, `<` and `>` are stored as the negations of `==`, `>=` and `<=`.
                 let range = match operator {
                     NFT_CMP_EQ | NFT_CMP_NEQ => (first, last),
                     NFT_CMP_LT | NFT_CMP_GTE => (first, max),
                     _ => (0, last),
                 };
+                // In an `inet` table, this tells how to read the payload offsets that follow.
                 if field == Field::Family && operator == NFT_CMP_EQ {
                     self.family = *bytes.first()?;
                 }
@@ -287,6 +297,7 @@ impl Decoder<'_> {
         }
         let elements = (self.read_set)(&text(find(data, NFTA_LOOKUP_SET)?));
         if is_map {
+            // The branches carry the conditions. The rule itself counts as partial, hence `None`.
             self.rule.action = Some(Action::Map(self.branches(&elements)));
             return None;
         }
@@ -313,6 +324,7 @@ impl Decoder<'_> {
         let branch = |element: &RawElement| {
             let action = Action::of(element.verdict.clone()?);
             let mut rule = Rule { action, expressions: Vec::new(), ..self.rule.clone() };
+            // The catch-all element has an empty key.
             match (self.loaded, self.key_field(elements)) {
                 _ if element.key.is_empty() => {
                     rule.names_port = false;
@@ -328,13 +340,14 @@ impl Decoder<'_> {
             Some(rule)
         };
         // The catch-all element sorts first, and applies last.
-        let mut all: Vec<Rule> = elements.iter().rev().filter_map(branch).collect();
-        all.dedup();
-        all
+        let mut rules: Vec<Rule> = elements.iter().rev().filter_map(branch).collect();
+        rules.dedup();
+        rules
     }
 
     /// Reads a match of iptables. `info` is its C struct, such as `xt_tcp`.
     fn read_extension(&mut self, name: &str, info: &[u8]) -> Option<()> {
+        // `list` is the byte offset of an array of ports; a range is an array of two.
         let u16_at = |at: usize| Some(u128::from(u16::from_ne_bytes(*info.get(at..)?.first_chunk()?)));
         let port = |list: usize, index: usize| u16_at(list + index * size_of::<u16>());
         let range = |list: usize| port(list, 0).zip(port(list, 1));
@@ -360,6 +373,7 @@ impl Decoder<'_> {
                 let mut ranges = Vec::new();
                 let mut index = 0;
                 while index < usize::from(*info.get(multiport::COUNT)?) {
+                    // The flag is 1 if the next port ends a range, and 0 for a single port.
                     let last = index + usize::from(*info.get(multiport::STARTS_RANGE + index)?);
                     ranges.push((port(multiport::PORTS, index)?, port(multiport::PORTS, last)?));
                     index = last + 1;
@@ -388,6 +402,7 @@ impl Decoder<'_> {
 /// The inclusive range of values that a set element matches. In an interval set, it ends before the next key.
 fn range_of(field: Field, element: &RawElement, sorted: &[RawElement]) -> (u128, u128) {
     let first = field.pad(&element.key, 0);
+    // A set without interval ends has single values, and the catch-all's empty key pads to the full range.
     if element.key.is_empty() || sorted.iter().all(|other| other.is_member) {
         return (first, field.pad(&element.key, 0xff));
     }

@@ -58,6 +58,7 @@ impl OpenPort {
 }
 
 impl ClusterAddresses {
+    /// Merges a snapshot or a delta from the master. Teams and VIP range change only with a message that lists teams.
     pub(super) fn apply(&mut self, message: link::Isolation) {
         if !message.teams.is_empty() {
             self.teams = message.teams.into_iter().collect();

@@ -101,22 +101,24 @@ impl State {
         (is_isolated || self.held.contains(container)).then_some(team)
     }
 
-    /// Holds the containers that restored grants would release, until a policy isolates them again.
+    /// Takes in new grants. If they come from a restored backup and lack a container's policy, the container stays isolated
+    /// (`held`) until a policy covers it again.
     fn observe(&mut self, grants: &Arc<AccessRecord>) {
         let is_unreadable = grants.rows.is_empty() && grants.version == 0;
         if Arc::ptr_eq(&self.grants, grants) || is_unreadable {
             return;
         }
-        let before = std::mem::replace(&mut self.grants, grants.clone());
+        let previous = std::mem::replace(&mut self.grants, grants.clone());
         for (container, path) in &self.paths {
             if is_isolated(grants, path) {
                 self.held.remove(container);
-            } else if grants.rewinds(&before) && is_isolated(&before, path) {
+            } else if grants.rewinds(&previous) && is_isolated(&previous, path) {
                 self.held.insert(container.clone());
             }
         }
     }
 
+    /// One warning for each team whose containers are isolated only by a policy that a restore has lost.
     fn problems(&self) -> Vec<Problem> {
         let paths = self.held.iter().filter_map(|container| self.paths.get(container));
         let teams: BTreeSet<String> = paths.map(|path| path.top_level().to_string()).collect();
@@ -163,6 +165,7 @@ impl Isolation {
         }
     }
 
+    /// The current grants. As a side effect, updates which containers a lost policy still isolates.
     fn grants(&self) -> Arc<AccessRecord> {
         // Read with the lock, so that older grants never follow newer ones.
         let mut state = lock(&self.state);
@@ -198,7 +201,7 @@ impl Isolation {
         lock(&self.state).paths.keys().cloned().collect()
     }
 
-    /// Applies a message of the master soon.
+    /// Stores a message of the master, and wakes the task that rewrites the rules.
     pub(crate) fn receive(&self, message: link::Isolation) {
         lock(&self.state).cluster.apply(message);
         self.changes.send_replace(());
@@ -219,6 +222,7 @@ impl Isolation {
         self.rules_of_teams(teams)
     }
 
+    /// The rules for these containers, by team: the master's data, plus local addresses to block and name servers to allow.
     fn rules_of_teams(&self, teams: BTreeMap<String, BTreeSet<Ipv4Addr>>) -> Result<IsolationRules, Error> {
         if teams.is_empty() {
             return Ok(IsolationRules::default());
@@ -282,6 +286,7 @@ impl Isolation {
         Ok(())
     }
 
+    /// Reports lost policies as problems, and records the containers that they still isolate if those have changed.
     fn save_held(&self) -> Result<(), Error> {
         let state = lock(&self.state);
         serving::problems::set("lost policies", state.problems());
@@ -343,6 +348,7 @@ impl Isolation {
     /// Where the policy is set that isolates a container, and what the container may reach. Blocks.
     pub(crate) fn filter_of(&self, container: &ContainerId) -> Option<(Path, EgressFilter)> {
         let path = lock(&self.state).paths.get(container)?.clone();
+        // The check fails exactly for an isolated container, and its error has the path of the policy.
         let violation = self.grants().restrictions_at(&path)?.require(Rule::ClusterAccess, "").err()?;
         Some((violation.path, self.filter_at(&path).ok()?))
     }

@@ -30,15 +30,16 @@ pub(super) fn write_routed(
         // Adding the existing chain again keeps the transaction non-empty: older kernels don't answer an empty one.
         Some(_) => transaction.chain("refuse"),
     }
-    let nothing = IsolationRules::default();
-    let before = before.unwrap_or(&nothing);
+    let no_rules = IsolationRules::default();
+    let before = before.unwrap_or(&no_rules);
     let address_key = |address: Ipv4Addr| address.octets();
     transaction.update_set("hosts", &before.hosts, &after.hosts, address_key);
     transaction.update_set("open", &before.open, &after.open, service_key);
     transaction.update_set("interfaces", &containers(before), &containers(after), interface_key);
+    // A team's sets are named by its position. In a new table, each team is compared with an empty one.
     let new_team = IsolatedTeam::default();
-    let former = before.teams.values().chain(std::iter::repeat(&new_team));
-    for (number, (new, old)) in after.teams.values().zip(former).enumerate() {
+    let old_teams = before.teams.values().chain(std::iter::repeat(&new_team));
+    for (number, (new, old)) in after.teams.values().zip(old_teams).enumerate() {
         transaction.update_set(
             &format!("containers-{number}"),
             &old.containers,
@@ -50,6 +51,8 @@ pub(super) fn write_routed(
     transaction.commit(filter)
 }
 
+/// Creates the chains and empty sets. `egress` sends a team's packets to `team-N`, which accepts open ports and passes
+/// the rest to `outside` (all but the cluster is allowed) or to `refuse`.
 fn create_routed(transaction: &mut Transaction<'_>, subnet: Option<Subnet>, rules: &IsolationRules) {
     transaction.create_table();
     transaction.set("hosts", &[Part::Ipv4Address], &[]);
@@ -88,8 +91,8 @@ fn create_routed(transaction: &mut Transaction<'_>, subnet: Option<Subnet>, rule
         for set in ["open", &open] {
             transaction.rule(&chain, |rule| rule.family(IPV4).sent_to_service(set).end(Verdict::Accept));
         }
-        let rest = if team.reaches_outside { "outside" } else { "refuse" };
-        transaction.rule(&chain, |rule| rule.end(Verdict::Goto(rest)));
+        let next_chain = if team.reaches_outside { "outside" } else { "refuse" };
+        transaction.rule(&chain, |rule| rule.end(Verdict::Goto(next_chain)));
         transaction.rule("egress", |rule| {
             rule.sent_by_container().sent_by_any(&containers).end(Verdict::Goto(&chain));
         });
@@ -123,6 +126,7 @@ pub(super) fn write_switched(
     transaction.commit(filter)
 }
 
+/// Creates the chains and empty sets. An isolated interface may send only ARP, and IPv4 from its own address.
 fn create_switched(transaction: &mut Transaction<'_>, subnet: Subnet) {
     transaction.create_table();
     transaction.set("interfaces", &[Part::InterfaceName], &[]);

@@ -101,11 +101,11 @@ impl IsolationTable {
         Self { name, written: None }
     }
 
-    /// Writes what has changed, or what another program has removed. `open` opens a socket in the namespace. `subnet` is
+    /// Writes what has changed, or what another program has removed. `open_socket` works in the namespace. `subnet` is
     /// that of an overlay network.
     pub(crate) fn write(
         &mut self,
-        open: impl FnOnce() -> Result<Netlink, Error>,
+        open_socket: impl FnOnce() -> Result<Netlink, Error>,
         subnet: Option<Subnet>,
         rules: IsolationRules,
     ) -> Result<(), Error> {
@@ -113,20 +113,21 @@ impl IsolationTable {
         if rules.teams.is_empty() && is_table_absent {
             return Ok(());
         }
-        let handle = self.change(&open()?, subnet, &rules).map_err(Error::of(
+        let handle = self.change(&open_socket()?, subnet, &rules).map_err(Error::of(
             "write the rules of network isolation, which need nftables with the families inet and bridge",
         ))?;
         self.written = Some(Written { rules, handle, subnet });
         Ok(())
     }
 
-    /// Returns the handle of the table, if there is one.
+    /// Brings the kernel's tables in line with `rules`, or deletes them if there are no teams. Returns the resulting handle.
     fn change(
         &mut self,
         filter: &Netlink,
         subnet: Option<Subnet>,
         rules: &IsolationRules,
     ) -> Result<Option<u64>, Errno> {
+        // `take` leaves the state unknown after an error, so that the next call rewrites everything.
         let before = self.written.take().filter(|before| before.subnet == subnet);
         let current_handle = nftables::table_handle(filter, INET, &self.name)?;
         if rules.teams.is_empty() {

@@ -26,6 +26,7 @@ pub(crate) fn forget_udp(filter: &Netlink, ports: &[u16]) -> Result<(), Errno> {
     if ports.is_empty() {
         return Ok(());
     }
+    // Collect the address family (a message's first byte) and the original tuple of each flow.
     let stale = filter.dump(
         GET,
         &header(NFPROTO_UNSPEC),
@@ -40,8 +41,8 @@ pub(crate) fn forget_udp(filter: &Netlink, ports: &[u16]) -> Result<(), Errno> {
     forget(filter, stale)
 }
 
-/// Removes tracked IPv4 connections, by the receiver that their client addressed and the one that they have. The next
-/// packet begins a new connection. A TCP connection is reset then. `only_redirected` saves reading those without DNAT.
+/// Removes tracked IPv4 connections for which `is_stale(destination before DNAT, destination after DNAT)` holds. The next
+/// packet begins a new connection, which resets one of TCP. `only_redirected` saves reading those without DNAT.
 pub(crate) fn forget_stale(
     filter: &Netlink,
     only_redirected: bool,
@@ -110,6 +111,7 @@ fn end(tuple: &[u8], [ipv4, ipv6, port]: [u16; 3]) -> Option<End> {
 
 /// Whether the address belongs to this host.
 pub(crate) fn is_own(address: IpAddr) -> bool {
+    // Binding succeeds only for a local address.
     UdpSocket::bind((address, 0)).is_ok()
 }
 

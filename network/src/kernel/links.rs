@@ -69,6 +69,7 @@ pub(crate) fn in_ipv6(address: Ipv4Addr) -> Ipv6Addr {
 
 /// The header of messages about an interface, which is activated with the flag [`UP`].
 pub(crate) fn link_header(index: u32, flags: u32) -> [u8; 16] {
+    // `ifinfomsg`: family and type, the index, the flags, and the mask of flags to change.
     let mut header = [0; 16];
     header[4..8].copy_from_slice(&index.to_ne_bytes());
     header[8..12].copy_from_slice(&flags.to_ne_bytes());
@@ -100,6 +101,7 @@ impl Device {
         }
     }
 
+    /// Parses a link message: a 16-byte `ifinfomsg` with the index at byte 4 and the flags at byte 8, then attributes.
     fn read(message: &[u8]) -> Option<Self> {
         let attributes = message.get(16..)?;
         let number = |kind| find(attributes, kind).and_then(native).unwrap_or(0);
@@ -212,7 +214,7 @@ pub(crate) fn set_sysctl(family: &str, device: &str, name: &str, value: &str) ->
     fs::write(&path, value).map_err(|error| io::Error::new(error.kind(), format!("{path}: {error}")))
 }
 
-/// The same for a setting that older kernels, or those without IPv6, don't have.
+/// Like [`set_sysctl`], but ignores a setting that the kernel lacks because it is older or has no IPv6.
 pub(crate) fn set_optional_sysctl(family: &str, device: &str, name: &str, value: &str) -> io::Result<()> {
     match set_sysctl(family, device, name, value) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -222,6 +224,7 @@ pub(crate) fn set_optional_sysctl(family: &str, device: &str, name: &str, value:
 
 /// The address family, and the prefix length of a single address.
 pub(super) fn family(address: IpAddr) -> (u8, u8) {
+    // 10 is `AF_INET6`.
     if address.is_ipv4() { (IPV4, 32) } else { (10, 128) }
 }
 
@@ -240,6 +243,7 @@ pub(crate) fn remove_from_loopback(host: &Netlink, address: Ipv4Addr) -> Result<
 fn change_loopback(host: &Netlink, kind: u16, flags: u16, address: Ipv4Addr) -> Result<(), Errno> {
     let header = address_header([IPV4, 32, NO_DAD, SCOPE_HOST], LOOPBACK);
     let address = address.into();
+    // Attribute 2 is `IFA_LOCAL`, and 1 is `IFA_ADDRESS`.
     host.request_one(kind, flags, &header, |to| _ = to.address(2, address).address(1, address)).map(drop)
 }
 
@@ -247,9 +251,11 @@ fn change_loopback(host: &Netlink, kind: u16, flags: u16, address: Ipv4Addr) -> 
 pub(crate) fn add_address(batch: &mut Batch, index: u32, address: IpAddr) {
     let (family, length) = family(address);
     let header = address_header([family, length, NO_DAD, 0], index);
+    // Attribute 2 is `IFA_LOCAL`, and 1 is `IFA_ADDRESS`.
     batch.add(NEW_ADDRESS, CREATE, &header, |to| _ = to.address(2, address).address(1, address));
 }
 
+/// An `ifaddrmsg`. `start` holds the family, prefix length, flags and scope.
 fn address_header(start: [u8; 4], index: u32) -> Vec<u8> {
     [start, index.to_ne_bytes()].concat()
 }
@@ -275,6 +281,7 @@ pub(crate) struct Address {
 /// The IPv4 addresses of all interfaces.
 pub(crate) fn addresses(socket: &Netlink) -> Result<Vec<Address>, Errno> {
     let read = |message: &[u8]| {
+        // An 8-byte `ifaddrmsg` has the prefix length at byte 1 and the index at byte 4. Attribute 2 is `IFA_LOCAL`.
         let address = Ipv4Addr::from(*find(message.get(8..)?, 2)?.first_chunk::<4>()?);
         Some(Address { index: native(&message[4..])?, address, prefix: message[1] })
     };
@@ -288,22 +295,25 @@ pub(crate) fn interface_of(socket: &Netlink, address: Ipv4Addr) -> Result<Option
 
 pub(crate) fn remove_address(batch: &mut Batch, address: Address) {
     let header = address_header([IPV4, address.prefix, 0, 0], address.index);
+    // Attribute 2 is `IFA_LOCAL`.
     batch.add(DELETE_ADDRESS, 0, &header, |to| _ = to.bytes(2, &address.address.octets()));
 }
 
 /// Adds a permanent entry for the MAC address of a neighbour.
 pub(crate) fn add_neighbour(batch: &mut Batch, index: u32, address: IpAddr, mac: [u8; 6]) {
     let header = neighbour_header(family(address).0, index, 0);
+    // Attribute 1 is `NDA_DST`, and 2 is `NDA_LLADDR`.
     batch.add(NEW_NEIGHBOUR, CREATE | REPLACE, &header, |to| _ = to.address(1, address).bytes(2, &mac));
 }
 
 /// Removes the entry of a neighbour, if it exists.
 pub(crate) fn remove_neighbour(socket: &Netlink, index: u32, address: IpAddr) -> Result<(), Errno> {
     let header = neighbour_header(family(address).0, index, 0);
+    // Attribute 1 is `NDA_DST`.
     ignore(Errno::NOENT, socket.request_one(DELETE_NEIGHBOUR, 0, &header, |to| _ = to.address(1, address)))
 }
 
-/// The header of messages about a permanent entry.
+/// The `ndmsg` of a permanent neighbour entry: family with padding, interface index, state, flags and type.
 pub(crate) fn neighbour_header(family: u8, index: u32, flags: u8) -> Vec<u8> {
     [&[family, 0, 0, 0][..], &index.to_ne_bytes(), &PERMANENT.to_ne_bytes(), &[flags, 0]].concat()
 }

@@ -62,6 +62,7 @@ impl Batch {
         body: impl FnOnce(&mut Attributes<'_>),
     ) {
         let start = self.bytes.len();
+        // `nlmsghdr`: length (filled in below), type, flags, sequence number counted from 1, and port id.
         self.starts.push(start);
         self.bytes.extend([0; 4]);
         self.bytes.extend(kind.to_ne_bytes());
@@ -77,6 +78,7 @@ impl Batch {
     /// Requests an acknowledgement of this message, counted from 1; errors are reported without.
     fn acknowledge(&mut self, number: usize) {
         if let Some(start) = number.checked_sub(1).and_then(|at| self.starts.get(at)) {
+            // The flags are bytes 6 and 7 of the `nlmsghdr`.
             let flags = start + 6..start + 8;
             let changed = u16_at(&self.bytes, flags.start).unwrap_or_default() | ACK;
             self.bytes[flags].copy_from_slice(&changed.to_ne_bytes());
@@ -127,6 +129,7 @@ impl Attributes<'_> {
         self.within(kind | NESTED, |to| body(&mut Attributes(to)))
     }
 
+    /// Writes an attribute: its length, its type, what `body` appends, and padding to four bytes, which the length excludes.
     fn within(&mut self, kind: u16, body: impl FnOnce(&mut Vec<u8>)) -> &mut Self {
         let start = self.0.len();
         self.0.extend([0; 2]);
@@ -163,6 +166,7 @@ impl Netlink {
 
     fn new(protocol: Option<rustix::net::Protocol>) -> Result<Self, Errno> {
         let socket = socket_with(AddressFamily::NETLINK, SocketType::RAW, SocketFlags::CLOEXEC, protocol)?;
+        // Port id 0 is the kernel.
         connect(&socket, &SocketAddrNetlink::new(0, 0))?;
         set_socket_timeout(&socket, Timeout::Recv, Some(RESPONSE_TIMEOUT))?;
         Ok(Self(socket))
@@ -196,7 +200,7 @@ impl Netlink {
     /// Sends a transaction, which is applied completely or not at all. Its first message opens it, its last one closes
     /// it.
     pub(crate) fn commit(&self, mut batch: Batch) -> Result<(), Errno> {
-        // Before Linux 6.10 the closing message is not acknowledged.
+        // Before Linux 6.10 the closing message is not acknowledged, so wait for the one before it.
         let last = batch.starts.len().saturating_sub(1);
         batch.acknowledge(last);
         self.exchange(&batch, last, true).map(drop)
@@ -249,14 +253,14 @@ impl Netlink {
         for _ in 0..MAX_TRIES {
             let mut batch = Batch::default();
             batch.add(kind, DUMP, header, &attributes);
-            if let Some(found) = self.list(&batch, &mut pick)? {
-                return Ok(found);
+            if let Some(objects) = self.list(&batch, &mut pick)? {
+                return Ok(objects);
             }
         }
         Err(Errno::AGAIN)
     }
 
-    /// `None` when the list has changed while it was sent.
+    /// Sends a dump request once, and collects the results of `pick`. `None` when the list has changed while it was sent.
     fn list<T>(
         &self,
         request: &Batch,
@@ -264,15 +268,15 @@ impl Netlink {
     ) -> Result<Option<Vec<T>>, Errno> {
         send(&self.0, &request.bytes, SendFlags::empty())?;
         let mut buffer = vec![0_u8; BUFFER];
-        let mut found = Vec::new();
+        let mut objects = Vec::new();
         let mut interrupted = false;
         loop {
             let length = self.receive(&mut buffer, RecvFlags::empty())?;
             for message in messages(&buffer[..length]) {
                 interrupted |= message.flags & INTERRUPTED != 0;
                 match message.outcome() {
-                    None => found.extend(pick(message.body)),
-                    Some(Ok(())) => return Ok((!interrupted).then_some(found)),
+                    None => objects.extend(pick(message.body)),
+                    Some(Ok(())) => return Ok((!interrupted).then_some(objects)),
                     Some(Err(errno)) => return Err(errno),
                 }
             }
@@ -315,6 +319,7 @@ impl Message<'_> {
     }
 }
 
+/// Splits a datagram into messages. Each has a 16-byte `nlmsghdr` (length, type, flags, sequence number, port id).
 fn messages(mut rest: &[u8]) -> impl Iterator<Item = Message<'_>> {
     std::iter::from_fn(move || {
         let length = u32::from_ne_bytes(*rest.first_chunk()?) as usize;
@@ -345,8 +350,8 @@ pub(crate) fn attributes(mut rest: &[u8]) -> impl Iterator<Item = (u16, &[u8])> 
 }
 
 /// The content of the first attribute of a type.
-pub(crate) fn find(all: &[u8], kind: u16) -> Option<&[u8]> {
-    attributes(all).find(|(found, _)| *found == kind).map(|(_, value)| value)
+pub(crate) fn find(encoded: &[u8], kind: u16) -> Option<&[u8]> {
+    attributes(encoded).find(|(found, _)| *found == kind).map(|(_, value)| value)
 }
 
 /// Reads a number in native byte order, as rtnetlink sends it.

@@ -57,6 +57,8 @@ impl Route {
 
 /// All IPv4 routes except those through the interfaces of containers.
 pub(crate) fn all(socket: &Netlink) -> Result<Vec<Route>, Errno> {
+    // A 12-byte `rtmsg` has the prefix length at byte 1, the table at 4 and the protocol at 5.
+    // Attributes: 1 is `RTA_DST`, 4 `RTA_OIF`, 5 `RTA_GATEWAY`, 6 `RTA_PRIORITY`.
     let header = [IPV4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let mut routes = socket.dump(
         GET_ROUTE,
@@ -101,8 +103,10 @@ pub(crate) fn outside_mtu(socket: &Netlink, routes: &[Route]) -> Option<u32> {
 pub(crate) fn add(batch: &mut Batch, index: u32, to: Option<IpAddr>, gateway: Option<IpAddr>) {
     let (family, length) = to.or(gateway).map(family).unwrap_or_default();
     let scope = if gateway.is_some() { 0 } else { SCOPE_LINK };
+    // `rtmsg`: family, destination and source prefix lengths, TOS, table, protocol, scope, type, flags.
     let header =
         [family, if to.is_some() { length } else { 0 }, 0, 0, MAIN, PROTOCOL, scope, UNICAST, 0, 0, 0, 0];
+    // Attributes: 1 is `RTA_DST`, 5 `RTA_GATEWAY`, 4 `RTA_OIF`.
     batch.add(NEW_ROUTE, CREATE | EXCLUSIVE, &header, |route| {
         if let Some(to) = to {
             route.address(1, to);
@@ -146,6 +150,7 @@ pub(crate) fn remove_vip_routes(socket: &Netlink) -> Result<(), Errno> {
     Ok(())
 }
 
+/// Adds or deletes the route of a VIP range to the loopback interface, depending on the message type `kind`.
 fn change_vip_route(
     socket: &Netlink,
     kind: u16,
@@ -154,6 +159,7 @@ fn change_vip_route(
     source: Option<Ipv4Addr>,
 ) -> Result<(), Errno> {
     let header = [IPV4, range.prefix(), 0, 0, MAIN, PROTOCOL, SCOPE_LINK, UNICAST, 0, 0, 0, 0];
+    // Attributes: 1 is `RTA_DST`, 4 `RTA_OIF`, 7 `RTA_PREFSRC`.
     socket.request_one(kind, flags, &header, |route| {
         route.address(1, range.network().into()).native(4, LOOPBACK);
         if let Some(source) = source {
@@ -178,6 +184,7 @@ pub(crate) fn release(socket: &Netlink, range: Subnet, ipv6: bool) -> Result<(),
     ignore(Errno::SRCH, change(socket, DELETE_ROUTE, 0, range, ipv6))
 }
 
+/// Adds or deletes the `unreachable` route of a range. Its IPv6 form has the IPv4 range in the last 32 bits.
 fn change(socket: &Netlink, kind: u16, flags: u16, range: Subnet, ipv6: bool) -> Result<(), Errno> {
     let first = range.network();
     let (family, length, to) = if ipv6 {
@@ -185,7 +192,7 @@ fn change(socket: &Netlink, kind: u16, flags: u16, range: Subnet, ipv6: bool) ->
     } else {
         (IPV4, range.prefix(), IpAddr::V4(first))
     };
-    // Universe scope.
+    // An `rtmsg` with scope 0 (universe). Attribute 1 is `RTA_DST`.
     let header = [family, length, 0, 0, MAIN, PROTOCOL, 0, UNREACHABLE, 0, 0, 0, 0];
     socket.request_one(kind, flags, &header, |route| _ = route.address(1, to)).map(drop)
 }

@@ -32,7 +32,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limits of a network's own container, which has a single process that sleeps.
 const MEMORY_LIMIT: u64 = 32 << 20;
 const MAX_PROCESSES: u64 = 8;
-/// For messages.
+/// Context of errors while removing a network's own container.
 const REMOVE: &str = "can't remove its container";
 
 /// Whether a container holds the namespace of an overlay network, and belongs to no task or API call.
@@ -41,6 +41,7 @@ pub fn is_overlay_container(container: &ContainerId) -> bool {
     vni_of(container).is_some()
 }
 
+/// The VNI in an id such as `network-7`. Other spellings of the number, such as `007` or `+7`, don't count.
 fn vni_of(container: &ContainerId) -> Option<u32> {
     let vni = container.as_str().strip_prefix(PREFIX)?;
     vni.parse().ok().filter(|number: &u32| number.to_string() == vni)
@@ -80,6 +81,7 @@ impl Overlay {
     pub(crate) fn recover(&self) {
         let running = self.runtime.containers().into_iter().map(|id| ContainerId::new(id.as_str()));
         for vni in running.chain(self.bridge.containers()).filter_map(|id| vni_of(&id)) {
+            // The relay is not a network: if it were marked as existing, it would be removed as unused.
             lock(&self.devices_of(vni)).exists = vni != RELAY;
         }
     }
@@ -111,9 +113,9 @@ impl Overlay {
         let devices = self.devices_of(network.vni);
         let mut devices = lock(&devices);
         let connect = |open: &OpenNetwork| {
-            let made = open.switch.connect(network, open.mtu, &interface, namespace, container.as_str());
-            // A former container with this address may have left something.
-            made.map(|()| open.address).inspect_err(|_| disconnect(open, &interface))
+            let connected = open.switch.connect(network, open.mtu, &interface, namespace, container.as_str());
+            // After a failure, remove the interface and its ports: a former container with this address may have left them.
+            connected.map(|()| open.address).inspect_err(|_| disconnect(open, &interface))
         };
         let starting = Some((container, interface.address));
         // Fast path: isolate and connect. The network is repaired only if it isn't open yet, or the connection fails.
@@ -166,8 +168,8 @@ impl Overlay {
 
     /// Removes networks without containers that the agent has left. Blocks.
     pub(super) fn remove_unused_devices(&self, joined: &[OverlayNetwork]) -> Result<(), Error> {
-        let all = lock(&self.devices).clone();
-        for (vni, devices) in all {
+        let devices_by_vni = lock(&self.devices).clone();
+        for (vni, devices) in devices_by_vni {
             let mut devices = lock(&devices);
             if devices.exists
                 && devices.interfaces.is_empty()
@@ -225,6 +227,7 @@ impl Overlay {
     /// Starts the container of a network. One that was killed keeps its address, to which ports of the host lead.
     fn start_container(&self, vni: u32) -> Result<VethNetwork, Error> {
         let id = runtime_id(vni);
+        // Clean up what an earlier container with this id has left.
         self.runtime.destroy(&id).context(REMOVE)?;
         let member = match self.bridge.blocking_get(&container_of(vni)) {
             Some(member) => member,
@@ -291,6 +294,7 @@ pub(super) fn device(position: usize, interface: &Interface) -> Option<OverlayIn
     Some(OverlayInterface { name, address: interface.ipv4()?, is_default_route: position == 0, ports })
 }
 
+/// Removes a container's interface and ports. A failure is only logged.
 fn disconnect(open: &OpenNetwork, interface: &OverlayInterface) {
     if let Err(error) = open.switch.disconnect(interface) {
         // The next repair removes its ports.

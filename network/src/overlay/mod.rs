@@ -78,10 +78,12 @@ impl Overlay {
         connections: Arc<Connections>,
     ) -> Overlay {
         let records = RecordDir::new(config.runtime_dir.join("named_networks"));
-        let last = records.read_all().into_iter().find(|(name, _)| name == ASSIGNMENTS);
-        let last =
-            last.and_then(|(_, bytes)| link::NetworkAssignments::decode(&*bytes).ok()).unwrap_or_default();
+        let last_assignments = records.read_all().into_iter().find(|(name, _)| name == ASSIGNMENTS);
+        let last_assignments = last_assignments
+            .and_then(|(_, bytes)| link::NetworkAssignments::decode(&*bytes).ok())
+            .unwrap_or_default();
         let endpoint = config.address.map(|address| SocketAddrV4::new(address, config.settings.vxlan_port));
+        // Without an IPv4 address the endpoint is a placeholder: `lease` refuses all overlay networks then.
         let mut ipam = Ipam::new(endpoint.unwrap_or(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0)));
         let mut devices: BTreeMap<u32, Arc<Mutex<Devices>>> = BTreeMap::new();
         for (container, connection) in connections.all().iter() {
@@ -93,14 +95,14 @@ impl Overlay {
                 lock(devices.entry(vni).or_default()).interfaces.insert(container.clone(), device);
             }
         }
-        ipam.restore_assignments(&last);
+        ipam.restore_assignments(&last_assignments);
         Overlay {
             config,
             runtime,
             bridge,
             isolation,
             connections,
-            addresses: Mutex::new(Addresses { ipam, last, is_saved: true }),
+            addresses: Mutex::new(Addresses { ipam, last: last_assignments, is_saved: true }),
             changes: watch::Sender::new(()),
             repairs: Notify::new(),
             devices: Mutex::new(devices),
@@ -297,6 +299,7 @@ impl Overlay {
     pub(crate) fn save_assignments(&self) -> Result<(), Error> {
         let _saving = lock(&self.saving);
         let mut addresses = lock(&self.addresses);
+        // Set the flag before writing, so that a change during the write clears it again.
         if std::mem::replace(&mut addresses.is_saved, true) {
             return Ok(());
         }

@@ -38,7 +38,7 @@ const OF_DEVICE: u8 = 2;
 /// The MAC address of entries for unknown receivers.
 const UNKNOWN: [u8; 6] = [0; 6];
 
-/// For messages.
+/// The action that errors about the device name.
 const CREATE_DEVICE: &str = "create a VXLAN device";
 
 /// How long a former device with the same number is waited for: the kernel removes the devices of a namespace after its
@@ -61,15 +61,16 @@ impl Tunnel<'_> {
     pub(super) fn restore(&self, bridge: u32) -> Result<(), Error> {
         let Tunnel { network, inside, mtu, .. } = *self;
         let failed = Error::of(CREATE_DEVICE);
-        let mut found = Device::find(inside, DEVICE).map_err(&failed)?;
-        if found.take_if(|device| !has_settings(device, network)).is_some() {
+        let mut existing = Device::find(inside, DEVICE).map_err(&failed)?;
+        // A device with other settings is replaced.
+        if existing.take_if(|device| !has_settings(device, network)).is_some() {
             links::remove(inside, DEVICE).map_err(&failed)?;
         }
-        if found.is_none() {
+        if existing.is_none() {
             self.create()?;
-            found = Device::find(inside, DEVICE).map_err(&failed)?;
+            existing = Device::find(inside, DEVICE).map_err(&failed)?;
         }
-        let device = found.ok_or(Errno::NODEV).map_err(&failed)?;
+        let device = existing.ok_or(Errno::NODEV).map_err(&failed)?;
         device.restore(inside, mtu, bridge).map_err(|errno| match errno {
             Errno::ADDRINUSE => Error::VxlanPortTaken(network.endpoint.port()),
             _ => failed(errno),
@@ -97,7 +98,9 @@ impl Tunnel<'_> {
                 });
             })
         };
-        match wait_until(REMOVAL_TIMEOUT, || Some(request()).filter(|made| *made != Err(Errno::EXIST))) {
+        // Retry on `EXIST`: the kernel may still be removing a former device with this VNI.
+        match wait_until(REMOVAL_TIMEOUT, || Some(request()).filter(|created| *created != Err(Errno::EXIST)))
+        {
             Some(Ok(_)) => Ok(()),
             Some(Err(Errno::OPNOTSUPP)) => Err(Error::NoDevices("vxlan")),
             Some(Err(errno)) => Err(Error::of(CREATE_DEVICE)(errno)),
@@ -127,15 +130,15 @@ fn has_settings(device: &Device, network: &OverlayNetwork) -> bool {
 
 /// Sends packets for unknown receivers to all other agents of the network.
 fn restore_entries(socket: &Netlink, index: u32, network: &OverlayNetwork) -> Result<(), Errno> {
-    let wanted = others(network);
+    let peers = others(network);
     let entries = entries(socket, index, network.endpoint.port())?;
     let is_unknown = |mac: &[u8]| mac == UNKNOWN;
     let present: BTreeSet<SocketAddrV4> =
         entries.iter().filter(|(mac, _)| is_unknown(mac)).map(|(_, peer)| *peer).collect();
     let header = neighbour_header(BRIDGE, index, OF_DEVICE);
-    if present != wanted {
+    if present != peers {
         // Learned entries are removed as well: an agent that has joined may have a container that another one had before.
-        for (mac, peer) in entries.iter().filter(|(mac, peer)| !(is_unknown(mac) && wanted.contains(peer))) {
+        for (mac, peer) in entries.iter().filter(|(mac, peer)| !(is_unknown(mac) && peers.contains(peer))) {
             // It may have expired meanwhile.
             ignore(
                 Errno::NOENT,
@@ -144,7 +147,7 @@ fn restore_entries(socket: &Netlink, index: u32, network: &OverlayNetwork) -> Re
         }
     }
     let mut batch = Batch::default();
-    for peer in wanted.difference(&present) {
+    for peer in peers.difference(&present) {
         batch.add(NEW_NEIGHBOUR, CREATE | APPEND, &header, |to| write_entry(to, &UNKNOWN, *peer));
     }
     socket.request(batch).map(drop)
@@ -159,6 +162,7 @@ fn entries(socket: &Netlink, index: u32, own_port: u16) -> Result<Vec<(Vec<u8>, 
         &header,
         |_| (),
         |message| {
+            // A 12-byte `ndmsg` has the index at byte 4. Attributes: 1 is `NDA_DST`, 2 `NDA_LLADDR`, 6 `NDA_PORT`.
             let attributes = message.get(12..)?;
             // Entries of the bridge have no address.
             let address = find(attributes, 1)?.first_chunk::<4>()?;

@@ -26,7 +26,8 @@ pub(super) fn before_nat(chain: &[Decision], targets: &[PortMapping]) -> Vec<Dec
         .collect()
 }
 
-/// None if the decision concerns no mapping of this protocol.
+/// Replaces a decision's port condition by the host ports of the mappings that it concerns at either end. `None` if it
+/// concerns no mapping of this protocol, or depends on the destination address.
 fn rewrite(decision: &Decision, protocol: Protocol, targets: &[PortMapping]) -> Option<Decision> {
     let device = Field::OutputInterface.pad(device_name(Ipv4Addr::UNSPECIFIED).as_bytes(), 0);
     let number = u128::from(protocol.number());

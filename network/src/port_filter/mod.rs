@@ -49,15 +49,16 @@ impl ContainerPorts {
     /// None without ports. A label can restrict only the container's own ports.
     pub(crate) fn new(ports: &[PortMapping], labels: Option<&v1::Labels>) -> Option<ContainerPorts> {
         let mapped: Ports = ports.iter().map(|port| (port.protocol, port.host_port)).collect();
-        let listed = |key: &str| -> Ports {
+        // A label's value is a comma-separated list of host ports.
+        let ports_in_label = |key: &str| -> Ports {
             let labels = labels.into_iter().flat_map(|all| &all.labels).filter(|label| label.key == key);
             let words = labels.flat_map(|label| label.value().split(','));
             let numbers: BTreeSet<u16> = words.filter_map(|word| word.trim().parse().ok()).collect();
             mapped.iter().copied().filter(|(_, port)| numbers.contains(port)).collect()
         };
-        let internal = listed(INTERNAL_PORTS_LABEL);
-        let unpublished = listed(FIREWALLED_PORTS_LABEL);
-        let local = listed(LOCAL_PORTS_LABEL);
+        let internal = ports_in_label(INTERNAL_PORTS_LABEL);
+        let unpublished = ports_in_label(FIREWALLED_PORTS_LABEL);
+        let local = ports_in_label(LOCAL_PORTS_LABEL);
         (!ports.is_empty()).then(|| ContainerPorts {
             mapped,
             internal,
@@ -138,6 +139,7 @@ impl PortFilter {
         lock(&self.state).containers.keys().cloned().collect()
     }
 
+    /// Updates the addresses of the cluster's hosts, for the next [`maintain`](Self::maintain).
     pub(crate) fn receive(&self, message: &link::ClusterHosts) {
         let mut hosts = lock(&self.hosts);
         let hosts = hosts.get_or_insert_default();
@@ -151,8 +153,8 @@ impl PortFilter {
     }
 
     /// Writes what has changed, or what another program has removed. `mapped` adds the ports of containers that
-    /// earlier versions have started, and `local` the addresses of containers in CNI networks. Blocks.
-    pub(crate) fn maintain(&self, mapped: Ports, local: Vec<Ipv4Addr>) -> Result<(), Error> {
+    /// earlier versions have started, and `cni_addresses` are those of containers in CNI networks. Blocks.
+    pub(crate) fn maintain(&self, mapped: Ports, cni_addresses: Vec<Ipv4Addr>) -> Result<(), Error> {
         let mut state = lock(&self.state);
         let hosts = lock(&self.hosts).clone();
         let settings = &self.config.settings;
@@ -161,14 +163,14 @@ impl PortFilter {
         rules.mapped.extend(&rules.published);
         rules.local.extend(state.containers.values().flat_map(|ports| &ports.local));
         rules.mapped.extend(state.containers.values().flat_map(|ports| &ports.mapped));
-        // Masters of earlier versions send no hosts, and those of a cluster on IPv6 are unknown.
+        // Restrict internal ports only if the cluster's hosts are known. They aren't under an older master, or on IPv6.
         if let (Some(ranges), Some(hosts), Some(_)) =
             (&settings.internal_clients, &hosts, self.config.address)
         {
             rules.internal.extend(state.containers.values().flat_map(|ports| &ports.internal));
             rules.unpublished.extend(state.containers.values().flat_map(|ports| &ports.unpublished));
             rules.ranges.clone_from(ranges);
-            rules.hosts.extend(hosts.iter().copied().chain(local));
+            rules.hosts.extend(hosts.iter().copied().chain(cni_addresses));
             rules.hosts.extend(settings.servers.ipv4().iter().map(|server| *server.ip()));
         }
         let targets = state.containers.values().flat_map(|ports| &ports.targets).chain(&state.published);

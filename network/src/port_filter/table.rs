@@ -71,6 +71,7 @@ impl Tables {
         let mut denials = Vec::new();
         let mut flaws = Vec::new();
         if !rules.mapped.is_empty() {
+            // A firewall's default denial applies only to these ports; other mapped ports need an explicit one.
             let obeys_default = !rules.unpublished.is_empty() || !rules.published.is_empty();
             for (index, mirror) in (1..).zip(Mirror::read_all(filter, &rules.mapped)?) {
                 let is_relevant = mirror.affects_all_ports || (mirror.denies_by_default && obeys_default);
@@ -86,6 +87,7 @@ impl Tables {
                     Content::Mirror { mirror: mirror.clone(), priority: LAST_PRIORITY.min(PRIORITY + index) };
                 if let Err(errno) = self.write(filter, &table, rules, content) {
                     flaws.push(fails_closed(&format!("the firewall chain '{}' ({errno})", mirror.place)));
+                    // The kernel refused the copy. Fail closed: apply the default denial, and the rules that are understood.
                     let deny_all = Decision {
                         conditions: Vec::new(),
                         is_partial: false,
@@ -112,11 +114,12 @@ impl Tables {
             wanted_tables.insert(table);
         }
         self.0.retain(|table, _| wanted_tables.contains(table));
+        // Delete this agent's tables that are no longer needed: `name` itself, and `name-N` of the mirrors.
         for family in [INET, IPV4, IPV6] {
             for table in nftables::tables(filter, family)? {
-                let is_own =
+                let is_agent_table =
                     table.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'));
-                if is_own && !wanted_tables.contains(&(family, table.clone())) {
+                if is_agent_table && !wanted_tables.contains(&(family, table.clone())) {
                     nftables::delete_table(filter, family, &table)?;
                 }
             }
@@ -177,6 +180,8 @@ impl Rules {
         transaction.update_set("hosts", &before.hosts, &self.hosts, |host| host.octets());
     }
 
+    /// Creates a table's chains and empty sets. `ports` passes new connections to mapped ports on to `arriving`, which
+    /// ends with the rules of `content`.
     fn create(&self, transaction: &mut Transaction<'_>, family: u8, content: &Content) {
         transaction.create_table();
         for set in ["mapped", "internal", "unpublished", "published", "own-host"] {
@@ -238,6 +243,7 @@ fn copy(transaction: &mut Transaction<'_>, chain: &str, decision: &Decision) {
         .iter()
         .filter(|condition| !condition.is_negated)
         .map(|condition| condition.ranges.len());
+    // `combination` is a mixed-radix number: each condition that isn't negated takes a digit, which selects its range.
     for mut combination in 0..choices.fold(1, usize::saturating_mul).min(MAX_COMBINATIONS) {
         transaction.rule(chain, |rule| {
             for Condition { field, ranges, is_negated } in &decision.conditions {

@@ -78,9 +78,9 @@ impl Request<'_> {
             }
             _ => None,
         };
-        if let Some((restrictions, what)) = self.restrictions.zip(isolation_bypass) {
+        if let Some((restrictions, reason)) = self.restrictions.zip(isolation_bypass) {
             restrictions
-                .require(Rule::ClusterAccess, what)
+                .require(Rule::ClusterAccess, reason)
                 .map_err(|violation| Error::Invalid(violation.to_string()))?;
         }
         mode.check().map_err(Error::Invalid)?;
@@ -89,6 +89,7 @@ impl Request<'_> {
                 it uses those of its parent container";
             return Err(Error::Invalid(why.to_owned()));
         }
+        // Reading the port mappings validates them.
         if mode.has_addresses() { self.ports().map(drop) } else { Ok(()) }
     }
 }
@@ -133,6 +134,7 @@ impl Mode {
     /// which networks exist.
     fn check(&self) -> Result<(), String> {
         let Mode::Named(wanted) = self else { return Ok(()) };
+        // Treat every name as an existing CNI network, so that only the form of the request is checked.
         let names = wanted.iter().map(|interface| &interface.network);
         let cni = names.filter(|name| !name.is_empty() && *name != BUILT_IN_NETWORK).cloned().collect();
         let checked = model::networks::check(wanted, &Networks { cni, ..Networks::default() });

@@ -52,20 +52,21 @@ pub(super) fn ports_by_network(
     resources: &Resources,
 ) -> Result<Vec<Vec<PortMapping>>, String> {
     let infos = || container.into_iter().flat_map(|container| &container.network_infos);
-    let maps = |info: &v1::NetworkInfo, wanted: &PortMapping| {
+    let has_mapping = |info: &v1::NetworkInfo, mapping: &PortMapping| {
         let mut ports = info.port_mappings.iter();
-        ports.any(|port| read(port.host_port, port.container_port, port.protocol.as_deref()) == Ok(*wanted))
+        ports.any(|port| read(port.host_port, port.container_port, port.protocol.as_deref()) == Ok(*mapping))
     };
     let mut by_network = vec![Vec::new(); networks.len()];
     for port in wanted_ports(container, resources)? {
-        let owner = infos().find(|info| maps(info, &port)).map(v1::NetworkInfo::name);
+        let owner = infos().find(|info| has_mapping(info, &port)).map(v1::NetworkInfo::name);
         let position = networks.iter().position(|network| Some(network.network.as_str()) == owner);
         by_network.get_mut(position.unwrap_or(0)).into_iter().for_each(|ports| ports.push(port));
     }
     Ok(by_network)
 }
 
-fn read(host: u32, inside: u32, protocol: Option<&str>) -> Result<PortMapping, String> {
+/// Validates one mapping of a task. The protocol defaults to TCP.
+fn read(host_port: u32, container_port: u32, protocol: Option<&str>) -> Result<PortMapping, String> {
     let port = |number: u32| {
         u16::try_from(number)
             .ok()
@@ -82,7 +83,7 @@ fn read(host: u32, inside: u32, protocol: Option<&str>) -> Result<PortMapping, S
             ));
         }
     };
-    Ok(PortMapping { protocol, host_port: port(host)?, container_port: port(inside)? })
+    Ok(PortMapping { protocol, host_port: port(host_port)?, container_port: port(container_port)? })
 }
 
 #[cfg(test)]

@@ -26,9 +26,10 @@ pub(super) fn address_range() -> Subnet {
 fn addresses_for(path: &str) -> impl Iterator<Item = Ipv4Addr> + use<> {
     let hash = const_fnv1a_hash::fnv1a_hash_str_32(path);
     let range = address_range();
-    let all = (0..u32::MAX)
+    // Linear probing: the hash plus 0, 1, 2, … gives the host bits.
+    let candidates = (0..u32::MAX)
         .map(move |step| range.network() | (Ipv4Addr::from_bits(hash.wrapping_add(step)) & !range.netmask()));
-    all.filter(|address| !matches!(address.octets()[3], 0 | 255))
+    candidates.filter(|address| !matches!(address.octets()[3], 0 | 255))
 }
 
 #[derive(Debug, Default)]
@@ -66,7 +67,7 @@ impl Visible<'_> {
     }
 }
 
-/// The interface by which a container reaches an instance.
+/// The interface by which a container reaches an instance. Across stacks, one side must have the network as external.
 fn common_interface<'a>(
     member: &Member,
     instance: &'a ServiceInstance,
@@ -97,6 +98,7 @@ fn status(instance: &ServiceInstance) -> EndpointStatus {
 
 /// The instances that get new connections: the best-rated ones, even if none is healthy.
 fn serving<'a, T: Copy>(instances: &[(&'a ServiceInstance, T)]) -> Vec<(&'a ServiceInstance, T)> {
+    // The lowest status is the best. If all instances are down, none serves.
     let best = instances
         .iter()
         .map(|(instance, _)| status(instance))
@@ -131,12 +133,14 @@ impl Directory {
     /// stop or are lost. Instances outlive their app while they stop, on a dead host, and after a restore.
     pub(super) fn is_held_for(&self, port: TransportAddress, path: &str) -> bool {
         use EndpointStatus::{Draining, Silent, Unreachable};
-        let wanted = Publication { port: port.port, address: Some(port.address) };
+        let publication = Publication { port: port.port, address: Some(port.address) };
         let overlaps = |published: &link::ServicePort| {
             published.port == u32::from(port.port)
                 && published.udp == (port.protocol == Protocol::Udp)
-                && wanted
-                    .overlaps(Publication { address: published.address.map(Ipv4Addr::from_bits), ..wanted })
+                && publication.overlaps(Publication {
+                    address: published.address.map(Ipv4Addr::from_bits),
+                    ..publication
+                })
         };
         let stack = path.trim_start_matches('/').rsplit_once('/').map(|(stack, _)| stack);
         let yields = |instance: &ServiceInstance| {
@@ -148,6 +152,7 @@ impl Directory {
         holders.peek().is_some() && holders.all(yields)
     }
 
+    /// Applies a snapshot or a delta from the master. A removed instance stays for a while as down, so that its names resolve.
     pub(super) fn apply(&mut self, message: link::Services, now: Instant) {
         let removed =
             if message.replaces { self.instances.keys().cloned().collect() } else { message.removed };
@@ -174,6 +179,7 @@ impl Directory {
         self.warming.values().chain(self.stopped.values()).min().copied()
     }
 
+    /// Ends warm-ups that are over, and forgets stopped instances whose names need not resolve any longer.
     pub(super) fn expire(&mut self, now: Instant) {
         self.warming.retain(|_, end| *end > now);
         for (id, _) in self.stopped.extract_if(.., |_, end| *end <= now) {
@@ -198,6 +204,7 @@ impl Directory {
 
     /// The services of a container's stack, and those of other stacks in a network that either side has as external.
     pub(super) fn visible_to(&self, member: &Member) -> Vec<Visible<'_>> {
+        // Keyed by whether the service is in another stack, and by its path.
         let mut services: BTreeMap<(bool, &str), Vec<_>> = BTreeMap::new();
         for instance in self.instances().filter(|instance| !instance.names.is_empty()) {
             let is_same_stack = instance.stack == member.stack;
@@ -219,6 +226,7 @@ impl Directory {
         // The own stack comes first, so that no other one can take an address from it.
         let mut taken = BTreeSet::new();
         let visible = services.into_iter().filter_map(|((_, path), instances)| {
+            // A usual address is dropped if a running instance of another service has it.
             let named = named_address(member, &instances)
                 .filter(|named| holders.get(named).is_none_or(|holder| *holder == path));
             Some(Visible {
@@ -249,6 +257,7 @@ impl Directory {
     }
 
     /// The addresses of a lower-case name without the final dot; none if it isn't that of a service.
+    /// `tasks.NAME` yields the addresses of the instances instead of the service's.
     pub(super) fn resolve(&self, member: &Member, name: &str) -> Option<Vec<Ipv4Addr>> {
         let visible = self.visible_to(member);
         let find = |name: &str, lists_instances: bool| {

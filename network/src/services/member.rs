@@ -62,39 +62,48 @@ impl Member {
             let lines = resolv_conf.lines().filter_map(|line| line.strip_prefix(keyword));
             lines.flat_map(str::split_whitespace).map(str::to_owned).collect()
         };
-        let mut names = parameters.names;
-        names.search.retain(|domain| *domain != stack_domain(stack));
-        if names.search.is_empty() {
+        // The task's `dns*` parameters take precedence over the network's resolv.conf.
+        let mut dns_settings = parameters.names;
+        dns_settings.search.retain(|domain| *domain != stack_domain(stack));
+        if dns_settings.search.is_empty() {
             // Docker: the host's domains are the default. Of several lines the last counts.
             let last =
                 resolv_conf.lines().rfind(|line| line.starts_with("search") || line.starts_with("domain"));
-            names.search = last.unwrap_or_default().split_whitespace().skip(1).map(str::to_owned).collect();
+            dns_settings.search =
+                last.unwrap_or_default().split_whitespace().skip(1).map(str::to_owned).collect();
         }
-        names.search.retain(|domain| domain != ".");
-        if names.options.is_empty() {
-            names.options = values("options");
-            names.options.retain(|option| !option.starts_with("ndots:"));
+        dns_settings.search.retain(|domain| domain != ".");
+        if dns_settings.options.is_empty() {
+            dns_settings.options = values("options");
+            dns_settings.options.retain(|option| !option.starts_with("ndots:"));
         }
         // Docker: bare names are tried before the search domains.
-        if !names.options.iter().any(|option| option.starts_with("ndots:")) {
-            names.options.push("ndots:0".to_owned());
+        if !dns_settings.options.iter().any(|option| option.starts_with("ndots:")) {
+            dns_settings.options.push("ndots:0".to_owned());
         }
         let cluster_servers: Vec<IpAddr> =
             values("nameserver").iter().filter_map(|text| text.parse().ok()).collect();
-        names.servers.retain(|server| *server != IpAddr::V4(RESOLVER));
-        names.servers.truncate(MAX_UPSTREAMS);
+        dns_settings.servers.retain(|server| *server != IpAddr::V4(RESOLVER));
+        dns_settings.servers.truncate(MAX_UPSTREAMS);
         let networks = wanted(request.info).into_iter().enumerate();
         let member = Member {
             stack: stack.to_owned(),
             networks: networks
                 .map(|(index, interface)| (interface.network, is_external_network(request.labels, index)))
                 .collect(),
-            upstreams: if names.servers.is_empty() { cluster_servers.clone() } else { names.servers },
+            upstreams: if dns_settings.servers.is_empty() {
+                cluster_servers.clone()
+            } else {
+                dns_settings.servers
+            },
             cluster_servers,
         };
         Some((
             member,
-            dns::resolv_conf(&[RESOLVER], &[("search", &names.search), ("options", &names.options)]),
+            dns::resolv_conf(
+                &[RESOLVER],
+                &[("search", &dns_settings.search), ("options", &dns_settings.options)],
+            ),
         ))
     }
 }
@@ -133,7 +142,8 @@ impl OpenMember {
         [self.namespace.as_fd(), self.udp.as_fd(), self.tcp.as_fd()]
     }
 
-    /// Writes what has changed, or what the container has removed.
+    /// Writes the DNAT rules of service addresses if they have changed, or the container has removed them. Returns the
+    /// connections to reset if an instance may be gone.
     pub(super) fn write(&mut self, directory: &Directory) -> Result<Option<StaleConnections>, Errno> {
         let visible = directory.visible_to(&self.member);
         let addresses = visible.iter().flat_map(|service| {
@@ -147,40 +157,42 @@ impl OpenMember {
             return Ok(None);
         }
         let before = self.written.take();
-        let mut all = Transaction::new(IPV4, TABLE);
+        let mut transaction = Transaction::new(IPV4, TABLE);
         if !exists {
-            create(&mut all, self.member.networks.len() > 1);
+            create(&mut transaction, self.member.networks.len() > 1);
         }
-        all.flush("services");
+        transaction.flush("services");
         // Few containers ever need the chain `moved`, so it is added on demand. Adding it again has no effect.
-        let moved_addresses = |all: &Addresses| -> BTreeSet<Ipv4Addr> {
-            all.keys().copied().filter(|address| !address_range().contains(*address)).collect()
+        let moved_addresses = |addresses: &Addresses| -> BTreeSet<Ipv4Addr> {
+            addresses.keys().copied().filter(|address| !address_range().contains(*address)).collect()
         };
         let moved_now_or_before =
             &moved_addresses(&wanted) | &before.as_ref().map(moved_addresses).unwrap_or_default();
         let has_unknown_rules = exists && before.is_none();
         if !moved_now_or_before.is_empty() || has_unknown_rules {
-            all.base_chain("moved", "nat", Hook::Output, -104);
-            all.flush("moved");
+            transaction.base_chain("moved", "nat", Hook::Output, -104);
+            transaction.flush("moved");
             for address in moved_addresses(&wanted) {
-                all.rule("moved", |rule| rule.sent_to(address).end(Verdict::Goto("services")));
+                transaction.rule("moved", |rule| rule.sent_to(address).end(Verdict::Goto("services")));
             }
         }
+        // The rules match with probability 1/n, 1/(n-1), … 1, so each instance gets an equal share.
         for (address, Backends { serving, .. }) in &wanted {
             for (index, instance) in serving.iter().enumerate() {
-                all.rule("services", |rule| {
+                transaction.rule("services", |rule| {
                     rule.sent_to(*address).one_in(serving.len() - index).translate_address(*instance);
                 });
             }
         }
-        all.commit(&self.filter)?;
-        let keeps_all = |before: Addresses| {
+        transaction.commit(&self.filter)?;
+        let keeps_all_instances = |before: Addresses| {
             before.iter().all(|(address, old)| {
                 old.connected.iter().all(|backend| leads_to(&wanted, *address, *backend))
             })
         };
-        let has_lost = exists && (!moved_now_or_before.is_empty() || !before.is_some_and(keeps_all));
-        let stale = has_lost.then(|| StaleConnections {
+        let may_have_lost_instances =
+            exists && (!moved_now_or_before.is_empty() || !before.is_some_and(keeps_all_instances));
+        let stale = may_have_lost_instances.then(|| StaleConnections {
             filter: Arc::downgrade(&self.filter),
             kept: wanted.clone(),
             moved: moved_now_or_before,
@@ -190,6 +202,7 @@ impl OpenMember {
     }
 }
 
+/// Whether an instance keeps its open connections to a service address.
 fn leads_to(addresses: &Addresses, address: Ipv4Addr, instance: Ipv4Addr) -> bool {
     addresses.get(&address).is_some_and(|backends| backends.connected.contains(&instance))
 }
@@ -203,7 +216,8 @@ pub(super) struct StaleConnections {
 }
 
 impl StaleConnections {
-    /// UDP clients get another instance, and TCP clients a reset instead of silence. Takes milliseconds.
+    /// Deletes their conntrack entries, so that UDP clients get another instance, and TCP clients a reset instead of silence.
+    /// Takes milliseconds. Does nothing if the container is gone.
     pub(super) fn forget(&self) -> Result<(), Errno> {
         let Some(filter) = self.filter.upgrade() else { return Ok(()) };
         conntrack::forget_stale(&filter, self.moved.is_empty(), |addressed, reached| {
@@ -222,6 +236,7 @@ impl StaleConnections {
     }
 }
 
+/// Creates the fixed rules: service addresses go to the chain `services`, and DNS queries to the resolver's listener.
 fn create(transaction: &mut Transaction<'_>, has_several_networks: bool) {
     transaction.add_table();
     transaction.chain("services");
@@ -235,6 +250,7 @@ fn create(transaction: &mut Transaction<'_>, has_several_networks: bool) {
             rule.sent_to(RESOLVER).sent_to_port(protocol, DNS_PORT).translate_to(LISTENER);
         });
     }
+    // A service address that no DNAT rule has replaced has no instance.
     transaction.base_chain("refuse", "filter", Hook::Output, 0);
     transaction.rule("refuse", |rule| rule.sent_to_range(address_range()).begins_connection().reset());
     transaction.rule("refuse", |rule| rule.sent_to_range(address_range()).begins_connection().reject());

@@ -70,6 +70,7 @@ fn tell(resolver: &mut Option<Resolver>, command: &Command, descriptors: &[Borro
         .for_each(Resolver::kill);
 }
 
+/// Hands a container's settings, namespace and DNS sockets to the resolver process, if one runs.
 fn introduce(resolver: &mut Option<Resolver>, container: &ContainerId, open: &OpenMember) {
     tell(resolver, &Command::Add(container.to_string(), open.member.clone()), &open.descriptors());
 }
@@ -138,7 +139,8 @@ impl Services {
         self.maintain_resolver(networks, &mut state).map(|()| true)
     }
 
-    /// Returns the container's sockets. Closing them waits for an RCU grace period if its rules have just changed. Blocks.
+    /// Removes a container. Returns its sockets, so that the caller chooses when to drop them: closing them waits for an RCU
+    /// grace period if its rules have just changed. Blocks.
     pub(crate) fn remove(&self, container: &ContainerId) -> impl Sized + use<> {
         let removed = lock(&self.state).members.remove(container);
         if removed.is_some() {
@@ -152,6 +154,7 @@ impl Services {
         let mut publisher = lock(&self.publisher);
         let publisher = publisher.as_mut()?;
         let mut state = lock(&self.state);
+        // Every step runs even after a failure; `outcome` keeps the first error.
         let mut outcome = self.update_directory(&mut state).and(self.maintain_resolver(networks, &mut state));
         let containers: Vec<ContainerId> = state.members.keys().cloned().collect();
         let with_ports = state.directory.as_ref().map(Directory::with_ports).unwrap_or_default();
@@ -183,6 +186,7 @@ impl Services {
         lock(&self.state).directory.as_ref()?.next_expiry()
     }
 
+    /// Applies the queued messages and due expiries. After a change, saves the instances and lets the resolver reload them.
     fn update_directory(&self, state: &mut State) -> Result<(), Error> {
         let now = Instant::now();
         let messages = std::mem::take(&mut *lock(&self.messages));
@@ -232,6 +236,7 @@ impl Services {
     /// Tries whether ports can be published. None if the master's version has no services. Blocks.
     pub(crate) fn check_ports(&self, networks: &Networks, list: &str) -> Result<Option<PortReport>, Error> {
         let state = lock(&self.state);
+        // A master counts as too old only if it has answered, but has never sent services.
         let is_supported =
             state.directory.is_some() || !lock(&self.messages).is_empty() || !networks.overlay.is_answered();
         drop(state);

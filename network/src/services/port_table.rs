@@ -32,6 +32,7 @@ pub(super) struct PortTable {
     written: Option<(Routes, Option<u64>)>,
 }
 
+/// The ports that a table publishes; none if it doesn't exist.
 fn held_in(filter: &Netlink, table: &str) -> Result<BTreeSet<TransportAddress>, Errno> {
     Ok(nftables::elements(filter, IPV4, table, HELD)?.iter().filter_map(|(key, _)| read_key(key)).collect())
 }
@@ -56,8 +57,10 @@ impl PortTable {
         let handle = nftables::table_handle(filter, IPV4, &self.name)?;
         // Another program may have removed the table just after it was written, so that its handle was never known.
         let is_missing = handle.is_none() && !routes.is_empty();
-        let is_unchanged =
-            self.written.as_ref().is_some_and(|(before, known)| *before == routes && *known == handle);
+        let is_unchanged = self
+            .written
+            .as_ref()
+            .is_some_and(|(before, known_handle)| *before == routes && *known_handle == handle);
         if is_unchanged && !is_missing {
             return Ok(());
         }
@@ -82,8 +85,8 @@ impl PortTable {
         Ok(())
     }
 
-    /// The host's rules are written after the relay's, and lead to it until then. So a port whose last receivers drain
-    /// must not close.
+    /// Lets a port without serving receivers keep its previous ones while they drain. The host's rules are written after the
+    /// relay's, and lead to it until then, so the port must not close here.
     fn keep_last_receivers(&self, routes: &mut Routes) {
         let Some((before, _)) = &self.written else { return };
         for (port, backends) in routes.iter_mut().filter(|(_, backends)| backends.serving.is_empty()) {
@@ -92,6 +95,7 @@ impl PortTable {
         }
     }
 
+    /// Creates the fixed rules, which pass packets for this namespace to `ports`. A relay forwards only what `ports` redirects.
     fn create(&self, transaction: &mut Transaction<'_>) {
         transaction.add_table();
         transaction.set(HELD, &SERVICE, &[]);
@@ -115,6 +119,7 @@ impl PortTable {
     }
 }
 
+/// Adds a DNAT rule for each receiver. They match with probability 1/n, 1/(n-1), … 1, so each gets an equal share.
 fn distribute(transaction: &mut Transaction<'_>, port: TransportAddress, receivers: &[SocketAddrV4]) {
     for (index, receiver) in receivers.iter().enumerate() {
         transaction.rule("ports", |rule| {
@@ -131,7 +136,7 @@ fn distribute(transaction: &mut Transaction<'_>, port: TransportAddress, receive
 /// Drops the connections to receivers that are gone, and the UDP flows that began without a rule.
 fn drop_stale_connections(
     filter: &Netlink,
-    before: &BTreeSet<TransportAddress>,
+    previous_ports: &BTreeSet<TransportAddress>,
     routes: &Routes,
 ) -> Result<(), Errno> {
     let only_redirected = routes.keys().all(|port| port.protocol == Protocol::Tcp);
@@ -139,6 +144,7 @@ fn drop_stale_connections(
         let (IpAddr::V4(address), IpAddr::V4(receiver)) = (addressed.address, reached.address) else {
             return false;
         };
+        // The port may be published on this address, or on all.
         let ports = [address, Ipv4Addr::UNSPECIFIED].map(|address| TransportAddress {
             address,
             protocol: addressed.protocol,
@@ -146,7 +152,7 @@ fn drop_stale_connections(
         });
         let is_stale = match ports.iter().find_map(|port| routes.get(port)) {
             Some(backends) => !backends.connected.contains(&SocketAddrV4::new(receiver, reached.port)),
-            None => ports.iter().any(|port| before.contains(port)),
+            None => ports.iter().any(|port| previous_ports.contains(port)),
         };
         is_stale && conntrack::is_own(addressed.address)
     })

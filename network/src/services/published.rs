@@ -43,6 +43,7 @@ fn wanted<'a>(directory: &'a Directory, host: &HostPorts) -> Wanted<'a> {
     for instance in directory.instances() {
         let address = Ipv4Addr::from_bits(instance.host);
         for published in &instance.ports {
+            // A port on a specific address is published only by the instance's own host.
             if published.address.is_some() && !host.is_here(address) {
                 continue;
             }
@@ -64,15 +65,17 @@ fn wanted<'a>(directory: &'a Directory, host: &HostPorts) -> Wanted<'a> {
 
 /// The container ports to which a published port leads.
 fn targets(port: TransportAddress, wanted: &Wanted<'_>) -> Vec<PortMapping> {
-    let all = wanted.get(&port).into_iter().flatten().flat_map(|(instance, _)| &instance.ports);
+    let publications = wanted.get(&port).into_iter().flatten().flat_map(|(instance, _)| &instance.ports);
     let is_udp = port.protocol == Protocol::Udp;
-    all.filter(|published| published.port == u32::from(port.port) && published.udp == is_udp)
+    publications
+        .filter(|published| published.port == u32::from(port.port) && published.udp == is_udp)
         .map(|published| u16::try_from(published.container_port).unwrap_or(port.port))
         .map(|container_port| PortMapping { protocol: port.protocol, host_port: port.port, container_port })
         .collect()
 }
 
 impl Backends<SocketAddrV4> {
+    /// Replaces each receiver in both lists, or drops it.
     fn filter_map(&self, change: impl Fn(SocketAddrV4) -> Option<SocketAddrV4>) -> Self {
         Backends {
             serving: self.serving.iter().copied().filter_map(&change).collect(),
@@ -114,6 +117,7 @@ impl Publisher {
         let mut problems = Vec::new();
         let mut routes = Routes::new();
         for (port, instances) in &wanted {
+            // Keep the socket that holds the port, or bind it now.
             match self.held.remove(port).map_or_else(|| hold(*port), Ok) {
                 Ok(socket) => {
                     self.held.insert(*port, socket);
@@ -129,6 +133,7 @@ impl Publisher {
         let if_remote = |backend: SocketAddrV4| (!host.is_here(*backend.ip())).then_some(backend);
         let remote = routes.iter().map(|(port, backends)| (*port, backends.filter_map(if_remote)));
         let remote: Routes = remote.filter(|(_, backends)| !backends.connected.is_empty()).collect();
+        // `None` if no relay is needed. If it fails, the local instances are still published, and the error is returned last.
         let relay = (!remote.is_empty()).then(|| self.write_relay(networks, remote));
         // Remote instances are reached through the relay, and local ones directly at their container's address.
         for (port, backends) in &mut routes {
@@ -203,8 +208,8 @@ pub(super) fn check(config: &Config, directory: &Directory, list: &str) -> Resul
     let mut report = PortReport::default();
     let mut needed = Vec::new();
     for (index, text) in list.split_terminator(',').enumerate() {
-        let (wanted, path) = text.split_once('@').unwrap_or((text, ""));
-        let service = match parse(wanted) {
+        let (port_text, path) = text.split_once('@').unwrap_or((text, ""));
+        let service = match parse(port_text) {
             Some(service) if index < MAX_CHECKED_PORTS => service,
             _ => {
                 return Err(Error::Invalid(format!(

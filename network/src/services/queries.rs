@@ -55,10 +55,10 @@ impl Question {
     }
 
     fn empty_response(&self) -> Option<(Message, &Query)> {
-        let asked = &self.message.metadata;
+        let request = &self.message.metadata;
         let query = self.message.queries.first()?;
-        let mut response = Message::response(asked.id, asked.op_code);
-        response.metadata.recursion_desired = asked.recursion_desired;
+        let mut response = Message::response(request.id, request.op_code);
+        response.metadata.recursion_desired = request.recursion_desired;
         response.metadata.recursion_available = true;
         response.add_query(query.clone());
         Some((response, query))
@@ -68,6 +68,7 @@ impl Question {
     fn reversed(&self) -> Option<Ipv4Addr> {
         self.message.queries.first().filter(|query| query.query_type() == RecordType::PTR)?;
         let address: Ipv4Addr = self.name.strip_suffix(".in-addr.arpa")?.parse().ok()?;
+        // A name in `in-addr.arpa` has the octets in reverse order.
         Some(Ipv4Addr::from_bits(address.to_bits().swap_bytes()))
     }
 
@@ -89,6 +90,7 @@ impl Question {
                 |address: Ipv4Addr| Record::from_rdata(query.name().clone(), TTL, RData::A(address.into()));
             response.answers.extend(addresses.into_iter().map(record));
         }
+        // Halve the answers until the response fits the client's limit for UDP.
         loop {
             let bytes = response.to_vec().ok()?;
             if self.is_tcp
@@ -109,6 +111,7 @@ impl Client {
         descriptors: Vec<OwnedFd>,
         directory: Arc<Mutex<Directory>>,
     ) -> io::Result<Arc<Client>> {
+        // The kernel drops passed descriptors when the receiver is at its limit.
         let [namespace, udp, tcp] =
             <[OwnedFd; 3]>::try_from(descriptors).map_err(|_| io::Error::other("too many open files"))?;
         let client = Client { member, namespace, udp: udp.into(), tcp: tcp.into(), directory };
@@ -143,6 +146,7 @@ impl Client {
 
     /// Runs work on a new thread in the container's namespace. After a failure the client times out.
     fn spawn(self: &Arc<Self>, work: impl FnOnce(&Client) -> Option<()> + Send + 'static) {
+        // Each thread holds a clone, so the reference count limits the open queries.
         if Arc::strong_count(self) <= MAX_OPEN {
             let client = self.clone();
             let _ = thread::Builder::new().spawn(move || {
@@ -152,6 +156,7 @@ impl Client {
         }
     }
 
+    /// Answers the queries on a TCP connection until it closes or fails, so it always ends with `None`.
     fn serve_connection(&self, stream: &TcpStream) -> Option<()> {
         stream.set_read_timeout(Some(CONNECTION_TIMEOUT)).ok()?;
         stream.set_write_timeout(Some(CONNECTION_TIMEOUT)).ok()?;
@@ -162,6 +167,7 @@ impl Client {
         }
     }
 
+    /// Answers for the name or address of a service. `None` if the query has to be forwarded.
     fn answer_locally(&self, question: &Question) -> Option<Vec<u8>> {
         if let Some(address) = question.reversed() {
             let name = lock(&self.directory).find_name(&self.member, address)?;
@@ -171,6 +177,7 @@ impl Client {
         question.answer(addresses)
     }
 
+    /// Resolves a name that isn't a service's: in the stack's group first, then at the name servers. SERVFAIL if none answers.
     fn forward(&self, question: Question) -> Option<Vec<u8>> {
         if let Some(addresses) = self.find_in_group(&question) {
             // A service that has started meanwhile must not be known by the address of an instance.
@@ -198,6 +205,7 @@ impl Client {
 
 /// The response of the first server that has a usable one.
 fn ask(servers: &[IpAddr], query: &[u8], is_tcp: bool) -> Option<Vec<u8>> {
+    // The servers share the timeout. Without any, the division yields `None`.
     let timeout = FORWARD_TIMEOUT.checked_div(u32::try_from(servers.len()).ok()?)?;
     servers.iter().find_map(|address| {
         let server = SocketAddr::new(*address, DNS_PORT);

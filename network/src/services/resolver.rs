@@ -76,17 +76,21 @@ impl Resolver {
     pub(super) fn start(
         runtime: &Runtime,
         log: &Path,
-        directory: PathBuf,
+        instances_file: PathBuf,
         gateway: Option<Ipv4Addr>,
     ) -> io::Result<Resolver> {
-        let (commands, theirs) = UnixDatagram::pair()?;
+        let (commands, child_end) = UnixDatagram::pair()?;
         commands.set_write_timeout(Some(SEND_TIMEOUT))?;
-        let settings = Settings { directory, gateway, parent: std::process::id().cast_signed() };
+        let settings =
+            Settings { directory: instances_file, gateway, parent: std::process::id().cast_signed() };
         let mut command = runtime.daemon_command(json!({DAEMON: serde_json::to_value(settings)?}))?;
-        // There is none without an earlier process.
+        // Unlinking the log tells an earlier resolver to exit. It fails if there was none.
         let _ = fs::remove_file(log);
-        let process =
-            command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null()).stderr(File::create(log)?).spawn()?;
+        let process = command
+            .stdin(OwnedFd::from(child_end))
+            .stdout(Stdio::null())
+            .stderr(File::create(log)?)
+            .spawn()?;
         Ok(Resolver { process, commands })
     }
 
@@ -139,6 +143,7 @@ fn wait(clients: &BTreeMap<String, Arc<Client>>) -> io::Result<Vec<Arc<Client>>>
     let mut polled: Vec<_> = sockets.map(|socket| PollFd::from_borrowed_fd(socket, PollFlags::IN)).collect();
     let timeout = Timespec::try_from(CHECK_INTERVAL).map_err(io::Error::other)?;
     retry_on_intr(|| poll(&mut polled, Some(&timeout)))?;
+    // `polled` has two sockets for each client, in the same order.
     let ready = clients
         .values()
         .zip(polled.chunks(2))
@@ -157,7 +162,7 @@ pub(crate) fn run(settings: Value) -> io::Result<()> {
     let mut clients = BTreeMap::new();
     let mut buffer = vec![0; MAX_MESSAGE];
     let mut is_outdated = true;
-    let mut checked = Instant::now();
+    let mut last_check = Instant::now();
     loop {
         let ready = wait(&clients)?;
         while let Some((command, descriptors)) = receive(&mut buffer) {
@@ -173,10 +178,11 @@ pub(crate) fn run(settings: Value) -> io::Result<()> {
             *lock(&directory) = load(&settings.directory).unwrap_or_default();
         }
         ready.iter().for_each(|client| client.serve(&mut buffer));
-        if checked.elapsed() >= CHECK_INTERVAL {
-            checked = Instant::now();
+        if last_check.elapsed() >= CHECK_INTERVAL {
+            last_check = Instant::now();
             let is_needed =
                 getppid() == Pid::from_raw(settings.parent) || settings.gateway.is_some_and(may_exist);
+            // The log has no link once a newer resolver, or the agent, has removed it.
             if !is_needed || log.metadata()?.nlink() == 0 {
                 break;
             }

@@ -55,8 +55,8 @@ impl HostPorts {
 
     /// The addresses at which this host reaches instances.
     pub(super) fn locate_all(&self, protocol: Protocol, instances: &Instances) -> Instances {
-        let locate = |all: &BTreeSet<SocketAddrV4>| {
-            all.iter().map(|instance| self.locate(protocol, *instance)).collect()
+        let locate = |addresses: &BTreeSet<SocketAddrV4>| {
+            addresses.iter().map(|instance| self.locate(protocol, *instance)).collect()
         };
         Instances { backends: locate(&instances.backends), draining: locate(&instances.draining) }
     }
@@ -66,6 +66,7 @@ impl HostPorts {
         self.is_of_interface(address) || self.advertised_address == Some(address)
     }
 
+    /// The container's address and port behind a mapped port of this host. Any other address is returned unchanged.
     pub(crate) fn locate(&self, protocol: Protocol, instance: SocketAddrV4) -> SocketAddrV4 {
         if !self.is_here(*instance.ip()) {
             return instance;

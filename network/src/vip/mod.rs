@@ -82,7 +82,7 @@ impl Vips {
     pub(crate) fn shut_down(&self) {
         let mut table = lock(&self.table);
         lock(&self.messages).clear();
-        // A repair in progress must not restore them.
+        // Forget all VIPs, so that a repair in progress doesn't restore them.
         table.apply(VipChanges { is_complete: true, ..VipChanges::default() });
         if let Err(error) = table.release() {
             tracing::warn!("can't remove VIPs from this host: {}", error_chain(&error));
@@ -110,6 +110,7 @@ fn read(message: link::VirtualAddresses) -> VipChanges {
     VipChanges { range, is_complete: message.complete, services: services.collect() }
 }
 
+/// Validates one port of a VIP. Its instances are `None` if the master has removed it.
 fn read_service(vip: &link::VirtualAddress) -> Result<(TransportAddress, Option<Instances>), String> {
     let address: Ipv4Addr = vip.address.parse().map_err(|_| "agents support IPv4 only".to_owned())?;
     if address.is_link_local() || address.is_multicast() || address.is_broadcast() || address.is_unspecified()
@@ -132,12 +133,13 @@ fn read_service(vip: &link::VirtualAddress) -> Result<(TransportAddress, Option<
     Ok((service, Some(instances)))
 }
 
-fn instances(all: &[String]) -> BTreeSet<SocketAddrV4> {
+/// Parses `address:port` texts, and skips those that aren't IPv4 with a warning.
+fn instances(texts: &[String]) -> BTreeSet<SocketAddrV4> {
     let read = |instance: &String| {
         let address = instance.parse::<SocketAddrV4>();
         address.map_err(|_| warn_once(&format!("VIPs can't route to {instance}: it isn't IPv4"))).ok()
     };
-    all.iter().filter_map(read).collect()
+    texts.iter().filter_map(read).collect()
 }
 
 #[cfg(test)]

@@ -123,6 +123,7 @@ pub(super) fn update(
     let mut all = Transaction::new(IPV4, table);
     all.update_set(ADDRESSES, &addresses(before), &addresses(after), |address| address.octets());
     for (service, before, after) in changes {
+        // With backends before and after, only the chain's rule changes. Otherwise the service is removed and added anew.
         match (before, after) {
             (Some(before), Some(after)) if !before.is_empty() && !after.is_empty() => {
                 distribute(&mut all, service, after);
@@ -136,6 +137,7 @@ pub(super) fn update(
     all.commit(filter)
 }
 
+/// Adds a service with a chain of its own, or to the set `idle` if it has no backends.
 fn add(transaction: &mut Transaction<'_>, service: TransportAddress, backends: &BTreeSet<SocketAddrV4>) {
     if backends.is_empty() {
         return transaction.add_element(IDLE, &service_key(service), &[]);
@@ -155,6 +157,7 @@ fn distribute(
     transaction.distribute(&chain_name(service), service.protocol, &backends);
 }
 
+/// Undoes [`add`]. `backends` are those that the service had.
 fn remove(transaction: &mut Transaction<'_>, service: TransportAddress, backends: &BTreeSet<SocketAddrV4>) {
     if backends.is_empty() {
         return transaction.delete_element(IDLE, &service_key(service));
@@ -171,11 +174,12 @@ fn chain_name(service: TransportAddress) -> String {
 
 /// The services in a table; none if it doesn't exist.
 pub(super) fn services(filter: &Netlink, table: &str) -> Result<Vec<TransportAddress>, Errno> {
-    let mut all = nftables::elements(filter, IPV4, table, SERVICES)?;
-    all.extend(nftables::elements(filter, IPV4, table, IDLE)?);
-    Ok(all.iter().filter_map(|(key, _)| read_key(key)).collect())
+    let mut elements = nftables::elements(filter, IPV4, table, SERVICES)?;
+    elements.extend(nftables::elements(filter, IPV4, table, IDLE)?);
+    Ok(elements.iter().filter_map(|(key, _)| read_key(key)).collect())
 }
 
+/// Decodes a [`service_key`]: address, protocol and port, each padded to four bytes.
 pub(crate) fn read_key(key: &[u8]) -> Option<TransportAddress> {
     let address = Ipv4Addr::from(*key.first_chunk::<4>()?);
     let protocol = Protocol::from_number(*key.get(4)?)?;

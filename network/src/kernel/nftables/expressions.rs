@@ -31,10 +31,12 @@ impl Expressions<'_, '_> {
         self
     }
 
+    /// Loads packet metadata, such as an interface name, into a register.
     fn meta(&mut self, key: u32, register: u32) -> &mut Self {
         self.push("meta", |to| _ = to.big(NFTA_META_DREG, register).big(NFTA_META_KEY, key))
     }
 
+    /// Loads a header field into a register.
     fn payload(&mut self, part: Payload, register: u32) -> &mut Self {
         let Payload { base, offset, length } = part;
         self.push("payload", |to| {
@@ -45,8 +47,9 @@ impl Expressions<'_, '_> {
         })
     }
 
-    fn compare(&mut self, different: bool, value: &[u8]) -> &mut Self {
-        let operator = if different { NFT_CMP_NEQ } else { NFT_CMP_EQ };
+    /// Matches if register 1 begins with `value`, or, with `is_negated`, if it doesn't.
+    fn compare(&mut self, is_negated: bool, value: &[u8]) -> &mut Self {
+        let operator = if is_negated { NFT_CMP_NEQ } else { NFT_CMP_EQ };
         self.push("cmp", |to| {
             _ = to
                 .big(NFTA_CMP_SREG, NFT_REG_1)
@@ -115,6 +118,7 @@ impl Expressions<'_, '_> {
         let first = field.bytes(range.0);
         let last = field.bytes(range.1);
         if first == last || matches!(field, Field::Interface | Field::OutputInterface) {
+            // Compare only the bytes that both bounds share: the whole value, or the prefix of a name.
             let common = first.iter().zip(&last).take_while(|(byte, other)| byte == other).count();
             return self.compare(is_negated, &first[..common.max(1)]);
         }
@@ -269,6 +273,7 @@ impl Expressions<'_, '_> {
 
     /// Matches packets with a forged sender: its route doesn't lead to the interface that they came from.
     pub(crate) fn forged(&mut self) -> &mut Self {
+        // The reverse path lookup yields interface 0 if it finds no such route.
         self.route(NFT_FIB_RESULT_OIF, NFTA_FIB_F_SADDR | NFTA_FIB_F_IIF).compare(false, &[0; 4])
     }
 
@@ -441,6 +446,7 @@ impl Expressions<'_, '_> {
         self.connection(NFT_CT_STATUS, IPS_DST_NAT)
     }
 
+    /// Matches if any of `bits` is set in the conntrack state or status, whichever `key` names.
     fn connection(&mut self, key: u32, bits: u32) -> &mut Self {
         self.push("ct", |to| _ = to.big(NFTA_CT_DREG, NFT_REG_1).big(NFTA_CT_KEY, key))
             .mask(&bits.to_ne_bytes())
@@ -469,6 +475,7 @@ impl Expressions<'_, '_> {
         self.push("counter", |_| ())
     }
 
+    /// Ends the rule with a verdict.
     pub(crate) fn end(&mut self, verdict: Verdict<'_>) {
         self.push("immediate", |to| {
             to.big(NFTA_IMMEDIATE_DREG, NFT_REG_VERDICT)

@@ -28,10 +28,11 @@ impl Field {
 
     /// The value that begins with `bytes` and continues with `filler`.
     pub(crate) fn pad(self, bytes: &[u8], filler: u8) -> u128 {
-        let all = bytes.iter().copied().chain(std::iter::repeat(filler)).take(self.width());
-        all.fold(0, |value, byte| (value << 8) | u128::from(byte))
+        let padded = bytes.iter().copied().chain(std::iter::repeat(filler)).take(self.width());
+        padded.fold(0, |value, byte| (value << 8) | u128::from(byte))
     }
 
+    /// A value as big-endian bytes of the field's width.
     pub(super) fn bytes(self, value: u128) -> Vec<u8> {
         value.to_be_bytes()[16 - self.width()..].to_vec()
     }

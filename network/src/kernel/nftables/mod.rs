@@ -108,13 +108,13 @@ pub(crate) fn table_handle(filter: &Netlink, family: u8, table: &str) -> Result<
 
 /// Removes a table with its content, if it exists.
 pub(crate) fn delete_table(filter: &Netlink, family: u8, table: &str) -> Result<(), Errno> {
-    // The kernel takes milliseconds to abort a transaction.
+    // Check first: deleting a missing table aborts the transaction, which takes the kernel milliseconds.
     if !has_table(filter, family, table)? {
         return Ok(());
     }
-    let mut all = Transaction::new(family, table);
-    all.message(NFT_MSG_DELTABLE, 0, |_| ());
-    ignore(Errno::NOENT, all.commit(filter))
+    let mut transaction = Transaction::new(family, table);
+    transaction.message(NFT_MSG_DELTABLE, 0, |_| ());
+    ignore(Errno::NOENT, transaction.commit(filter))
 }
 
 /// The names of all tables of a family.
@@ -131,6 +131,7 @@ pub(crate) fn elements(filter: &Netlink, family: u8, table: &str, set: &str) -> 
     read_set(filter, family, table, set, read_element)
 }
 
+/// Lists a set, and decodes each element with `read`. Empty if the set doesn't exist.
 fn read_set<T: Clone>(
     filter: &Netlink,
     family: u8,
@@ -138,7 +139,7 @@ fn read_set<T: Clone>(
     set: &str,
     read: fn(&[u8]) -> Option<T>,
 ) -> Result<Vec<T>, Errno> {
-    let found = filter.dump(
+    let dumped = filter.dump(
         nftables_message(NFT_MSG_GETSETELEM),
         &header(family),
         |to| _ = to.text(NFTA_SET_ELEM_LIST_TABLE, table).text(NFTA_SET_ELEM_LIST_SET, set),
@@ -147,7 +148,7 @@ fn read_set<T: Clone>(
             Some(attributes(list).filter_map(|(_, element)| read(element)).collect::<Vec<_>>())
         },
     );
-    match found {
+    match dumped {
         Ok(lists) => Ok(lists.concat()),
         Err(Errno::NOENT) => Ok(Vec::new()),
         Err(errno) => Err(errno),
@@ -161,8 +162,8 @@ pub(crate) fn addresses(
     table: &str,
     set: &str,
 ) -> Result<BTreeSet<Ipv4Addr>, Errno> {
-    let all = elements(filter, family, table, set)?;
-    Ok(all.iter().filter_map(|(key, _)| key.first_chunk::<4>().copied().map(Ipv4Addr::from)).collect())
+    let members = elements(filter, family, table, set)?;
+    Ok(members.iter().filter_map(|(key, _)| key.first_chunk::<4>().copied().map(Ipv4Addr::from)).collect())
 }
 
 fn read_element(element: &[u8]) -> Option<Element> {
@@ -187,9 +188,9 @@ impl<'a> Transaction<'a> {
         Self { family, table, batch, anonymous_maps: 0 }
     }
 
-    pub(crate) fn commit(mut self, to: &Netlink) -> Result<(), Errno> {
+    pub(crate) fn commit(mut self, filter: &Netlink) -> Result<(), Errno> {
         self.batch.add(NFNL_MSG_BATCH_END, 0, &BATCH_HEADER, |_| ());
-        to.commit(self.batch)
+        filter.commit(self.batch)
     }
 
     fn message(&mut self, kind: u16, flags: u16, body: impl FnOnce(&mut Attributes<'_>)) {
@@ -203,6 +204,7 @@ impl<'a> Transaction<'a> {
 
     /// Creates an empty table, replacing an existing one.
     pub(crate) fn create_table(&mut self) {
+        // The first message makes sure that there is a table to delete.
         self.message(NFT_MSG_NEWTABLE, CREATE, |_| ());
         self.message(NFT_MSG_DELTABLE, 0, |_| ());
         self.message(NFT_MSG_NEWTABLE, CREATE, |_| ());
@@ -213,6 +215,7 @@ impl<'a> Transaction<'a> {
         self.message(NFT_MSG_NEWTABLE, CREATE, |_| ());
     }
 
+    /// Adds a regular chain unless it exists.
     pub(crate) fn chain(&mut self, name: &str) {
         self.message(NFT_MSG_NEWCHAIN, CREATE, |chain| _ = chain.text(NFTA_CHAIN_NAME, name));
     }
@@ -305,13 +308,14 @@ impl<'a> Transaction<'a> {
             set.big(NFTA_SET_DATA_TYPE, joined(&data)).big(NFTA_SET_DATA_LEN, length(&data));
             set.bytes(NFTA_SET_USERDATA, &native_keys());
         });
+        // An anonymous map numbers the receivers from 0, and the rule looks up a random number in it.
         let numbered: Vec<(u32, &SocketAddrV4)> = (0..).zip(receivers).collect();
-        for part in numbered.chunks(MAX_ELEMENTS) {
+        for chunk in numbered.chunks(MAX_ELEMENTS) {
             self.message(NFT_MSG_NEWSETELEM, CREATE, |to| {
                 to.text(NFTA_SET_ELEM_LIST_SET, NAME).big(NFTA_SET_ELEM_LIST_SET_ID, id).nest(
                     NFTA_SET_ELEM_LIST_ELEMENTS,
                     |list| {
-                        for (number, receiver) in part {
+                        for (number, receiver) in chunk {
                             let data = endpoint((*receiver.ip()).into(), receiver.port());
                             write_element(list, &number.to_ne_bytes(), |value| {
                                 value.bytes(NFTA_DATA_VALUE, &data);
@@ -354,6 +358,7 @@ impl<'a> Transaction<'a> {
         after.difference(before).for_each(|new| self.add_element(set, key(*new).as_ref(), &[]));
     }
 
+    /// Adds or deletes an element, depending on the message type `kind`. `data` is empty except when adding to a map.
     fn element(&mut self, kind: u16, set: &str, key: &[u8], data: &[u8]) {
         self.message(kind, CREATE, |to| {
             to.text(NFTA_SET_ELEM_LIST_SET, set).nest(NFTA_SET_ELEM_LIST_ELEMENTS, |list| {
@@ -385,10 +390,12 @@ fn native_keys() -> Vec<u8> {
     [&[KEY_BYTE_ORDER, size_of::<u32>() as u8][..], &HOST_ENDIAN.to_ne_bytes()].concat()
 }
 
+/// The type number by which `nft` knows the concatenation of these parts.
 fn joined(parts: &[Part]) -> u32 {
-    parts.iter().fold(0, |all, part| (all << TYPE_BITS) | *part as u32)
+    parts.iter().fold(0, |combined, part| (combined << TYPE_BITS) | *part as u32)
 }
 
+/// The size in bytes of a key or value with these parts, each padded to whole 32-bit registers.
 fn length(parts: &[Part]) -> u32 {
     parts
         .iter()
@@ -404,10 +411,10 @@ fn length(parts: &[Part]) -> u32 {
 
 /// An address with a port, each padded to a multiple of four bytes.
 pub(crate) fn endpoint(address: IpAddr, port: u16) -> Vec<u8> {
-    let mut all = octets(address);
-    all.extend(port.to_be_bytes());
-    all.extend([0, 0]);
-    all
+    let mut bytes = octets(address);
+    bytes.extend(port.to_be_bytes());
+    bytes.extend([0, 0]);
+    bytes
 }
 
 /// The type of the keys of [`service_key`].

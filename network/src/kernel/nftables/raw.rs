@@ -76,12 +76,12 @@ fn number(bytes: &[u8]) -> Option<u32> {
     bytes.first_chunk().copied().map(u32::from_be_bytes)
 }
 
-fn owned(all: &[u8]) -> Vec<(u16, Vec<u8>)> {
-    attributes(all).map(|(kind, value)| (kind, value.to_vec())).collect()
+fn owned(encoded: &[u8]) -> Vec<(u16, Vec<u8>)> {
+    attributes(encoded).map(|(kind, value)| (kind, value.to_vec())).collect()
 }
 
 impl RawVerdict {
-    /// None if the data is a value.
+    /// Decodes the data of an expression or a map element. `None` if it holds a value instead of a verdict.
     pub(crate) fn read(data: &[u8]) -> Option<RawVerdict> {
         let verdict = find(data, NFTA_DATA_VERDICT)?;
         Some(match number(find(verdict, NFTA_VERDICT_CODE)?)?.cast_signed() {
@@ -144,7 +144,7 @@ impl RawElement {
         table: &str,
         set: &str,
     ) -> Result<Vec<RawElement>, Errno> {
-        let mut all = read_set(filter, family, table, set, |element| {
+        let mut elements = read_set(filter, family, table, set, |element| {
             let value = |kind| Some(find(find(element, kind)?, NFTA_DATA_VALUE)?.to_vec());
             Some(RawElement {
                 key: value(NFTA_SET_ELEM_KEY).unwrap_or_default(),
@@ -156,9 +156,9 @@ impl RawElement {
                 verdict: find(element, NFTA_SET_ELEM_DATA).and_then(RawVerdict::read),
             })
         })?;
-        all.sort_unstable();
-        all.dedup();
-        Ok(all)
+        elements.sort_unstable();
+        elements.dedup();
+        Ok(elements)
     }
 
     fn write(&self, to: &mut Attributes<'_>, has_timeout: bool) {
@@ -192,11 +192,11 @@ impl RawSet {
         let message = filter.request_one(nftables_message(NFT_MSG_GETSET), 0, &header(family), |to| {
             to.text(NFTA_SET_TABLE, table).text(NFTA_SET_NAME, set);
         })?;
-        let all = body_of(&message).unwrap_or_default();
-        let mut definition = owned(all);
+        let body = body_of(&message).unwrap_or_default();
+        let mut definition = owned(body);
         definition.retain(|(kind, _)| SET_DEFINITION.contains(kind));
         Ok(RawSet {
-            flags: find(all, NFTA_SET_FLAGS).and_then(number).unwrap_or(0),
+            flags: find(body, NFTA_SET_FLAGS).and_then(number).unwrap_or(0),
             definition,
             elements: Vec::new(),
         })
@@ -208,7 +208,7 @@ impl RawSet {
     }
 }
 
-/// The kernel lists the fields of a concatenation without `NLA_F_NESTED`, but requires that flag.
+/// Re-encodes `NFTA_SET_DESC`: the kernel lists a concatenation's fields without `NLA_F_NESTED`, but requires it on input.
 fn write_description(to: &mut Attributes<'_>, description: &[u8]) {
     if let Some(size) = find(description, NFTA_SET_DESC_SIZE) {
         to.bytes(NFTA_SET_DESC_SIZE, size);
@@ -223,6 +223,7 @@ fn write_description(to: &mut Attributes<'_>, description: &[u8]) {
 }
 
 impl Transaction<'_> {
+    /// Adds a copy of a set under this name, with its elements.
     pub(crate) fn raw_set(&mut self, name: &str, set: &RawSet) {
         self.message(NFT_MSG_NEWSET, CREATE, |to| {
             to.text(NFTA_SET_NAME, name).big(NFTA_SET_ID, 0);
@@ -235,10 +236,10 @@ impl Transaction<'_> {
                 };
             }
         });
-        for part in set.elements.chunks(MAX_ELEMENTS) {
+        for chunk in set.elements.chunks(MAX_ELEMENTS) {
             self.message(NFT_MSG_NEWSETELEM, CREATE, |to| {
                 to.text(NFTA_SET_ELEM_LIST_SET, name).nest(NFTA_SET_ELEM_LIST_ELEMENTS, |list| {
-                    for element in part {
+                    for element in chunk {
                         list.nest(NFTA_LIST_ELEM, |entry| {
                             element.write(entry, set.flags & NFT_SET_TIMEOUT != 0);
                         });
@@ -248,6 +249,7 @@ impl Transaction<'_> {
         }
     }
 
+    /// Appends a copied rule to a chain.
     pub(crate) fn raw_rule(&mut self, chain: &str, rule: &RawRule) {
         self.message(NFT_MSG_NEWRULE, CREATE | APPEND, |to| {
             if let Some(protocol) = rule.protocol {

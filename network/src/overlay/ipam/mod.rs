@@ -208,6 +208,7 @@ impl Ipam {
             let network = name.clone();
             needs.entry(name).or_insert(link::NetworkNeed { network, ..Default::default() });
         }
+        // The old sequence number and an empty `held` make this comparable with `self.sent`.
         let needs = link::NetworkNeeds {
             sequence: self.sent.sequence,
             networks: needs.into_values().collect(),
@@ -224,6 +225,7 @@ impl Ipam {
         self.is_answered = false;
         self.networks.values_mut().for_each(|network| network.give_back(now));
         self.networks.retain(|_, network| network.is_on_host(now));
+        // The message also lists the assignments in use, which a restored master adopts.
         let held = self.networks.values().filter(|network| network.has_addresses());
         let held = held.filter_map(|network| network.held.clone()).collect();
         Some(link::NetworkNeeds { held, ..self.sent.clone() })
@@ -261,6 +263,7 @@ impl Ipam {
                 refusal.address.parse().is_ok_and(|address| network.is_in_use(address))
             };
             let refusal = network.refusals.iter().find(is_used)?;
+            // Keep only the first clause of the master's reason; this problem has its own remedy.
             let why = refusal.reason.split(';').next()?;
             let cause = format!("a running container has the address {}, but {why}", refusal.address);
             let remedy = "replace this host's tasks in the network with `tepui task kill TASK`";
@@ -297,8 +300,8 @@ fn find(assignments: &link::NetworkAssignments, name: &str) -> link::NetworkAssi
 }
 
 impl Network {
-    /// Replaces what the agent has. The settings stay if the master sends none, so that containers stay connected.
-    /// Returns whether they have changed.
+    /// Replaces the agent's addresses in this network. The settings stay if the master sends none, so that containers stay
+    /// connected. Returns whether the settings have changed.
     fn assign(&mut self, assigned: link::NetworkAssignment, endpoint: SocketAddrV4) -> bool {
         let block = |block: &link::AddressBlock| {
             Some(AddressRange { first: block.first.parse().ok()?, last: block.last.parse().ok()? })
@@ -362,10 +365,11 @@ impl Network {
         self.containers.values().filter_map(|claim| claim.address())
     }
 
+    /// What to ask the master for: the number of addresses needed from blocks, and the single ones outside of the blocks.
     fn need(&self, name: &str) -> link::NetworkNeed {
-        let known: BTreeSet<Ipv4Addr> = self.addresses().collect();
+        let claimed: BTreeSet<Ipv4Addr> = self.addresses().collect();
         let (in_blocks, chosen): (Vec<Ipv4Addr>, Vec<Ipv4Addr>) =
-            known.into_iter().partition(|address| self.is_in_block(*address));
+            claimed.into_iter().partition(|address| self.is_in_block(*address));
         let waiting_for_any = self.containers.values().filter(|claim| **claim == Claim::Waits(None)).count();
         link::NetworkNeed {
             network: name.to_owned(),
@@ -403,9 +407,9 @@ impl Network {
     /// The next free address after the one assigned last, wrapping around: so an address is reused as late as possible.
     fn next_free(&self) -> Option<Ipv4Addr> {
         let taken: BTreeSet<Ipv4Addr> = self.addresses().collect();
-        let all = || self.blocks.iter().flat_map(|block| block.first..=block.last);
-        let later = all().filter(|address| self.last.is_none_or(|last| *address > last));
-        later.chain(all()).find(|address| !taken.contains(address))
+        let candidates = || self.blocks.iter().flat_map(|block| block.first..=block.last);
+        let later = candidates().filter(|address| self.last.is_none_or(|last| *address > last));
+        later.chain(candidates()).find(|address| !taken.contains(address))
     }
 
     /// Explains why a container has no address yet.
@@ -413,9 +417,10 @@ impl Network {
         if let Some(address) = chosen.filter(|address| self.is_in_use(*address)) {
             return format!("address {address} of {name} is in use by another container on this host");
         }
-        let wanted = chosen.map(|address| address.to_string()).unwrap_or_default();
+        let chosen_text = chosen.map(|address| address.to_string()).unwrap_or_default();
         let refusals = || self.refusals.iter();
-        let specific = refusals().find(|refusal| refusal.address == wanted);
+        // Prefer the refusal of this address. One with an empty address applies to any.
+        let specific = refusals().find(|refusal| refusal.address == chosen_text);
         match specific.or_else(|| refusals().find(|refusal| refusal.address.is_empty())) {
             Some(refusal) => refusal.reason.clone(),
             None => format!(

@@ -51,7 +51,7 @@ const SETTINGS: [(&str, &str); 4] = [
     ("bridge/bridge-nf-call-ip6tables", "0"),
 ];
 
-/// For messages.
+/// The action that an error names when ports can't be mapped.
 const MAP_PORTS: &str = "map the ports of a container";
 
 /// How long the bridge may take until it forwards packets of a new port. Usually it does so at once.
@@ -93,8 +93,8 @@ impl Switch {
 
     /// Sets what the isolated containers of this network may reach. Their interfaces need not exist yet.
     pub(crate) fn isolate(&mut self, network: &OverlayNetwork, rules: IsolationRules) -> Result<(), Error> {
-        let open = || run_in(&self.namespace, filter_socket);
-        self.isolation.write(open, Some(network.subnet), rules)
+        let open_socket = || run_in(&self.namespace, filter_socket);
+        self.isolation.write(open_socket, Some(network.subnet), rules)
     }
 
     /// Creates missing parts, at first or after another program has removed them, and updates the addresses of other
@@ -167,12 +167,13 @@ impl Switch {
         self.cut_off(interface, links::remove)
     }
 
-    /// The same for a container that has exited. Its interface is only taken down, and disappears with its namespace:
+    /// Disconnects a container that has exited. Its interface is only taken down, and disappears with its namespace:
     /// a removal would wait for the kernel's RCU grace periods.
     pub(crate) fn release(&self, interface: &OverlayInterface) -> Result<(), Error> {
         self.cut_off(interface, links::deactivate)
     }
 
+    /// Unmaps an interface's ports and removes its neighbour entry. Then `cut` deletes the device, or takes it down.
     fn cut_off(
         &self,
         interface: &OverlayInterface,
@@ -221,6 +222,7 @@ fn change_settings() -> io::Result<()> {
 fn restore_bridge(socket: &Netlink, network: &OverlayNetwork, mtu: u32) -> Result<u32, Error> {
     find_or_create_bridge(socket, mtu)
         .and_then(|bridge| {
+            // 0: the bridge itself is not a port of another bridge.
             bridge.restore(socket, mtu, 0)?;
             restore_gateway(socket, bridge.index, network)?;
             Ok(bridge.index)
@@ -239,7 +241,7 @@ fn find_or_create_bridge(socket: &Netlink, mtu: u32) -> Result<Device, Errno> {
         link.text(links::IFLA_IFNAME, BRIDGE)
             .bytes(links::IFLA_ADDRESS, &GATEWAY_MAC)
             .native(links::IFLA_MTU, mtu);
-        // `IFLA_BR_MCAST_SNOOPING` is off: it needs a router that sends queries.
+        // Attribute 23, `IFLA_BR_MCAST_SNOOPING`, is off: it needs a router that sends queries.
         link.nest(links::IFLA_LINKINFO, |info| {
             info.text(links::IFLA_INFO_KIND, "bridge")
                 .nest(links::IFLA_INFO_DATA, |to| _ = to.bytes(23, &[0]));
@@ -250,13 +252,13 @@ fn find_or_create_bridge(socket: &Netlink, mtu: u32) -> Result<Device, Errno> {
 
 /// Gives the bridge the gateway's address, and no other one.
 fn restore_gateway(socket: &Netlink, bridge: u32, network: &OverlayNetwork) -> Result<(), Errno> {
-    let wanted = Address { index: bridge, address: network.gateway, prefix: network.subnet.prefix() };
+    let gateway = Address { index: bridge, address: network.gateway, prefix: network.subnet.prefix() };
     let present = links::addresses(socket)?;
     let mut batch = Batch::default();
-    for other in present.iter().filter(|address| address.index == bridge && **address != wanted) {
-        links::remove_address(&mut batch, *other);
+    for stray in present.iter().filter(|address| address.index == bridge && **address != gateway) {
+        links::remove_address(&mut batch, *stray);
     }
-    if !present.contains(&wanted) {
+    if !present.contains(&gateway) {
         links::add_subnet_address(&mut batch, bridge, network.gateway, network.subnet);
     }
     socket.request(batch).map(drop)
@@ -298,7 +300,7 @@ fn publish_ports(interface: &OverlayInterface) -> io::Result<()> {
     if interface.is_default_route {
         return Ok(());
     }
-    // The container would respond to others through another network.
+    // Masquerade clients as the gateway: the container would otherwise reply through its default route's network.
     Ok(nat::mask_senders(&Netlink::netfilter()?, TABLE, interface.address, true)?)
 }
 
@@ -315,6 +317,7 @@ fn create_interface(
     container: &NetworkNamespace,
 ) -> Result<(), Error> {
     let inside_mac = mac_address(interface.address);
+    // The outer end has the container's MAC address, but with 1 as its second byte.
     let [first, _, a, b, c, d] = inside_mac;
     let pair = Pair {
         name: &device_name(interface.address),
@@ -352,6 +355,7 @@ fn attach_interface(
 fn prepare_interface(name: &str) -> io::Result<Netlink> {
     // Sends a gratuitous ARP packet when the MAC address is set.
     links::set_sysctl("ipv4", name, "arp_notify", "1")?;
+    // Disables link-local IPv6 addresses.
     links::set_optional_sysctl("ipv6", name, "addr_gen_mode", "1")?;
     Ok(Netlink::route()?)
 }
@@ -371,6 +375,7 @@ fn set_up_interface(
     batch.add(NEW_LINK, 0, &link_header(index, UP), |_| ());
     inside.request(batch)?;
 
+    // Wait until the bridge forwards on both ports that the announcement below passes. Go on after a timeout.
     let devices = [device_name(address), vxlan::DEVICE.to_owned()];
     let is_forwarding =
         |device: &String| matches!(Device::find(socket, device), Ok(Some(device)) if device.is_forwarding);
@@ -389,7 +394,7 @@ fn set_up_interface(
     Ok(())
 }
 
-/// Removes what the network knows of a container.
+/// Removes the bridge's permanent neighbour entry for a container.
 fn forget_neighbour(socket: &Netlink, interface: &OverlayInterface) -> Result<(), Errno> {
     if let Some(bridge) = Device::find(socket, BRIDGE)? {
         links::remove_neighbour(socket, bridge.index, interface.address.into())?;

@@ -41,10 +41,10 @@ impl Instances {
         self.backends.contains(instance) || self.draining.contains(instance)
     }
 
-    /// Whether one of these instances is missing among later ones.
+    /// Whether one of these instances is missing in `later`, where `None` stands for a removed service.
     fn has_more_than(&self, later: Option<&Self>) -> bool {
-        let mut all = self.backends.iter().chain(&self.draining);
-        all.any(|instance| later.is_none_or(|later| !later.contains(instance)))
+        let mut instances = self.backends.iter().chain(&self.draining);
+        instances.any(|instance| later.is_none_or(|later| !later.contains(instance)))
     }
 }
 
@@ -152,6 +152,7 @@ impl VipTable {
         self.restore_route(&socket, range, source)
     }
 
+    /// Updates the table, or creates it anew, and notes in `stale` the services whose connections have to be checked.
     fn write(&mut self, filter: &Netlink, range: Subnet, services: Services) -> Result<(), Errno> {
         let current_handle = nftables::table_handle(filter, IPV4, &self.name)?;
         // `self.written` stays `Unknown` if a step below fails.
@@ -213,6 +214,7 @@ impl VipTable {
         Ok(())
     }
 
+    /// Adds the route to the VIP range. The first time, refuses a range that the host's network uses.
     fn restore_route(
         &mut self,
         socket: &Netlink,
@@ -241,13 +243,14 @@ impl VipTable {
     /// Removes the table, and the route unless other agents of the host need it. Open connections go on.
     pub(crate) fn release(&mut self) -> Result<(), Error> {
         self.is_routed = false;
-        let released = Netlink::netfilter().and_then(|filter| {
+        // Yields whether another agent of this host still has a VIP table.
+        let has_other_tables = Netlink::netfilter().and_then(|filter| {
             nftables::delete_table(&filter, IPV4, &self.name)?;
             self.written = Written::Nothing;
             self.drop_stale_connections(&filter)?;
             Ok(nftables::tables(&filter, IPV4)?.iter().any(|table| table.starts_with(TABLES)))
         });
-        match released {
+        match has_other_tables {
             Ok(true) => {}
             Ok(false) => routes::remove_vip_routes(&route_socket()?).map_err(Error::of("remove a route"))?,
             // Without nftables or the privilege, no table can have been created.
