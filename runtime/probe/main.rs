@@ -69,6 +69,7 @@ fn prepare(
     Ok((Runtime::new(config, host)?, spec))
 }
 
+/// Runs a container, prints its reports, and returns the exit code for this process.
 fn contain(spec: &Path, runtime_dir: &str, root: &str) -> Result<i32, Box<dyn std::error::Error>> {
     let (runtime, spec) = prepare(spec, runtime_dir, root)?;
     let mut keeper = runtime.launch(&spec)?;
@@ -107,7 +108,7 @@ fn knock(sockets: &[&str]) -> Result<(), Box<dyn std::error::Error>> {
     let mut names: Vec<String> = sockets.iter().map(ToString::to_string).collect();
     if names.is_empty() {
         let table = std::fs::read_to_string("/proc/net/unix")?;
-        // Only listening sockets accept connections: __SO_ACCEPTCON.
+        // The fourth column has the flags, where `__SO_ACCEPTCON` marks a listening socket; the eighth has the path.
         let listening = table.lines().filter(|line| line.split_whitespace().nth(3) == Some("00010000"));
         names.extend(listening.filter_map(|line| line.split_whitespace().nth(7)).map(str::to_owned));
     }
@@ -117,6 +118,7 @@ fn knock(sockets: &[&str]) -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 
+/// Connects to a Unix socket, and describes its reaction in one word.
 fn answer(name: &str) -> &'static str {
     let stream = match name.strip_prefix('@') {
         Some(name) => SocketAddr::from_abstract_name(name).and_then(|at| UnixStream::connect_addr(&at)),

@@ -104,14 +104,15 @@ impl Runtime {
 }
 
 /// Two mechanisms apply I/O weights: io.cost, where it is enabled, and the scheduler BFQ (CFQ on older kernels).
-fn applies_io_weights(costs: &Path, disks: &Path) -> bool {
+fn applies_io_weights(costs: &Path, block_dir: &Path) -> bool {
     let costs = fs::read_to_string(costs).unwrap_or_default();
+    // The file lists all schedulers, with the active one in brackets.
     let has_weighted_scheduler = |disk: fs::DirEntry| {
         let schedulers = fs::read_to_string(disk.path().join("queue/scheduler")).unwrap_or_default();
         ["[bfq]", "[cfq]"].iter().any(|active| schedulers.contains(active))
     };
     costs.contains("enable=1")
-        || fs::read_dir(disks).into_iter().flatten().flatten().any(has_weighted_scheduler)
+        || fs::read_dir(block_dir).into_iter().flatten().flatten().any(has_weighted_scheduler)
 }
 
 fn missing_controllers(layout: &Layout, wanted: &Isolation) -> Result<Vec<Missing>, ProbeError> {
@@ -120,6 +121,7 @@ fn missing_controllers(layout: &Layout, wanted: &Isolation) -> Result<Vec<Missin
         Controller::Memory => "cgroups/mem,".to_owned(),
         other => format!("cgroups/{},", other.as_str()),
     };
+    // The remedy suggests an `--isolation` value with just the available controllers.
     let others: String =
         wanted.controllers.iter().filter(|controller| !lacking.contains(controller)).map(isolator).collect();
     let missing = lacking.into_iter().map(|controller| {
@@ -135,7 +137,7 @@ fn missing_controllers(layout: &Layout, wanted: &Isolation) -> Result<Vec<Missin
 }
 
 fn missing_namespaces(wanted: &Isolation, directory: &Path) -> Vec<Missing> {
-    let all = [
+    let namespaces = [
         ("mnt", true),
         ("pid", wanted.pid),
         ("ipc", wanted.ipc),
@@ -143,7 +145,8 @@ fn missing_namespaces(wanted: &Isolation, directory: &Path) -> Vec<Missing> {
         ("cgroup", wanted.cgroup),
         ("net", wanted.network != Network::Host),
     ];
-    let absent = all.into_iter().filter(|(name, on)| *on && !directory.join(name).exists());
+    let absent =
+        namespaces.into_iter().filter(|(name, is_wanted)| *is_wanted && !directory.join(name).exists());
     let missing = absent.map(|(name, _)| {
         let why = format!("the kernel was built without {name} namespaces");
         Missing::new(format!("namespaces/{name}"), why, "use a kernel that has them")
@@ -185,7 +188,7 @@ fn missing_features(wanted: &Isolation) -> Vec<Missing> {
         let remedy = "use a kernel that has CONFIG_SECCOMP_FILTER";
         missing.push(Missing::new("linux/seccomp", "the kernel was built without it", remedy));
     }
-    // This loads the module, which /proc/filesystems lists only afterwards.
+    // Ask with `fsopen`, which loads the module: /proc/filesystems lists overlayfs only afterwards.
     if matches!(fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC), Err(Errno::NODEV)) {
         let remedy = "load the module: modprobe overlay";
         missing.push(Missing::new("filesystem/linux (overlay)", "the kernel has no overlayfs", remedy));

@@ -18,10 +18,10 @@ pub struct HostUser {
 impl HostUser {
     /// Looks up `name`, `uid`, `name:group` or `uid:gid`; `None` if the host has no such user.
     #[must_use]
-    pub fn find(wanted: &str) -> Option<Self> {
+    pub fn find(user_spec: &str) -> Option<Self> {
         let root = File::open("/").ok()?;
-        let found = user::resolve(root.as_fd(), None, Some(wanted)).ok()?;
-        Some(Self { uid: found.uid, groups: found.groups })
+        let resolved = user::resolve(root.as_fd(), None, Some(user_spec)).ok()?;
+        Some(Self { uid: resolved.uid, groups: resolved.groups })
     }
 
     /// A user that owns no file and is in no file's group.
@@ -33,6 +33,7 @@ impl HostUser {
     /// Whether a file's or directory's mode allows this access: 4 to read, 1 to enter.
     #[must_use]
     pub fn may(&self, bits: u32, stat: &Stat) -> bool {
+        // Select the permission bits of the owner, the group or others. Root may do anything.
         let shift = if stat.st_uid == self.uid {
             6
         } else if self.groups.contains(&stat.st_gid) {

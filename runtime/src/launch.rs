@@ -120,6 +120,7 @@ impl Runtime {
         })
     }
 
+    /// Starts the keeper, and tries again with a new zygote if the old one is gone.
     fn spawn(&self, request: &LaunchRequest, directory: &ContainerDir) -> io::Result<KeeperHandle> {
         if request.spec.shares_limits_with.is_some() {
             // Record the outer cgroup, since later callers know only the container's id.
@@ -132,6 +133,7 @@ impl Runtime {
                 Ok(handle) => return Ok(handle),
                 Err(ForkError::ZygoteGone(why)) if tries < MAX_ZYGOTES => {
                     tracing::warn!("{why}; restarting it");
+                    // The next attempt creates the log exclusively.
                     fs::remove_file(directory.join(ContainerDir::LOG))?;
                 }
                 Err(
@@ -141,6 +143,7 @@ impl Runtime {
         }
     }
 
+    /// Asks the zygote once to fork a keeper. `ForkError::ZygoteGone` means that none was forked, so a retry is safe.
     fn try_spawn(
         &self,
         request: &LaunchRequest,
@@ -149,24 +152,26 @@ impl Runtime {
         let log_path = directory.join(ContainerDir::LOG);
         let file = request_file(request).map_err(ForkError::Failed)?;
         let log = open_log(&log_path).map_err(ForkError::Failed)?;
-        let (ours, theirs) = UnixStream::pair().map_err(ForkError::Failed)?;
-        let forked = self.fork([file.as_fd(), theirs.as_fd(), log.as_fd()]);
+        let (caller_end, keeper_end) = UnixStream::pair().map_err(ForkError::Failed)?;
+        let forked = self.fork([file.as_fd(), keeper_end.as_fd(), log.as_fd()]);
         if let Err(ForkError::NoResponse(error)) = forked {
             // The zygote was killed. Once this process has released its own lock, the keeper's lock shows whether the
             // keeper was forked before.
-            drop((theirs, log));
+            drop((keeper_end, log));
             let settled_state =
                 || Some(liveness::keeper_state(&log_path)).filter(|state| *state != KeeperState::Starting);
             match wait_until(KEEPER_START_TIMEOUT, settled_state) {
                 // A short command may have exited meanwhile: then its keeper has sent a report.
-                Some(KeeperState::Gone) if !has_report(&ours) => return Err(ForkError::ZygoteGone(error)),
+                Some(KeeperState::Gone) if !has_report(&caller_end) => {
+                    return Err(ForkError::ZygoteGone(error));
+                }
                 Some(_) => {}
                 None => return Err(ForkError::NoResponse(error)),
             }
         } else {
             forked?;
         }
-        Ok(KeeperHandle::new(request.spec.id.clone(), ours))
+        Ok(KeeperHandle::new(request.spec.id.clone(), caller_end))
     }
 
     /// Forks a keeper from the zygote, which is started if it doesn't run.
@@ -192,6 +197,7 @@ fn has_report(socket: &UnixStream) -> bool {
     received.is_ok_and(|(length, _)| length > 0)
 }
 
+/// Creates a keeper's log, with the lock that marks the keeper as starting.
 fn open_log(path: &Path) -> io::Result<File> {
     let log = OpenOptions::new().append(true).create_new(true).mode(0o600).open(path)?;
     liveness::mark_starting(&log)?;
@@ -331,6 +337,7 @@ fn request_file(request: &LaunchRequest) -> io::Result<OwnedFd> {
     if u64::try_from(bytes.len()).is_ok_and(|length| length >= MAX_LAUNCH_REQUEST) {
         return Err(io::Error::other(format!("the spec is longer than {MAX_LAUNCH_REQUEST} bytes")));
     }
+    // Linux before 6.3 refuses `NOEXEC_SEAL`.
     let mut file = File::from(
         memfd_create("job", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING | MemfdFlags::NOEXEC_SEAL)
             .or_else(|_| memfd_create("job", MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING))?,

@@ -39,6 +39,7 @@ pub(crate) struct FirstProcess {
 /// descriptors. Must be called before anything is opened.
 pub(crate) fn take_socket() -> io::Result<OwnedFd> {
     let socket = linux::dup_inherited_fd(0, 3)?;
+    // This fails unless descriptor 0 was a socket.
     rustix::net::sockopt::socket_type(&socket)?;
     let null = OpenOptions::new().read(true).write(true).open("/dev/null")?;
     for target in 0..3 {

@@ -24,6 +24,7 @@ const ALIVE_BYTE: i64 = 0;
 /// The byte that is locked while a keeper starts.
 const START_BYTE: i64 = 1;
 
+/// Describes a lock of this kind on one byte, for `fcntl`.
 fn lock(kind: libc::c_int, byte: i64) -> libc::flock {
     libc::flock {
         l_type: i16::try_from(kind).expect("a small constant"),
@@ -70,6 +71,7 @@ pub(crate) fn keeper_state(path: &Path) -> KeeperState {
     let (mut start, mut alive) = (lock(libc::F_WRLCK, START_BYTE), lock(libc::F_WRLCK, ALIVE_BYTE));
     let queried = fcntl(file.as_raw_fd(), FcntlArg::F_OFD_GETLK(&mut start))
         .and_then(|_| fcntl(file.as_raw_fd(), FcntlArg::F_GETLK(&mut alive)));
+    // A query overwrites its argument with the conflicting lock, or with `F_UNLCK` if there is none.
     let is_held = |lock: &libc::flock| queried.is_ok() && i32::from(lock.l_type) != libc::F_UNLCK;
     match (is_held(&alive), is_held(&start)) {
         (true, _) => KeeperState::Running(alive.l_pid),
@@ -80,14 +82,15 @@ pub(crate) fn keeper_state(path: &Path) -> KeeperState {
 
 /// Polls `done` until it returns a value, for at most `timeout`.
 pub fn wait_until<T>(timeout: Duration, mut done: impl FnMut() -> Option<T>) -> Option<T> {
-    let end = Instant::now() + timeout;
+    let deadline = Instant::now() + timeout;
     loop {
         if let Some(value) = done() {
             return Some(value);
         }
-        if Instant::now() >= end {
+        if Instant::now() >= deadline {
             return None;
         }
+        // A `poll` without descriptors sleeps.
         let _ = poll(&mut [], Some(&POLL_INTERVAL));
     }
 }

@@ -86,10 +86,12 @@ impl Runtime {
         self.containers().into_iter().map(|id| RecoveredContainer { state: self.find(&id), id }).collect()
     }
 
+    /// Determines a container's state. Kills a keeper that doesn't accept a connection in time.
     fn find(&self, id: &ContainerId) -> ContainerState {
         // Waits for a keeper that is being started or has not opened its socket yet, and for one that has closed it and
         // is about to exit.
-        let found = wait_until(KEEPER_START_TIMEOUT, || {
+        let state = wait_until(KEEPER_START_TIMEOUT, || {
+            // Check the keeper before the record: one that exits in between has written its record by then.
             let has_keeper = self.has_keeper(id);
             if let Some(outcome) = self.outcome(id) {
                 return Some(ContainerState::Ended(outcome));
@@ -101,7 +103,7 @@ impl Runtime {
             let may_have_run = finish::has_reserved(&self.config.directory(id));
             Some(if may_have_run { ContainerState::Lost } else { ContainerState::NeverStarted })
         });
-        found.unwrap_or_else(|| {
+        state.unwrap_or_else(|| {
             self.kill_unresponsive_keeper(id);
             ContainerState::Lost
         })

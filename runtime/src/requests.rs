@@ -81,6 +81,7 @@ impl Runtime {
         self.change_pause(id, &Command::Resume {})
     }
 
+    /// Sends `Pause` or `Resume`, and waits for the answer. It is an error if the pause had already ended by itself.
     fn change_pause(&self, id: &ContainerId, command: &Command) -> io::Result<()> {
         let _turn = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
         let Greeted { mut keeper, version, .. } = self.greet(id)?;
@@ -122,14 +123,15 @@ impl Runtime {
         spec.parents().map(find).collect()
     }
 
+    /// Asks a container's keeper for the pid of its first process. The report after the greeting comes once it has started.
     fn first_process(&self, id: &ContainerId) -> io::Result<FirstProcess> {
         let _turn = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
-        let Greeted { mut keeper, pid, .. } = self.greet(id)?;
+        let Greeted { mut keeper, pid: keeper_pid, .. } = self.greet(id)?;
         match keeper.report()? {
-            Report::Started { pid: first, .. } => Ok(FirstProcess {
+            Report::Started { pid: first_pid, .. } => Ok(FirstProcess {
                 container: id.clone(),
-                pid: first.cast_signed(),
-                keeper: pid.cast_signed(),
+                pid: first_pid.cast_signed(),
+                keeper: keeper_pid.cast_signed(),
             }),
             _ => Err(io::Error::other("it has exited")),
         }

@@ -52,21 +52,22 @@ pub(crate) enum ForkError {
 impl Zygote {
     /// Starts a zygote from an open executable. If it doesn't respond within `timeout`, it counts as stuck.
     pub(crate) fn start(executable: &OwnedFd, arguments: &[String], timeout: Duration) -> io::Result<Self> {
-        let (ours, theirs) =
+        let (runtime_end, zygote_end) =
             socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
         for side in [Timeout::Recv, Timeout::Send] {
-            set_socket_timeout(&ours, side, Some(timeout))?;
+            set_socket_timeout(&runtime_end, side, Some(timeout))?;
         }
         let process = command(executable, arguments)
-            .stdin(Stdio::from(theirs))
+            .stdin(Stdio::from(zygote_end))
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()?;
-        Ok(Self { process, socket: ours })
+        Ok(Self { process, socket: runtime_end })
     }
 
     /// Forks a keeper with these descriptors.
     pub(crate) fn fork(&mut self, fds: KeeperFds<BorrowedFd<'_>>) -> Result<(), ForkError> {
+        // The byte only carries the descriptors. The response is 0, or the errno of the fork.
         descriptors::send(&self.socket, b"k", &fds)
             .map_err(|error| ForkError::ZygoteGone(self.end("can't be reached", &error)))?;
         let mut response = [0; 4];
@@ -82,10 +83,10 @@ impl Zygote {
     }
 
     /// Stops the zygote after a failure, and returns an error that describes both.
-    fn end(&mut self, what: &str, why: &io::Error) -> io::Error {
-        let how = self.kill().map_or_else(|error| error.to_string(), |status| status.to_string());
+    fn end(&mut self, symptom: &str, cause: &io::Error) -> io::Error {
+        let exit = self.kill().map_or_else(|error| error.to_string(), |status| status.to_string());
         io::Error::other(format!(
-            "tepui-zygote, which starts containers, {what} ({why}) and has exited ({how})"
+            "tepui-zygote, which starts containers, {symptom} ({cause}) and has exited ({exit})"
         ))
     }
 
@@ -138,6 +139,7 @@ fn receive(runtime: &OwnedFd) -> io::Result<Option<Option<KeeperFds<OwnedFd>>>> 
     if length == 0 {
         return Ok(None);
     }
+    // Not all of the descriptors have arrived.
     if flags.contains(ReturnFlags::CTRUNC) {
         return Ok(Some(None));
     }

@@ -33,6 +33,7 @@ impl Cgroups {
             if enter().or_else(|_| files::make(&cgroup).and_then(|_| enter())).is_ok() {
                 continue;
             }
+            // Slow path: create each level, and give a new cpuset its parent's settings.
             let mut path = mount.path.clone();
             for part in self.root.iter().chain([self.id.as_ref()]) {
                 path.push(part);

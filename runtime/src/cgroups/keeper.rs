@@ -49,6 +49,7 @@ impl Layout {
     }
 }
 
+/// Creates `<root>/keepers` in one hierarchy, and moves the caller there by writing to `file` (`cgroup.procs` or `tasks`).
 fn enter_keepers(mount: &Path, root: &Path, file: &str) -> Result<(), Error> {
     let mut path = mount.to_owned();
     for part in root.iter().chain([KEEPERS.as_ref()]) {

@@ -37,7 +37,7 @@ impl Cgroups {
         files::write_if_there(&self.v2_path().join("cgroup.freeze"), "0")
     }
 
-    /// Returns whether all processes are frozen in time.
+    /// Freezes the container. Returns whether all processes are frozen in time; even if not, it has to be thawed.
     pub(crate) fn freeze(&self, timeout: Duration) -> Result<bool, Error> {
         let v2_path = self.v2_path();
         let deadline = Instant::now() + timeout;

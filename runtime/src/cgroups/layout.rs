@@ -150,12 +150,14 @@ pub(super) fn v1_names(controller: Controller) -> &'static [&'static str] {
 }
 
 impl V1Mount {
+    /// `None` unless this is a v1 mount with at least one controller.
     fn of(mount: &Mount) -> Option<Self> {
         if mount.kind != "cgroup" {
             return None;
         }
-        let known = |name: &&str| V1_CONTROLLERS.contains(name);
-        let controllers: Vec<String> = mount.options.split(',').filter(known).map(str::to_owned).collect();
+        let is_controller = |name: &&str| V1_CONTROLLERS.contains(name);
+        let controllers: Vec<String> =
+            mount.options.split(',').filter(is_controller).map(str::to_owned).collect();
         // A named hierarchy (name=systemd) has no controller and isn't used.
         (!controllers.is_empty()).then(|| Self { path: mount.point.clone(), controllers })
     }

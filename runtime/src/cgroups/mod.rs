@@ -110,8 +110,8 @@ impl Cgroups {
         } else {
             cgroups.make_v2(&isolation.controllers)
         };
-        let done = prepared.and_then(|()| cgroups.restrict(limits, &isolation.controllers, added_devices));
-        if let Err(error) = done {
+        let created = prepared.and_then(|()| cgroups.restrict(limits, &isolation.controllers, added_devices));
+        if let Err(error) = created {
             // The cgroup of an earlier container must not be removed here.
             if !matches!(error, Error::Exists { .. }) {
                 let _ = cgroups.remove(std::time::Duration::ZERO);
@@ -176,6 +176,7 @@ impl Cgroups {
         self.layout.mounts().map(|mount| mount.join(&self.root).join(&self.id)).collect()
     }
 
+    /// Creates the container's cgroup and its leaf, and enables the available ones of `controllers` in all its ancestors.
     fn make_v2(&self, controllers: &BTreeSet<Controller>) -> Result<(), Error> {
         let offered = self.layout.v2_controllers()?;
         let names = controllers.iter().map(|controller| controller.as_str());
@@ -192,6 +193,7 @@ impl Cgroups {
         files::make(&self.v2_path().join(LEAF)).map(|_| ())
     }
 
+    /// Creates the container's cgroup in the tracking tree, and in the v1 hierarchies that its limits need.
     fn make_hybrid(&self, needed: &BTreeSet<Controller>) -> Result<(), Error> {
         // `join` creates the others. The freezer lists the container's processes in case tracking fails.
         let names =
@@ -222,10 +224,12 @@ impl Cgroups {
         if controllers.contains(&Controller::Devices) { self.restrict_devices(added_devices) } else { Ok(()) }
     }
 
+    /// Allows only the default devices and `added`: through the v1 controller if there is one, else with a BPF program.
     /// The rules apply as long as the cgroup exists, even after this process has exited (threats K18).
     fn restrict_devices(&self, added: &[Device]) -> Result<(), Error> {
         let rules = devices::allowlist(added);
         if let Some(dir) = self.v1("devices") {
+            // `a` stands for all devices.
             files::write(&dir.join("devices.deny"), "a")?;
             let lines: Vec<String> = rules.iter().map(ToString::to_string).collect();
             return files::write_each(&dir.join("devices.allow"), &lines);

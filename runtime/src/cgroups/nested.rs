@@ -14,7 +14,7 @@ use super::{Cgroups, Error, kill, make_own, remove};
 pub(crate) struct NestedCgroup(PathBuf);
 
 impl Cgroups {
-    /// Creates one beside the cgroup of the container's own processes, with the same limits and devices.
+    /// Creates a cgroup for a joining command beside that of the container's own processes, with the same limits and devices.
     pub(crate) fn make_nested(&self, name: &str) -> Result<NestedCgroup, Error> {
         let path = self.v2_path().join(name);
         make_own(&path)?;

@@ -30,6 +30,7 @@ impl Layout {
     }
 }
 
+/// The sum of `memory.low` over the direct children of a cgroup.
 fn requested(path: &Path) -> Result<u64, Error> {
     let failed = |source| Error::Read { path: path.to_owned(), source };
     let mut sum = 0u64;
@@ -41,7 +42,7 @@ fn requested(path: &Path) -> Result<u64, Error> {
     Ok(sum)
 }
 
-/// Does nothing when the memory controller is missing.
+/// Sets a cgroup's `memory.low` to `change` of its current value. Does nothing if that is `max`, or the file is missing.
 fn set(path: &Path, change: impl FnOnce(u64) -> u64) -> Result<(), Error> {
     let file = path.join(FILE);
     // `None` means "max".

@@ -29,11 +29,11 @@ impl Cgroups {
     pub fn remove(&self, timeout: Duration) -> Result<(), Error> {
         let deadline = Instant::now() + timeout;
         self.await_empty(deadline)?;
-        let mut done = Ok(());
+        let mut result = Ok(());
         for path in self.paths() {
-            done = done.and(remove_tree(&path, deadline));
+            result = result.and(remove_tree(&path, deadline));
         }
-        done
+        result
     }
 
     /// Returns when the tracking cgroup is empty, or at the deadline.
@@ -59,6 +59,7 @@ pub(super) fn remove_tree(top: &Path, deadline: Instant) -> Result<(), Error> {
     let backoff = Backoff::new(Duration::from_millis(1), MAX_RETRY_PAUSE);
     let mut pause = backoff.first();
     loop {
+        // `tree` lists parents first, but children have to be removed first.
         let mut cgroups = files::tree(top)?;
         cgroups.reverse();
         let Some((path, source)) =

@@ -45,6 +45,7 @@ impl Layout {
 /// The cgroup of the calling process, relative to each hierarchy's root.
 pub fn own_cgroup() -> Result<String, Error> {
     let memberships = files::read(Path::new("/proc/self/cgroup"))?;
+    // `0::` begins the line of the v2 tree.
     Ok(memberships.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default().to_owned())
 }
 
@@ -66,7 +67,7 @@ fn stop_containers(root: &Path) -> Result<(), Error> {
             if remaining.is_empty() {
                 return Ok(());
             }
-            // Containers whose keepers were killed.
+            // Kill the containers that have lost their keepers, once a starting keeper would have appeared.
             if start.elapsed() > KEEPER_START_TIMEOUT {
                 remaining.iter().try_for_each(|container| kill::kill_tree(container))?;
             }
@@ -77,13 +78,13 @@ fn stop_containers(root: &Path) -> Result<(), Error> {
 
 /// The cgroups of containers that have processes.
 fn containers(root: &Path) -> Result<Vec<PathBuf>, Error> {
-    let mut found = Vec::new();
+    let mut populated = Vec::new();
     let entries = std::fs::read_dir(root).map_err(|source| Error::Read { path: root.to_owned(), source })?;
     for path in entries.flatten().map(|entry| entry.path()) {
         let is_container = path.is_dir() && !path.ends_with(KEEPERS);
         if is_container && !files::processes(&path)?.is_empty() {
-            found.push(path);
+            populated.push(path);
         }
     }
-    Ok(found)
+    Ok(populated)
 }

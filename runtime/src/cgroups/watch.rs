@@ -82,6 +82,7 @@ impl Cgroups {
     }
 }
 
+/// The counter `oom_kill` in a file of `key value` lines; 0 if it is missing.
 fn oom_kill(path: &Path) -> Result<u64, Error> {
     Ok(files::read_table(path)?.get("oom_kill").copied().unwrap_or(0))
 }

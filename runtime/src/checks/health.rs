@@ -29,9 +29,9 @@ impl FailureCount {
     /// Mesos: each failure, the first success, and the first success after failures.
     pub(crate) fn record(&mut self, now: Uptime, failure: Option<String>) -> Option<Health> {
         let Some(why) = failure else {
-            let is_news = !self.has_passed || self.failures > 0;
+            let is_change = !self.has_passed || self.failures > 0;
             (self.has_passed, self.failures) = (true, 0);
-            return is_news.then_some(Health::Healthy);
+            return is_change.then_some(Health::Healthy);
         };
         let in_grace = !self.grace.is_zero() && now.saturating_sub(self.started) <= self.grace;
         if in_grace && !self.has_passed {

@@ -58,6 +58,7 @@ pub fn image() -> io::Result<OwnedFd> {
     Ok(file.into())
 }
 
+/// Creates an empty memory file that can be executed and sealed.
 fn create_executable() -> io::Result<OwnedFd> {
     let base = MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING;
     match rustix::fs::memfd_create(NAME, base | MemfdFlags::EXEC) {
@@ -78,8 +79,8 @@ fn seal(file: &File) -> io::Result<()> {
         Ok(()) | Err(Errno::INVAL) => {}
         Err(errno) => return Err(errno.into()),
     }
-    let all = SealFlags::WRITE | SealFlags::GROW | SealFlags::SHRINK | SealFlags::SEAL;
-    Ok(rustix::fs::fcntl_add_seals(file, all)?)
+    let seals = SealFlags::WRITE | SealFlags::GROW | SealFlags::SHRINK | SealFlags::SEAL;
+    Ok(rustix::fs::fcntl_add_seals(file, seals)?)
 }
 
 /// Turns the calling process into the init, which starts `program` with `args` (the first is its `argv[0]`) and `env`
@@ -127,11 +128,11 @@ fn become_init(
     argv.extend(command);
     // The signal mask survives execve(2): signals stay pending until the init has blocked them itself. Otherwise the
     // kernel would discard them for a PID 1 without handlers.
-    let before = SigSet::thread_get_mask();
+    let old_mask = SigSet::thread_get_mask();
     let blocked = SigSet::all().thread_block();
     let Err(errno) = nix::unistd::fexecve(image.as_raw_fd(), &argv, env);
-    if let (Ok(before), Ok(())) = (before, blocked) {
-        let _ = before.thread_set_mask();
+    if let (Ok(old_mask), Ok(())) = (old_mask, blocked) {
+        let _ = old_mask.thread_set_mask();
     }
     errno.into()
 }

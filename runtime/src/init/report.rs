@@ -32,6 +32,7 @@ impl InitReport {
     /// Encodes a report as the init does, for a process that reports in its place (when the command is an init itself).
     #[must_use]
     pub fn encode(self) -> [u8; REPORT_SIZE] {
+        // The first word is the frame's tag, as in `pid1/mod.rs`.
         let words = match self {
             Self::Running { pid } => [1, pid, 0],
             Self::ExecFailed { errno, program_found } => [2, errno, i32::from(program_found)],
@@ -51,6 +52,7 @@ impl InitReport {
 pub fn decode(bytes: &[u8]) -> Option<InitReport> {
     let bytes: &[u8; REPORT_SIZE] = bytes.try_into().ok()?;
     let word = |at: usize| i32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]]);
+    // The first word is the frame's tag, as in `pid1/mod.rs`.
     match (word(0), word(4), word(8)) {
         (1, pid, 0) => Some(InitReport::Running { pid }),
         (2, errno, found @ (0 | 1)) => Some(InitReport::ExecFailed { errno, program_found: found == 1 }),

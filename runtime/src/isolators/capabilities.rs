@@ -14,6 +14,7 @@ pub(crate) fn sets(spec: &ContainerSpec) -> Result<Option<LinuxCapabilities>, Fa
         return Ok(None);
     }
     let bounding = in_oci(&spec.capabilities)?;
+    // Explicit effective capabilities are also made ambient, so that a command that isn't root keeps them across `execve`.
     let (permitted, ambient) = match &spec.effective {
         None => (bounding.clone(), HashSet::new()),
         Some(effective) => {
@@ -30,6 +31,7 @@ pub(crate) fn sets(spec: &ContainerSpec) -> Result<Option<LinuxCapabilities>, Fa
     Ok(Some(set))
 }
 
+/// Converts capabilities to the OCI type, by their names without `CAP_`.
 fn in_oci(capabilities: &BTreeSet<Capability>) -> Result<HashSet<Oci>, Failure> {
     let convert = |capability: &Capability| {
         let name = capability.to_string();

@@ -128,9 +128,10 @@ pub(crate) fn check_sandbox(spec: &ContainerSpec) -> Result<(), Failure> {
     }
     let Some(sandbox) = &spec.sandbox else { return Ok(()) };
     let target = &sandbox.target;
-    let taken = ["/proc", "/sys", "/dev"].iter().any(|taken| lies_in(target, Path::new(taken)));
+    let reserved = ["/proc", "/sys", "/dev"].iter().any(|reserved| lies_in(target, Path::new(reserved)));
     let has_parent_component = target.components().any(|part| part == Component::ParentDir);
-    if target.is_absolute() && target.components().count() >= 2 && !taken && !has_parent_component {
+    // The root counts as a component, so this also refuses `/` itself.
+    if target.is_absolute() && target.components().count() >= 2 && !reserved && !has_parent_component {
         return Ok(());
     }
     let message = format!(

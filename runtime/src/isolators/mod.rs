@@ -8,8 +8,8 @@ pub(crate) mod namespaces;
 pub(crate) mod rlimits;
 pub mod seccomp;
 
-/// Whether `path` is `below` or lies in it, compared as text.
-pub(crate) fn lies_in(path: &Path, below: &Path) -> bool {
+/// Whether `path` is `directory` or lies in it. Compares components, without resolving links or `..`.
+pub(crate) fn lies_in(path: &Path, directory: &Path) -> bool {
     let clean = |path: &Path| -> PathBuf { path.components().collect() };
-    clean(path).starts_with(clean(below))
+    clean(path).starts_with(clean(directory))
 }

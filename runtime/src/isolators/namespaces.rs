@@ -7,11 +7,11 @@ use crate::spec::{ContainerSpec, Network};
 /// anything: `/dev/mqueue` and `/sys` show their content. Commands that join enter them all.
 pub(crate) fn own(spec: &ContainerSpec) -> CloneFlags {
     let isolation = &spec.isolation;
-    let all = [
+    let namespaces = [
         (CloneFlags::CLONE_NEWCGROUP, isolation.cgroup),
         (CloneFlags::CLONE_NEWIPC, isolation.ipc),
         (CloneFlags::CLONE_NEWNET, isolation.network != Network::Host),
         (CloneFlags::CLONE_NEWUTS, isolation.uts),
     ];
-    all.into_iter().filter(|(_, is_isolated)| *is_isolated).map(|(kind, _)| kind).collect()
+    namespaces.into_iter().filter(|(_, is_isolated)| *is_isolated).map(|(kind, _)| kind).collect()
 }

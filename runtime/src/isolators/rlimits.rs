@@ -64,12 +64,13 @@ pub(crate) fn wanted(spec: &ContainerSpec, open_files: Option<u64>) -> Result<Ve
 }
 
 fn parse_rlimit(limit: &spec::Rlimit) -> Result<ParsedRlimit, Failure> {
-    let known = NAMES.iter().find(|(name, _)| *name == limit.name);
+    let entry = NAMES.iter().find(|(name, _)| *name == limit.name);
     let (name, resource) =
-        known.ok_or_else(|| refused(format!("the resource limit {:?} is unknown", limit.name)))?;
+        entry.ok_or_else(|| refused(format!("the resource limit {:?} is unknown", limit.name)))?;
     if limit.soft > limit.hard {
         return Err(refused(format!("the soft limit of {name} is above the hard one")));
     }
+    // `u64::MAX` means unlimited in the spec, and `None` does in rustix.
     let finite = |value: u64| (value != u64::MAX).then_some(value);
     let limit = Rlimit { current: finite(limit.soft), maximum: finite(limit.hard) };
     Ok(ParsedRlimit { resource: *resource, name, limit })
@@ -104,6 +105,7 @@ pub fn check_rlimits(limits: &[spec::Rlimit]) -> Result<(), Failure> {
     for limit in limits {
         let parsed = parse_rlimit(limit)?;
         let inherited = getrlimit(parsed.resource).maximum;
+        // Without `CAP_SYS_RESOURCE` no hard limit can be raised. With it, only open files have a ceiling.
         let ceiling = match parsed.resource {
             _ if !may_raise => inherited,
             Resource::Nofile => nr_open,

@@ -155,11 +155,12 @@ impl Clients {
 
     /// Waits for slow callers to read the last reports. All connections close when the keeper exits.
     pub(crate) fn finish(&mut self, timeout: Duration) {
-        let end = Instant::now() + timeout;
+        let deadline = Instant::now() + timeout;
         self.listener = None;
         self.drop_broken();
         for client in &mut self.clients {
-            let left = end.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
+            // A write timeout of zero is invalid.
+            let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
             if !client.backlog.is_empty() && client.stream.set_write_timeout(Some(left)).is_ok() {
                 let _ = client.stream.set_nonblocking(false);
                 client.flush();
@@ -169,6 +170,7 @@ impl Clients {
 }
 
 impl Client {
+    /// Queues a frame and sends what fits. Marks the caller as broken if too much stays unread.
     fn push(&mut self, frame: &[u8]) {
         if self.broken {
             return;
@@ -230,9 +232,9 @@ pub(super) fn send_report(caller: &UnixStream, report: &Report, fds: &[BorrowedF
 /// Creates a socket that only the keeper's user can access from the first moment. (A socket path has at most 107 bytes;
 /// the path through a descriptor is always shorter.)
 fn bind(path: &Path) -> io::Result<UnixListener> {
-    let before = rustix::process::umask(Mode::from_raw_mode(0o177));
+    let old_umask = rustix::process::umask(Mode::from_raw_mode(0o177));
     let listener = super::through_dir(path, |short| UnixListener::bind(short));
-    rustix::process::umask(before);
+    rustix::process::umask(old_umask);
     listener
 }
 
@@ -240,12 +242,13 @@ fn bind(path: &Path) -> io::Result<UnixListener> {
 /// socket, but is in another pid namespace.
 fn is_trusted(stream: &UnixStream) -> io::Result<bool> {
     let peer = getsockopt(stream, PeerCredentials)?;
+    // A peer outside of this pid namespace has pid 0.
     if peer.uid() != rustix::process::geteuid().as_raw() || peer.pid() <= 0 {
         return Ok(false);
     }
-    let ours = std::fs::read_link("/proc/self/ns/pid")?;
-    let theirs = std::fs::read_link(format!("/proc/{}/ns/pid", peer.pid()))?;
-    Ok(ours == theirs)
+    let keeper_namespace = std::fs::read_link("/proc/self/ns/pid")?;
+    let peer_namespace = std::fs::read_link(format!("/proc/{}/ns/pid", peer.pid()))?;
+    Ok(keeper_namespace == peer_namespace)
 }
 
 #[cfg(test)]

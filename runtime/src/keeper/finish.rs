@@ -29,8 +29,8 @@ pub(crate) fn reserve(directory: &ContainerDir) -> Result<(), Failure> {
             Err(errno) => Err(errno.into()),
         }
     });
-    let what = format_args!("can't reserve space for the exit record in {}", directory.path().display());
-    reserved.or_failure(Stage::Prepare, what)
+    let context = format_args!("can't reserve space for the exit record in {}", directory.path().display());
+    reserved.or_failure(Stage::Prepare, context)
 }
 
 /// Whether a keeper has called [`reserve`], which it does before it creates any process. True if that can't be
@@ -87,6 +87,7 @@ fn reap_all() {
     while let Ok(_) | Err(Errno::INTR) = wait(WaitOptions::empty()) {}
 }
 
+/// Writes the exit record into the reserved draft file, and renames that into place.
 fn write_record(directory: &Path, outcome: &ContainerOutcome) -> io::Result<()> {
     let bytes = serde_json::to_vec(outcome)?;
     let draft = draft(directory);
@@ -102,7 +103,7 @@ fn draft(directory: &Path) -> PathBuf {
     directory.join("exit.json.tmp")
 }
 
-/// Doesn't truncate the file, which would release the reserved space.
+/// Opens the draft of the exit record. Doesn't truncate it, which would release the reserved space.
 fn open_draft(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(path)
 }

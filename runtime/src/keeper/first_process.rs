@@ -28,23 +28,23 @@ pub(crate) struct StartingContainer {
     pub errors: Option<OwnedFd>,
 }
 
-/// Forks the builder into the container's cgroup. `foreign` are descriptors of the keeper that the container must not
-/// inherit.
+/// Forks the builder into the container's cgroup. The container must not inherit `keeper_fds`.
 pub(super) fn spawn(
     request: &LaunchRequest,
     parents: Vec<Parent>,
     cgroups: &Cgroups,
     hooks: Option<&dyn NetworkHooks>,
-    foreign: &[RawFd],
+    keeper_fds: &[RawFd],
 ) -> Result<StartingContainer, Failure> {
-    let (ours, theirs) = UnixStream::pair().or_failure(Stage::Prepare, "failed to create a socket")?;
+    let (keeper_end, builder_end) =
+        UnixStream::pair().or_failure(Stage::Prepare, "failed to create a socket")?;
     let (report, report_end) =
         socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
             .or_failure(Stage::Prepare, "failed to create a socket")?;
     let pipes_error = "failed to create the pipes of the command's input and output";
     let (outputs, mut ends) = output::open(&request.spec).or_failure(Stage::Output, pipes_error)?;
-    let (input, end) = input::open(request.spec.stdin).or_failure(Stage::Output, pipes_error)?;
-    ends.stdin = end;
+    let (input, stdin_end) = input::open(request.spec.stdin).or_failure(Stage::Output, pipes_error)?;
+    ends.stdin = stdin_end;
     let notify_socket = NotifySocket::new(request.config.directory(&request.spec.id).path())?;
     let cgroup = cgroups.open_for_clone().or_failure(Stage::Cgroup, CGROUP_JOIN_FAILED)?;
     let has_pid_namespace = request.spec.isolation.pid;
@@ -54,14 +54,18 @@ pub(super) fn spawn(
     let Some(first) = forked.or_failure(Stage::Prepare, "failed to create the container's first process")?
     else {
         // This is the child, which never returns.
-        linux::close_in_clone(foreign);
-        drop((cgroup, ours, report, outputs, input));
-        Builder { request, cgroups, hooks, notify_socket: &notify_socket, keeper_pid }
-            .run(parents, theirs, report_end, ends)
+        linux::close_in_clone(keeper_fds);
+        drop((cgroup, keeper_end, report, outputs, input));
+        Builder { request, cgroups, hooks, notify_socket: &notify_socket, keeper_pid }.run(
+            parents,
+            builder_end,
+            report_end,
+            ends,
+        )
     };
-    drop((theirs, report_end));
+    drop((builder_end, report_end));
     let has_command_checks = request.spec.checks().any(|check| matches!(check.probe, Probe::Command(_)));
     let errors = if has_command_checks { ends.stderr } else { None };
-    ours.set_nonblocking(true).or_failure(Stage::Prepare, "failed to create a socket")?;
-    Ok(StartingContainer { notify_socket, first, stream: ours, report, outputs, input, errors })
+    keeper_end.set_nonblocking(true).or_failure(Stage::Prepare, "failed to create a socket")?;
+    Ok(StartingContainer { notify_socket, first, stream: keeper_end, report, outputs, input, errors })
 }

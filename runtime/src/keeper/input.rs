@@ -27,8 +27,8 @@ pub(crate) fn open(stdin: Stdin) -> io::Result<(Input, Option<OwnedFd>)> {
     if stdin != Stdin::Pipe {
         return Ok((Input::Closed, None));
     }
-    let (theirs, ours) = pipe_with(PipeFlags::CLOEXEC)?;
-    Ok((Input::Pipe(ours), Some(theirs)))
+    let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
+    Ok((Input::Pipe(writer), Some(reader)))
 }
 
 impl Input {

@@ -70,21 +70,27 @@ pub(crate) fn command_in(
     stdio: Stdio,
 ) -> Result<JoinedCommand, Failure> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
-    let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
-        .or_failure(Stage::Prepare, "failed to create a socket")?;
+    let (keeper_end, child_end) =
+        socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
+            .or_failure(Stage::Prepare, "failed to create a socket")?;
     let cgroup = cgroups
         .make_nested(&format!("joined-{}", NEXT.fetch_add(1, Ordering::Relaxed)))
         .or_failure(Stage::Prepare, "can't create a child cgroup in the container")?;
-    let keeper = rustix::process::getpid().as_raw_nonzero().get();
+    let keeper_pid = rustix::process::getpid().as_raw_nonzero().get();
     let forked = cgroup
         .open_for_clone()
         .map_err(io::Error::other)
         .and_then(|dir| linux::fork_into(dir.as_fd(), false));
+    // `None` is the child, which never returns.
     match forked {
-        Ok(None) => Joiner { container, cgroups, request, function }.run(stdio, theirs, keeper),
-        Ok(Some(init)) => {
-            Ok(JoinedCommand { reports: Some(ours), init: init.pidfd, cgroup, has_run: false, cleanups: 0 })
-        }
+        Ok(None) => Joiner { container, cgroups, request, function }.run(stdio, child_end, keeper_pid),
+        Ok(Some(init)) => Ok(JoinedCommand {
+            reports: Some(keeper_end),
+            init: init.pidfd,
+            cgroup,
+            has_run: false,
+            cleanups: 0,
+        }),
         Err(error) => {
             // The cgroup is empty.
             let _ = cgroup.kill().and_then(|()| cgroup.remove());
@@ -92,8 +98,8 @@ pub(crate) fn command_in(
                 Some(libc::EAGAIN) => " (is its limit of processes and threads reached?)",
                 _ => "",
             };
-            let what = format_args!("can't start a process in the container{hint}");
-            Err(Failure::host(Stage::Prepare, what, &error))
+            let context = format_args!("can't start a process in the container{hint}");
+            Err(Failure::host(Stage::Prepare, context, &error))
         }
     }
 }
@@ -107,6 +113,7 @@ impl JoinedCommand {
     /// The next event, if there is one.
     pub(crate) fn next(&mut self) -> Option<JoinEvent> {
         let mut bytes = [0; MAX_MESSAGE];
+        // A read error counts as a closed connection.
         let (length, mut fds) = match descriptors::receive(self.reports.as_ref()?, &mut bytes) {
             Ok(received) => received,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return None,

@@ -31,6 +31,7 @@ impl Subscriber for Log {
         Some(tracing::level_filters::LevelFilter::WARN)
     }
 
+    // Spans are ignored, so all get the same id.
     fn new_span(&self, _: &Attributes<'_>) -> Id {
         Id::from_u64(1)
     }

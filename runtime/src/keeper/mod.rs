@@ -80,6 +80,7 @@ pub fn supervise_main(plugin: Option<NetworkPlugin>) -> ! {
     }
 }
 
+/// The main function of a newly forked keeper. Returns its own exit code, which is 0 however the container has exited.
 fn run_keeper([request, caller, log]: KeeperFds<OwnedFd>, plugin: Option<NetworkPlugin>) -> i32 {
     let caller = UnixStream::from(caller);
     let request = match launch_request::read(request) {
@@ -104,6 +105,7 @@ fn run_keeper([request, caller, log]: KeeperFds<OwnedFd>, plugin: Option<Network
         ContainerOutcome::Exited(record) => Report::Exited(record),
         ContainerOutcome::Failed(failure) => Report::Failed(failure),
     });
+    // Close the mount namespace only after the report, since its teardown waits for an RCU grace period.
     drop(mounts);
     clients.finish(FLUSH_TIMEOUT);
     0
@@ -139,8 +141,9 @@ fn run_container(
         .and_then(|()| make_cgroups(&request));
     match prepared {
         Ok(cgroups) => {
-            let ended = supervise(request, plugin, &cgroups, clients);
-            let (outcome, mounts) = ended.unwrap_or_else(|failure| (ContainerOutcome::Failed(failure), None));
+            let result = supervise(request, plugin, &cgroups, clients);
+            let (outcome, mounts) =
+                result.unwrap_or_else(|failure| (ContainerOutcome::Failed(failure), None));
             (finish::finish(outcome, directory, Some(&cgroups)), mounts)
         }
         Err(failure) => (finish::finish(ContainerOutcome::Failed(failure), directory, None), None),
@@ -165,10 +168,11 @@ fn supervise(
     let parents = parents::open(&mut request)?;
     // Held until the container has exited.
     let hooks = network::open_hooks(plugin, &request.spec.isolation.network)?;
-    let mut foreign = clients.numbers();
-    foreign.push(signals.as_raw_fd());
-    foreign.extend(hooks.iter().flat_map(|hooks| hooks.descriptors()).map(AsRawFd::as_raw_fd));
-    let builder = first_process::spawn(&request, parents, cgroups, hooks.as_deref(), &foreign)?;
+    // The keeper's descriptors, which the container's first process has to close.
+    let mut keeper_fds = clients.numbers();
+    keeper_fds.push(signals.as_raw_fd());
+    keeper_fds.extend(hooks.iter().flat_map(|hooks| hooks.descriptors()).map(AsRawFd::as_raw_fd));
+    let builder = first_process::spawn(&request, parents, cgroups, hooks.as_deref(), &keeper_fds)?;
     // The builder has its own copy of the volumes. Drop this one, as it may contain secrets.
     request.spec.volumes.clear();
     let (layout, root) = (request.layout, request.config.cgroups_root);

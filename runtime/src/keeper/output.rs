@@ -55,6 +55,7 @@ pub(crate) fn open(spec: &ContainerSpec) -> io::Result<(OutputFiles, StdioPipes)
     }
     let rotation =
         spec.rotation.unwrap_or(Rotation { stdout: UNROTATED, stderr: UNROTATED, keeps_offsets: false });
+    // With a terminal there are no pipes: all output goes to the stdout file, once the terminal exists.
     if let (Stdin::Terminal(_), Some(path)) = (spec.stdin, &spec.stdout) {
         let files = vec![OutputFile::of_spec(spec, path, rotation.stdout, None)?];
         return Ok((OutputFiles { times: times(spec, path)?, files }, ends));
@@ -101,20 +102,20 @@ fn make_fifo(directory: &OwnedFd, name: &str) -> io::Result<(OwnedFd, OwnedFd)> 
     chmodat(directory, name, Mode::from_raw_mode(PIPE_MODE), AtFlags::empty())?;
     let open = |flags| openat(directory, name, flags | OFlags::CLOEXEC, Mode::empty());
     // Opened for reading and writing, so that it doesn't close when all writers are gone: others may come later.
-    let ours = open(OFlags::RDWR)?;
-    Ok((ours, open(OFlags::WRONLY)?))
+    let keeper_end = open(OFlags::RDWR)?;
+    Ok((keeper_end, open(OFlags::WRONLY)?))
 }
 
 impl OutputFiles {
     /// Descriptors to poll: the pipes that are open.
     pub(crate) fn sources(&self) -> impl Iterator<Item = (usize, BorrowedFd<'_>)> {
         let files = self.files.iter().enumerate();
-        files.filter_map(|(at, output)| Some((at, output.pipe.as_ref()?.as_fd())))
+        files.filter_map(|(index, output)| Some((index, output.pipe.as_ref()?.as_fd())))
     }
 
     /// Writes the available output of one pipe.
-    pub(crate) fn pump(&mut self, at: usize) {
-        if let Some(output) = self.files.get_mut(at) {
+    pub(crate) fn pump(&mut self, index: usize) {
+        if let Some(output) = self.files.get_mut(index) {
             output.pump(CHUNKS_PER_TURN, &mut self.times);
         }
     }
@@ -171,6 +172,7 @@ impl OutputFile {
         })
     }
 
+    /// An output file in the spec's sandbox, with segments if the spec's rotation keeps offsets.
     fn of_spec(
         spec: &ContainerSpec,
         path: &Path,
@@ -229,6 +231,7 @@ impl OutputFile {
         Ok(self.rotated().end.saturating_add(u64::try_from(stat.st_size).unwrap_or(0)))
     }
 
+    /// Takes the open file out of `self.file`, or opens it. The caller puts it back.
     fn take_file(&mut self) -> io::Result<OpenFile> {
         self.file.take().map_or_else(|| self.open(), Ok)
     }
@@ -247,8 +250,8 @@ impl OutputFile {
         let (line_end, rest) = bytes.split_at(newline.map_or(0, |at| at + 1));
         // Rotation frees space, so it follows even a failed write.
         let appended = self.append(line_end);
-        let full = self.take_file()?;
-        self.file = Some(self.rotate(full)?);
+        let full_file = self.take_file()?;
+        self.file = Some(self.rotate(full_file)?);
         self.append(rest).and(appended)
     }
 
@@ -274,6 +277,7 @@ impl OutputFile {
         let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         match openat(&self.directory, &self.name, flags | OFlags::NOCTTY, Mode::empty()) {
             Ok(file) => {
+                // A second hard link could belong to a file outside of the sandbox.
                 let stat = fstat(&file)?;
                 if FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile && stat.st_nlink == 1 {
                     return Ok(OpenFile { file, size: u64::try_from(stat.st_size).unwrap_or(0) });
@@ -298,13 +302,14 @@ impl OutputFile {
     }
 
     /// Renames the full file to the newest old one, and creates a new one.
-    fn rotate(&mut self, full: OpenFile) -> io::Result<OpenFile> {
+    fn rotate(&mut self, full_file: OpenFile) -> io::Result<OpenFile> {
         if let Some(segments) = &mut self.segments {
-            let size = u64::try_from(fstat(&full.file)?.st_size).unwrap_or(0);
+            let size = u64::try_from(fstat(&full_file.file)?.st_size).unwrap_or(0);
             if segments.push(&self.directory, &self.name, size, self.by.keep).is_ok() {
                 return self.open();
             }
         } else if self.by.keep > 0 {
+            // As logrotate does: `NAME.1` becomes `NAME.2` and so on, and the full file becomes `NAME.1`.
             let numbered_name = |n: u32| format!("{}.{n}", self.name);
             for n in (1..self.by.keep).rev() {
                 // Most of these don't exist yet. Renaming never follows a link.
@@ -321,8 +326,8 @@ impl OutputFile {
         let _ = rustix::fs::unlinkat(&self.directory, &self.name, AtFlags::empty());
         self.create().or_else(|_| {
             // A directory has that name. The open file is truncated and used again.
-            rustix::fs::ftruncate(&full.file, 0)?;
-            Ok(OpenFile { size: 0, ..full })
+            rustix::fs::ftruncate(&full_file.file, 0)?;
+            Ok(OpenFile { size: 0, ..full_file })
         })
     }
 }

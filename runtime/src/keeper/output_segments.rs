@@ -50,7 +50,7 @@ impl Segments {
     }
 }
 
-/// The padding makes `cat stdout.rotated/* stdout` print the output in order.
+/// A segment's file name, `START-END`. The padding makes `cat stdout.rotated/* stdout` print the output in order.
 fn file_name(range: &Range<u64>) -> String {
     format!("{:015}-{:015}", range.start, range.end)
 }

@@ -52,6 +52,7 @@ impl OutputTimes {
         if let Some(end) = self.described.values_mut().rev().find_map(|ends| ends.get_mut(name)) {
             *end = offset;
         }
+        // `u64::MAX`: the new line describes all further output of this file, until its next line.
         self.described.entry(segment).or_default().insert(name.to_owned(), u64::MAX);
         let newest = self.described.range(..file.rotated().end).next_back().map(|(start, _)| *start);
         self.described.retain(|start, ends| {

@@ -75,15 +75,15 @@ impl Sessions {
     /// Descriptors to poll, with the index of their session.
     pub(crate) fn sources(&self) -> impl Iterator<Item = (usize, BorrowedFd<'_>)> {
         let running = self.0.iter().enumerate().filter(|(_, session)| !session.has_ended);
-        running.flat_map(|(at, session)| {
+        running.flat_map(|(index, session)| {
             let caller = session.caller.as_ref().map(AsFd::as_fd);
-            session.command.source().into_iter().chain(caller).map(move |fd| (at, fd))
+            session.command.source().into_iter().chain(caller).map(move |fd| (index, fd))
         })
     }
 
     /// Handles events of a session. Indices stay valid until [`Sessions::clean_up`].
-    pub(crate) fn handle_events(&mut self, at: usize) {
-        if let Some(session) = self.0.get_mut(at).filter(|session| !session.has_ended) {
+    pub(crate) fn handle_events(&mut self, index: usize) {
+        if let Some(session) = self.0.get_mut(index).filter(|session| !session.has_ended) {
             session.handle_command_events();
             session.handle_caller_commands();
         }
@@ -107,6 +107,7 @@ impl Session {
         if self.caller.is_some() { self.command.clean_up() } else { self.command.clean_up_if_empty() }
     }
 
+    /// Passes the command's events on to the caller. The session ends with the command, or if the caller is gone.
     fn handle_command_events(&mut self) {
         while let Some(event) = self.command.next() {
             let Some(caller) = &self.caller else {
@@ -155,6 +156,7 @@ impl Session {
     }
 }
 
+/// Starts a session's command, or the built-in function that `argv[0]` names. Also returns the caller's ends of its pipes.
 fn start(
     request: &JoinRequest,
     container: &RunningContainer,

@@ -92,6 +92,7 @@ pub fn attach_device_program(cgroup: BorrowedFd<'_>, program: BorrowedFd<'_>) ->
     call(BPF_PROG_ATTACH, &attributes).map(|_| ())
 }
 
+/// Calls bpf(2).
 fn call<T>(command: libc::c_int, attributes: &T) -> io::Result<i32> {
     // SAFETY: `attributes` is a `#[repr(C)]` prefix of the kernel's union with its true size; the pointers in it
     // (instructions, license) outlive the call, and the kernel only reads.

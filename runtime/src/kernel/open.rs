@@ -27,6 +27,7 @@ pub(crate) fn openat2(
 ) -> Result<OwnedFd, Errno> {
     let open = || rustix::fs::openat2(directory.as_fd(), path, flags, mode, resolve);
     let is_temporary = |opened: &Result<OwnedFd, Errno>| matches!(opened, Err(Errno::AGAIN | Errno::INTR));
+    // The result of the last try is returned whatever it is.
     (1..MAX_TRIES).map(|_| open()).find(|opened| !is_temporary(opened)).unwrap_or_else(open)
 }
 

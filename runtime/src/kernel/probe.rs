@@ -23,22 +23,22 @@ pub(crate) enum Outcome {
 
 /// Makes the call in a forked child, after setting no_new_privs and calling `load`, which returns whether it succeeded.
 pub(crate) fn probe(load: &dyn Fn() -> bool, abi: SyscallAbi, number: i64, args: [u64; 5]) -> Outcome {
-    let (mut results, mut result) = std::io::pipe().expect("a pipe");
+    let (mut reader, mut writer) = std::io::pipe().expect("a pipe");
     // SAFETY: the child runs only what follows, and leaves by _exit.
     let pid = unsafe { libc::fork() };
     assert!(pid >= 0, "fork: {}", std::io::Error::last_os_error());
     if pid == 0 {
-        drop(results);
+        drop(reader);
         // SAFETY: no memory is involved.
         unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) };
         let value = if load() { call(abi, number, args) } else { i64::MIN };
-        let _ = result.write_all(&value.to_ne_bytes());
+        let _ = writer.write_all(&value.to_ne_bytes());
         // SAFETY: leaves the child without running the test harness' exit code.
         unsafe { libc::_exit(0) };
     }
-    drop(result);
+    drop(writer);
     let mut bytes = [0u8; 8];
-    let answered = results.read_exact(&mut bytes).is_ok();
+    let answered = reader.read_exact(&mut bytes).is_ok();
     let mut status = 0;
     // SAFETY: the status is written to a variable of ours.
     unsafe { libc::waitpid(pid, &raw mut status, 0) };

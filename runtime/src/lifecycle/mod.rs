@@ -98,8 +98,10 @@ impl Lifecycle {
                 State::Running { until: self.max_completion.map(|limit| now.saturating_add(limit)) }
             }
             (State::Starting { sigkill_at }, Event::Kill { grace }) => {
-                let new = now.saturating_add(grace);
-                State::Starting { sigkill_at: Some(sigkill_at.map_or(new, |earlier| earlier.min(new))) }
+                let deadline = now.saturating_add(grace);
+                State::Starting {
+                    sigkill_at: Some(sigkill_at.map_or(deadline, |earlier| earlier.min(deadline))),
+                }
             }
             (State::Starting { sigkill_at: Some(sigkill_at) }, Event::Tick) if now >= sigkill_at => {
                 end(now, KillReason::Requested, Duration::ZERO, out)

@@ -65,6 +65,7 @@ pub(crate) fn connect(
     hooks: Option<&dyn NetworkHooks>,
     host: &NetworkNamespace,
 ) -> io::Result<()> {
+    // Only a namespace that was just created needs its sysctls and loopback interface set up.
     if let Network::None | Network::Attached(AttachedNetwork { namespace: None, .. }) = spec.isolation.network
     {
         namespace::initialize()?;

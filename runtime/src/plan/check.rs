@@ -35,6 +35,7 @@ pub(crate) fn check(spec: &ContainerSpec) -> Result<(), Failure> {
     devices::check(spec)
 }
 
+/// Refuses a command that doesn't suit the kind of container, or whose arguments and environment `execve` can't take.
 fn command(spec: &ContainerSpec) -> Result<(), Failure> {
     let program = spec.program().unwrap_or_default();
     let is_empty = spec.argv.is_empty() || program.is_empty();
@@ -71,6 +72,7 @@ pub(crate) fn check_cwd(cwd: &Path) -> Result<(), Failure> {
     Err(Failure::new(Stage::Prepare, FailureKind::WorkingDirectory, message))
 }
 
+/// Refuses effective capabilities outside of the bounding set.
 fn capabilities(spec: &ContainerSpec) -> Result<(), Failure> {
     let mut effective = spec.effective.iter().flatten();
     match effective.find(|capability| !spec.capabilities.contains(*capability)) {
@@ -84,8 +86,9 @@ fn capabilities(spec: &ContainerSpec) -> Result<(), Failure> {
 /// A sysctl must belong to a namespace that only this container is in.
 fn sysctl(spec: &ContainerSpec, name: &str) -> Result<(), Failure> {
     let isolation = &spec.isolation;
-    let is_ipc =
-        ["fs.mqueue.", "kernel.msg", "kernel.sem", "kernel.shm"].iter().any(|start| name.starts_with(start));
+    let is_ipc = ["fs.mqueue.", "kernel.msg", "kernel.sem", "kernel.shm"]
+        .iter()
+        .any(|prefix| name.starts_with(prefix));
     let (kind, has_private_namespace) = match name {
         _ if name.contains('/') => return Err(refused(format!("{name:?} is not the name of a sysctl"))),
         _ if is_ipc => ("IPC", isolation.ipc && spec.shares_ipc_with.is_none()),

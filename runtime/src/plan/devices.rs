@@ -22,6 +22,7 @@ pub(super) fn check(spec: &ContainerSpec) -> Result<(), Failure> {
     }
 }
 
+/// Why a device node can't be at `path`, if it can't.
 fn misplaced_node(spec: &ContainerSpec, path: &Path) -> Option<&'static str> {
     if !lies_in(path, Path::new("/dev")) {
         Some("device nodes must be below /dev")
@@ -33,7 +34,9 @@ fn misplaced_node(spec: &ContainerSpec, path: &Path) -> Option<&'static str> {
     }
 }
 
+/// Why a driver's file or link can't be at `path`, if it can't.
 fn misplaced_file(path: &Path) -> Option<&'static str> {
+    // The last test has its arguments the other way round: the path must not be `/dev` itself, or `/`.
     let is_reserved = CONTAINER_ENTRIES.iter().any(|name| lies_in(path, &Path::new("/dev").join(name)))
         || ["/proc", "/sys"].iter().any(|mount_point| lies_in(path, Path::new(mount_point)))
         || lies_in(Path::new("/dev"), path);

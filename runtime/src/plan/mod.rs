@@ -53,6 +53,7 @@ pub(crate) fn environment(
     let terminal = has_terminal.then_some(("TERM", DEFAULT_TERMINAL));
     let defaults = [("PATH", DEFAULT_PATH), ("HOME", identity.home.as_str())].into_iter().chain(terminal);
     for (name, value) in defaults {
+        // `NAME=` is both the empty variable and the prefix of any other value.
         let empty = variable(name, "");
         variables.retain(|entry| *entry != empty);
         if !variables.iter().any(|entry| entry.starts_with(&empty)) {

@@ -25,7 +25,7 @@ pub(super) fn check(spec: &ContainerSpec) -> Result<(), Failure> {
 
 /// Why a volume can't be mounted at `path`, if it can't.
 fn misplaced(spec: &ContainerSpec, volume: &Volume, path: &Path) -> Option<&'static str> {
-    let taken = ["/proc", "/sys"].iter().any(|taken| lies_in(path, Path::new(taken)));
+    let reserved = ["/proc", "/sys"].iter().any(|reserved| lies_in(path, Path::new(reserved)));
     if climbs(&volume.target) {
         Some("the path has a .. in it")
     } else if !path.is_absolute() {
@@ -34,7 +34,7 @@ fn misplaced(spec: &ContainerSpec, volume: &Volume, path: &Path) -> Option<&'sta
         Some("that is the container's root")
     } else if Some(path) == spec.sandbox_path() {
         Some("that is the sandbox itself")
-    } else if taken || path == Path::new("/dev") {
+    } else if reserved || path == Path::new("/dev") {
         Some("the container has filesystems of its own there")
     } else if is_in_dev(path, LINKS.map(|(name, _)| name)) {
         Some("the container has a link of its own there")
@@ -67,6 +67,7 @@ fn unusable(spec: &ContainerSpec, source: &VolumeSource) -> Option<&'static str>
     }
 }
 
+/// Whether a path has a `..` component.
 pub(super) fn climbs(path: &Path) -> bool {
     path.components().any(|part| part == Component::ParentDir)
 }

@@ -228,6 +228,7 @@ fn known_reason<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Opt
 /// # Errors
 /// [`ProtocolError::TooLong`] when the message does not fit a frame.
 pub fn encode<M: Serialize>(message: &M) -> Result<Vec<u8>, ProtocolError> {
+    // The first four bytes are for the length.
     let mut frame = vec![0; 4];
     serde_json::to_writer(&mut frame, message).map_err(ProtocolError::Malformed)?;
     let length = frame.len() - 4;

@@ -74,6 +74,7 @@ impl Builder<'_> {
         linux::exit_immediately(i32::from(process::send_result(keeper, &Err(failure)).is_err()))
     }
 
+    /// Sets up namespaces, mounts and network, leaves the host's root, and executes the command. Returns only on failure.
     fn start(
         &self,
         parents: Vec<Parent>,
@@ -85,6 +86,7 @@ impl Builder<'_> {
         process::leave_keeper(self.keeper_pid, self.cgroups, spec)?;
         let network_error = "can't set up the container's network (it needs CAP_NET_ADMIN)";
         let has_own_network = matches!(spec.isolation.network, Network::None | Network::Attached(_));
+        // Open the host's network namespace before leaving it: the plugin needs it to connect the container.
         let host_network = has_own_network
             .then(NetworkNamespace::current)
             .transpose()
@@ -112,7 +114,7 @@ impl Builder<'_> {
         process.run(spec, self.notify_socket)
     }
 
-    /// Completes the root filesystem, and looks up the user that the command runs as.
+    /// Mounts the root filesystem with everything in it. Returns the command's user, its standard streams, and the root.
     fn mount(
         &self,
         scratch: &ScratchDirs,
@@ -130,8 +132,8 @@ impl Builder<'_> {
             create_mount_points: &create_mount_points,
         };
         rootfs_mounter.enter(&spec.rootfs)?;
-        let limits = filesystems::open_limits(mounts, spec, self.cgroups);
-        let copies = volumes::open(mounts, spec)?;
+        let limit_dirs = filesystems::open_limits(mounts, spec, self.cgroups);
+        let host_mounts = volumes::open(mounts, spec)?;
         let rootfs = rootfs_mounter.mount(&spec.rootfs)?;
         let root = rootfs.as_fd();
         let identity = identity(spec, root)?;
@@ -143,7 +145,7 @@ impl Builder<'_> {
         let drivers = DriverInstaller { mounts, spec, users, root };
         drivers.install_in_image()?;
         let output = ends.directory.take();
-        filesystems::mount(mounts, spec, root, &limits, output.as_ref(), shared.memory.as_ref())?;
+        filesystems::mount(mounts, spec, root, &limit_dirs, output.as_ref(), shared.memory.as_ref())?;
         drivers.install_in_dev()?;
         // Prepare the files for name resolution before volumes are mounted, so that no link in a volume is replaced.
         match &spec.isolation.network {
@@ -155,7 +157,7 @@ impl Builder<'_> {
         }
         let mounter =
             VolumeMounter { mounts, spec, users, identity: &identity, root, directory: &scratch.files };
-        let volume_devices = mounter.mount(copies, || {
+        let volume_devices = mounter.mount(host_mounts, || {
             match &spec.isolation.network {
                 Network::Container(_) => network_files::bind_shared(mounts, &shared.files, root)?,
                 _ if network_files::are_needed(spec) => {
@@ -168,6 +170,7 @@ impl Builder<'_> {
         let mut nodes = hosts_devices(spec)?;
         nodes.extend(volume_devices);
         devices::make(root, nodes, spec.user_namespace.map_or(0, |ids| ids.base))?;
+        // Only if tepui's init becomes PID 1, whose real `/proc/1/environ` is unreadable in the container.
         if !spec.own_init && rustix::process::getpid().is_init() {
             let owner = stdio::on_host(spec, &identity);
             init_environment::show(mounts, root, &scratch.files, &environment(spec, &identity), owner);
@@ -176,8 +179,8 @@ impl Builder<'_> {
         let (masked, read_only) = filesystem::protected(spec, &self.request.config.runtime_dir);
         protect::protect(mounts, root, null.as_fd(), &masked, &read_only)?;
         if spec.read_only_rootfs {
-            let done = mounts.make_read_only(root);
-            done.or_failure(Stage::Rootfs, "can't make the root filesystem read-only")?;
+            let result = mounts.make_read_only(root);
+            result.or_failure(Stage::Rootfs, "can't make the root filesystem read-only")?;
         }
         let files = stdio::open(spec, &identity, ends)?;
         Ok((identity, Stdio::Files(files), rootfs))
@@ -189,9 +192,9 @@ fn join_prepared(network: &Network) -> Result<CloneFlags, Failure> {
     let Network::Attached(AttachedNetwork { namespace: Some(path), .. }) = network else {
         return Ok(CloneFlags::empty());
     };
-    let what = format_args!("can't join the network namespace {}", path.display());
+    let context = format_args!("can't join the network namespace {}", path.display());
     let joined = File::open(path).and_then(|file| NetworkNamespace(file).enter());
-    joined.or_failure(Stage::Build, what).map(|()| CloneFlags::CLONE_NEWNET)
+    joined.or_failure(Stage::Build, context).map(|()| CloneFlags::CLONE_NEWNET)
 }
 
 /// Creates and joins the container's namespaces but for those that are `joined` already, and sets its host name.
@@ -206,8 +209,8 @@ fn make_namespaces(spec: &ContainerSpec, joined: CloneFlags) -> Result<Option<Us
     if kinds.contains(CloneFlags::CLONE_NEWUTS)
         && let Some(name) = &spec.hostname
     {
-        let what = format_args!("can't set the host name {name:?} (Linux takes at most 64 bytes)");
-        rustix::system::sethostname(name.as_bytes()).or_failure(Stage::Build, what)?;
+        let context = format_args!("can't set the host name {name:?} (Linux takes at most 64 bytes)");
+        rustix::system::sethostname(name.as_bytes()).or_failure(Stage::Build, context)?;
     }
     Ok(users)
 }
@@ -225,14 +228,20 @@ fn leave_host(root: OwnedFd, users: Option<UserNamespace>) -> Result<(), Failure
         .or_failure(Stage::Build, "failed to create a mount namespace in the container's user namespace")
 }
 
+/// Resolves the command's user and extra groups in the container's files, then in the host's, and refuses forbidden ones.
 fn identity(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<ExecUser, Failure> {
     // Without an image, the container's files are the host's.
     let host_root = spec.rootfs.is_image().then(|| File::open("/")).transpose();
     let host_root = host_root.or_failure(Stage::User, "can't open the host's /")?;
     let user_name = spec.user.as_deref();
     let host_root = host_root.as_ref().map(AsFd::as_fd);
-    let found = user::permit(user::resolve(root, host_root, user_name)?, user_name, &spec.forbidden_users)?;
-    user::add_groups(found, user::resolve_groups(root, host_root, &spec.extra_groups)?, &spec.forbidden_users)
+    let resolved =
+        user::permit(user::resolve(root, host_root, user_name)?, user_name, &spec.forbidden_users)?;
+    user::add_groups(
+        resolved,
+        user::resolve_groups(root, host_root, &spec.extra_groups)?,
+        &spec.forbidden_users,
+    )
 }
 
 /// Creates missing mount points of a root filesystem, and checks them.

@@ -39,12 +39,13 @@ impl From<&Device> for DeviceNode {
 
 impl DeviceNode {
     /// A node at `path` like the one that was found, if that is a device.
-    pub(super) fn found(found: &fs::Metadata, path: PathBuf) -> Option<Self> {
-        let is_device = found.file_type().is_block_device() || found.file_type().is_char_device();
-        let owner = (found.uid(), found.gid());
-        is_device.then(|| Self { path, mode: found.mode(), number: found.rdev(), owner })
+    pub(super) fn found(metadata: &fs::Metadata, path: PathBuf) -> Option<Self> {
+        let is_device = metadata.file_type().is_block_device() || metadata.file_type().is_char_device();
+        let owner = (metadata.uid(), metadata.gid());
+        is_device.then(|| Self { path, mode: metadata.mode(), number: metadata.rdev(), owner })
     }
 
+    /// Creates the node and its parent directories below `dev`. `root_user` is the host's id of the container's root.
     fn make(&self, dev: BorrowedFd<'_>, root_user: u32) -> io::Result<()> {
         let inside = self.path.strip_prefix("/dev").map_err(io::Error::other)?;
         let (Some(above), Some(name)) = (inside.parent(), inside.file_name()) else {
@@ -70,11 +71,12 @@ impl DeviceNode {
 /// All device nodes in a directory of the host and below it; the directory is `/dev` except in tests.
 pub(super) fn list(dev: &Path) -> Result<Vec<DeviceNode>, Failure> {
     let mut devices = Vec::new();
-    let what = format_args!("can't list the devices in {}", dev.display());
-    collect(dev, Path::new("/dev"), &mut devices).or_failure(Stage::Rootfs, what)?;
+    let context = format_args!("can't list the devices in {}", dev.display());
+    collect(dev, Path::new("/dev"), &mut devices).or_failure(Stage::Rootfs, context)?;
     Ok(devices)
 }
 
+/// Adds the device nodes in a host directory and below it, except those that each container has itself.
 fn collect(directory: &Path, container_path: &Path, devices: &mut Vec<DeviceNode>) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;

@@ -36,9 +36,9 @@ impl<'a> Top<'a> {
     /// Refuses a path in the container's own filesystems, which is only reachable through a link of the image: a volume
     /// mounted over `/dev` or a part of it would receive the devices. `/dev/shm` is allowed, as many images have the
     /// link `/run/shm` to it.
-    pub(crate) fn check(&self, found: &Path) -> Result<(), Obstacle> {
-        match self.covered.iter().find(|covered| found.starts_with(covered)) {
-            Some(covered) if !found.starts_with("dev/shm") => Err(Obstacle::Covered(covered)),
+    pub(crate) fn check(&self, path: &Path) -> Result<(), Obstacle> {
+        match self.covered.iter().find(|covered| path.starts_with(covered)) {
+            Some(covered) if !path.starts_with("dev/shm") => Err(Obstacle::Covered(covered)),
             _ => Ok(()),
         }
     }
@@ -84,6 +84,7 @@ pub(crate) fn make(top: Top<'_>, path: &Path, owner: Option<u32>) -> Result<Foun
         )
     };
     let mut found = Found { directory: open(Path::new(""))?, path: PathBuf::new() };
+    // Resolve the path by hand, one component at a time. `remaining` is a stack, with the next component on top.
     let mut remaining = parts(path);
     let mut links = 0;
     while let Some(name) = remaining.pop() {
@@ -95,6 +96,7 @@ pub(crate) fn make(top: Top<'_>, path: &Path, owner: Option<u32>) -> Result<Foun
         }
         let entry = match openat(&found.directory, &name, O_PATH | OFlags::NOFOLLOW, Mode::empty()) {
             Err(Errno::NOENT) => {
+                // Create the directory, and look at the same name again.
                 make_one(top, &found, &name, owner)?;
                 remaining.push(name);
                 continue;
@@ -178,6 +180,7 @@ fn parts(path: &Path) -> Vec<OsString> {
     names
 }
 
+/// Creates one directory in `parent`, unless one of the container's own filesystems will cover that.
 fn make_one(top: Top<'_>, parent: &Found, name: &OsStr, owner: Option<u32>) -> Result<(), Obstacle> {
     if let Some(covered) = top.covered.iter().find(|covered| parent.path.starts_with(covered)) {
         return Err(Obstacle::Covered(covered));

@@ -48,15 +48,15 @@ impl DriverInstaller<'_> {
         self.install(Top::directory(dev.as_fd()), |path| path.strip_prefix("/dev").ok())
     }
 
-    /// Installs the files for which `inside` returns a path below `top`.
-    fn install(&self, top: Top<'_>, inside: fn(&Path) -> Option<&Path>) -> Result<(), Failure> {
+    /// Installs the files for which `select_path` returns a path below `top`.
+    fn install(&self, top: Top<'_>, select_path: fn(&Path) -> Option<&Path>) -> Result<(), Failure> {
         let edits = &self.spec.device_edits;
         let install = || {
             for mount in &edits.mounts {
-                inside(&mount.target).map_or(Ok(()), |path| self.bind(top, path, mount))?;
+                select_path(&mount.target).map_or(Ok(()), |path| self.bind(top, path, mount))?;
             }
             for link in &edits.links {
-                inside(&link.path).map_or(Ok(()), |path| replace_with_link(top, path, &link.target))?;
+                select_path(&link.path).map_or(Ok(()), |path| replace_with_link(top, path, &link.target))?;
             }
             Ok(())
         };
@@ -79,6 +79,7 @@ impl DriverInstaller<'_> {
     }
 }
 
+/// Creates a symlink at `path` below `top`, in place of any file there.
 fn replace_with_link(top: Top<'_>, path: &Path, target: &Path) -> Result<(), Failure> {
     let refused = |obstacle: directories::Obstacle| obstacle.failure("the driver's link", path);
     let parent = directories::make(top, path.parent().unwrap_or(path), None).map_err(refused)?;

@@ -46,7 +46,7 @@ pub(super) fn open_limits(mounts: &dyn Mounts, spec: &ContainerSpec, cgroups: &C
 }
 
 /// Mounts all filesystems below `root`, whose `dev`, `proc` and `sys` must be real directories. The calling process must be
-/// the container's first. `output` and `memory` are detached mounts for `/proc/1/fd`, and for `/dev/shm` if another
+/// the container's first. `output` is a detached mount for `/proc/1/fd`, and `shared_shm` one for `/dev/shm` if another
 /// container's is used.
 pub(super) fn mount(
     mounts: &dyn Mounts,
@@ -54,7 +54,7 @@ pub(super) fn mount(
     root: BorrowedFd<'_>,
     limits: &[LimitDir],
     output: Option<&OwnedFd>,
-    memory: Option<&OwnedFd>,
+    shared_shm: Option<&OwnedFd>,
 ) -> Result<(), Failure> {
     for filesystem in filesystems(spec) {
         let options: Vec<_> =
@@ -63,8 +63,9 @@ pub(super) fn mount(
         let attached = mounted.and_then(|mount| attach(mounts, mount.as_fd(), root, filesystem.at));
         attached.or_failure(Stage::Rootfs, format_args!("can't mount the container's /{}", filesystem.at))?;
     }
-    let shm_mounted = match memory {
-        Some(memory) => attach(mounts, memory.as_fd(), root, SHM),
+    // `/dev/shm` is another container's, or the container's own from the loop above, or else the host's.
+    let shm_mounted = match shared_shm {
+        Some(shared_shm) => attach(mounts, shared_shm.as_fd(), root, SHM),
         None if spec.isolation.ipc => Ok(()),
         None => mounts.clone_tree(&Path::new("/").join(SHM)).and_then(|shm| {
             mounts.restrict(shm.as_fd(), NODEV_NOSUID_NOEXEC)?;

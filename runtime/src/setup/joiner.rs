@@ -70,22 +70,23 @@ pub(crate) struct Joiner<'a> {
 
 impl Joiner<'_> {
     /// Turns this forked keeper into the command, or reports the failure and exits.
-    pub(crate) fn run(&self, stdio: Stdio, reports: OwnedFd, keeper: i32) -> ! {
+    pub(crate) fn run(&self, stdio: Stdio, reports: OwnedFd, keeper_pid: i32) -> ! {
         // Never freed: the process becomes the command, or exits.
         let reports: &'static OwnedFd = Box::leak(Box::new(reports));
         linux::set_process_name(c"tepui-join");
         // Turn logging off: the descriptor of the keeper's log is about to be closed.
         let _quiet = tracing::subscriber::set_default(NoSubscriber::new());
-        let Err(mut failure) = self.enter(stdio, reports, keeper);
+        let Err(mut failure) = self.enter(stdio, reports, keeper_pid);
         failure.message = failure.message.chars().take(MAX_REASON).collect();
         let _ = rustix::io::write(reports, &serde_json::to_vec(&failure).unwrap_or_default());
         linux::exit_immediately(1)
     }
 
-    fn enter(&self, stdio: Stdio, reports: &'static OwnedFd, keeper: i32) -> Result<Infallible, Failure> {
+    /// Prepares the command while still on the host, then joins the namespaces and executes it. Returns only on failure.
+    fn enter(&self, stdio: Stdio, reports: &'static OwnedFd, keeper_pid: i32) -> Result<Infallible, Failure> {
         let spec = &self.container.spec;
         let request = self.request;
-        process::leave_keeper(keeper, self.cgroups, spec)?;
+        process::leave_keeper(keeper_pid, self.cgroups, spec)?;
         self.close_others(&stdio, reports)
             .or_failure(Stage::Build, "can't close the keeper's descriptors")?;
         let identity = self.identity()?;
@@ -130,11 +131,12 @@ impl Joiner<'_> {
         let open = |path: &str| {
             File::open(path).or_failure(Stage::Build, "can't open the container's root filesystem")
         };
-        let host = spec.rootfs.is_image().then(|| open("/")).transpose()?;
+        let host_root = spec.rootfs.is_image().then(|| open("/")).transpose()?;
         let root = open(&format!("/proc/{pid}/root"))?;
-        let identity = user::resolve(root.as_fd(), host.as_ref().map(AsFd::as_fd), Some(user_name))?;
+        let identity = user::resolve(root.as_fd(), host_root.as_ref().map(AsFd::as_fd), Some(user_name))?;
         let identity = user::permit(identity, Some(user_name), forbidden)?;
-        let groups = user::resolve_groups(root.as_fd(), host.as_ref().map(AsFd::as_fd), &spec.extra_groups)?;
+        let groups =
+            user::resolve_groups(root.as_fd(), host_root.as_ref().map(AsFd::as_fd), &spec.extra_groups)?;
         let identity = user::add_groups(identity, groups, forbidden)?;
         userns::check(spec.user_namespace, &identity)?;
         let changes_user = (identity.uid, identity.gid) != (container_user.uid, container_user.gid);
@@ -155,10 +157,10 @@ impl Joiner<'_> {
         if let Some(function) = self.function {
             return Ok(Action::Call(function, argv.clone()));
         }
-        let first = argv.first().ok_or_else(|| Failure::refused(Stage::Prepare, "the command is empty"))?;
+        let argv0 = argv.first().ok_or_else(|| Failure::refused(Stage::Prepare, "the command is empty"))?;
         let env = self.environment(identity, has_terminal)?;
         let init = init::image().or_failure(Stage::Build, "failed to create the command's init")?;
-        Action::execute(Some(init), program.as_ref().unwrap_or(first), argv, env)
+        Action::execute(Some(init), program.as_ref().unwrap_or(argv0), argv, env)
     }
 
     /// The environment of the container's own command, overridden by the requested variables.
@@ -176,6 +178,7 @@ impl Joiner<'_> {
                 .map(<[u8]>::to_vec)
                 .collect()
         };
+        // A requested user gets its own `HOME`. Of variables with the same name the last one counts.
         let home = self.request.user.as_ref().map(|_| plan::variable("HOME", &identity.home));
         let requested = self.request.env.iter().map(|(name, value)| plan::variable(name, value));
         Ok(plan::environment(

@@ -52,6 +52,7 @@ pub(super) fn run(
             linux::exit_immediately(1);
         }
         drop(writer);
+        // Only the last line of the output is kept, as the reason of a failure.
         let lines = BufReader::new(reader.take(MAX_OUTPUT)).split(b'\n');
         let last_line = lines.map_while(Result::ok).last().unwrap_or_default();
         let waited = rustix::io::retry_on_intr(|| wait(WaitOptions::empty()))?;
@@ -98,6 +99,7 @@ fn execute(
     if spec.isolation.seccomp {
         Filter::of(&Capability::defaults()).load()?;
     }
+    // The alarm survives execve(2), and kills a program that hangs.
     alarm::set(TIMEOUT_SECONDS);
     // Errors are ignored: the cache works without the config file, and images with musl lack the directory.
     let _ = list_directories(directories);

@@ -79,6 +79,7 @@ pub(crate) fn bind_shared(
     })
 }
 
+/// Writes `content` to `source`, and binds it over the file of the same name in the container's `/etc`, if there is one.
 fn bind_one(
     mounts: &dyn Mounts,
     spec: &ContainerSpec,
@@ -103,6 +104,7 @@ fn host_name(spec: &ContainerSpec) -> String {
     }
 }
 
+/// Content of `/etc/hosts`: localhost, and `name` for each of the container's addresses.
 fn hosts(addresses: &[IpAddr], name: &str) -> String {
     let mut lines = "127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n".to_owned();
     for address in addresses {

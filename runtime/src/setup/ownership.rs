@@ -68,6 +68,7 @@ pub(super) fn grant_volume(volume: &OwnedFd, spec: &ContainerSpec, user: &ExecUs
     let _ = wait_until(LOCK_TIMEOUT, || {
         (flock(&directory, FlockOperation::NonBlockingLockExclusive) != Err(Errno::WOULDBLOCK)).then_some(())
     });
+    // Read the owner again under the lock.
     let stat = fstat(&directory)?;
     if !is_root && [spec.root_on_disk(), user.uid].contains(&stat.st_uid) {
         return chown(&directory, "", (user.uid, user.gid));
@@ -114,9 +115,11 @@ fn add_acl_entry(directory: &OwnedFd, mode: u32, uid: u32) -> Result<(), Errno> 
     };
     // Permissions by tag and id, in the order that the kernel requires.
     let mut entries = BTreeMap::new();
+    // Start with the entries that the mode implies; a stored ACL overrides them.
     for (tag, shift) in [(ACL_USER_OBJ, 6), (ACL_GROUP_OBJ, 3), (ACL_OTHER, 0)] {
         entries.insert((tag, ACL_UNDEFINED_ID), (mode >> shift) as u16 & ACL_RWX);
     }
+    // After four bytes of version, each entry has tag (2 bytes), permissions (2) and id (4).
     for entry in stored.get(4..length).unwrap_or_default().chunks_exact(8) {
         let id = u32::from_le_bytes([entry[4], entry[5], entry[6], entry[7]]);
         entries

@@ -113,7 +113,7 @@ impl Parent {
         copied
     }
 
-    /// Must be called in the parent's mount namespace.
+    /// Adds copies of the parent's `/dev/shm` and name resolution files to `shared`. Must be called in its mount namespace.
     fn copy_mounts(&self, mounts: &dyn Mounts, shared: &mut SharedMounts) -> io::Result<()> {
         let root = open_dir(Path::new("/"))?;
         let copy = |found: OwnedFd| {
@@ -141,8 +141,8 @@ impl Parent {
 fn own_namespaces(pid: i32) -> io::Result<CloneFlags> {
     let mut isolated = CloneFlags::empty();
     for (kind, name) in KINDS {
-        let theirs = fs::read_link(format!("/proc/{pid}/ns/{name}"))?;
-        isolated.set(kind, theirs != fs::read_link(format!("/proc/self/ns/{name}"))?);
+        let namespace = fs::read_link(format!("/proc/{pid}/ns/{name}"))?;
+        isolated.set(kind, namespace != fs::read_link(format!("/proc/self/ns/{name}"))?);
     }
     Ok(isolated)
 }
@@ -178,8 +178,8 @@ fn choose(spec: &mut ContainerSpec, parent: &ContainerId, isolated: CloneFlags) 
 
 /// Whether something is mounted on this file.
 fn is_mount(file: &OwnedFd) -> io::Result<bool> {
-    let found = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::empty())?;
-    Ok(found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
+    let stat = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::empty())?;
+    Ok(stat.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
 }
 
 #[cfg(test)]

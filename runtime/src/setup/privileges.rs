@@ -91,6 +91,7 @@ struct Continuation {
 }
 
 impl Executor for Continuation {
+    /// The init's first callback, which runs the command. If that fails, stores the failure and stops the init with an error.
     fn validate(&self, _: &Spec) -> Result<(), ExecutorValidationError> {
         self.failure.set(Some((self.run)()));
         Err(ExecutorValidationError::ArgValidationError(String::new()))

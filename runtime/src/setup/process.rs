@@ -121,7 +121,7 @@ impl Action {
         Ok(Self::Wait { init, env: texts(env)? })
     }
 
-    /// Returns only on failure, with the report that the init would have sent.
+    /// Executes the program or calls the function. Returns only on failure, with the report that the init would have sent.
     fn start(&self, reports: BorrowedFd<'_>) -> InitReport {
         match self {
             Self::Execute { init: Some(init), program, args, env } => {
@@ -211,12 +211,12 @@ impl ContainerProcess {
 
     /// Opens the command's terminal and sends its controlling end to the keeper.
     fn open_terminal(&self, size: WindowSize) -> io::Result<()> {
-        let (ours, theirs) = terminal::open(size)?;
-        descriptors::send(self.reports, b"terminal", &[ours.as_fd()])?;
+        let (controller, command_end) = terminal::open(size)?;
+        descriptors::send(self.reports, b"terminal", &[controller.as_fd()])?;
         if let Role::First { .. } = self.role {
-            return terminal::make_controlling(theirs.as_fd());
+            return terminal::make_controlling(command_end.as_fd());
         }
-        (0..3).try_for_each(|target| linux::replace_stdio(theirs.as_fd(), target))
+        (0..3).try_for_each(|target| linux::replace_stdio(command_end.as_fd(), target))
     }
 }
 
@@ -236,6 +236,7 @@ fn drop_like_execve(identity: &ExecUser) -> Result<(), CapsError> {
     caps::set(None, CapSet::Permitted, &kept)
 }
 
+/// Installs these files as descriptors 0, 1 and 2, with `/dev/null` for missing ones.
 fn replace_stdio(files: &[Option<OwnedFd>; 3]) -> io::Result<()> {
     (0..).zip(files).try_for_each(|(target, file)| match file {
         Some(file) => linux::replace_stdio(file.as_fd(), target),
@@ -254,6 +255,7 @@ fn execute_bare(program: &str, args: &[CString], env: &[CString]) -> InitReport 
         execve(&file, args, env)
     };
     let Err(errno) = execute();
+    // `finish_setup` has found the program already, so ENOENT means that its interpreter is missing.
     InitReport::ExecFailed { errno: errno as i32, program_found: errno == Errno::ENOENT }
 }
 
@@ -264,6 +266,7 @@ fn call(function: Function, argv: &[String], reports: BorrowedFd<'_>) -> ! {
         let _ = rustix::io::write(reports, &report.encode());
     };
     send(InitReport::Running { pid: rustix::process::getpid().as_raw_nonzero().get() });
+    // A wait status has the exit code in its second byte.
     let code = function(argv) & 0xff;
     send(InitReport::Ended { wait_status: code << 8 });
     linux::exit_immediately(code)
@@ -273,11 +276,12 @@ fn broken(error: &io::Error) -> InitReport {
     InitReport::Broken { errno: error.raw_os_error().unwrap_or(libc::EINVAL) }
 }
 
+/// Converts an argument or variable to a C string.
 fn text(bytes: impl Into<Vec<u8>>) -> Result<CString, Failure> {
     let message = "an argument or environment variable contains a NUL byte";
     CString::new(bytes).map_err(|_| Failure::refused(Stage::Prepare, message))
 }
 
-fn texts(all: Vec<Vec<u8>>) -> Result<Vec<CString>, Failure> {
-    all.into_iter().map(text).collect()
+fn texts(strings: Vec<Vec<u8>>) -> Result<Vec<CString>, Failure> {
+    strings.into_iter().map(text).collect()
 }

@@ -24,23 +24,24 @@ pub(super) fn enter(cwd: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Finds the file that will be executed.
+/// Finds the file that will be executed, in `PATH` for a name without a slash. Files that can't be executed are skipped,
+/// and the first of them is reported if no other is found.
 pub(super) fn find(program: &str, env: &[CString]) -> Result<PathBuf, Failure> {
     if program.contains('/') {
         return check_file(Path::new(program)).map(|()| PathBuf::from(program));
     }
     let path = env.iter().find_map(|entry| entry.to_bytes().strip_prefix(b"PATH="));
     let path = String::from_utf8_lossy(path.unwrap_or_default()).into_owned();
-    let mut refused = None;
+    let mut first_failure = None;
     for directory in path.split(':') {
         let file = Path::new(if directory.is_empty() { "." } else { directory }).join(program);
         match check_file(&file) {
             Ok(()) => return Ok(file),
             Err(failure) if failure.kind == FailureKind::ProgramNotFound => {}
-            Err(failure) => refused = refused.or(Some(failure)),
+            Err(failure) => first_failure = first_failure.or(Some(failure)),
         }
     }
-    Err(refused.unwrap_or_else(|| {
+    Err(first_failure.unwrap_or_else(|| {
         let message = format!(
             "the container has no program {program:?} in its PATH {path}; is it in the image, and its name right?"
         );

@@ -103,6 +103,7 @@ impl RootfsMounter<'_> {
         }
     }
 
+    /// A detached `nodev` copy of a directory as a root filesystem, with its owners mapped for a user namespace.
     fn directory(&self, path: &Path) -> Result<OwnedFd, Failure> {
         let tree = copy(self.mounts, path)?;
         let what = format_args!("can't set nodev on {}", path.display());
@@ -114,6 +115,7 @@ impl RootfsMounter<'_> {
         Ok(tree)
     }
 
+    /// A detached overlay. With a user namespace its lower layers are idmapped, and `upper` is given to the container.
     fn overlay(
         &self,
         scratch: &ScratchDirs,
@@ -142,14 +144,14 @@ impl RootfsMounter<'_> {
         users: &UserNamespace,
     ) -> Result<Vec<PathBuf>, Failure> {
         let mount_layer = |(number, layer): (usize, &PathBuf)| {
-            let at = scratch.layers.join(number.to_string());
+            let mount_point = scratch.layers.join(number.to_string());
             let what = format_args!("can't mount the layer {}", layer.display());
             let failed = |error: io::Error| Failure::host(Stage::Rootfs, what, &error);
-            fs::create_dir_all(&at).map_err(failed)?;
+            fs::create_dir_all(&mount_point).map_err(failed)?;
             let mount = self.mounts.clone_mount(layer).map_err(failed)?;
             users.map(self.mounts, mount.as_fd(), layer)?;
-            attach(self.mounts, &mount, &at).map_err(failed)?;
-            Ok(at)
+            attach(self.mounts, &mount, &mount_point).map_err(failed)?;
+            Ok(mount_point)
         };
         lower.iter().enumerate().map(mount_layer).collect()
     }

@@ -29,6 +29,7 @@ pub(crate) fn open(path: &Path, inode: Option<Inode>) -> io::Result<OwnedFd> {
     }
 }
 
+/// A detached copy of the sandbox's mount. With `inode`, only if the directory still is that one.
 fn clone(mounts: &dyn Mounts, sandbox: &SandboxMount, inode: Option<Inode>) -> io::Result<OwnedFd> {
     match inode {
         Some(_) => mounts.clone_found(open(&sandbox.source, inode)?.as_fd()),
@@ -74,9 +75,9 @@ pub(crate) fn hide_other_sandboxes(
     };
     let mount = clone(mounts, sandbox, inode).map_err(failed)?;
     mounts.restrict(mount.as_fd(), NODEV | NOSUID).map_err(failed)?;
-    if let Some(around) = hidden.or(source.parent()) {
-        let inner = source.strip_prefix(around).unwrap_or(Path::new(""));
-        cover(mounts, root, around, inner).map_err(failed)?;
+    if let Some(covered) = hidden.or(source.parent()) {
+        let inner = source.strip_prefix(covered).unwrap_or(Path::new(""));
+        cover(mounts, root, covered, inner).map_err(failed)?;
     }
     mounts.attach(mount.as_fd(), inside(root, source).map_err(failed)?.as_fd()).map_err(failed)
 }

@@ -63,11 +63,13 @@ pub(super) fn on_host(spec: &ContainerSpec, identity: &ExecUser) -> (u32, u32) {
     (base.saturating_add(identity.uid), base.saturating_add(identity.gid))
 }
 
+/// An error of the kernel is a failure of the host; one without an error number is a refusal by this module.
 fn failed(what: &str, path: &Path, error: &io::Error) -> Failure {
     let kind = if error.raw_os_error().is_some() { FailureKind::Host } else { FailureKind::Refused };
     Failure::new(Stage::Output, kind, format!("can't {what} {}: {error}", path.display()))
 }
 
+/// Gives the sandbox directory to the command's user, and also its content if the spec says so.
 fn own_dir(path: &Path, spec: &ContainerSpec, identity: &ExecUser) -> io::Result<()> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let directory = match spec.sandbox_inode {
@@ -80,6 +82,7 @@ fn own_dir(path: &Path, spec: &ContainerSpec, identity: &ExecUser) -> io::Result
     chown(directory, "", (identity.uid, identity.gid))
 }
 
+/// Opens or creates an output file for the command's user. Refuses a link, or anything but a regular file.
 fn open_file(path: &Path, inode: Option<Inode>, identity: &ExecUser) -> io::Result<OwnedFd> {
     let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(io::Error::other("it has no file name"));

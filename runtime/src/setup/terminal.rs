@@ -18,18 +18,19 @@ const PTMX: (u32, u32) = (5, 2);
 /// Opens a new terminal. Returns the non-blocking controlling end, and the command's end.
 pub(super) fn open(size: WindowSize) -> io::Result<(OwnedFd, OwnedFd)> {
     let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let ours = rustix::fs::open("/dev/pts/ptmx", flags, Mode::empty())?;
+    let controller = rustix::fs::open("/dev/pts/ptmx", flags, Mode::empty())?;
     // Root of the container may have put something else there (CVE-2025-52565).
-    let number = fstat(&ours)?.st_rdev;
-    let kind = u32::try_from(fstatfs(&ours)?.f_type);
+    let number = fstat(&controller)?.st_rdev;
+    let kind = u32::try_from(fstatfs(&controller)?.f_type);
     if kind != Ok(DEVPTS) || (major(number), minor(number)) != PTMX {
         return Err(io::Error::other("the container's /dev/pts/ptmx is not a terminal multiplexer"));
     }
-    unlockpt(&ours)?;
-    let theirs = ioctl_tiocgptpeer(&ours, OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
+    unlockpt(&controller)?;
+    let command_end =
+        ioctl_tiocgptpeer(&controller, OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
     let size = Winsize { ws_row: size.rows, ws_col: size.columns, ws_xpixel: 0, ws_ypixel: 0 };
-    tcsetwinsize(&ours, size)?;
-    Ok((ours, theirs))
+    tcsetwinsize(&controller, size)?;
+    Ok((controller, command_end))
 }
 
 /// Makes it the controlling terminal of the calling process, on its descriptors 0 to 2.

@@ -65,9 +65,9 @@ impl UserNamespace {
         let switch = |id: u32| {
             setfsgid(Gid::from_raw(id));
             setfsuid(Uid::from_raw(id));
-            // Leaving the fsuid 0 clears the capabilities for files.
+            // Leaving the fsuid 0 clears the effective capabilities for files, so restore them.
             caps::read(None, CapSet::Permitted)
-                .and_then(|all| caps::set(None, CapSet::Effective, &all))
+                .and_then(|permitted| caps::set(None, CapSet::Effective, &permitted))
                 .or_failure(Stage::Rootfs, "can't switch to the container's root")
         };
         switch(self.ids.base)?;
@@ -103,8 +103,8 @@ fn map_ids(mounts: &dyn Mounts, mount: BorrowedFd<'_>, map: &OwnedFd, at: &Path)
 /// Refuses a user or group whose id isn't in the namespace.
 pub(crate) fn check(ids: Option<IdRange>, identity: &ExecUser) -> Result<(), Failure> {
     let Some(ids) = ids else { return Ok(()) };
-    let mut all = [identity.uid, identity.gid].into_iter().chain(identity.groups.iter().copied());
-    match all.find(|id| ids.on_host(*id).is_none()) {
+    let mut user_ids = [identity.uid, identity.gid].into_iter().chain(identity.groups.iter().copied());
+    match user_ids.find(|id| ids.on_host(*id).is_none()) {
         None => Ok(()),
         Some(id) => {
             let message = format!(

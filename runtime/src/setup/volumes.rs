@@ -89,6 +89,7 @@ pub(super) struct VolumeMounter<'a> {
 
 impl VolumeMounter<'_> {
     /// Mounts all volumes, outer ones first. `mount_own` mounts the sandbox and the network's files in their turn.
+    /// `copies` are from [`open`]. Returns the volumes that replace default devices, which are created as nodes instead.
     pub(super) fn mount(
         &self,
         copies: Vec<Option<OwnedFd>>,
@@ -210,6 +211,7 @@ impl VolumeMounter<'_> {
             && (!self.spec.isolation.capabilities || held.contains(&Capability::DAC_OVERRIDE))
     }
 
+    /// A detached mount of an image as a volume. `number` is the volume's index, which names its scratch directory.
     fn image(&self, number: usize, files: &Rootfs, target: &Path) -> Result<OwnedFd, Failure> {
         let mounter = RootfsMounter {
             mounts: self.mounts,
@@ -231,6 +233,7 @@ impl VolumeMounter<'_> {
         self.mounts.clone_found(find(mount, path, O_PATH)?.as_fd())
     }
 
+    /// A detached mount of a path in the sandbox. A missing one is created as a directory of the command's user.
     fn of_sandbox(&self, path: &Path) -> Result<OwnedFd, Failure> {
         let failed = |error: io::Error| {
             let what = format_args!("can't mount {} of the sandbox as a volume", path.display());
@@ -250,6 +253,7 @@ impl VolumeMounter<'_> {
         self.mounts.clone_found(found.as_fd()).map_err(failed)
     }
 
+    /// A detached tmpfs that belongs to the container's root.
     fn memory(&self, directory: MemoryDir) -> io::Result<OwnedFd> {
         let root = self.spec.user_namespace.map_or(0, |ids| ids.base).to_string();
         let mode = format!("{:04o}", directory.mode);
@@ -290,8 +294,10 @@ impl VolumeMounter<'_> {
     }
 
     fn attach(&self, volume: &ReadyVolume) -> Result<(), Failure> {
-        let at = self.as_root(|| self.open_target(volume))?;
-        self.mounts.attach(volume.mount.as_fd(), at.as_fd()).map_err(|error| failed(&volume.target, &error))
+        let mount_point = self.as_root(|| self.open_target(volume))?;
+        self.mounts
+            .attach(volume.mount.as_fd(), mount_point.as_fd())
+            .map_err(|error| failed(&volume.target, &error))
     }
 
     /// Opens the mount point of a volume, and creates it if it is missing.
@@ -332,6 +338,7 @@ pub(super) fn mount_point(top: Top<'_>, target: &Path, is_dir: bool) -> Result<O
     let failed = |errno: Errno| failed(target, &errno.into());
     let create = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let mut current = target.to_owned();
+    // Each round follows one symlink in the last component.
     for _ in 0..=directories::MAX_LINKS {
         let (parent, name) = (current.parent().unwrap_or(target), current.file_name().unwrap_or_default());
         let refused = |obstacle: directories::Obstacle| obstacle.failure(VOLUME, target);

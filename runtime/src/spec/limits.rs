@@ -83,12 +83,12 @@ impl Limits {
     pub fn needed_controllers(&self) -> Vec<Controller> {
         let cpuset = self.cpuset_cpus.is_some() || self.cpuset_mems.is_some();
         let io = self.io_weight.is_some() || !self.io_max.is_empty();
-        let all = [
+        let candidates = [
             (Controller::Cpuset, cpuset),
             (Controller::Io, io),
             (Controller::Hugetlb, !self.hugetlb.is_empty()),
         ];
-        all.into_iter().filter_map(|(controller, is_needed)| is_needed.then_some(controller)).collect()
+        candidates.into_iter().filter_map(|(controller, is_needed)| is_needed.then_some(controller)).collect()
     }
 
     /// Refuses limits that no kernel accepts.
@@ -107,7 +107,7 @@ impl Limits {
         if let Some(weight) = self.io_weight.filter(|weight| !IO_WEIGHTS.contains(weight)) {
             return Err(InvalidLimits::IoWeight(weight));
         }
-        if let Some(pids_max) = self.pids_max.filter(|most| *most < MIN_PIDS) {
+        if let Some(pids_max) = self.pids_max.filter(|max| *max < MIN_PIDS) {
             return Err(InvalidLimits::TooFewPids(pids_max));
         }
         if self.io_max.len() > MAX_LIMITS || self.hugetlb.len() > MAX_LIMITS {

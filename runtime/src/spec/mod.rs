@@ -323,6 +323,7 @@ impl ContainerSpec {
     /// The containers whose network or IPC this one uses.
     pub(crate) fn parents(&self) -> impl Iterator<Item = &ContainerId> {
         let network = self.isolation.network.parent();
+        // A container that provides both is listed once.
         let ipc = self.shares_ipc_with.as_ref().filter(|ipc| Some(*ipc) != network);
         network.into_iter().chain(ipc)
     }

@@ -104,6 +104,7 @@ impl ContainerSpec {
 
     /// Absolute path of a volume in the container.
     pub(crate) fn volume_path(&self, volume: &Volume) -> PathBuf {
+        // `join` keeps an absolute target as it is. Collecting the components drops `.` and redundant slashes.
         let path = match self.sandbox_path() {
             Some(sandbox) => sandbox.join(&volume.target),
             None => volume.target.clone(),

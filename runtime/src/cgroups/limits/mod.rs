@@ -98,6 +98,7 @@ impl Writer<'_> {
         }
     }
 
+    /// Builds a controller of cgroups-rs for this directory. Its second argument, the hierarchy's root, stays empty.
     fn controller<C>(&self, new: fn(PathBuf, PathBuf, bool) -> C) -> C {
         new(self.dir.clone(), PathBuf::new(), self.is_v2)
     }
@@ -139,10 +140,11 @@ impl Writer<'_> {
         if let Some(bytes) = self.value(request)
             && self.has_file("memory.low", "memory.soft_limit_in_bytes")
         {
+            // v2's `memory.low` is a protection, so "none" is 0.
             memory.set_soft_limit(if self.is_v2 && bytes == NO_LIMIT { 0 } else { bytes })?;
         }
-        let wanted = self.limits.memory_limit_bytes.map(|bytes| bytes.max(MIN_MEMORY));
-        let Some(bytes) = self.value(wanted) else { return Ok(()) };
+        let new_limit = self.limits.memory_limit_bytes.map(|bytes| bytes.max(MIN_MEMORY));
+        let Some(bytes) = self.value(new_limit) else { return Ok(()) };
         // Without this the container would swap instead of reaching its limit. v1 limits the sum of memory and swap.
         let limit_swap = || {
             if !self.has_file("memory.swap.max", "memory.memsw.limit_in_bytes") {
@@ -153,7 +155,9 @@ impl Writer<'_> {
         // An existing limit is never lowered. The memory+swap limit can't be below the memory limit, so it is written first
         // when an existing limit is raised, and last when there was none.
         match self.mode {
-            Mode::Update { memory_limit: Some(current) } if wanted.is_some_and(|new| new < current) => Ok(()),
+            Mode::Update { memory_limit: Some(current) } if new_limit.is_some_and(|new| new < current) => {
+                Ok(())
+            }
             Mode::Update { memory_limit: Some(_) } => limit_swap().and_then(|()| memory.set_limit(bytes)),
             _ => memory.set_limit(bytes).and_then(|()| limit_swap()),
         }
@@ -187,8 +191,8 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Which of two files takes effect depends on the disk's scheduler, and cgroups-rs writes only one. At least one
-    /// must exist.
+    /// Writes the I/O weight to both of its files, as the disk's scheduler decides which takes effect, and cgroups-rs writes
+    /// only one. At least one must exist.
     fn write_io_weight(&self, weight: u16) -> Result<(), Error> {
         // BFQ and v1 accept 1 to 1000, with the same default of 100.
         let clamped = weight.clamp(1, 1000).to_string();
@@ -227,6 +231,7 @@ fn convert_error(dir: &Path, error: &LibraryError) -> Error {
             Error::Unsupported { path: dir.join(file) }
         }
         ErrorKind::WriteFailed(file, value) => {
+            // Turn `Value(5)`, the `Debug` form of a `MaxValue`, into `5`.
             let value = value.trim_start_matches("Value(").trim_end_matches(')').to_owned();
             Error::Write { path: dir.join(file), value, source }
         }

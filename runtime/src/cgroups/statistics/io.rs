@@ -71,6 +71,7 @@ pub(super) fn add_operations(devices: &mut Vec<DeviceIo>, text: &str) {
     add(devices, text, |device| &mut device.operations);
 }
 
+/// Merges lines such as `254:0 Read 4096` into `devices`. `counts` selects a device's bytes or its operations.
 fn add(devices: &mut Vec<DeviceIo>, text: &str, counts: impl Fn(&mut DeviceIo) -> &mut IoCounts) {
     for line in text.lines() {
         let mut words = line.split_whitespace();
@@ -78,16 +79,16 @@ fn add(devices: &mut Vec<DeviceIo>, text: &str, counts: impl Fn(&mut DeviceIo) -
             continue;
         };
         let (Some((major, minor)), Ok(value)) = (device_number(number), value.parse()) else { continue };
-        let known = devices.iter().position(|device| (device.major, device.minor) == (major, minor));
-        let at = match known {
-            Some(at) => at,
+        let position = devices.iter().position(|device| (device.major, device.minor) == (major, minor));
+        let index = match position {
+            Some(index) => index,
             None if devices.len() < MAX_DEVICES => {
                 devices.push(DeviceIo { major, minor, ..DeviceIo::default() });
                 devices.len() - 1
             }
             None => continue,
         };
-        let counts = counts(&mut devices[at]);
+        let counts = counts(&mut devices[index]);
         let slot = match kind {
             "Read" => &mut counts.read,
             "Write" => &mut counts.write,

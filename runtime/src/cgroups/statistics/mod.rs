@@ -89,6 +89,7 @@ impl Cgroups {
         if self.layout.is_hybrid() {
             self.read_v1(&mut statistics)?;
             statistics.processes = v2_directory.lines("cgroup.procs")?;
+            // The pids controller counts threads. Without it, count the lines of `cgroup.threads`.
             statistics.threads = statistics
                 .pids_current
                 .map_or_else(|| v2_directory.lines("cgroup.threads"), |n| Ok(Some(n)))?;

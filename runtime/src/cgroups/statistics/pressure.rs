@@ -61,9 +61,9 @@ fn parse_line(line: &str) -> Option<PressureLine> {
 
 /// Parses a percentage with the two decimals that the kernel writes.
 fn hundredths(text: &str) -> Option<u32> {
-    let (whole, part) = text.split_once('.')?;
-    let part: u32 = part.parse().ok().filter(|part| *part < 100)?;
-    whole.parse::<u32>().ok()?.checked_mul(100)?.checked_add(part)
+    let (whole, fraction) = text.split_once('.')?;
+    let fraction: u32 = fraction.parse().ok().filter(|fraction| *fraction < 100)?;
+    whole.parse::<u32>().ok()?.checked_mul(100)?.checked_add(fraction)
 }
 
 /// Counters of v1 memory pressure: event descriptors that the kernel increments as long as they are open.
@@ -77,9 +77,10 @@ impl Counters {
     /// Adds the current counts to the statistics.
     pub(crate) fn fill(&mut self, statistics: &mut Statistics) {
         for (fd, count) in &mut self.levels {
-            let mut new = [0; 8];
-            if let Ok(8) = rustix::io::read(&*fd, &mut new) {
-                *count = count.saturating_add(u64::from_ne_bytes(new));
+            // Reading an eventfd returns the events since the last read, and fails if there were none.
+            let mut increment = [0; 8];
+            if let Ok(8) = rustix::io::read(&*fd, &mut increment) {
+                *count = count.saturating_add(u64::from_ne_bytes(increment));
             }
         }
         let [low, medium, critical] = [0, 1, 2].map(|level| Some(self.levels[level].1));

@@ -8,6 +8,7 @@ use super::{Directory, Statistics, io};
 /// Controllers whose directories are read.
 pub(super) const CONTROLLERS: [&str; 5] = ["cpuacct", "cpu", "memory", "pids", "blkio"];
 
+/// Fills in the figures whose files this hierarchy's directory has. Called once for each hierarchy.
 pub(super) fn read(directory: &mut Directory, statistics: &mut Statistics) -> Result<(), Error> {
     let microseconds = |nanoseconds: u64| nanoseconds / 1000;
     if let Some(user) = directory.number("cpuacct.usage_user")? {

@@ -100,20 +100,21 @@ fn run_without_task(report: i32) -> ! {
     sys::exit(0)
 }
 
+/// Forks the task and supervises it. A close-on-exec pipe brings back the error of its execve(2), if there is one.
 fn run(report: i32, program: *const u8, args: *const *const u8, env: *const *const u8) -> ! {
     let in_own_namespace = become_init(report);
-    let (errors, errors_in) = match sys::pipe() {
+    let (error_reader, error_writer) = match sys::pipe() {
         Ok(ends) => ends,
         Err(errno) => broken(report, errno),
     };
     let task = match sys::fork() {
         Err(errno) => broken(report, errno),
-        Ok(0) => become_task(errors_in, program, args, env, in_own_namespace),
+        Ok(0) => become_task(error_writer, program, args, env, in_own_namespace),
         Ok(pid) => pid,
     };
-    sys::close(errors_in);
+    sys::close(error_writer);
     close_stdio();
-    await_exec(report, errors, task);
+    await_exec(report, error_reader, task);
     supervise(report, task)
 }
 
@@ -125,11 +126,12 @@ fn close_stdio() {
 }
 
 /// Waits until the task's program runs, or exits with the error of execve(2).
-fn await_exec(report: i32, errors: i32, task: i32) {
+fn await_exec(report: i32, error_reader: i32, task: i32) {
     let mut message = [0u32; 2];
-    let got = sys::read_words(errors, &mut message);
-    sys::close(errors);
-    if got == 0 {
+    let length = sys::read_words(error_reader, &mut message);
+    sys::close(error_reader);
+    // A successful execve(2) closes the pipe. Otherwise the task sends the errno, and whether the program's file exists.
+    if length == 0 {
         send(report, STARTED, task.cast_unsigned(), 0);
         return;
     }
@@ -171,14 +173,14 @@ fn supervise(report: i32, task: i32) -> ! {
 
 /// Reaps all exited children. Returns the task's raw wait status once the task has exited, and whether no process is
 /// left.
-fn reap(task: i32, mut ended: Option<i32>) -> (Option<i32>, bool) {
+fn reap(task: i32, mut task_status: Option<i32>) -> (Option<i32>, bool) {
     loop {
         match sys::wait_any() {
             // Another process may later have the task's pid.
-            Ok((pid, status)) if pid == task && ended.is_none() => ended = Some(status),
-            Ok((0, _)) => return (ended, false),
+            Ok((pid, status)) if pid == task && task_status.is_none() => task_status = Some(status),
+            Ok((0, _)) => return (task_status, false),
             Ok(_) => {}
-            Err(errno) => return (ended, errno == Errno::CHILD),
+            Err(errno) => return (task_status, errno == Errno::CHILD),
         }
     }
 }
@@ -197,14 +199,16 @@ fn is_for_the_task(signal: &SignalInfo, init_pid: i32) -> bool {
 
 /// Converts a wait status to an exit code, as shells do: the code itself, or 128 + signal.
 fn code_of(status: i32) -> i32 {
+    // The low seven bits have the fatal signal, or 0; the next byte has the exit code.
     match status & 0x7f {
         0 => (status >> 8) & 0xff,
         signal => 128 + signal,
     }
 }
 
+/// Runs in the forked child: executes the task's program, or writes the error to `error_writer` and exits.
 fn become_task(
-    errors_in: i32,
+    error_writer: i32,
     program: *const u8,
     args: *const *const u8,
     env: *const *const u8,
@@ -219,7 +223,7 @@ fn become_task(
     }
     sys::unblock_all_signals();
     let error = exec(program, args, env);
-    sys::write_words(errors_in, &[error.errno.0.cast_unsigned(), u32::from(error.found)]);
+    sys::write_words(error_writer, &[error.errno.0.cast_unsigned(), u32::from(error.found)]);
     sys::exit(EXIT_NOT_EXECUTABLE)
 }
 
@@ -265,6 +269,7 @@ fn join(buffer: &mut [u8; PATH_MAX], directory: &[u8], name: &[u8]) -> bool {
     true
 }
 
+/// The value of `PATH` in the task's environment, or the default.
 fn search_path(env: *const *const u8) -> &'static [u8] {
     let mut at = env;
     loop {
@@ -292,6 +297,7 @@ fn bytes_of(text: *const u8) -> &'static [u8] {
     unsafe { core::slice::from_raw_parts(text, length) }
 }
 
+/// Parses the report descriptor's number, which must be above 2. At most seven digits, so that it can't overflow.
 fn parse_descriptor(text: *const u8) -> Option<i32> {
     let digits = bytes_of(text);
     if digits.is_empty() || digits.len() > 7 {
@@ -311,6 +317,7 @@ fn send(report: i32, tag: u32, first: u32, second: u32) {
     sys::write_words(report, &[tag, first, second]);
 }
 
+/// Reports that the init itself has failed, and exits.
 fn broken(report: i32, errno: Errno) -> ! {
     send(report, BROKEN, errno.0.cast_unsigned(), 0);
     sys::exit(EXIT_BROKEN)

@@ -135,6 +135,7 @@ impl Errno {
     pub const ACCES: Errno = Errno(13);
     pub const NOTDIR: Errno = Errno(20);
 
+    /// Splits the result of a system call, which is a negated error number on failure.
     fn check(result: isize) -> Result<i32, Errno> {
         // Every value used here (descriptors, pids, lengths of a few bytes) fits 32 bits.
         let value = result as i32;
@@ -247,13 +248,13 @@ pub fn wait_signal() -> Option<SignalInfo> {
     take_signal(ALL_SIGNALS, 0)
 }
 
-/// Takes one pending signal of this number.
+/// Takes one pending signal of this number, without waiting.
 pub fn pending_signal(number: i32) -> Option<SignalInfo> {
     let at_once = [0u64; 2];
     take_signal(1 << (number - 1), address(&at_once))
 }
 
-/// `time_limit` is the address of a struct timespec, or 0.
+/// Waits for a signal in `set`. `time_limit` is the address of a struct timespec, or 0 to wait without a limit.
 fn take_signal(set: u64, time_limit: usize) -> Option<SignalInfo> {
     let mut info = SignalInfo { number: 0, errno: 0, code: 0, padding: 0, sender: 0, rest: [0; 27] };
     let args = [address(&set), address_mut(&mut info), time_limit, SIGNAL_SET_SIZE, 0];

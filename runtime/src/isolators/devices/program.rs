@@ -35,6 +35,7 @@ fn instruction(code: u8, destination: u8, source: u8, offset: i16, immediate: i3
     Instruction { code, registers: destination | source << 4, offset, immediate }
 }
 
+/// A program that loads the request into registers, tries each rule in turn, and denies if none allows it.
 pub(crate) fn compile(rules: &[Rule]) -> Vec<Instruction> {
     let mut program = vec![
         instruction(LOAD_WORD, KIND, CONTEXT, 0, 0),
@@ -52,7 +53,7 @@ pub(crate) fn compile(rules: &[Rule]) -> Vec<Instruction> {
     program
 }
 
-/// Returns 1 when the rule covers all requested access; otherwise continues with the next rule.
+/// The instructions for one rule. They return 1 if it covers all requested access, and otherwise jump to the next rule.
 fn allow(rule: &Rule) -> Vec<Instruction> {
     let mut body = Vec::new();
     // Jump distances are filled in below.
@@ -78,6 +79,7 @@ fn allow(rule: &Rule) -> Vec<Instruction> {
     body.push(instruction(MOVE_CONSTANT, RESULT, 0, 0, 1));
     body.push(instruction(EXIT, 0, 0, 0, 0));
     let length = body.len();
+    // Each jump skips the rest of this rule.
     for (at, jump) in body.iter_mut().enumerate().filter(|(_, candidate)| candidate.code == JUMP_IF_NOT_EQUAL)
     {
         jump.offset = i16::try_from(length - at - 1).expect("a rule is a few instructions long");

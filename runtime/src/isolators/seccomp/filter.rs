@@ -60,6 +60,7 @@ impl Filter {
 
     fn compile(verdicts: &BTreeMap<&'static str, SyscallAction>) -> Self {
         let mut program = Assembler::default();
+        // The program is assembled backwards: it loads the architecture, tries each supported one, and ends with the kill.
         let mut next_architecture = program.verdict(KILL_PROCESS);
         for architecture in Architecture::SUPPORTED.into_iter().rev() {
             let search = program.search(&ranges(&by_number(verdicts, architecture)));
@@ -107,9 +108,10 @@ fn by_number(
 /// The first system call number of a range, and its verdict.
 type Range<'a> = (u32, Option<&'a SyscallAction>);
 
-/// Joins neighbouring numbers with the same verdict.
+/// Splits all system call numbers into ranges with the same verdict. Numbers that aren't listed get `None`.
 fn ranges(verdicts: &BTreeMap<u32, SyscallAction>) -> Vec<Range<'_>> {
     let mut ranges: Vec<Range<'_>> = vec![(0, None)];
+    // Extends the last range, replaces it if it would be empty, or starts a new one.
     let mut put = |from: u32, verdict| match ranges.last_mut() {
         Some((_, last)) if *last == verdict => {}
         Some((start, last)) if *start == from => *last = verdict,
@@ -161,20 +163,23 @@ impl Assembler {
 
     /// The nearest instruction that returns this verdict.
     fn verdict(&mut self, verdict: u32) -> Label {
-        let known = self
+        let existing = self
             .reversed
             .iter()
             .rposition(|instruction| instruction.code == RETURN && instruction.k == verdict);
-        known.unwrap_or_else(|| self.add(RETURN, verdict, (0, 0)))
+        existing.unwrap_or_else(|| self.add(RETURN, verdict, (0, 0)))
     }
 
+    /// Adds a load of the word at `offset`, after which the program continues at `then`.
     fn load(&mut self, offset: u32, then: Label) -> Label {
+        // A load can't jump, so `then`, or a jump to it, has to be the next instruction.
         self.within(then, 0);
         self.add(LOAD, offset, (0, 0))
     }
 
     /// Compares the loaded word. A comparison can skip at most 255 instructions.
     fn branch(&mut self, (code, k): (u16, u32), if_true: Label, if_false: Label) -> Label {
+        // One less, since bringing the second target near may add an instruction in front of the first.
         let max_distance = usize::from(u8::MAX) - 1;
         let targets = [if_true, if_false].map(|target| self.within(target, max_distance));
         let skips = targets.map(|target| u8::try_from(self.distance(target)).expect("both targets are near"));
@@ -191,6 +196,7 @@ impl Assembler {
         self.branch((JUMP_IF_AT_LEAST, upper[0].0), if_upper, if_lower)
     }
 
+    /// The label of the instructions that carry out a verdict. `None`, an unlisted call, returns ENOSYS.
     fn apply(&mut self, verdict: Option<&SyscallAction>) -> Label {
         match verdict {
             None => self.verdict(NOT_IMPLEMENTED),
@@ -209,6 +215,7 @@ impl Assembler {
     /// Allows a call if its first argument is one of `values`.
     fn allow_values(&mut self, values: &[u32], otherwise: u32) -> Label {
         let (refuse, allow) = (self.verdict(otherwise), self.verdict(ALLOW));
+        // Assembled backwards: at run time the argument's upper half must be 0, and then the lower half is compared.
         let compare = |next, value: &u32| self.branch((JUMP_IF_EQUAL, *value), allow, next);
         let comparisons = values.iter().rev().fold(refuse, compare);
         let low = self.load(LOW_AT, comparisons);

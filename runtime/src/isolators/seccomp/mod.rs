@@ -78,13 +78,14 @@ fn verdicts(bounding: &BTreeSet<Capability>) -> BTreeMap<&'static str, SyscallAc
 
 /// Without a namespace flag clone(2) creates threads and processes. With one, this policy requires CAP_SYS_ADMIN: the
 /// kernel would let any user create a user namespace, and in it reach the rest of its attack surface.
-fn clone(privileged: bool) -> SyscallAction {
-    if privileged {
+fn clone(has_sys_admin: bool) -> SyscallAction {
+    if has_sys_admin {
         return SyscallAction::Allow;
     }
     SyscallAction::DenyBits(NEW_NAMESPACES.iter().fold(0, |all, bit| all | bit))
 }
 
-fn socket(raw: bool) -> SyscallAction {
-    SyscallAction::AllowValues(FAMILIES.into_iter().chain(raw.then_some(PACKET_FAMILY)).collect())
+/// The verdict on socket(2): only the usual families, and `AF_PACKET` with `CAP_NET_RAW`.
+fn socket(has_net_raw: bool) -> SyscallAction {
+    SyscallAction::AllowValues(FAMILIES.into_iter().chain(has_net_raw.then_some(PACKET_FAMILY)).collect())
 }

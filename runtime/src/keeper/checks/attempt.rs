@@ -31,6 +31,7 @@ impl Attempt {
     pub(super) fn start(check: &Check, context: &CheckContext<'_>) -> Result<Self, Failure> {
         let failed = |error: io::Error| Failure::host(Stage::Prepare, "failed to start a check", &error);
         let mut captured = None;
+        // A command writes to a memory file or the container's stderr. A port check runs `port::run`, which writes to a pipe.
         let (request, function, output, result) = match &check.probe {
             Probe::Command(request) if context.captures_output => {
                 let output =
@@ -67,6 +68,7 @@ impl Attempt {
     }
 
     fn outcome(&self, exit: Exit) -> Outcome {
+        // Only port checks have a result pipe.
         match (exit, &self.result) {
             (Exit::Signal(signal), _) => Outcome::failed(format!("signal {signal} killed it")),
             (Exit::Code(code), None) => {
@@ -99,9 +101,9 @@ fn read_tail(output: &File) -> Option<String> {
 
 /// A pipe whose reading end is non-blocking.
 fn result_pipe() -> io::Result<(OwnedFd, OwnedFd)> {
-    let (ours, theirs) = pipe_with(PipeFlags::CLOEXEC)?;
-    ioctl_fionbio(&ours, true)?;
-    Ok((ours, theirs))
+    let (reader, writer) = pipe_with(PipeFlags::CLOEXEC)?;
+    ioctl_fionbio(&reader, true)?;
+    Ok((reader, writer))
 }
 
 /// Standard streams: no input, and one descriptor for all output.

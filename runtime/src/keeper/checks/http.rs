@@ -75,15 +75,17 @@ fn send_request(target: &Target) -> Result<Response, String> {
     response.map_err(failed)
 }
 
+/// Sends the request and reads the response header. `socket` is the connection below `stream`, for its timeout.
 fn exchange(mut stream: impl Read + Write, socket: &TcpStream, request: &str) -> io::Result<Response> {
     stream.write_all(request.as_bytes())?;
     stream.flush()?;
     let mut reader = BufReader::new(stream);
     let response = read_head(&mut reader.by_ref().take(MAX_HEAD))?;
+    // Discard the body for a moment, so that the server doesn't log an aborted connection.
     socket.set_read_timeout(Some(DRAIN_TIMEOUT))?;
-    let end = Instant::now() + DRAIN_TIMEOUT;
-    let mut rest = [0; 4096];
-    while reader.read(&mut rest).is_ok_and(|length| length > 0) && Instant::now() < end {}
+    let deadline = Instant::now() + DRAIN_TIMEOUT;
+    let mut discarded = [0; 4096];
+    while reader.read(&mut discarded).is_ok_and(|length| length > 0) && Instant::now() < deadline {}
     Ok(response)
 }
 

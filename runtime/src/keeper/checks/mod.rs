@@ -167,12 +167,13 @@ impl RepeatedCheck {
                 }
             }
         };
+        // `Checks::step` kills and removes what is left of the attempt.
         exiting.extend(self.attempt.take().map(|attempt| attempt.command));
         Some(outcome)
     }
 
-    fn start(&self, context: &CheckContext<'_>, exiting: usize) -> Result<Attempt, String> {
-        if exiting >= MAX_EXITING {
+    fn start(&self, context: &CheckContext<'_>, exiting_count: usize) -> Result<Attempt, String> {
+        if exiting_count >= MAX_EXITING {
             return Err("earlier checks hang and can't be killed".to_owned());
         }
         Attempt::start(&self.check, context).map_err(|failure| failure.message)

@@ -40,17 +40,17 @@ pub(super) fn run(argv: &[String]) -> i32 {
 /// Makes a check, and a second one at the server's other address if the first address refuses connections.
 fn with_other_address(
     address: SocketAddr,
-    other: Option<IpAddr>,
+    other_address: Option<IpAddr>,
     check: impl Fn(SocketAddr) -> Outcome,
 ) -> Outcome {
     let outcome = check(address);
     let is_refused =
         || TcpStream::connect(address).is_err_and(|why| why.kind() == ErrorKind::ConnectionRefused);
-    if let Some(other) = other
+    if let Some(other_address) = other_address
         && outcome.failure.is_some()
         && is_refused()
     {
-        let retried = check((other, address.port()).into());
+        let retried = check((other_address, address.port()).into());
         if retried.failure.is_none() {
             return retried;
         }

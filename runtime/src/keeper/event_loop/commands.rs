@@ -101,6 +101,7 @@ impl EventLoop<'_> {
         usage
     }
 
+    /// Changes only the memory limit. Refuses to lower it, or to set one where there is none.
     fn raise_memory_limit(&mut self, bytes: u64) -> Result<(), Failure> {
         let has_controller = self.controllers.contains(&Controller::Memory);
         let current_limit = if has_controller { self.limits.memory_limit_bytes } else { None };

@@ -238,6 +238,7 @@ impl<'a> EventLoop<'a> {
     /// Time until the next timer.
     fn poll_timeout(&self) -> Option<Timespec> {
         let now = self.begin.elapsed();
+        // All are times since the start of the loop. The checks' clock skips pauses, so these are added back.
         let timers = [
             self.lifecycle.wake_at(),
             self.delayed_steps.is_some().then_some(SETUP_DELAY),
@@ -278,7 +279,7 @@ impl<'a> EventLoop<'a> {
     }
 
     /// The failure for a process that exited during the start without a report.
-    fn unreported_exit(&self, what: &str) -> Failure {
+    fn unreported_exit(&self, event: &str) -> Failure {
         let why = match self.shortage(self.cgroups.oom_kills().unwrap_or(0)) {
             Some(Shortage::Memory(_)) => "the container's memory limit is too low for its start",
             Some(Shortage::HostMemory) => "the host ran out of memory",
@@ -287,7 +288,7 @@ impl<'a> EventLoop<'a> {
             }
             None => "was it killed?",
         };
-        let message = format!("{what} before the command ran; {why}");
+        let message = format!("{event} before the command ran; {why}");
         Failure::new(Stage::Build, FailureKind::Host, message)
     }
 
@@ -321,6 +322,7 @@ impl<'a> EventLoop<'a> {
         Failure::new(failure.stage, FailureKind::Killed, "it was killed before the command ran")
     }
 
+    /// Handles the exit of PID 1: reads its last reports and the remaining output, reaps it, and determines the outcome.
     fn on_exit(&mut self) -> ContainerOutcome {
         self.read_reports();
         self.outputs.finish();
@@ -330,6 +332,7 @@ impl<'a> EventLoop<'a> {
         self.outcome(self.exit.map_or(Exit::Signal(libc::SIGKILL), |status| exit_of(status.as_raw())))
     }
 
+    /// Passes an event to the lifecycle, and executes the resulting effects.
     fn step(&mut self, event: Event) {
         let mut effects = Vec::new();
         self.lifecycle.step(self.begin.elapsed(), event, &mut effects);
@@ -355,12 +358,14 @@ impl<'a> EventLoop<'a> {
 
     /// Sends the stop signal to the main process or to all processes, once.
     fn terminate(&mut self) -> io::Result<()> {
+        // `own_init`: the command itself is PID 1. Otherwise PID 1 is tepui's init, which is spared the stop signal.
         let init_pid = (!self.own_init).then_some(self.first.pid);
         if init_pid.is_some() {
             // Tell the init before any process exits: otherwise PID 1 would exit with the command's own process, and the
             // kernel would kill all others.
             linux::send_signal(self.first.pidfd.as_fd(), init::END_ALL)?;
         }
+        // Without a last report, the main process is still running.
         if self.stops_main_process && self.last_report.is_none() {
             self.awaits_main_process = true;
             // The init forwards the stop signal to the main process.
@@ -374,8 +379,8 @@ impl<'a> EventLoop<'a> {
 
     /// Stops the processes that outlive the main one. Docker kills them. But a shell that dies of the stop signal has
     /// not passed it on, and its children may have data to save.
-    fn stop_remaining(&self, main: Exit) {
-        let signal = if matches!(main, Exit::Signal(_)) { self.stop_signal } else { libc::SIGKILL };
+    fn stop_remaining(&self, main_exit: Exit) {
+        let signal = if matches!(main_exit, Exit::Signal(_)) { self.stop_signal } else { libc::SIGKILL };
         if let Err(error) = self.cgroups.terminate(signal, &[self.first.pid]) {
             tracing::warn!(error = chain(&error), "the remaining processes could not be signalled");
         }
@@ -425,13 +430,14 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    /// Input and output of a terminal use the same descriptor.
+    /// Uses the command's terminal for both its input and its output.
     fn take_terminal(&mut self, terminal: OwnedFd) -> io::Result<()> {
         self.input = Input::Terminal(terminal.try_clone()?);
         self.outputs.take_terminal(terminal);
         Ok(())
     }
 
+    /// Announces that the command runs, and starts its checks. Does nothing unless the container is still starting.
     fn on_running(&mut self) {
         if !matches!(self.lifecycle.state(), State::Starting { .. }) {
             return;
@@ -494,6 +500,7 @@ impl<'a> EventLoop<'a> {
         });
     }
 
+    /// The container's final result. The init's report about the command takes precedence over `exit`, PID 1's own status.
     fn outcome(&self, exit: Exit) -> ContainerOutcome {
         let State::Ended { why, forced } = self.lifecycle.state() else {
             unreachable!("Gone always ends it")

@@ -17,6 +17,7 @@ pub(super) struct Pause {
 }
 
 impl EventLoop<'_> {
+    /// Freezes a running container for at most `limit`. If it doesn't freeze in time, it is thawed again.
     pub(super) fn freeze(&mut self, limit: Duration) -> Result<(), Failure> {
         let refused = |why: &str| Failure::refused(Stage::Cgroup, why.to_owned());
         if self.pause.is_some() || !matches!(self.lifecycle.state(), State::Running { .. }) {
@@ -33,7 +34,7 @@ impl EventLoop<'_> {
         Err(refused("its processes did not freeze in time"))
     }
 
-    /// Returns whether the container was still frozen.
+    /// Ends a pause, if there is one. Returns whether the container was still frozen.
     pub(super) fn thaw(&mut self) -> bool {
         let Some(pause) = self.pause.take() else { return false };
         self.time_paused += self.begin.elapsed().saturating_sub(pause.since);

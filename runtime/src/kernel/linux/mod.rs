@@ -105,10 +105,11 @@ pub(crate) struct Child {
 }
 
 /// Forks the process; the child is created in a cgroup of the v2 tree, which avoids the delay of moving a running
-/// process, and with `as_first` as the first process of a new pid namespace. The process must have one thread.
-pub(crate) fn fork_into(cgroup: BorrowedFd<'_>, as_first: bool) -> io::Result<Option<Child>> {
+/// process, and with `new_pid_namespace` as the first process of a new pid namespace. The process must have one thread.
+/// Returns `None` in the child.
+pub(crate) fn fork_into(cgroup: BorrowedFd<'_>, new_pid_namespace: bool) -> io::Result<Option<Child>> {
     let mut pidfd: RawFd = -1;
-    let namespace = if as_first { libc::CLONE_NEWPID } else { 0 };
+    let namespace = if new_pid_namespace { libc::CLONE_NEWPID } else { 0 };
     // SAFETY: all zeroes are the defaults of clone_args.
     let mut args: libc::clone_args = unsafe { std::mem::zeroed() };
     args.flags = CLONE_INTO_CGROUP | u64::from((libc::CLONE_PIDFD | namespace).unsigned_abs());
@@ -138,6 +139,7 @@ pub(crate) fn send_signal(pidfd: BorrowedFd<'_>, signal: libc::c_int) -> io::Res
 pub(crate) fn die_with_parent(parent: libc::pid_t) -> io::Result<()> {
     // SAFETY: prctl with plain numbers.
     check(unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) })?;
+    // The parent may have exited before the request, and then no signal would come.
     // SAFETY: getppid has no preconditions.
     if unsafe { libc::getppid() } == parent { Ok(()) } else { Err(io::Error::other("the keeper is gone")) }
 }

@@ -65,6 +65,7 @@ impl Mounts for Linux {
         Ok(())
     }
 
+    /// Repeats the unmount, since mounts may be stacked at the path and each call removes only the topmost.
     fn unmount_tree(&self, at: &Path) -> io::Result<()> {
         loop {
             match unmount(at, UnmountFlags::DETACH) {
@@ -81,8 +82,8 @@ impl Mounts for Linux {
     }
 
     fn overlay(&self, layers: &Overlay<'_>) -> io::Result<OwnedFd> {
-        let release = rustix::system::uname();
-        if super::kernel_version(&release.release().to_string_lossy()) < MIN_KERNEL_FOR_LAYERS {
+        let uname = rustix::system::uname();
+        if super::kernel_version(&uname.release().to_string_lossy()) < MIN_KERNEL_FOR_LAYERS {
             return overlay_by_options(layers);
         }
         overlay_as_possible(layers, LAYER)
@@ -185,7 +186,7 @@ fn overlay_as_possible(layers: &Overlay<'_>, layer_option: &str) -> io::Result<O
     }
 }
 
-/// `None` when the kernel doesn't accept the first layer.
+/// Mounts an overlay with one `fsconfig` call per layer. `None` if the kernel refuses the first: it lacks `layer_option`.
 fn overlay_by_parts(layers: &Overlay<'_>, layer_option: &str) -> io::Result<Option<OwnedFd>> {
     let fs = fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC)?;
     fsconfig_set_string(fs.as_fd(), "source", "overlay")?;
@@ -225,6 +226,7 @@ fn overlay_by_options(layers: &Overlay<'_>) -> io::Result<OwnedFd> {
         return Err(io::Error::other("too many layers for this kernel; Linux 6.7 or newer supports more"));
     }
     let options = CString::new(options)?;
+    // mount(2) can't create a detached mount, so mount at a scratch directory, clone that, and unmount it.
     mount("overlay", layers.scratch, "overlay", MountFlags::NODEV, options.as_c_str())?;
     let tree = open_tree(CWD, layers.scratch, CLONE);
     unmount(layers.scratch, UnmountFlags::DETACH)?;

@@ -11,12 +11,14 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 
 /// Moves the calling thread into new namespaces of these kinds: cgroup, IPC, mount, network or UTS.
 pub(crate) fn create_namespaces(kinds: CloneFlags) -> io::Result<()> {
-    let all = Namespaces::try_from(Some(&get_default_namespaces()));
-    all.and_then(|all| all.apply_namespaces(|kind| kinds.contains(kind))).map_err(|error| match error {
-        // Callers choose their hints by the error number.
-        NamespaceError::Syscall(SyscallError::Nix(errno)) => errno.into(),
-        other => io::Error::other(other),
-    })
+    let namespaces = Namespaces::try_from(Some(&get_default_namespaces()));
+    namespaces.and_then(|namespaces| namespaces.apply_namespaces(|kind| kinds.contains(kind))).map_err(
+        |error| match error {
+            // Callers choose their hints by the error number.
+            NamespaceError::Syscall(SyscallError::Nix(errno)) => errno.into(),
+            other => io::Error::other(other),
+        },
+    )
 }
 
 /// Brings up the loopback interface of the calling thread's network namespace.

@@ -22,6 +22,7 @@ pub(crate) fn user_namespace(ids: IdRange, kinds: CloneFlags) -> io::Result<Owne
 /// that the container's root is stored as the first id of the range, and that the id 0 on disk is unmapped.
 pub(crate) fn id_map_without_root(ids: IdRange) -> io::Result<OwnedFd> {
     let IdRange { base, length } = ids;
+    // Each line of a map is: first id on disk, first id as seen through the mount, count.
     let mut map = format!("{base} {base} 1");
     // The ranges of a map must not overlap.
     let other_id_count = length.min(base) - 1;
@@ -33,20 +34,20 @@ pub(crate) fn id_map_without_root(ids: IdRange) -> io::Result<OwnedFd> {
 
 /// Creates a user namespace with an id map, through a short-lived child process, and joins its namespaces of `kinds`.
 fn create(map: &str, kinds: CloneFlags) -> io::Result<OwnedFd> {
-    let (mut ours, theirs) = UnixStream::pair()?;
+    let (mut parent_end, child_end) = UnixStream::pair()?;
     // SAFETY: one thread, so the child may use all of this process; it leaves by _exit.
     let child = check(unsafe { libc::fork() })?;
     if child == 0 {
-        drop(ours);
+        drop(parent_end);
         // On an error the closed socket informs the parent.
-        let _ = create_in_child(theirs, kinds);
+        let _ = create_in_child(child_end, kinds);
         exit_immediately(0);
     }
-    drop(theirs);
+    drop(child_end);
     let child = Pid::from_raw(child);
-    let joined = join_namespaces(&mut ours, child, map, kinds);
+    let joined = join_namespaces(&mut parent_end, child, map, kinds);
     // The child exits now; the descriptor keeps the namespace alive.
-    drop(ours);
+    drop(parent_end);
     let _ = rustix::io::retry_on_intr(|| waitpid(child, WaitOptions::empty()));
     joined
 }
@@ -55,10 +56,12 @@ fn create(map: &str, kinds: CloneFlags) -> io::Result<OwnedFd> {
 fn create_in_child(mut parent: UnixStream, kinds: CloneFlags) -> io::Result<()> {
     let entered = unshare(CloneFlags::CLONE_NEWUSER).map_err(io::Error::from);
     send_result(&mut parent, entered.and_then(|()| own_number()))?;
+    // Wait until the parent has written the id maps.
     parent.read_exact(&mut [0])?;
     // The user namespace has ids now, and its root must own the other namespaces.
-    let made = become_root().and_then(|()| create_namespaces(kinds));
-    send_result(&mut parent, made.map(|()| 0))?;
+    let created = become_root().and_then(|()| create_namespaces(kinds));
+    send_result(&mut parent, created.map(|()| 0))?;
+    // Stay until the parent closes the socket.
     parent.read(&mut [0]).map(drop)
 }
 
@@ -77,6 +80,7 @@ fn join_namespaces(
     if kinds.is_empty() {
         return Ok(user_namespace.into());
     }
+    // Tell the child that the maps are written, and wait until it has created the other namespaces.
     child.write_all(&[0])?;
     receive_result(child)?;
     let pid = pid.ok_or(io::ErrorKind::InvalidData)?;

@@ -24,28 +24,30 @@ const UNCHANGED_ID: u32 = u32::MAX;
 pub(crate) fn resolve(
     root: BorrowedFd<'_>,
     host: Option<BorrowedFd<'_>>,
-    wanted: Option<&str>,
+    user_spec: Option<&str>,
 ) -> Result<ExecUser, Failure> {
-    let Some(wanted) = wanted else {
+    // Without a user the command runs as root.
+    let Some(user_spec) = user_spec else {
         return Ok(ExecUser { groups: vec![0], home: "/root".to_owned(), ..ExecUser::default() });
     };
-    let mut passwd = read(root, "etc/passwd").map_err(|error| unreadable(wanted, "/etc/passwd", &error))?;
-    let mut group = read(root, "etc/group").map_err(|error| unreadable(wanted, "/etc/group", &error))?;
+    let mut passwd =
+        read(root, "etc/passwd").map_err(|error| unreadable(user_spec, "/etc/passwd", &error))?;
+    let mut group = read(root, "etc/group").map_err(|error| unreadable(user_spec, "/etc/group", &error))?;
     if let Some(host) = host {
         // Unreadable files of the host count as empty.
         let read_host_file = |path: &str| read(host, path).unwrap_or_default();
-        let (user_name, group_name) = wanted.split_once(':').unwrap_or((wanted, ""));
+        let (user_name, group_name) = user_spec.split_once(':').unwrap_or((user_spec, ""));
         add_host_entry(&mut passwd, user_name, || read_host_file("etc/passwd"));
         add_host_entry(&mut group, group_name, || read_host_file("etc/group"));
     }
-    look_up(wanted, &passwd, &group).map_err(|why| refused(wanted, why))
+    look_up(user_spec, &passwd, &group).map_err(|why| refused(user_spec, why))
 }
 
 /// Resolves ids and names of groups, like [`resolve`].
 pub(super) fn resolve_groups(
     root: BorrowedFd<'_>,
     host: Option<BorrowedFd<'_>>,
-    wanted: &[String],
+    names: &[String],
 ) -> Result<Vec<u32>, Failure> {
     let resolve = |name: &String| {
         let group = NameOrId::parse(name)?;
@@ -57,7 +59,7 @@ pub(super) fn resolve_groups(
         find_group(&file, &group)
     };
     let failure = |why| Failure::new(Stage::User, FailureKind::User, format!("can't add a group: {why}"));
-    wanted.iter().map(|name| resolve(name).map_err(failure)).collect()
+    names.iter().map(|name| resolve(name).map_err(failure)).collect()
 }
 
 /// Adds supplementary groups to a user, unless [`permit`] refuses them.
@@ -101,28 +103,29 @@ pub(crate) fn permit(
 
 /// Appends the host's entry of a name if the container has none. Only its name and ids are used, as the other fields
 /// don't apply inside.
-fn add_host_entry(entries: &mut String, name: &str, host: impl FnOnce() -> String) {
+fn add_host_entry(entries: &mut String, name: &str, read_host_file: impl FnOnce() -> String) {
     let entry =
         |text: &str| text.lines().find(|line| line.split(':').next() == Some(name)).map(str::to_owned);
     if matches!(NameOrId::parse(name), Ok(NameOrId::Name(_))) && entry(entries).is_none() {
-        let ids = entry(&host()).map(|line| line.split(':').take(4).collect::<Vec<_>>().join(":"));
+        let ids = entry(&read_host_file()).map(|line| line.split(':').take(4).collect::<Vec<_>>().join(":"));
         entries.extend(ids.into_iter().flat_map(|ids| ["\n".to_owned(), ids]));
     }
 }
 
 /// Looks up a user in the content of the two files.
-pub(crate) fn look_up(wanted: &str, passwd: &str, group: &str) -> Result<ExecUser, String> {
+pub(crate) fn look_up(wanted: &str, passwd: &str, group_file: &str) -> Result<ExecUser, String> {
     let spec = UserSpec::parse(wanted)?;
     let user = find_user(passwd, &spec.user)?;
     let gid = match &spec.group {
-        Some(wanted) => find_group(group, wanted)?,
+        Some(wanted) => find_group(group_file, wanted)?,
         None => user.gid,
     };
     // The primary group is among the supplementary ones, so that these are never empty. Otherwise the caller's would be
     // kept, and a file that denies access to the group would allow it to a user after a change of the primary group.
     let mut groups = vec![gid];
+    // An explicit group replaces the user's memberships.
     if let (None, Some(name)) = (&spec.group, &user.name) {
-        groups.extend(memberships(group, name).into_iter().filter(|other| *other != gid));
+        groups.extend(memberships(group_file, name).into_iter().filter(|other| *other != gid));
     }
     Ok(ExecUser { uid: user.uid, gid, groups, home: user.home })
 }
@@ -180,6 +183,7 @@ struct User {
     home: String,
 }
 
+/// Looks a user up in the text of `/etc/passwd`. A uid without an entry is accepted, with the group 0 and the home `/`.
 fn find_user(passwd: &str, wanted: &NameOrId) -> Result<User, String> {
     let found = passwd.lines().map(|line| line.split(':').collect::<Vec<_>>()).find_map(|fields| {
         // Handmade images may omit the fields after the ids.
@@ -202,7 +206,8 @@ fn find_user(passwd: &str, wanted: &NameOrId) -> Result<User, String> {
     }
 }
 
-fn find_group(group: &str, wanted: &NameOrId) -> Result<u32, String> {
+/// The gid of a group in the text of `/etc/group`. A number needs no entry.
+fn find_group(group_file: &str, wanted: &NameOrId) -> Result<u32, String> {
     let wanted = match wanted {
         NameOrId::Number(number) => return Ok(*number),
         NameOrId::Name(name) => name,
@@ -211,21 +216,22 @@ fn find_group(group: &str, wanted: &NameOrId) -> Result<u32, String> {
         let (name, fields) = line.split_once(':')?;
         if name == wanted { fields.split(':').nth(1).map(NameOrId::parse) } else { None }
     };
-    match group.lines().find_map(gid) {
+    match group_file.lines().find_map(gid) {
         Some(Ok(NameOrId::Number(gid))) => Ok(gid),
         Some(_) => Err(format!("the entry of {wanted:?} in /etc/group is malformed")),
         None => Err(format!("the group {wanted:?} is not in the container's /etc/group")),
     }
 }
 
-fn memberships(group: &str, user: &str) -> Vec<u32> {
+/// The gids of the groups that list `user` as a member in the text of `/etc/group`.
+fn memberships(group_file: &str, user: &str) -> Vec<u32> {
     let member = |line: &str| {
         let fields: Vec<&str> = line.split(':').collect();
         let &[_, _, gid, members] = fields.as_slice() else { return None };
         let Ok(NameOrId::Number(gid)) = NameOrId::parse(gid) else { return None };
         members.split(',').any(|member| member == user).then_some(gid)
     };
-    group.lines().filter_map(member).take(MAX_GROUPS).collect()
+    group_file.lines().filter_map(member).take(MAX_GROUPS).collect()
 }
 
 /// Reads a file of the container as text; a missing one is empty. Only regular files are opened, so a FIFO or a device
@@ -243,9 +249,10 @@ fn read(root: BorrowedFd<'_>, path: &str) -> io::Result<String> {
     if u64::try_from(stat.st_size).is_ok_and(|size| size > MAX_FILE) {
         return Err(io::Error::other(format!("it is longer than {MAX_FILE} bytes")));
     }
+    // Open it again for reading, and make sure that it is the file that was checked.
     let file = find(root, path, flags)?;
-    let again = fstat(&file)?;
-    if (again.st_dev, again.st_ino) != (stat.st_dev, stat.st_ino) {
+    let reopened = fstat(&file)?;
+    if (reopened.st_dev, reopened.st_ino) != (stat.st_dev, stat.st_ino) {
         return Err(io::Error::other("it was replaced while being read"));
     }
     let mut bytes = Vec::new();
