@@ -78,6 +78,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let has_mesos_configuration = invocation.legacy.is_some() || !flags.from_mesos.is_empty();
     let naming = MesosNaming::from_flags(&flags.typed(), has_mesos_configuration)?;
     let has_mesos_master = flags.from_mesos.contains(master.name());
+    // A --master of the user's own overrides a stored membership; one from Mesos' configuration doesn't.
     let has_joined = || {
         (master.text().is_none() || has_mesos_master)
             && Membership::read(&layout).is_ok_and(|member| member.is_some())
@@ -125,7 +126,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The installed service reads no Mesos configuration, so a new agent's name is stored with its flags.
+/// Sets --hostname of a new agent to the name that Mesos would use, since the installed service reads no Mesos configuration.
 fn keep_mesos_name(values: &mut FlagValues, naming: MesosNaming, layout: &Layout) {
     let hostname = agent::Flags::from(&*values).hostname;
     if !hostname.is_given()
@@ -170,10 +171,12 @@ async fn serve_joined(
     let mut config = join::agent_config(&mut values, &membership, follower.view(), &*follower.detector())?;
     config.mesos_naming = naming;
     let member = membership.clone();
-    let checked = background::spawn_blocking(move || warn_of_blocked_masters(&member));
+    let firewall_check = background::spawn_blocking(move || warn_of_blocked_masters(&member));
+    // With --install this process only sets up the service, which then runs the agent.
     if let Some(installer) = installer {
-        checked.await.map_err(failed)?;
+        firewall_check.await.map_err(failed)?;
         let address = SocketAddr::new(membership.address, flags.port.get()?);
+        // The port may be in use by the installed service itself, which is no conflict.
         let former = installer.running.as_ref().and_then(|values| agent::Flags::from(values).port.get().ok());
         let former = former.map(|port| SocketAddr::new(membership.address, port));
         let is_port_held_by_service =

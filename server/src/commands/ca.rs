@@ -143,6 +143,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         return group::run(invocation, matches, COMMANDS);
     }
     let flags: ServerFlags = invocation.flags(&SERVER, matches, Level::Service)?.typed();
+    // `None` if --ip is missing or empty; otherwise the result of parsing it.
     let Some(ip) = flags.ip.non_empty().and(flags.ip.get().transpose()) else {
         return Err(usage("--ip is required: the address at which the other hosts reach this one"));
     };
@@ -180,11 +181,11 @@ fn path(flag: &Setting<PathBuf>) -> Result<PathBuf, BadFlag> {
 }
 
 /// Reads a duration between two limits in seconds.
-fn duration(flag: &Setting<Duration>, least: u64, most: u64) -> Result<Duration, BadFlag> {
+fn duration(flag: &Setting<Duration>, min: u64, max: u64) -> Result<Duration, BadFlag> {
     let value = flag.get()?;
-    if !(least..=most).contains(&value.as_secs()) {
-        let [least, most] = [least, most].map(|seconds| format_duration(Duration::from_secs(seconds)));
-        return Err(flag.invalid(format!("expected at least {least} and at most {most}")));
+    if !(min..=max).contains(&value.as_secs()) {
+        let [min, max] = [min, max].map(|seconds| format_duration(Duration::from_secs(seconds)));
+        return Err(flag.invalid(format!("expected at least {min} and at most {max}")));
     }
     Ok(value)
 }
@@ -266,6 +267,7 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let name = matches.get_one::<String>("name").map_or("", String::as_str);
     let authority = Authority::open(&path(&flags.typed::<AuthorityFlags>().work_dir)?).map_err(failed)?;
     let until = authority.remove(name).map_err(failed)?.map(utc);
+    // `until` is `None` if the host had only tokens, and no certificate.
     let text = match &until {
         Some(_) => {
             format!("{name}: removed; masters refuse it within seconds, other servers within five minutes")

@@ -53,6 +53,7 @@ pub fn agent_config(
     master: &dyn LeaderDetector,
 ) -> Result<agent::Config, CommandError> {
     let flags = agent::Flags::from(&*values);
+    // An agent that listens on all addresses keeps doing so.
     if !flags.ip.get()?.is_unspecified() {
         values.set(flags.ip.name(), membership.address.to_string());
     }
@@ -114,8 +115,8 @@ async fn follow_servers(
         let port = view.borrow_and_update().settings.ports.cluster;
         let mut addresses = Vec::new();
         for server in &external {
-            let found = tokio::net::lookup_host((server.host.clone(), server.port.unwrap_or(port))).await;
-            addresses.extend(found.into_iter().flatten());
+            let resolved = tokio::net::lookup_host((server.host.clone(), server.port.unwrap_or(port))).await;
+            addresses.extend(resolved.into_iter().flatten());
         }
         addresses.extend(cluster_services(&view.borrow()));
         servers.set(addresses);
@@ -136,6 +137,7 @@ pub fn server_addresses(mut view: watch::Receiver<ClusterView>) -> watch::Receiv
     receiver
 }
 
+/// Keeps the list of DNS servers in line with the cluster's servers and its leading master.
 async fn follow_dns(
     dns: network::ServerList,
     mut view: watch::Receiver<ClusterView>,
@@ -151,7 +153,8 @@ async fn follow_dns(
     }
 }
 
-/// The server with the leading master comes first: it is known to be alive, and each dead one delays every query.
+/// The cluster's DNS servers. That of the leading master comes first: it is known to be alive, and each dead one delays
+/// every query.
 fn dns_servers(view: &ClusterView, master: Option<&Leader>) -> Vec<SocketAddr> {
     let leader: Option<IpAddr> = master.and_then(|master| master.address.host.parse().ok());
     let mut servers = view.addresses();

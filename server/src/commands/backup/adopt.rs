@@ -110,6 +110,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     }))
 }
 
+/// Creates a server in `layout` with copies of the daemons' stores, and with the master's key for secrets.
 async fn prepare(
     layout: &Layout,
     host: &HostOptions,
@@ -137,14 +138,16 @@ async fn prepare(
     Ok(member)
 }
 
+/// Reads a stopped daemon's store. `source` is a ZooKeeper URL, a work directory, or `none` for a missing scheduler.
 async fn read(component: Component, source: &str) -> anyhow::Result<StoreContents> {
     const RUNNING: &str = "the daemon is running; stop it on all hosts first. Its tasks keep running";
     const SOURCES: &str = "give the daemon's --zk if it has one, or else its --work_dir";
-    let found = if component != Component::Master && source.eq_ignore_ascii_case(NONE) {
+    let contents = if component != Component::Master && source.eq_ignore_ascii_case(NONE) {
         Some(StoreContents::default())
     } else if source.contains("://") {
         let url: ZooKeeperUrl = source.parse()?;
         let session = Session::open(&url, SESSION_TIMEOUT).await?;
+        // A running daemon is a candidate in the leader election.
         ensure!(session.candidates().await?.is_empty(), RUNNING);
         ZooKeeperStore::new(session, &component.node()).read().await?
     } else {
@@ -155,5 +158,5 @@ async fn read(component: Component, source: &str) -> anyhow::Result<StoreContent
             store => store?.read().await?,
         }
     };
-    found.with_context(|| format!("it has no records; {SOURCES}"))
+    contents.with_context(|| format!("it has no records; {SOURCES}"))
 }

@@ -47,8 +47,9 @@ pub(super) async fn fetch_snapshot(handle: &Handle, stores: &Stores) -> anyhow::
         || format!("the server {holder}, which has the cluster's state, doesn't answer; start it");
     // Probe first, or a lost host would be noticed only after the long timeout of a snapshot.
     ensure!(handle.is_reachable(holder).await, unreachable());
-    let to = HostPort { host: holder.to_string(), port: handle.ports().cluster };
-    let response = handle.client().send_request(&to, &snapshot_request()).await.with_context(unreachable)?;
+    let holder_address = HostPort { host: holder.to_string(), port: handle.ports().cluster };
+    let response =
+        handle.client().send_request(&holder_address, &snapshot_request()).await.with_context(unreachable)?;
     if !response.status.is_success() {
         let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         bail!("{holder}: {}", body["message"].as_str().unwrap_or(response.status.as_str()));
@@ -70,6 +71,7 @@ async fn snapshot(
     Ok(([(CONTENT_TYPE, JSON), (CACHE_CONTROL, "no-store")], json).into_response())
 }
 
+/// Notes the time of a backup that a client has made, for `tepui status`.
 async fn record(
     Extension(handle): Extension<Handle>,
     Extension(caller): Extension<Caller>,

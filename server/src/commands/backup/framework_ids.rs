@@ -36,6 +36,7 @@ pub async fn keep_copies(handle: Handle, stores: Stores) {
     }
 }
 
+/// Copies a scheduler's framework id from its store to the file beside it, if it has changed.
 async fn copy(layout: &Layout, stores: &Stores, scheduler: Component) -> anyhow::Result<()> {
     let mut store = stores.reader(scheduler).await?;
     let id =

@@ -49,6 +49,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let layout = Layout::new(recover_flags.work_dir.path().unwrap_or_else(server_dir));
     let host = HostOptions { ip: recover_flags.ip.get()?, ..HostOptions::default() };
     let damage = if recover_flags.skip_damaged.get()? { Damage::Skip } else { Damage::Refuse };
+    // With lost state there is no membership here; `stored_membership` tries the cluster's store below.
     let former = match Membership::read(&layout).map_err(ClusterError::into_lost_state) {
         Err(ClusterError::StateLost { .. }) => None,
         read => read.map_err(not_opened)?.filter(Membership::is_server),
@@ -69,7 +70,8 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     }))
 }
 
-/// The membership of a server that has lost its `cluster.json`. The files are outdated once a move to ZooKeeper has begun.
+/// Rebuilds the membership of a server that has lost its `cluster.json` from its embedded store. `None` once a move to
+/// ZooKeeper has begun, since that store is outdated then.
 async fn stored_membership(layout: &Layout) -> Option<Membership> {
     let contents = FileStore::open_existing(&layout.cluster_store()).ok()?.read().await.ok()??;
     let view = cluster::stored_view(&contents.records)?;

@@ -89,9 +89,10 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
              the volumes. If the state is intact and only other servers are lost, run `tepui recover` instead",
             layout.root().display()
         );
-        let mut members = snapshot.store(Component::Cluster)?;
-        cluster::record_own_backup(&mut members.records, snapshot.millis.unsigned_abs() / 1000);
-        snapshot.stores.insert(Component::Cluster.name().to_owned(), members.into());
+        // Record this backup in the restored state, which was read before the backup existed.
+        let mut cluster_store = snapshot.store(Component::Cluster)?;
+        cluster::record_own_backup(&mut cluster_store.records, snapshot.millis.unsigned_abs() / 1000);
+        snapshot.stores.insert(Component::Cluster.name().to_owned(), cluster_store.into());
         let member = Box::pin(restore(&snapshot, &layout, &host)).await?;
         json["address"] = json!(member.address);
         let text = format!(
@@ -103,7 +104,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     })
 }
 
-/// `None` if the argument is a backup file.
+/// The backup target that the argument names. `None` if it is a backup file.
 fn read_target(flags: &RestoreFlags, argument: &Path) -> Result<Option<Target>, CommandError> {
     let url = argument.to_string_lossy();
     let Some(file) = flags.target_passphrase_file.path() else {
@@ -153,6 +154,7 @@ pub(super) async fn restore(
     let staging = Staging::begin(layout).await?;
     // A host with several addresses keeps the one that its agents know.
     let known_address = Membership::read(layout).ok().flatten().map(|member| member.address);
+    // Binding succeeds only if this host still has the address.
     let known_address = known_address.filter(|address| std::net::UdpSocket::bind((*address, 0)).is_ok());
     let host = HostOptions { ip: host.ip.or(known_address), ..host.clone() };
     let member = write_all(snapshot, &staging.layout(), &host).await?;
@@ -169,6 +171,7 @@ pub(super) async fn restore(
     Ok(member)
 }
 
+/// Writes the snapshot's stores and keys into `layout`, with raised epochs, and marks the stores as restored.
 async fn write_all(snapshot: &Snapshot, layout: &Layout, host: &HostOptions) -> anyhow::Result<Membership> {
     for component in [Component::Master, Component::Marathon, Component::Chronos] {
         let StoreContents { epoch, mut records } = snapshot.store(component)?;

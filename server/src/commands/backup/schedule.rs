@@ -91,7 +91,7 @@ impl Schedule {
         }
     }
 
-    /// Returns the time until the next backup.
+    /// Writes a backup if one is due, and then deletes outdated ones. Returns the time until the next backup.
     async fn back_up_if_due(
         &self,
         series: &Series,
@@ -99,8 +99,8 @@ impl Schedule {
         stores: &Stores,
     ) -> anyhow::Result<Duration> {
         let now = authority::now();
-        let listed = series.clone();
-        let times = background::spawn_blocking(move || listed.list()).await?;
+        let series_copy = series.clone();
+        let times = background::spawn_blocking(move || series_copy.list()).await?;
         let times = times.with_context(|| format!("failed to use --backup_dir={}", self.dir.display()))?;
         let remaining = time_until_due(&times, self.interval, now);
         if !remaining.is_zero() {
@@ -170,6 +170,7 @@ fn past(times: &[u64], now: u64) -> impl Iterator<Item = u64> {
     times.iter().rev().copied().filter(move |time| *time <= now)
 }
 
+/// The time until the next backup; zero if there is none yet. `times` are sorted Unix seconds.
 pub(super) fn time_until_due(times: &[u64], interval: Duration, now: u64) -> Duration {
     let remaining = |last| interval.saturating_sub(Duration::from_secs(now - last));
     past(times, now).next().map_or(Duration::ZERO, remaining)

@@ -52,8 +52,8 @@ impl Snapshot {
         for component in READ_ORDER {
             let name = component.name();
             let read = async { read_stable(&mut *stores.reader(component).await?).await };
-            let found = read.await.with_context(|| format!("failed to read the {name} store"))?;
-            contents.insert(name.to_owned(), found.into());
+            let records = read.await.with_context(|| format!("failed to read the {name} store"))?;
+            contents.insert(name.to_owned(), records.into());
         }
         let cluster_id = handle.view().borrow().id.clone();
         let snapshot = Snapshot {
@@ -67,7 +67,7 @@ impl Snapshot {
         Ok(snapshot)
     }
 
-    /// The error leaves out the parser's message, which could quote a key.
+    /// Parses a decrypted backup. The error leaves out the parser's message, which could quote a key.
     pub(super) fn decode(json: &[u8]) -> anyhow::Result<Snapshot> {
         serde_json::from_slice(json).map_err(|_| {
             anyhow!("the backup has unrecognized content; use the version of tepui that the servers ran")
@@ -83,7 +83,7 @@ impl Snapshot {
         Ok(StoreContents { epoch: store.epoch, records })
     }
 
-    /// Fails unless Marathon and Chronos can start with their records.
+    /// Counts the apps and jobs. This also validates the snapshot: it fails unless both schedulers can start with their records.
     pub(super) fn summary(&self) -> anyhow::Result<Summary> {
         let marathon = marathon::logic::StoredState::read(0, pairs(&self.store(Component::Marathon)?))?;
         let chronos = chronos::logic::StoredState::read(0, pairs(&self.store(Component::Chronos)?))?;

@@ -71,14 +71,17 @@ pub(super) async fn has_server_at(member: &Membership, address: IpAddr) -> bool 
     let mut server =
         Servers::of_cluster(vec![authority::host_port(address, member.view.settings.ports.cluster)]);
     let fetched = server.fetch_ca(&member.fingerprint().unwrap_or_default()).await;
+    // An error about the clock also means that the server has answered.
     matches!(fetched, Ok(_) | Err(ClusterError::Clock { .. }))
 }
 
-/// Checks both the lock and the port: older versions hold no lock, and a server that has lost its address doesn't answer.
+/// Whether this server runs. Checks both the lock and the port: older versions hold no lock, and a server that has lost its
+/// address doesn't answer.
 pub(super) async fn is_running(member: &Membership) -> bool {
     is_serving(&member.layout) || has_server_at(member, member.address).await
 }
 
+/// Takes a snapshot of a stopped server: from its embedded stores, an external ZooKeeper, or its own ZooKeeper's data.
 pub(super) async fn read(
     member: &Membership,
     flags: &ZooKeeperFlags,
@@ -109,6 +112,7 @@ pub(super) async fn read(
     Ok(snapshot)
 }
 
+/// Reads the embedded stores. With `Damage::Skip` a lost one counts as empty, if its component can start that way.
 async fn read_files(layout: &Layout, damage: Damage) -> anyhow::Result<Contents> {
     let mut stores = Contents::new();
     for component in Component::ALL {
@@ -160,7 +164,7 @@ async fn read_member(data_dir: &Path, keys: &Keys, flags: &ZooKeeperFlags) -> an
     })
 }
 
-/// `location` is `HOSTS/PATH`.
+/// The ZooKeeper URL of a component's store, with the cluster's credentials. `location` is `HOSTS/PATH`.
 fn url_of(location: &str, keys: &Keys, component: Component) -> anyhow::Result<ZooKeeperUrl> {
     Ok(format!("zk://{}@{location}/{}", credentials(keys), component.name()).parse()?)
 }
@@ -169,12 +173,12 @@ async fn read_zookeeper(location: &str, keys: &Keys) -> anyhow::Result<Contents>
     let mut stores = Contents::new();
     for component in Component::ALL {
         let session = Session::open(&url_of(location, keys, component)?, SESSION_TIMEOUT).await?;
-        let found: Option<StoreContents> = ZooKeeperStore::new(session, &component.node()).read().await?;
+        let contents: Option<StoreContents> = ZooKeeperStore::new(session, &component.node()).read().await?;
         let name = component.name();
-        let found = found.with_context(|| {
+        let contents = contents.with_context(|| {
             format!("ZooKeeper lacks the {name} store; use another server, or restore a backup")
         })?;
-        stores.insert(name.to_owned(), found.into());
+        stores.insert(name.to_owned(), contents.into());
     }
     Ok(stores)
 }

@@ -55,6 +55,7 @@ impl Timing {
         self.last_check = now;
     }
 
+    /// Whether to back up now: after the interval, or after a newer backup of a volume as far as the rate limit allows.
     fn is_due(&self, now: u64, interval: u64, last_volume_backup: u64) -> bool {
         let is_outdated = |(saved_at, known_volume_backup): (u64, u64)| {
             let has_interval_passed = now >= saved_at.saturating_add(interval);
@@ -66,6 +67,7 @@ impl Timing {
 
     fn on_saved(&mut self, began: u64, last_volume_backup: u64) {
         self.saved = Some((began, last_volume_backup));
+        // A token bucket: each backup uses up `SPACING`, and `is_due` lets `used_until` run `BURST` of them ahead of the clock.
         self.used_until = self.used_until.clamp(began, began + BURST * SPACING) + SPACING;
     }
 }
@@ -95,6 +97,7 @@ pub async fn keep_saving(
         if !timing.is_due(now, cadence.interval.as_secs(), last_volume_backup) {
             continue;
         }
+        // Old backups are expired at most once a day.
         let keep = (cadence.keep > 0 && now >= timing.expired + DAY).then_some(cadence.keep);
         let saved = Box::pin(save(&handle, &stores, target, &passphrase, keep)).await;
         serving::problems::set(PROBLEM_SOURCE, saved.as_ref().err().map(failure));
@@ -131,12 +134,13 @@ async fn save(
     let passphrase = Passphrase::parse(passphrase.as_bytes(), Purpose::Decrypt)?;
     let json = fetch_snapshot(handle, stores).await?;
     let dir = handle.layout().root().join("target-backup");
-    let host = format!("--host={}", handle.view().borrow().id);
+    // restic's host name holds the cluster's id.
+    let host_flag = format!("--host={}", handle.view().borrow().id);
     let upload = move || {
         let run = |repository, arguments: &[&str]| agent::run_restic(&target, repository, &dir, arguments);
         authority::files::create_dir(&dir)?;
         archive::write(&dir.join(FILE), &json, &passphrase)?;
-        let backup = ["backup", "--json", &host, FILE];
+        let backup = ["backup", "--json", &host_flag, FILE];
         if let Err(error) = run(REPOSITORY, &backup) {
             // The repository may not exist yet. Create it only if the root repository exists: otherwise the target isn't mounted.
             run(ROOT_REPOSITORY, &["cat", "config", "--no-lock"])?;
@@ -145,12 +149,15 @@ async fn save(
         }
         if let Some(keep) = keep {
             let forget = || {
-                let listed = run(REPOSITORY, &["snapshots", "--json", "--no-lock", &host])?;
+                let listed = run(REPOSITORY, &["snapshots", "--json", "--no-lock", &host_flag])?;
                 let saved: Vec<Saved> = serde_json::from_str(&listed)?;
                 let times = saved.iter().filter_map(|saved| saved.time.parse::<jiff::Timestamp>().ok());
                 let times = times.map(|time| time.as_second().unsigned_abs());
                 let [last, daily] = retention_flags(keep, keep, times, authority::now());
-                anyhow::Ok(run(REPOSITORY, &["forget", &host, "--group-by=host", &last, &daily, "--prune"])?)
+                anyhow::Ok(run(
+                    REPOSITORY,
+                    &["forget", &host_flag, "--group-by=host", &last, &daily, "--prune"],
+                )?)
             };
             if let Err(error) = forget() {
                 tracing::warn!("keeping expired backups of the cluster for now: {error}");
@@ -159,7 +166,7 @@ async fn save(
         anyhow::Ok(fs::remove_file(dir.join(FILE))?)
     };
     let (sender, uploaded) = oneshot::channel();
-    // A blocking task of the runtime would delay the server's shutdown.
+    // Use a plain thread: a blocking task of the runtime would delay the server's shutdown.
     std::thread::Builder::new().spawn(move || drop(sender.send(upload())))?;
     uploaded.await?
 }
@@ -177,6 +184,7 @@ struct Saved {
 /// The latest backup of the cluster whose id begins with `cluster`. A new cluster may have been given the same target.
 fn choose(mut backups: Vec<Saved>, cluster: &str) -> anyhow::Result<Saved> {
     backups.sort_unstable_by_key(|saved| saved.time.parse::<jiff::Timestamp>().ok());
+    // Later backups replace earlier ones, which leaves the latest of each cluster.
     let mut latest = BTreeMap::new();
     latest.extend(
         backups

@@ -76,10 +76,11 @@ impl AgentPlan {
     }
 
     /// UDP port of the agent's VXLAN devices. All agents of a host need different ones, also those of other clusters,
-    /// whose masters have another port than `master`.
-    pub fn vxlan_port(&self, master: u16) -> u16 {
+    /// whose masters have another port than `master_port`.
+    pub fn vxlan_port(&self, master_port: u16) -> u16 {
         // Masters have even ports unless the user chooses one.
-        FIRST_VXLAN_PORT + master / 2 % 100 * 200 + u16::from(self.ip_number())
+        // A block of 200 ports for each of 100 master ports, with one port per `ip_number`.
+        FIRST_VXLAN_PORT + master_port / 2 % 100 * 200 + u16::from(self.ip_number())
     }
 
     /// The agent's `--resources`: all processors, and its share of memory, disk and ports. Resources from the user
@@ -129,17 +130,17 @@ impl AgentPlan {
         // With all ports numbered from 0 across their ranges, this agent gets those in `from..to`.
         let from = (count * index).div_ceil(agent_count);
         let to = (count * (index + 1)).div_ceil(agent_count);
-        let mut before = 0;
-        let mut part = Vec::new();
+        let mut range_start = 0;
+        let mut share = Vec::new();
         for &(begin, end) in ports.pairs() {
-            let after = before + end - begin + 1;
-            let (first, last) = (from.max(before), to.min(after));
+            let range_end = range_start + end - begin + 1;
+            let (first, last) = (from.max(range_start), to.min(range_end));
             if first < last {
-                part.push((begin + first - before, begin + last - before - 1));
+                share.push((begin + first - range_start, begin + last - range_start - 1));
             }
-            before = after;
+            range_start = range_end;
         }
-        Ranges::from_pairs(part)
+        Ranges::from_pairs(share)
     }
 }
 

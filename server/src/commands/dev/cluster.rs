@@ -139,6 +139,7 @@ impl Cluster {
         let dns = start_dns(&mut running, flags, work, &leader).await?;
         // Schedulers start before the agents, so that they have requested or suppressed offers before there are any.
         let has_public_agents = plans.iter().any(|plan| plan.is_public);
+        // Marathon gets the ingress address through this cell, once the gateway has started.
         let ingress = Arc::new(OnceLock::new());
         let host_addresses = add_addresses(plans);
         start_on_free(&mut running, work, [Port::new(&flags.marathon_port, MARATHON_PORT)], |[port]| {
@@ -250,6 +251,7 @@ impl Cluster {
                     break;
                 }
                 () = signal.received() => {
+                    // The first signal here kills the tasks; the next one gives up waiting.
                     if std::mem::replace(&mut is_urgent, true) {
                         return Ok(());
                     }
@@ -314,7 +316,7 @@ fn add_addresses(plans: &[AgentPlan]) -> Option<HostAddresses> {
     .ok()
 }
 
-/// Starts an agent and adds its configuration to `configs`.
+/// Starts an agent on the first free port, and adds its configuration to `configs`.
 async fn start_agent(
     running: &mut Running,
     setup: &AgentSetup<'_>,
@@ -350,6 +352,7 @@ async fn start_agent(
         config.local_registry = Some((Ipv4Addr::LOCALHOST, leader.port).into());
         let agent =
             Some(AgentPart { config: config.clone(), master: Arc::new(Standalone::at(leader.clone())) });
+        // The empty arms go on to the next port.
         match Box::pin(running.start(Box::new(Config { agent, ..Config::default() }))).await {
             Err(StartError::Agent(AgentError::Listen { source, .. }))
                 if source.kind() == ErrorKind::AddrInUse => {}

@@ -85,9 +85,9 @@ pub async fn start_gateway(
         gateway_flags.ingress.ingress_drain_timeout.set("2secs");
         gateway_flags.ingress.ingress_address.set(Ipv4Addr::LOCALHOST);
         // Port 0 means that any port was wanted, and the name server doesn't say which it has.
-        let others =
+        let upstreams =
             [(&mut gateway_flags.dns, Some(servers.dns)), (&mut gateway_flags.ensemble, servers.ensemble)];
-        for (flag, address) in others {
+        for (flag, address) in upstreams {
             if let Some(address) = address.filter(|address| address.port() > 0) {
                 flag.set(address);
             }

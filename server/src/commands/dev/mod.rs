@@ -120,8 +120,9 @@ fn count(flag: &Setting<u8>) -> Result<u8, BadFlag> {
 
 fn work_dir(flags: &DevFlags) -> Result<PathBuf, CommandError> {
     let work = flags.work_dir.get()?;
-    let made = std::fs::create_dir_all(&work).and_then(|()| work.canonicalize());
-    made.with_context(|| format!("--work_dir={}: can't create this directory", work.display()))
+    let created = std::fs::create_dir_all(&work).and_then(|()| work.canonicalize());
+    created
+        .with_context(|| format!("--work_dir={}: can't create this directory", work.display()))
         .map_err(failed)
 }
 
@@ -139,6 +140,7 @@ fn remove_leftovers(agent: &agent::Config, default_runtime_dir: bool) {
     if !default_runtime_dir || std::fs::remove_dir(directory.join("containers")).is_err() {
         return;
     }
+    // No container is left, so remove the agent's files and empty directories.
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
         let is_directory = path.is_dir() && !path.is_symlink();

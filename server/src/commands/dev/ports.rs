@@ -89,6 +89,7 @@ pub async fn start_on_free<const N: usize>(
     configure: impl Fn([u16; N]) -> Result<Config, CommandError>,
 ) -> Result<[u16; N], CommandError> {
     let candidates = ports.iter().map(|port| port.candidates(work)).collect::<Result<Vec<_>, _>>()?;
+    // For each port, the index of its current candidate.
     let mut tried = [0; N];
     loop {
         let chosen: [u16; N] = std::array::from_fn(|index| candidates[index][tried[index]]);

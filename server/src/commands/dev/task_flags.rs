@@ -17,8 +17,8 @@ fn table() -> impl Iterator<Item = &'static Flag> {
 impl Member for TaskFlags {
     type Field = agent::Flags;
 
-    fn declare(_: Flag, all: &mut Vec<Flag>) {
-        all.extend(table());
+    fn declare(_: Flag, flags: &mut Vec<Flag>) {
+        flags.extend(table());
     }
 
     fn read(_: &'static str, _: Option<&'static str>, values: &FlagValues) -> agent::Flags {

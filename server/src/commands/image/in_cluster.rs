@@ -45,6 +45,7 @@ pub(super) fn extend(command: Command) -> Command {
 pub(super) fn run(invocation: &Invocation, verb: &str, matches: &ArgMatches) -> Option<CommandResult> {
     let member = COMMANDS.iter().find(|member| member.name == verb)?;
     let names_cluster_image = |argument| model::cluster_images::split(text(matches, argument)).is_some();
+    // The flags of the command's cluster form.
     let table = match verb {
         "push" if names_cluster_image("destination") => &PUSH,
         "tags" if names_cluster_image("repository") => &PUSH,

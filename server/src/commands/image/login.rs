@@ -133,6 +133,7 @@ pub fn logout(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 /// The registry's host and port. Like `docker login`, this also accepts a URL or a repository.
 fn registry(matches: &ArgMatches) -> Result<String, CommandError> {
     let argument = matches.get_one::<String>("registry").map_or("", |text| text.trim()).to_ascii_lowercase();
+    // Drop the scheme. The added slash makes a bare host look like the start of an image name to `registry_of`.
     let rest = format!("{}/", argument.split_once("://").map_or(argument.as_str(), |(_, rest)| rest));
     let host = registry_of(&rest).filter(|host| secret_name(host).parse::<SecretPath>().is_ok());
     // The text isn't quoted: a URL may contain a password.
@@ -140,6 +141,7 @@ fn registry(matches: &ArgMatches) -> Result<String, CommandError> {
         .ok_or_else(|| usage("give the registry as HOST or HOST:PORT, such as ghcr.io or docker.io"))
 }
 
+/// The path of the secret with a registry's credentials: in --path, or else in the user's only default path unless that is `/`.
 fn secret_path(flags: &Flags, matches: &ArgMatches, registry: &str) -> Result<SecretPath, CommandError> {
     let directory = match matches.get_one::<String>("path").map(|text| text.trim()) {
         Some("") => return Err(usage("the path is empty; the whole cluster is /")),
@@ -181,15 +183,16 @@ fn ask_user(registry: &str) -> Result<String, CommandError> {
     Ok(user)
 }
 
+/// Reads the password from a prompt or standard input. Returns a Docker configuration with the credentials.
 fn ask_password(registry: &str, user: &str) -> Result<String, CommandError> {
     let user = user.trim();
-    let typed = if io::stdin().is_terminal() {
+    let input = if io::stdin().is_terminal() {
         read_hidden(&format!("Password or token of {} (not shown):", visible(user)), "--from_file")?
     } else {
         read_up_to("-", MAX_BYTES as u64 + 1).map_err(failed)?
     };
-    let typed = String::from_utf8(typed).ok().context("the password is not UTF-8").map_err(failed)?;
-    let password = typed.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    let input = String::from_utf8(input).ok().context("the password is not UTF-8").map_err(failed)?;
+    let password = input.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
     if user.is_empty() || password.is_empty() {
         return Err(usage("the user or the password is empty; nothing was stored"));
     }

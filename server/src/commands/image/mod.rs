@@ -115,6 +115,7 @@ pub fn describe(command: Command) -> Command {
         ])
 }
 
+/// The flags of a subcommand in its local form.
 fn table(verb: &str) -> &'static FlagSet {
     match verb {
         "pull" => &PULL,

@@ -40,6 +40,7 @@ struct Bars {
 }
 
 impl Bars {
+    /// The bar of a layer, which is created on first use.
     fn bar(&self, layer: String) -> ProgressBar {
         let mut layers = self.layers.lock().unwrap_or_else(PoisonError::into_inner);
         let bar = layers.entry(layer).or_insert_with_key(|layer| {

@@ -43,7 +43,7 @@ pub async fn run(config: StoreConfig, matches: &ArgMatches, as_json: bool) -> Co
     Ok(ExitCode::SUCCESS)
 }
 
-/// Image names require absolute paths, because agents read them. Here a path may be relative to the working directory.
+/// Makes the path in a local image's name absolute, as image names require because agents read them.
 fn with_absolute_path(source: &str) -> String {
     match (source.split_once(':'), std::env::current_dir()) {
         (Some((kind @ ("oci" | "oci-archive" | "docker-archive"), rest)), Ok(dir)) => {

@@ -24,8 +24,8 @@ pub async fn stores(flags: &Flags) -> Result<Vec<PathBuf>, CommandError> {
         let mut stores = BTreeSet::new();
         for agent in &master.agents().await? {
             // Another machine's agent may be down.
-            let Ok(described) = master.client_for(agent)?.get("/flags").await else { continue };
-            stores.extend(store_in(described).filter(|store| ImageStore::is_at(store)));
+            let Ok(agent_flags) = master.client_for(agent)?.get("/flags").await else { continue };
+            stores.extend(store_in(agent_flags).filter(|store| ImageStore::is_at(store)));
         }
         anyhow::Ok(stores.into_iter().collect())
     };

@@ -42,6 +42,7 @@ fn row(image: &ImageSummary) -> [String; 6] {
     ]
 }
 
+/// `sha256:` and the first 12 hex digits.
 fn short(digest: &str) -> String {
     digest.chars().take(19).collect()
 }

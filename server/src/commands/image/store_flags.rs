@@ -85,16 +85,17 @@ pub fn check_store(flags: &Flags, root: &Path) -> Result<(), CommandError> {
     if ImageStore::is_at(root) {
         return Ok(());
     }
-    let none = format!("there is no image store at {}", root.display());
+    let message = format!("there is no image store at {}", root.display());
     let StoreFlags { store, work_dir, .. } = flags.typed();
     match [store, work_dir].into_iter().find(Setting::is_given) {
-        Some(flag) => Err(flag.invalid(none).into()),
+        Some(flag) => Err(flag.invalid(message).into()),
         None => Err(failed(anyhow!(
-            "{none}, and no running agent on this machine reports one; specify its directory with --work_dir"
+            "{message}, and no running agent on this machine reports one; specify its directory with --work_dir"
         ))),
     }
 }
 
+/// Parses --registry_token_services: comma-separated `registry=host` pairs.
 fn token_services(text: &str) -> Result<Vec<(String, String)>, CommandError> {
     let pair = |part: &str| {
         let pair = part.split_once('=').filter(|(registry, host)| !registry.is_empty() && !host.is_empty());
@@ -105,11 +106,11 @@ fn token_services(text: &str) -> Result<Vec<(String, String)>, CommandError> {
 }
 
 /// The image store of an agent with this --work_dir, or that of `tepui dev`.
-fn default_store(work_dir: Option<PathBuf>, dev: &Path) -> PathBuf {
+fn default_store(work_dir: Option<PathBuf>, dev_dir: &Path) -> PathBuf {
     // Any user may have created a directory of that name.
-    let is_used = dev.join("agent").is_dir();
-    let usual = || if is_used { dev.to_owned() } else { PathBuf::from("/var/lib/tepui") };
-    store_of_agent(&work_dir.unwrap_or_else(usual))
+    let has_dev_agent = dev_dir.join("agent").is_dir();
+    let default_dir = || if has_dev_agent { dev_dir.to_owned() } else { PathBuf::from("/var/lib/tepui") };
+    store_of_agent(&work_dir.unwrap_or_else(default_dir))
 }
 
 /// The image store in the --work_dir of an agent or of `tepui dev`.
@@ -122,6 +123,7 @@ pub fn store_of_agent(work_dir: &Path) -> PathBuf {
     }
 }
 
+/// Reads --docker_config, which is JSON or a path. Without it, uses `~/.docker/config.json` if that exists.
 fn credentials(text: Option<&str>) -> Result<Option<DockerConfig>, CommandError> {
     let refused = |text: &str, error: images::DockerConfigError| {
         CommandError::from(invalid_flag("docker_config", text, &error.to_string()))

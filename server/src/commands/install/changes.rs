@@ -19,13 +19,14 @@ impl Entry {
         match fs::symlink_metadata(path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Entry::Absent),
             Err(error) => Err(error),
-            Ok(found) if found.is_symlink() => fs::read_link(path).map(Entry::Link),
-            Ok(found) => {
-                Ok(Entry::File { content: fs::read(path)?, mode: found.permissions().mode() & 0o7777 })
+            Ok(metadata) if metadata.is_symlink() => fs::read_link(path).map(Entry::Link),
+            Ok(metadata) => {
+                Ok(Entry::File { content: fs::read(path)?, mode: metadata.permissions().mode() & 0o7777 })
             }
         }
     }
 
+    /// Makes `path` be this entry: writes the file, replaces it by the link, or removes it.
     fn write(&self, path: &Path) -> io::Result<()> {
         match self {
             Entry::File { content, mode } => {
@@ -59,6 +60,7 @@ impl Changes {
     pub(super) fn apply(&self) -> anyhow::Result<Changes> {
         let mut undo = Changes::default();
         for (path, entry) in &self.0 {
+            // Each former entry goes to the front, so that changes are undone in reverse order.
             match Entry::read(path).and_then(|former| entry.write(path).map(|()| former)) {
                 Ok(former) => undo.0.insert(0, (path.clone(), former)),
                 Err(error) => {

@@ -81,7 +81,7 @@ fn is_fit_for_service(binary: &Path) -> bool {
 }
 
 impl Installation {
-    /// Returns the path at which the service finds this program.
+    /// Returns the path at which the service finds this program. Plans a copy if the current path is unfit for a service.
     pub(super) fn add_binary(&mut self) -> anyhow::Result<PathBuf> {
         let current_exe = std::env::current_exe().context("failed to find the path of this program")?;
         if is_fit_for_service(&current_exe) {
@@ -89,7 +89,7 @@ impl Installation {
         }
         for dir in Path::new(BINARY_COPY).ancestors().skip(1) {
             ensure!(
-                !dir.metadata().is_ok_and(|found| found.uid() != 0),
+                !dir.metadata().is_ok_and(|metadata| metadata.uid() != 0),
                 "the owner of {} could replace the service's program; copy it to a directory of root, such as /opt, and run it there",
                 dir.display()
             );
@@ -103,6 +103,7 @@ impl Installation {
         Ok(BINARY_COPY.into())
     }
 
+    /// Merges this process' proxy variables into the service's environment file. Adds a note if sudo has dropped them.
     pub(super) fn add_proxy(&mut self, unit: Unit) -> anyhow::Result<()> {
         let path = PathBuf::from(format!("/{}.env", unit.config_dir()));
         let variables = proxy::given();

@@ -139,6 +139,7 @@ impl Installer {
         Ok(())
     }
 
+    /// Undoes a failed installation. A service that ran before is restarted with its former flags; a new one is stopped.
     async fn roll_back(&self, mut undo: Changes, former: Former) -> anyhow::Result<()> {
         let service = self.unit.service();
         if self.running.is_none() {
@@ -202,6 +203,7 @@ fn installed_flags(unit: Unit, table: &FlagSet) -> FlagValues {
     let matches = table.add_to(clap::Command::new("tepui")).get_matches_from(["tepui"]);
     let directories = [Path::new("/").join(unit.config_dir())];
     let sources = FlagSources { variable: &|_| None, directories: &directories, files: &[] };
+    // With an empty command line and no variables, only the directory provides values.
     table.resolve(&matches, &sources).unwrap_or_default().values
 }
 
@@ -216,14 +218,14 @@ fn settings(table: &FlagSet, flags: &Flags, matches: &ArgMatches) -> anyhow::Res
     for flag in table.rows().filter(|flag| !omitted.contains(&flag.name)) {
         let Some(value) = flags.values.given(flag.name) else { continue };
         let mut names = flag.aliases.iter().chain([&flag.name]);
-        let typed = names.find_map(|name| matches.try_get_one::<String>(name).ok().flatten());
+        let argument = names.find_map(|name| matches.try_get_one::<String>(name).ok().flatten());
         // A value that was read from a file remains a reference, so that changes to the file take effect.
-        let value = match typed.filter(|text| text.starts_with("file:///") || text.starts_with('/')) {
+        let value = match argument.filter(|text| text.starts_with("file:///") || text.starts_with('/')) {
             Some(reference) => reference.clone(),
             None if flag.form == FlagType::Path && !value.is_empty() => absolute(Path::new(value))?,
             None => value.to_owned(),
         };
-        // The service reads some files only when it needs them.
+        // Check now that a CA file is readable: the service reads it only when it needs it.
         if flag.form == FlagType::Path && flag.name.ends_with("ca_file") && !value.is_empty() {
             std::fs::read(value.trim_start_matches("file://"))
                 .with_context(|| format!("--{}={value}", flag.name))?;
@@ -234,8 +236,9 @@ fn settings(table: &FlagSet, flags: &Flags, matches: &ArgMatches) -> anyhow::Res
 }
 
 fn absolute(path: &Path) -> anyhow::Result<String> {
-    let whole = std::path::absolute(path).with_context(|| format!("failed to resolve {}", path.display()))?;
-    Ok(whole.components().collect::<std::path::PathBuf>().display().to_string())
+    let absolute_path =
+        std::path::absolute(path).with_context(|| format!("failed to resolve {}", path.display()))?;
+    Ok(absolute_path.components().collect::<std::path::PathBuf>().display().to_string())
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ pub(super) fn is_work_dir(dir: &Path) -> bool {
 pub(super) fn remove_work_dir(dir: &Path) -> anyhow::Result<()> {
     let layout = Layout::new(dir);
     for dir in [layout.agent().as_path(), dir].into_iter().filter(|dir| has_agent(dir)) {
+        // In a work directory that is shared with Mesos, only tepui's entries go, among them three of `volumes`.
         if dir.join(agent::OWN_STATE_DIR).exists() {
             remove_entries(&dir.join("volumes"), "deleted named users")?;
             // The emptied directory stays, so that a repeated purge spares the files of Mesos too.
@@ -50,10 +51,10 @@ pub(super) fn remove_work_dir(dir: &Path) -> anyhow::Result<()> {
 
 /// Removes the listed entries of a directory, and then the directory if it is empty.
 pub(super) fn remove_entries(dir: &Path, list: &str) -> anyhow::Result<()> {
-    for listed in list.split_whitespace() {
+    for pattern in list.split_whitespace() {
         for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            if listed.strip_suffix('*').map_or(listed == name, |start| name.starts_with(start)) {
+            if pattern.strip_suffix('*').map_or(pattern == name, |prefix| name.starts_with(prefix)) {
                 remove(&entry.path())?;
             }
         }

@@ -46,8 +46,8 @@ pub(super) async fn restart(service: &str, address: SocketAddr) -> anyhow::Resul
     let start = Instant::now();
     let mut first_pid = None;
     while start.elapsed() < START_TIMEOUT {
-        let shown = systemctl(&["show", "--property=MainPID,StatusText,NotifyAccess", service])?;
-        let property = |prefix: &str| shown.lines().find_map(|line| line.strip_prefix(prefix));
+        let properties = systemctl(&["show", "--property=MainPID,StatusText,NotifyAccess", service])?;
+        let property = |prefix: &str| properties.lines().find_map(|line| line.strip_prefix(prefix));
         let pid = property("MainPID=").unwrap_or_default();
         // A new pid means that systemd has restarted the service after an exit.
         let has_exited = pid == "0" || *first_pid.get_or_insert_with(|| pid.to_owned()) != pid;
@@ -73,21 +73,23 @@ pub(super) fn listening_ports(service: &str) -> Vec<u16> {
     shown.lines().find_map(|line| line.strip_prefix("MainPID=")).map(ports_of).unwrap_or_default()
 }
 
+/// The TCP ports on which a process listens: those of its network's listening sockets whose inode it has open.
 fn ports_of(pid: &str) -> Vec<u16> {
     let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-    let open: Vec<PathBuf> = descriptors.filter_map(|entry| fs::read_link(entry.path()).ok()).collect();
+    let open_files: Vec<PathBuf> = descriptors.filter_map(|entry| fs::read_link(entry.path()).ok()).collect();
     let port = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         // 0A is the state LISTEN.
         let [_, local, _, "0A", _, _, _, _, _, inode, ..] = fields[..] else { return None };
         let port = u16::from_str_radix(local.rsplit_once(':')?.1, 16).ok()?;
-        open.contains(&PathBuf::from(format!("socket:[{inode}]"))).then_some(port)
+        open_files.contains(&PathBuf::from(format!("socket:[{inode}]"))).then_some(port)
     };
     let tables =
         ["tcp", "tcp6"].map(|name| fs::read_to_string(format!("/proc/{pid}/net/{name}")).unwrap_or_default());
     tables.iter().flat_map(|table| table.lines()).filter_map(port).collect()
 }
 
+/// The last message with tepui's error prefix in a service's journal.
 fn last_error(service: &str) -> Option<String> {
     let log = run("journalctl", &["--unit", service, "--lines=50", "--output=cat"]).ok()?;
     log.lines().rev().find_map(|line| line.strip_prefix("tepui: ")).map(str::to_owned)

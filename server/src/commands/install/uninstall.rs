@@ -167,6 +167,7 @@ fn remove_needrestart_rule() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Stops the containers of a stopped agent, and removes their cgroups and the agent's runtime directory.
 fn clean_up_after_agent(runtime_dir: &Path) -> anyhow::Result<()> {
     let in_use =
         || format!("an agent still runs on {}; stop it, and repeat this command", runtime_dir.display());
@@ -225,6 +226,7 @@ fn removal_hint(work_dir: &Path) -> Option<String> {
     view.servers.iter().any(|server| server.address != address).then_some(hint)
 }
 
+/// Deletes tepui's data in these work directories, and the flags of all daemons. Unrecognized directories are skipped.
 fn purge(work_dirs: &BTreeSet<PathBuf>) -> anyhow::Result<()> {
     for dir in work_dirs {
         if is_work_dir(dir) || dir == Path::new(cluster::SERVER_DIR) || dir == Path::new(cluster::AGENT_DIR) {
