@@ -80,6 +80,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 fn read_filter(matches: &ArgMatches) -> Result<AuditFilter, CommandError> {
     let words = matches.get_many::<String>("words").into_iter().flatten();
     let words = words.map(String::as_str).collect::<Vec<_>>().join(" ");
+    // Presents the arguments as the query parameters that `AuditFilter::parse` looks up.
     let parameter = |name: &str| match name {
         "q" => Some(words.as_str()),
         "state" => ["refused", "all"].into_iter().find(|switch| matches.get_flag(switch)),
@@ -89,6 +90,7 @@ fn read_filter(matches: &ArgMatches) -> Result<AuditFilter, CommandError> {
         .map_err(|why| usage(why.to_string()))
 }
 
+/// The servers to search: the leading master, the cluster service if there is one, and each Marathon and Chronos.
 async fn servers(connection: Connection<'_>) -> Result<AuditServers, CommandError> {
     let masters = connection.masters()?;
     let master = Server::at(masters.leader().await.map_err(failed)?.address, masters.http);
@@ -102,18 +104,19 @@ async fn servers(connection: Connection<'_>) -> Result<AuditServers, CommandErro
 
 fn table(entries: &[AuditMatch]) -> TextTable {
     let mut table = TextTable::new(&["TIME", "USER", "PATH", "RESULT", "ACTION"]).with_whole_last_column();
-    for found in entries {
-        let entry = &found.entry;
+    for hit in entries {
+        let entry = &hit.entry;
+        // Drops the fraction of a second.
         let time =
             entry.time.split_once('.').map_or(entry.time.clone(), |(seconds, _)| format!("{seconds}Z"));
-        let paths = if found.paths.is_empty() { "-".to_owned() } else { found.paths.join(",") };
+        let paths = if hit.paths.is_empty() { "-".to_owned() } else { hit.paths.join(",") };
         let result = match entry.status {
             _ if !entry.allowed => "refused",
             Some(400..) => "failed",
             _ => "ok",
         };
         let repeated = entry.repeated.map(|count| format!(" (the last of {count} refused requests)"));
-        let action = found.description() + &repeated.unwrap_or_default();
+        let action = hit.description() + &repeated.unwrap_or_default();
         table.row([
             time,
             entry.who.clone().unwrap_or_else(|| "-".to_owned()),

@@ -36,6 +36,7 @@ fn name_argument() -> Arg {
     Arg::new("claim").required(true).value_name("KIND:NAME").help("The claim, such as host:shop.example")
 }
 
+/// Runs `tepui claim share` or `tepui claim release`. `verb` is that subcommand, and also the key in the request body.
 fn change(flags: &Flags, matches: &ArgMatches, verb: &str) -> CommandResult {
     let as_json = flags.json()?;
     let name = matches.get_one::<String>("claim").map_or("", String::as_str).parse::<Claim>();

@@ -118,6 +118,7 @@ fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
+/// `tepui context use`: makes a context the current one. The local cluster is stored as no current context.
 fn select(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let text = name_text(matches);
@@ -161,6 +162,7 @@ fn print_token(flags: &Flags, _: &ArgMatches) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Warns if an explicit address or the token variable takes precedence over the context.
 fn warn_of_bypass(flags: &Flags) {
     let token = std::env::var_os(TOKEN_VARIABLE).map(|_| TOKEN_VARIABLE.to_owned());
     if let Some(source) = bypassing_address(flags).or(token) {
@@ -223,12 +225,12 @@ pub fn add(
     login: impl AsyncFnOnce(&Path) -> anyhow::Result<Login>,
 ) -> CommandResult {
     let store = ContextStore::open().map_err(failed)?;
-    let known = read_all(&store).map_err(failed)?;
-    let context = match known.iter().find(|context| Some(&context.profile.token_id) == new.token_id.as_ref())
-    {
-        Some(context) => repeat_login(context.clone(), new.gateways)?,
-        None => create(&store, &known, new, login)?,
-    };
+    let contexts = read_all(&store).map_err(failed)?;
+    let context =
+        match contexts.iter().find(|context| Some(&context.profile.token_id) == new.token_id.as_ref()) {
+            Some(context) => repeat_login(context.clone(), new.gateways)?,
+            None => create(&store, &contexts, new, login)?,
+        };
     store.set_current(Some(&context.name)).map_err(failed)?;
     warn_of_bypass(flags);
     let ClusterContext { name, profile, .. } = &context;
@@ -238,7 +240,7 @@ pub fn add(
     Ok(ExitCode::SUCCESS)
 }
 
-/// The token is used up, so a repeated login can only change the addresses.
+/// Handles a login with a token that `context` has already redeemed: only the addresses can change.
 fn repeat_login(
     mut context: ClusterContext,
     gateways: Vec<HostPort>,

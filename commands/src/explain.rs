@@ -57,11 +57,12 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     finish(if as_json { print::json(&json!(explanation)) } else { show(&explanation) })
 }
 
-/// The query for a name, which is looked for among the ids and names of frameworks and then among roles.
+/// The query parameter that selects `name`: a framework if one has this id or name, or else a role.
+/// `frameworks` holds pairs of id and name.
 fn query(name: &str, roles: &[&str], frameworks: &[(&str, &str)]) -> anyhow::Result<String> {
-    let found = frameworks.iter().filter(|(id, framework_name)| *id == name || *framework_name == name);
+    let matching = frameworks.iter().filter(|(id, framework_name)| *id == name || *framework_name == name);
     let shown = visible(name);
-    match found.map(|(id, _)| *id).collect::<Vec<_>>().as_slice() {
+    match matching.map(|(id, _)| *id).collect::<Vec<_>>().as_slice() {
         [id] => Ok(format!("framework_id={}", escape(id))),
         [] if roles.contains(&name) => Ok(format!("role={}", escape(name))),
         [] => {
@@ -93,9 +94,9 @@ fn show(explanation: &OfferExplanation) -> std::io::Result<()> {
     let has_shared_host = hosts.iter().zip(hosts.iter().skip(1)).any(|(host, next)| host.0 == next.0);
     let mut table = TextTable::new(&["AGENT", "ROLE", "OBSTACLE", "DETAILS"]).with_whole_last_column();
     for row in &explanation.agents {
-        let number = row.agent_id.rsplit('-').next().unwrap_or_default();
+        let id_suffix = row.agent_id.rsplit('-').next().unwrap_or_default();
         let agent =
-            if has_shared_host { format!("{} ({number})", row.hostname) } else { row.hostname.clone() };
+            if has_shared_host { format!("{} ({id_suffix})", row.hostname) } else { row.hostname.clone() };
         table.row([agent, row.role.clone(), row.obstacle.clone(), row.message.clone()]);
     }
     table.print()

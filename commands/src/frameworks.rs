@@ -29,9 +29,9 @@ fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
     finish(if flags.json()? { print::json(&frameworks.json) } else { table(&frameworks).print() })
 }
 
-fn table(answer: &FrameworkList) -> TextTable {
+fn table(list: &FrameworkList) -> TextTable {
     let mut table = TextTable::new(&["ID", "NAME", "STATE", "TASKS", "USED"]);
-    for framework in &answer.frameworks {
+    for framework in &list.frameworks {
         let state = match (framework.active, framework.connected, framework.recovered) {
             (true, ..) => "active",
             (_, true, _) => "inactive",

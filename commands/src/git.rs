@@ -10,6 +10,7 @@ pub(crate) fn commit_of(path: &Path) -> String {
     find_commit(path).unwrap_or_default()
 }
 
+/// The hash of HEAD, with `DIRTY_SUFFIX` if `path` has uncommitted changes. `None` if git doesn't track `path`.
 fn find_commit(path: &Path) -> Option<String> {
     let path = path.canonicalize().ok()?;
     let directory = if path.is_dir() { &path } else { path.parent()? };
@@ -17,7 +18,7 @@ fn find_commit(path: &Path) -> Option<String> {
     let git = |arguments: &[&str], path: Option<&Path>| {
         let mut command = Command::new("git");
         command.args(["--no-optional-locks", "--literal-pathspecs"]).args(arguments).args(path);
-        // Hooks set these for their own repository.
+        // In a git hook these variables point to the hook's repository, which may be another one.
         command.env_remove("GIT_DIR").env_remove("GIT_WORK_TREE").env_remove("GIT_INDEX_FILE");
         let output = command.current_dir(directory).stdin(Stdio::null()).output().ok()?;
         output.status.success().then_some(output.stdout)

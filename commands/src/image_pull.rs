@@ -54,6 +54,7 @@ pub async fn follow(
                 print::note(visible(&note));
                 last_note = note;
             }
+            // The next request asks only the agents that have no result yet.
             request.agents = pulling.into_iter().map(|pull| pull.id).collect();
         }
         tokio::time::sleep(POLL_INTERVAL).await;

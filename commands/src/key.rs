@@ -75,6 +75,7 @@ fn key_of(matches: &ArgMatches) -> Result<RotatedKey, CommandError> {
         .ok_or_else(|| usage("invalid key: expected token or ca"))
 }
 
+/// Describes the progress of a key's rotation; `-` if none is under way.
 fn state(info: &KeyInfo) -> String {
     if !info.waiting_for.is_empty() {
         return format!("waiting for {}", info.waiting_for.join(", "));
@@ -97,7 +98,7 @@ fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
     })
 }
 
-/// Sends a request, waits for its result, and moves the user's own context to the new key.
+/// Sends a request, polls until `is_done` holds for the key, and moves the user's own context to the new key.
 fn change(
     flags: &Flags,
     request: KeyRequest,
@@ -160,7 +161,8 @@ fn rotate(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(print::result(as_json, &json!(info), &format!("{key}: rotated; {}", state(&info))))
 }
 
-/// Describes the tokens that are older than the new key. A failure must not delay the retirement of a leaked key.
+/// One line for each token that retiring the old key affects.
+/// Failed requests are ignored, so that they don't delay the retirement of a leaked key.
 fn affected_tokens(flags: &Flags, key: RotatedKey) -> Result<Vec<String>, CommandError> {
     let api = ClusterApi::connect(flags)?;
     block_on(Box::pin(async {

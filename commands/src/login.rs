@@ -74,6 +74,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             let ca_file = login_flags.tls.ssl_ca_file.path().ok_or_else(missing)?;
             if let Some(file) = login_flags.token_file.path() {
                 let jwt = authority::files::read(&file).map_err(failed)?;
+                // Removes a byte order mark.
                 let jwt = jwt.trim_start_matches('\u{feff}').trim().to_owned();
                 let token = CiToken { servers, fingerprint: first_fingerprint(&ca_file)?, jwt };
                 return contexts::log_in_program(&flags, &token);
@@ -87,8 +88,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         // The context may hold another user's credentials, which must not be replaced.
         return log_in_with_sso(&flags, &context.profile.gateways(), &context.ca_file(), None);
     }
-    let default = || Some(std::env::home_dir()?.join(".config/tepui/token"));
-    let file = login_flags.token_file.get()?.or_else(default);
+    // Without a context, signs in at `--master` and writes the token to a file.
+    let default_file = || Some(std::env::home_dir()?.join(".config/tepui/token"));
+    let file = login_flags.token_file.get()?.or_else(default_file);
     let file = file.ok_or_else(|| usage("there is no home directory; give --token_file"))?;
     let file = std::path::absolute(file).map_err(failed)?;
     let masters = Connection::new(&flags).anonymous_masters()?;
@@ -104,8 +106,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         format!(" (teams: {})", signed_in.groups.join(", "))
     };
     let minutes = signed_in.expires_in / 60;
-    let time = if minutes < 120 { format!("{minutes} minutes") } else { format!("{} hours", minutes / 60) };
-    print::note(print::visible(&format!("signed in as {}{teams} for {time}", signed_in.name)));
+    let validity =
+        if minutes < 120 { format!("{minutes} minutes") } else { format!("{} hours", minutes / 60) };
+    print::note(print::visible(&format!("signed in as {}{teams} for {validity}", signed_in.name)));
     if std::env::var_os("TEPUI_TOKEN_FILE").map(PathBuf::from).as_ref() != Some(&file) {
         print::line(&format!("export TEPUI_TOKEN_FILE={}", shell_word(&file.to_string_lossy())))
             .map_err(failed)?;
@@ -136,8 +139,9 @@ fn log_in_with_sso(
     let http = HttpClient::secured(Some(tls), None).via_gateways(gateways.to_vec());
     let client = SignInClient::new(&http.with_prefix(MASTER_PREFIX), gateways[0].clone());
     let new = NewContext { wanted, fingerprint, token_id: None, gateways: gateways.to_vec() };
-    contexts::add(flags, new, async |staged| {
-        atomic_file::write(staged, ca).with_context(|| format!("failed to write {}", staged.display()))?;
+    contexts::add(flags, new, async |staged_ca_file| {
+        atomic_file::write(staged_ca_file, ca)
+            .with_context(|| format!("failed to write {}", staged_ca_file.display()))?;
         let signed_in = sign_in(&client).await;
         let signed_in =
             signed_in.context("single sign-on failed (to log in without it, give --join=TOKEN)")?;

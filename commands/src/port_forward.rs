@@ -81,13 +81,14 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     block_on(async { forward(masters, task_of(matches), address, &pairs).await.map_err(failed) })
 }
 
+/// Listens on all local ports, and relays their connections to a task of `target` until a signal arrives.
 async fn forward(
     masters: Masters,
-    wanted: &str,
+    target: &str,
     address: IpAddr,
     pairs: &[PortPair],
 ) -> anyhow::Result<ExitCode> {
-    let task = pick_running(&masters.leader().await?, wanted).await?;
+    let task = pick_running(&masters.leader().await?, target).await?;
     task.containers().check_forward(&task.container).await?;
     let mut listeners = Vec::new();
     for pair in pairs {
@@ -98,7 +99,7 @@ async fn forward(
     let mut signals = Signals::new()?;
     let name = visible(&task.name());
     let destination =
-        Arc::new(Destination { masters, wanted: wanted.to_owned(), task: Mutex::new(Arc::new(task)) });
+        Arc::new(Destination { masters, wanted: target.to_owned(), task: Mutex::new(Arc::new(task)) });
     for (listener, pair) in listeners.into_iter().zip(pairs) {
         print::line(&format!("forwarding {} to port {} of {name}", listener.local_addr()?, pair.remote))?;
         background::spawn(serve(listener, pair.remote, destination.clone()));
@@ -129,6 +130,7 @@ async fn relay(client: TcpStream, port: u16, destination: Arc<Destination>) {
 }
 
 impl Destination {
+    /// Connects to a port of the task. After a failure it retries once if the task or the leading master has changed.
     async fn connect(&self, port: u16) -> anyhow::Result<Forward> {
         let task = self.task.lock().await.clone();
         let error = match task.containers().forward(&task.container, port).await {

@@ -61,6 +61,7 @@ pub(super) async fn fetch(master: &Master, path: &str) -> anyhow::Result<Value> 
     }
     // Older masters respond with the page of the whole cluster, or not at all.
     let page = serde_json::from_slice::<Value>(&answer.body).ok();
+    // A page about roles has `capacity`, and an explanation of offers has `subject`.
     page.filter(|page| page.get("capacity").or(page.get("subject")).is_some()).with_context(|| {
         format!("the master at {from} doesn't know {path}; if it is older than this command, upgrade it")
     })
@@ -84,6 +85,6 @@ pub(super) async fn fetch_all(master: &Master) -> anyhow::Result<RoleList> {
 pub(super) async fn fetch_one(master: &Master, role: &Role) -> anyhow::Result<(RoleRow, NamedAmounts)> {
     let path = format!("/overview/roles?role={}", escape(role.as_str()));
     let mut page: RoleList = serde_json::from_value(fetch(master, &path).await?)?;
-    let new = || RoleRow { name: role.to_string(), weight: 1.0, ..RoleRow::default() };
-    Ok((page.roles.pop().unwrap_or_else(new), page.capacity))
+    let default_row = || RoleRow { name: role.to_string(), weight: 1.0, ..RoleRow::default() };
+    Ok((page.roles.pop().unwrap_or_else(default_row), page.capacity))
 }

@@ -66,22 +66,22 @@ fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
 }
 
 fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let wanted = matches.get_one::<String>("server").map_or("", |text| text.trim());
+    let target = matches.get_one::<String>("server").map_or("", |text| text.trim());
     let as_json = flags.json()?;
     let api = ClusterApi::connect(flags)?;
     run_async(async {
         let ClusterView { mut servers, .. } = api.get("/cluster/view").await?;
         servers.retain(|server| {
-            wanted.parse() == Ok(server.address) || server.name.eq_ignore_ascii_case(wanted)
+            target.parse() == Ok(server.address) || server.name.eq_ignore_ascii_case(target)
         });
         let address = match &servers[..] {
             [server] => server.address,
             [] => bail!(
                 "no server has the address or name '{}'; see `tepui servers list`",
-                wanted.escape_debug()
+                target.escape_debug()
             ),
             _ => {
-                bail!("several servers have the name '{wanted}'; give the address from `tepui servers list`")
+                bail!("several servers have the name '{target}'; give the address from `tepui servers list`")
             }
         };
         // An older server keeps no images.

@@ -87,6 +87,7 @@ fn test_receivers(cluster: &ClusterApi, as_json: bool) -> CommandResult {
     Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
+/// The text of `tepui status`: a summary, and then the problems under a heading for each severity.
 pub fn screen(status: &Status) -> String {
     let mut lines = if status.is_restricted {
         vec!["Showing your own workloads. The servers' state needs the role view at /.".to_owned()]
@@ -119,6 +120,7 @@ pub fn screen(status: &Status) -> String {
     lines.join("\n")
 }
 
+/// The table of servers, followed by a line each for leader, storage, agents, certificates, backup and versions.
 fn summary(status: &Status) -> Vec<String> {
     let mut table = TextTable::new(&["SERVER", "NAME", "STATE", "ZOOKEEPER"]);
     for server in &status.servers {
@@ -126,9 +128,9 @@ fn summary(status: &Status) -> Vec<String> {
         table.row([server.address.to_string(), server.name.clone(), server.state.clone(), zookeeper]);
     }
     let agents = status.agents.map(|agents| format!("{} of {} ready", agents.ready, agents.total));
-    let certificate = status.next_certificate.as_ref().map(|first| {
-        let left = span(first.until.saturating_sub(status.time));
-        format!("valid for at least {left} ({})", first.address)
+    let certificate = status.next_certificate.as_ref().map(|certificate| {
+        let remaining = span(certificate.until.saturating_sub(status.time));
+        format!("valid for at least {remaining} ({})", certificate.address)
     });
     let backup = status.last_backup.as_ref().map(|backup| {
         let schedule = backup.interval.map(|seconds| format!(", every {}", span(seconds)));

@@ -118,27 +118,27 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let api = TokenApi::connect(flags)?;
     run_async(Box::pin(async {
-        // An older master fails here with a clear message.
+        // Called only for its error: an older master fails here with a clear message.
         api.issued().await?;
-        let before = api.list().await?;
-        check_name(&api, name, &before, force).await?;
+        let old_tokens = api.list().await?;
+        check_name(&api, name, &old_tokens, force).await?;
         // Tokens are adopted before the removal, so that running pipelines aren't interrupted. Suspended tokens are left
         // out, since they may be a thief's.
         let is_adopted = |token: &&Token| {
             let is_theirs = token.kind == "ci" && token.maker.as_deref() == Some(name);
             adopts && is_theirs && !token.is_of(name) && !token.is_suspended() && !token.is_dead()
         };
-        let adopted: Vec<&Token> = before.iter().filter(is_adopted).collect();
+        let adopted: Vec<&Token> = old_tokens.iter().filter(is_adopted).collect();
         for token in &adopted {
             api.adopt(token).await?;
         }
         let change = json!(AccessChange::RemoveUser { name: name.to_owned() });
         api.send::<Value>(&json_request(&format!("/access?force={force}"), &change)).await?;
         api.revoke_invitations(name).await?;
-        let mut ended = api.ended_since(&before, &[name]).await;
+        let mut ended = api.ended_since(&old_tokens, &[name]).await;
         // These were suspended earlier, as when the user left a team.
         let earlier =
-            before.iter().filter(|token| token.is_suspended() && token.maker.as_deref() == Some(name));
+            old_tokens.iter().filter(|token| token.is_suspended() && token.maker.as_deref() == Some(name));
         ended.suspended.extend(earlier.filter(|token| !token.is_of(name)).cloned());
         let mut lines = vec![visible(&format!("{name}: removed"))];
         lines.extend(adopted.iter().map(|token| token.line("taken over")).chain(ended.lines()));

@@ -53,10 +53,10 @@ enum New {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let marathon = Connection::new(flags).marathon()?;
     let options = ChangeOptions::read(flags)?;
-    let new = read(flags, matches)?;
+    let definition = read(flags, matches)?;
     run_async(async {
         let query = crate::git::with_commit(options.query(), &file_commit(matches));
-        let (apps, answer) = match new {
+        let (apps, answer) = match definition {
             New::App { mut app, implied } => {
                 if let Some(implied) = implied {
                     let id = app.id.text();
@@ -80,6 +80,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     })
 }
 
+/// Builds the app, pod or group to create from FILE and the flags. Flags that set fields apply only to an app.
 fn read(flags: &Flags, matches: &ArgMatches) -> Result<New, CommandError> {
     let create_flags: CreateFlags = flags.typed();
     let changes = Changes::read(flags, matches)?;

@@ -95,7 +95,7 @@ impl Changes {
         if networks.as_deref().is_some_and(ports::are_own) && matches!(ports, Some(Ports::Host(_))) {
             return Err(usage("--ports: with --network=NAME give pairs such as 8080:80 or 0:80"));
         }
-        // Only a persistent volume has a size.
+        // A value is a mount if it has a `:` and no `,`. Any other value is a persistent volume.
         let volumes = all_values(matches, "volume").into_iter();
         let (persistent, mounts): (Vec<_>, Vec<_>) =
             volumes.partition(|text| text.contains(',') || !text.contains(':'));
@@ -143,6 +143,7 @@ impl Changes {
 
     /// Writes the fields into a definition. If a flag sets only a part of a field that the definition lacks, the rest
     /// of the field comes from `current`, the app as it is. Fails if the app lacks the port to expose.
+    /// Returns `Some` if the definition's networks changed as a side effect, without `--network` asking for it.
     pub fn apply(
         &self,
         definition: &mut AppDefinition,
@@ -197,7 +198,8 @@ impl Changes {
     }
 }
 
-/// None without the flag. Marathon checks operators and values.
+/// Parses the `--constraint` values: `None` without the flag, an empty list if all are blank.
+/// Marathon checks operators and values.
 fn constraints(texts: &[String]) -> Result<Option<Vec<Vec<String>>>, CommandError> {
     let mut parsed = Vec::new();
     for text in texts.iter().filter(|text| !text.trim().is_empty()) {
@@ -213,6 +215,7 @@ fn constraints(texts: &[String]) -> Result<Option<Vec<Vec<String>>>, CommandErro
     Ok((!texts.is_empty()).then_some(parsed))
 }
 
+/// Combines `--command` (`line`) and the words after `--` (`argv`). `are_arguments` passes `argv` to the image's entrypoint.
 fn program(
     line: Option<&str>,
     argv: Vec<String>,

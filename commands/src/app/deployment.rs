@@ -62,6 +62,7 @@ impl ChangeOptions {
         })
     }
 
+    /// The query string for the request that makes the change, with its `?`; empty without `--force`.
     pub fn query(&self) -> &'static str {
         if self.force { "?force=true" } else { "" }
     }
@@ -89,9 +90,9 @@ impl Change {
             return Ok(false);
         }
         let mut notes = PrintedNotes { began: Instant::now(), last: BTreeMap::new() };
-        let end = self.wait_for_end(marathon, &mut notes);
-        let Some(limit) = options.timeout else { return end.await.map(|()| true) };
-        match tokio::time::timeout(limit, end).await {
+        let completion = self.wait_for_end(marathon, &mut notes);
+        let Some(limit) = options.timeout else { return completion.await.map(|()| true) };
+        match tokio::time::timeout(limit, completion).await {
             Ok(result) => result.map(|()| true),
             Err(_) => bail!(
                 "the change is not finished after {limit:?} and continues{}; `tepui app explain APP` says \
@@ -159,6 +160,7 @@ impl Change {
         Ok(())
     }
 
+    /// Polls and prints progress until the deployment is over. Fails early if an app is stuck.
     async fn wait_for_end(&self, marathon: &Marathon, notes: &mut PrintedNotes) -> anyhow::Result<()> {
         let pulls = Pulls::default();
         let mut stuck = StuckApps::new();
@@ -166,6 +168,7 @@ impl Change {
         loop {
             if let Some(progress) = outage.tolerate(self.print_progress(marathon, &pulls, notes).await)? {
                 let Some(apps) = progress else { return Ok(()) };
+                // Waits longer between rounds the more apps there are, to stay below Marathon's rate limit.
                 let idle_polls = apps.len() / APPS_PER_POLL;
                 for (id, app) in apps {
                     stuck.check(marathon, &id, &app, &self.version).await?;
@@ -193,11 +196,11 @@ impl Change {
         notes: &mut PrintedNotes,
     ) -> anyhow::Result<Option<Vec<(PathId, App)>>> {
         let deployments: Vec<Deployment> = marathon.get("/v2/deployments").await?;
-        let Some(ours) = deployments.iter().find(|deployment| deployment.id == self.deployment) else {
+        let Some(deployment) = deployments.iter().find(|deployment| deployment.id == self.deployment) else {
             return Ok(None);
         };
         let (problem, mut apps, mut waiting_apps) = (marathon.problem().await, Vec::new(), Vec::new());
-        for action in &ours.current_actions {
+        for action in &deployment.current_actions {
             let Some(id) = action.app.as_deref().or(action.pod.as_deref()).map(PathId::new) else { continue };
             let Some(app) = marathon.find_app(&id).await? else {
                 notes.print_new(NoteKind::Progress, &id, "stopping its instances".to_owned());
@@ -280,11 +283,13 @@ struct PrintedNotes {
 }
 
 impl PrintedNotes {
+    /// The latest failure, check and reason notes, each preceded by `; ` so that they can be appended to a message.
     fn problems(&self) -> String {
         let problems = self.last.iter().filter(|((kind, _), _)| *kind >= NoteKind::Failure);
         problems.map(|((_, app), text)| format!("; {app}: {}", visible(text))).collect()
     }
 
+    /// Prints `text` unless it repeats the previous note of this kind about the app.
     fn print_new(&mut self, kind: NoteKind, app: &PathId, text: String) {
         let last = self.last.entry((kind, app.clone())).or_default();
         if *last != text {

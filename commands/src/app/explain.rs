@@ -37,9 +37,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let Details { apps, explanation, expected_ports, .. } = marathon.details(&id).await;
         let mut explained = explanation.unwrap_or_else(|| summary(&app, queued.map(|entry| &entry.typed)));
         if let Some(expected) = expected_ports {
-            let is_well = apps.iter().any(|app| ["running", "healthy"].contains(&app.state.as_str()));
-            explained =
-                listeners::explain(explained, &listeners::find_closed(&marathon, &expected).await, !is_well);
+            let is_running = apps.iter().any(|app| ["running", "healthy"].contains(&app.state.as_str()));
+            explained = listeners::explain(
+                explained,
+                &listeners::find_closed(&marathon, &expected).await,
+                !is_running,
+            );
         }
         explained.remedies.extend(reported::by_hosts(flags, &id).await);
         Ok(print_explanation(&id, &explained)?)

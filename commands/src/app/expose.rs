@@ -56,6 +56,7 @@ impl HostNames {
     pub fn apply(&self, definition: &mut AppDefinition, current: &AppDefinition) -> Result<(), BadFlag> {
         let labels = definition.labels.edit_from(&current.labels);
         labels.retain(|key, _| !is_host_label(key));
+        // Without any host name, the app also leaves the default load balancer group.
         let Some(highest_port_index) = self.by_port.keys().next_back() else {
             if labels.get(GROUP.0).is_some_and(|group| group == GROUP.1) {
                 labels.remove(GROUP.0);
@@ -112,12 +113,12 @@ impl HostNames {
 /// Parses `HOST[/PATH][:INDEX]`. Also accepts a URL without a port.
 fn parse(text: &str) -> Option<(String, String, usize)> {
     let text = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://")).unwrap_or(text);
-    let index = text.rsplit_once(':').and_then(|(before, index)| Some((before, index.parse().ok()?)));
+    let index = text.rsplit_once(':').and_then(|(address, index)| Some((address, index.parse().ok()?)));
     let (address, index) = index.unwrap_or((text, 0));
     let (host, path) = address.split_at(address.find('/').unwrap_or(address.len()));
     let is_label = |label: &str| {
-        let is_inner = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-        (1..=63).contains(&label.len()) && label.chars().all(is_inner)
+        let is_label_char = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+        (1..=63).contains(&label.len()) && label.chars().all(is_label_char)
     };
     // All names below a domain: *.shop.example.
     let domain = host.strip_prefix("*.").unwrap_or(host);
@@ -126,6 +127,7 @@ fn parse(text: &str) -> Option<(String, String, usize)> {
     is_valid.then(|| (host.to_ascii_lowercase(), path.trim_end_matches('/').to_owned(), index))
 }
 
+/// Whether `key` is `HAPROXY_{port index}_VHOST` or `HAPROXY_{port index}_PATH`.
 fn is_host_label(key: &str) -> bool {
     let name = key.strip_prefix("HAPROXY_").and_then(|rest| rest.split_once('_'));
     name.is_some_and(|(port, name)| port.parse::<usize>().is_ok() && ["VHOST", "PATH"].contains(&name))
@@ -141,6 +143,7 @@ pub async fn addresses(marathon: &Marathon, app: &str) -> Vec<String> {
     marathon.addresses(app).await.addresses.iter().map(describe).collect()
 }
 
+/// Says in one phrase how an address is reached. Fields that don't apply to the address are empty.
 pub fn describe(address: &Address) -> String {
     let Address { address: name, url, command, ip, routed_to } = address;
     match (url.as_str(), command.as_str()) {

@@ -19,6 +19,7 @@ pub async fn last_line(marathon: &Marathon, failure: &Failure) -> Option<String>
     Some(line.to_owned())
 }
 
+/// Reads the last `MAX_LINE` bytes of the failed task's `stderr` file.
 async fn read(marathon: &Marathon, failure: &Failure) -> anyhow::Result<String> {
     let Registration { master, framework } = marathon.registration(None).await?;
     let agent = master.agent(&failure.slave_id).await?;

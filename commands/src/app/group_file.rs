@@ -30,8 +30,8 @@ pub(super) fn update(flags: &Flags, matches: &ArgMatches, id: &PathId, group: &V
              shows its changes",
         ));
     }
-    if let Some(other) = group["id"].as_str().map(PathId::new).filter(|named| named != id) {
-        return Err(usage(format!("FILE defines the group {other}, not {id}")));
+    if let Some(file_id) = group["id"].as_str().map(PathId::new).filter(|named| named != id) {
+        return Err(usage(format!("FILE defines the group {file_id}, not {id}")));
     }
     let mut group = group.clone();
     group["id"] = json!(id);
@@ -41,11 +41,13 @@ pub(super) fn update(flags: &Flags, matches: &ArgMatches, id: &PathId, group: &V
     let ids: Vec<PathId> = apps.iter().map(|app| PathId::new(&view::<IdOnly>(app).id)).collect();
     let marathon = Connection::new(flags).marathon()?;
     let options = ChangeOptions::read(flags)?;
+    // The path below already has a query, so `?force=true` becomes `&force=true`.
     let force = options.query().replace('?', "&");
     let pull = if update_flags.pull.get()? { "&pull=true" } else { "" };
     let path = format!("/v2/apps?partialUpdate={}{force}{pull}", !update_flags.replace.get()?);
     let path = crate::git::with_commit(&path, &crate::scheduler::definition::file_commit(matches));
     run_async(async {
+        // Fails if the group doesn't exist.
         marathon.get::<Value>(&group_path(id)).await?;
         let accepted = marathon.send(Method::PUT, &path, Some(&json!(apps))).await?;
         Change::of(accepted).finish_apps(&marathon, options, &ids).await

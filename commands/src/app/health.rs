@@ -103,6 +103,7 @@ impl HealthChange {
         }
         match checks.first_mut() {
             Some(check) => check.overwrite(&self.check),
+            // Only `--health_cmd=none` was given.
             None if self.check == HealthCheck::default() => {}
             None => {
                 let why = "the app has no health check to modify; create one with this flag, --health_path \
@@ -117,15 +118,16 @@ impl HealthChange {
 /// Whether an app is in an overlay network without a first port. Elsewhere Marathon assigns one.
 fn lacks_port(definition: &AppDefinition, current: &AppDefinition) -> bool {
     let container = definition.container.or(&current.container).get();
-    let first = container.and_then(|container| container.port_mappings.items().first());
-    let has_port = first.is_some_and(|port| port.container_port.get() > Some(&0) || port.host_port.is_set());
+    let first_mapping = container.and_then(|container| container.port_mappings.items().first());
+    let has_port =
+        first_mapping.is_some_and(|port| port.container_port.get() > Some(&0) || port.host_port.is_set());
     definition.networks.or(&current.networks).items().first().is_some_and(Network::is_overlay) && !has_port
 }
 
-fn seconds(flag: &Setting<Option<Duration>>, least: u64) -> Result<Option<u64>, BadFlag> {
+fn seconds(flag: &Setting<Option<Duration>>, min_seconds: u64) -> Result<Option<u64>, BadFlag> {
     match flag.get()? {
-        Some(time) if time.subsec_nanos() > 0 || time.as_secs() < least => {
-            Err(flag.invalid(format!("expected whole seconds, at least {least}")))
+        Some(time) if time.subsec_nanos() > 0 || time.as_secs() < min_seconds => {
+            Err(flag.invalid(format!("expected whole seconds, at least {min_seconds}")))
         }
         time => Ok(time.map(|time| time.as_secs())),
     }

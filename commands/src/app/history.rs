@@ -60,6 +60,7 @@ fn shorten(change: &str) -> String {
     }
 }
 
+/// One description per changed field, or "restarted" for a version that only replaced the instances.
 fn changes(version: &VersionChanges) -> Vec<String> {
     if version.changes.is_empty() && version.replaces_instances {
         return vec!["restarted".to_owned()];

@@ -54,9 +54,10 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     })
 }
 
-fn table(answer: &AppList, troubled: &BTreeMap<String, AppRow>) -> TextTable {
+/// One row per app. `troubled` has the overview rows of the apps that need attention, by app id.
+fn table(list: &AppList, troubled: &BTreeMap<String, AppRow>) -> TextTable {
     let mut table = TextTable::new(&["ID", "STATE", "INSTANCES", "RESOURCES", "IMAGE", "COMMAND"]);
-    for app in &answer.apps {
+    for app in &list.apps {
         let command = status::command(app);
         let mut shown: String = command.chars().take(MAX_COMMAND).collect();
         if shown.len() < command.len() {

@@ -22,6 +22,7 @@ pub async fn find_closed(marathon: &Marathon, expected: &ExpectedPorts) -> Vec<N
     tests
 }
 
+/// Asks the agent that runs `expected.task` to probe the expected ports in the task's container.
 async fn test(marathon: &Marathon, expected: &ExpectedPorts) -> anyhow::Result<ContainerNetwork> {
     let task = find_running(&marathon.registration(None).await?.master, &expected.task).await?;
     let ports: Vec<String> = expected.ports.iter().take(MAX_PORTS).map(u16::to_string).collect();

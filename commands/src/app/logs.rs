@@ -123,6 +123,7 @@ fn last_failed(app: &App) -> Option<TaskLocation> {
 async fn print_all(logs: &TaskLogs, instances: Vec<TaskLocation>) -> anyhow::Result<()> {
     let (count, mut unreadable_count) = (instances.len(), 0);
     for instance in instances {
+        // Marking the task as stopped makes `print` return after the existing output.
         let (_end, ended) = watch::channel(true);
         let label = (count > 1).then(|| label(&instance.task));
         let copied = logs.clone().print(instance, label, ended).await;
@@ -150,7 +151,7 @@ async fn follow(
     // Instances seen so far, each with a channel that reports when it stops.
     let mut seen: BTreeMap<String, watch::Sender<bool>> = BTreeMap::new();
     if let Some(failed) = last_failed(app) {
-        // Output of instances that failed earlier isn't wanted.
+        // Marks an earlier failure as seen, so that the loop below doesn't print its output.
         seen.insert(failed.task, watch::Sender::new(true));
     }
     for task in past {
@@ -170,8 +171,9 @@ async fn follow(
                 continue;
             }
         }
-        let Some(found) = outage.tolerate(instances(marathon, id).await)? else { continue };
-        let Some(instances) = found else { break };
+        // The outer `None` is a tolerated outage of Marathon; the inner one means that the app is gone.
+        let Some(listing) = outage.tolerate(instances(marathon, id).await)? else { continue };
+        let Some(instances) = listing else { break };
         for (task, ended) in &seen {
             let is_running = instances.iter().any(|(instance, runs)| instance.task == *task && *runs);
             // Notifies the reader only when the task goes from running to stopped.

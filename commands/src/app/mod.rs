@@ -57,6 +57,7 @@ fn app_argument() -> Arg {
     Arg::new("app").required(true).value_name("APP").help("Id of the app, such as web or /shop/web")
 }
 
+/// Parses the APP argument as an app id.
 pub(super) fn app_of(matches: &ArgMatches) -> Result<PathId, CommandError> {
     let text = matches.get_one::<String>("app").map_or("", String::as_str);
     let id = PathId::new(text.trim());

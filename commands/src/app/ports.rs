@@ -20,13 +20,13 @@ impl Ports {
             item.split_once(':').and_then(|(host, container_port)| Some((port(host)?, port(container_port)?)))
         };
         let items: Vec<&str> = text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect();
-        let read = if text.contains(':') {
+        let parsed = if text.contains(':') {
             items.iter().map(pair).collect::<Option<_>>().map(Ports::Mapped)
         } else {
             items.iter().map(|item| port(item)).collect::<Option<_>>().map(Ports::Host)
         };
         let expected = "expected ports such as 8080 or 8080,0, or pairs such as 8080:80";
-        read.ok_or_else(|| invalid_flag("ports", text, expected))
+        parsed.ok_or_else(|| invalid_flag("ports", text, expected))
     }
 
     /// Writes the ports into a definition, and removes ports and networks in older and newer formats. An app in overlay
@@ -79,13 +79,14 @@ pub struct ImpliedNetwork {
 impl ImpliedNetwork {
     /// Removes the implied network if the app's workload policy sets a network, so that Marathon applies the policy's.
     pub async fn defer_to_policy(self, marathon: &Marathon, definition: &mut AppDefinition, id: &str) {
-        // The request that follows reports a failure.
+        // A failed lookup is ignored: the caller's next request to Marathon reports the error.
         if marathon.has_policy_network(id).await {
             definition.networks = self.named;
         }
     }
 }
 
+/// Parses the comma-separated value of `--network`. Any name but `host` and `bridge` is an overlay network.
 pub fn networks(text: &str) -> Vec<Network> {
     let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
     let network = |name: &str| match name {

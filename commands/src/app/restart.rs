@@ -31,8 +31,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let options = ChangeOptions::read(flags)?;
     let pull = flags.typed::<RestartFlags>().pull.get()?;
     run_async(async {
-        let to = format!("{}/restart?pull={pull}{}", app_path(&id), options.query().replace('?', "&"));
-        let answer = marathon.send(Method::POST, &to, None).await?;
+        // The path already has a query, so `?force=true` becomes `&force=true`.
+        let path = format!("{}/restart?pull={pull}{}", app_path(&id), options.query().replace('?', "&"));
+        let answer = marathon.send(Method::POST, &path, None).await?;
         Change::of(answer).finish_apps(&marathon, options, &[id]).await
     })
 }

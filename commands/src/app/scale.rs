@@ -29,8 +29,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     run_async(async {
         // PUT would create a missing app.
         marathon.app(&id).await?;
-        let to = format!("{}{}", app_path(&id), options.query());
-        let answer = marathon.send(Method::PUT, &to, Some(&json!({"instances": count}))).await?;
+        let path = format!("{}{}", app_path(&id), options.query());
+        let answer = marathon.send(Method::PUT, &path, Some(&json!({"instances": count}))).await?;
         Change::of(answer).finish_apps(&marathon, options, &[id]).await
     })
 }

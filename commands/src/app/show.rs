@@ -55,16 +55,24 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     })
 }
 
-fn about(app: &App, row: &AppRow, problem: String, found: &AddressList, digests: &Digests) -> TextTable {
-    let addresses: Vec<String> = found.addresses.iter().map(expose::describe).collect();
+/// The table of the app's properties. `problem` is shown unless the state is unknown; then the row's headline is.
+fn about(
+    app: &App,
+    row: &AppRow,
+    problem: String,
+    address_list: &AddressList,
+    digests: &Digests,
+) -> TextTable {
+    let addresses: Vec<String> = address_list.addresses.iter().map(expose::describe).collect();
     let (state, running) = status::state_and_count(app, Some(row));
+    // `failure_since("")` matches a failure of any version.
     let rows = [
         ("state", state.to_owned()),
         ("problem", if state == UNKNOWN_STATE { row.headline.clone() } else { problem }),
         ("instances", format!("{running} of {} run", app.instances)),
         ("restarts", if row.restarts == 0 { String::new() } else { row.restarts.to_string() }),
         ("addresses", addresses.join(", ")),
-        ("DNS names", found.names.join(", ")),
+        ("DNS names", address_list.names.join(", ")),
         ("image", status::image(app)),
         ("digest", digest_of(digests, app.version_info.last_config_change_at.as_deref().unwrap_or_default())),
         ("command", status::command(app)),
@@ -95,6 +103,7 @@ fn changes(versions: &Versions) -> TextTable {
     table
 }
 
+/// The image digest of an app version; `name@digest` for each if it has several images; empty if none is known.
 fn digest_of(digests: &Digests, version: &str) -> String {
     let Some(by_image) = digests.get(version) else { return String::new() };
     let shown = by_image
@@ -110,21 +119,22 @@ fn instances(app: &App, digests: &Digests) -> TextTable {
     }
     let mut table = TextTable::new(&columns);
     for task in &app.tasks {
-        let old = if app.is_current(&task.version) { "" } else { " (old)" };
+        let old_suffix = if app.is_current(&task.version) { "" } else { " (old)" };
         let health = match task.is_healthy() {
             None => "-",
             Some(true) => "healthy",
             Some(false) => "unhealthy",
         };
         let task_digests = digests.get(&task.version).into_iter().flat_map(BTreeMap::values);
-        let short: Vec<&str> =
+        // The first 12 hex digits after the algorithm, as in `sha256:…`.
+        let short_digests: Vec<&str> =
             task_digests.filter_map(|digest| digest.split_once(':')?.1.get(..12)).collect();
-        let (id, state) = (task.id.clone(), format!("{}{old}", task.state));
+        let (id, state) = (task.id.clone(), format!("{}{old_suffix}", task.state));
         let (address, started) = (status::address(app, task), task.started_at.clone());
         if digests.is_empty() {
             table.row([id, state, health.to_owned(), address, started]);
         } else {
-            table.row([id, state, health.to_owned(), address, started, short.join(",")]);
+            table.row([id, state, health.to_owned(), address, started, short_digests.join(",")]);
         }
     }
     table

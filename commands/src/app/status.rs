@@ -78,6 +78,7 @@ pub fn constraints(app: &App) -> Vec<String> {
 /// address in the app's overlay networks.
 pub fn address(app: &App, task: &Instance) -> String {
     // The host port behind a published port is internal.
+    // Mappings are matched to the task's ports by index, so they are used only if both lists have the same length.
     let mappings = app.container.port_mappings.get().filter(|mappings| mappings.len() == task.ports.len());
     let published =
         |index: usize| Publication::parse(mappings?[index].labels.get()?.get(PUBLISH_LABEL)?.as_str()?);
@@ -101,10 +102,12 @@ pub fn address(app: &App, task: &Instance) -> String {
     if ports.is_empty() { host } else { format!("{host}:{}", ports.join(",")) }
 }
 
+/// Whether the app should have instances, but has no health check.
 pub fn runs_unchecked(app: &App) -> bool {
     app.instances > 0 && app.health_checks.is_empty()
 }
 
+/// One line on a deployment's progress, such as `2 of 3 new instances run, 1 healthy, 1 old one left`.
 pub fn progress(app: &App) -> String {
     if app.instances == 0 {
         return "stopping its instances".to_owned();
@@ -135,8 +138,9 @@ pub fn failed_check(app: &App) -> Option<&str> {
 /// A change of one field, such as `mem: 32 -> 64`.
 pub fn change(change: &FieldChange) -> String {
     let field = &change.field;
-    // The output may end up in the log of a build server.
+    // Secrets are masked, because the output may end up in the log of a build server.
     let is_hidden = is_secret_change(change);
+    // Digests are shortened to 12 hex digits.
     let show = |value: &Value| match value {
         Value::Null => "(none)".to_owned(),
         value if is_hidden || has_credentials(value) => MASK.to_owned(),
@@ -153,6 +157,7 @@ pub fn change(change: &FieldChange) -> String {
 /// change defined it.
 pub fn outcome(app: Option<&App>, version: &str) -> Result<String, String> {
     let Some(app) = app else { return Err("it was deleted meanwhile".to_owned()) };
+    // Versions are timestamps that sort as strings.
     if !version.is_empty() && app.version.as_str() > version {
         // A newer version whose configuration is older than the change is a rollback.
         let config_version = app.version_info.last_config_change_at.as_deref();
@@ -163,27 +168,27 @@ pub fn outcome(app: Option<&App>, version: &str) -> Result<String, String> {
             app.failure_since(version).map(|failure| format!(", because new instances failed: {failure}"));
         return Err(format!("the change was rolled back{}", why.unwrap_or_default()));
     }
-    let App { instances: wanted, tasks_running: running, .. } = *app;
+    let App { instances: desired, tasks_running: running, .. } = *app;
     if app.progress.failed > 0 {
         return Err(format!("it has failed, and isn't restarted: {}", app.progress.exit_message));
     }
-    let wanted = wanted.saturating_sub(app.progress.finished);
-    if wanted == 0 && app.progress.finished > 0 {
+    let desired = desired.saturating_sub(app.progress.finished);
+    if desired == 0 && app.progress.finished > 0 {
         return Ok("finished".to_owned());
     }
-    if running < wanted {
+    if running < desired {
         let explain = |failure| format!(": {failure}; `tepui app logs {}` shows what it printed", app.id);
         let why = app.failure_since(version).map(explain).unwrap_or_default();
-        return Err(format!("the change has ended, but only {running} of {wanted} instances run{why}"));
+        return Err(format!("the change has ended, but only {running} of {desired} instances run{why}"));
     }
-    if wanted == 0 {
+    if desired == 0 {
         return Ok("suspended, no instance runs".to_owned());
     }
     let running = app.tasks.iter().filter(|task| task.is_running());
     let addresses: Vec<String> = running.map(|task| address(app, task)).collect();
     let shown = addresses[..addresses.len().min(MAX_ADDRESSES)].join(", ");
     let more = if addresses.len() > MAX_ADDRESSES { ", ..." } else { "" };
-    Ok(format!("{} at {shown}{more}", running_instances(wanted)))
+    Ok(format!("{} at {shown}{more}", running_instances(desired)))
 }
 
 #[cfg(test)]

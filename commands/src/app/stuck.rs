@@ -46,6 +46,7 @@ impl AppProgress {
         AppProgress { old, serving, since: now, failures: BTreeSet::new() }
     }
 
+    /// Records progress. A change in the number of old instances also clears the failures; more serving instances don't.
     fn update(&mut self, old: usize, serving: usize, now: Instant) {
         if self.old != old {
             *self = AppProgress::new(old, self.serving.max(serving), now);
@@ -77,13 +78,13 @@ impl StuckApps {
         if limits.iter().any(|label| app.labels.contains_key(*label)) {
             return Ok(());
         }
-        let old = app.old_count();
+        let old_count = app.old_count();
         let serving =
             app.new_instances().filter(|task| task.is_running() && task.is_healthy() != Some(false)).count();
         let now = Instant::now();
-        let start = || AppProgress::new(old, serving, now);
-        let progress = self.apps.entry(id.clone()).or_insert_with(start);
-        progress.update(old, serving, now);
+        let new_progress = || AppProgress::new(old_count, serving, now);
+        let progress = self.apps.entry(id.clone()).or_insert_with(new_progress);
+        progress.update(old_count, serving, now);
         if let Some(failure) = app.failure_since(version) {
             if app.is_current(&failure.version) {
                 progress.failures.insert(failure.timestamp.clone());
@@ -96,7 +97,7 @@ impl StuckApps {
                         "{id}: no agent can pull its image; on {}: {}",
                         failure.host, failure.message
                     );
-                    bail!("{}. {}", visible(&why), describe_rollback(id, old));
+                    bail!("{}. {}", visible(&why), describe_rollback(id, old_count));
                 }
                 // The output of an instance that was killed for its health check doesn't explain the failure.
                 let has_exited_by_itself = failure.state != "TASK_KILLED";
@@ -106,17 +107,21 @@ impl StuckApps {
                 let why = format!(
                     "{id}: its new instances fail: {failure}{printed}; `tepui task logs {task}` shows what the last one printed"
                 );
-                bail!("{}. {}", visible(&why), describe_rollback(id, old));
+                bail!("{}. {}", visible(&why), describe_rollback(id, old_count));
             }
         }
         // A new app may wait for agents that have yet to register.
-        if old > 0 && app.lacks_instances() && self.last_dry_run.elapsed() > DRY_RUN_INTERVAL {
+        if old_count > 0 && app.lacks_instances() && self.last_dry_run.elapsed() > DRY_RUN_INTERVAL {
             self.last_dry_run = Instant::now();
-            // The caller handles a Marathon that doesn't respond.
+            // A dry run without changes asks whether the present definition fits. Errors are left to the caller's polling.
             let dry_run =
                 marathon.dry_run(&app_path(id), &json!({}), "").await.ok().flatten().unwrap_or_default();
             if let Some(why) = &dry_run.obstacle {
-                bail!("{id}: the change can't be finished: {}. {}", visible(why), describe_rollback(id, old));
+                bail!(
+                    "{id}: the change can't be finished: {}. {}",
+                    visible(why),
+                    describe_rollback(id, old_count)
+                );
             }
         }
         Ok(())
@@ -124,12 +129,12 @@ impl StuckApps {
 }
 
 /// Describes which instances still run, and how to undo the change.
-fn describe_rollback(id: &PathId, old: usize) -> String {
-    let serve = match old {
+fn describe_rollback(id: &PathId, old_count: usize) -> String {
+    let still_running = match old_count {
         0 => String::new(),
-        old => format!("{} on as before. ", status::running_instances(old as u64)),
+        old_count => format!("{} on as before. ", status::running_instances(old_count as u64)),
     };
-    format!("{serve}`tepui app rollback {id}` undoes the change")
+    format!("{still_running}`tepui app rollback {id}` undoes the change")
 }
 
 #[cfg(test)]

@@ -141,9 +141,10 @@ fn print_preview(preview: Option<WithJson<Diff>>, options: ChangeOptions) -> any
     Ok(())
 }
 
+/// Decides what kind of update the arguments ask for. `file` is the content of FILE, if one was given.
 fn read(
     id: &PathId,
-    given: Option<Value>,
+    file: Option<Value>,
     flags: &Flags,
     matches: &ArgMatches,
 ) -> Result<Update, CommandError> {
@@ -151,26 +152,26 @@ fn read(
     let changes = Changes::read(flags, matches)?;
     let rollback = update_flags.rollback.get()?;
     let version = update_flags.to_version.text().map(str::trim);
-    let is_empty = changes.is_empty() && !update_flags.pull.get()?;
-    match (given, version) {
-        (None, None) if rollback && is_empty => Ok(Update::Rollback),
+    let changes_nothing = changes.is_empty() && !update_flags.pull.get()?;
+    match (file, version) {
+        (None, None) if rollback && changes_nothing => Ok(Update::Rollback),
         _ if rollback => Err(usage("--rollback can't be combined with FILE and other changes")),
         (Some(_), Some(_)) => Err(usage("give FILE or --to_version, not both")),
         (None, Some(version)) => Ok(Update::ToVersion { version: version.to_owned(), changes }),
-        (None, None) if is_empty => Err(usage(
+        (None, None) if changes_nothing => Err(usage(
             "nothing to change: give FILE, flags such as --image or --cpus, --to_version or --rollback",
         )),
-        (given, None) => {
-            let given = given.unwrap_or_else(|| json!({}));
-            let is_pod = is_pod(&given);
-            refuse_unknown(&given, if is_pod { &POD } else { &APP })?;
-            if !given.is_object() {
+        (file, None) => {
+            let file = file.unwrap_or_else(|| json!({}));
+            let is_pod = is_pod(&file);
+            refuse_unknown(&file, if is_pod { &POD } else { &APP })?;
+            if !file.is_object() {
                 return Err(usage("FILE must be a JSON object with fields of an app, such as {\"cpus\": 2}"));
             }
-            let app = Box::new(AppDefinition::from_json(&given));
+            let app = Box::new(AppDefinition::from_json(&file));
             let id_in_file = app.id.get().map(|id| PathId::new(id));
-            if let Some(other) = id_in_file.filter(|id_in_file| id_in_file != id) {
-                return Err(usage(format!("FILE defines the app {other}, not {id}")));
+            if let Some(file_id) = id_in_file.filter(|id_in_file| id_in_file != id) {
+                return Err(usage(format!("FILE defines the app {file_id}, not {id}")));
             }
             if !is_pod {
                 return Ok(Update::Fields { given: app, changes, replace: update_flags.replace.get()? });
@@ -179,7 +180,7 @@ fn read(
                 return Err(usage("FILE defines a pod, to which flags such as --image don't apply"));
             }
             Ok(Update::Pod(
-                PodDefinition { id: id.as_str().into(), ..PodDefinition::from_json(&given) }.to_json(),
+                PodDefinition { id: id.as_str().into(), ..PodDefinition::from_json(&file) }.to_json(),
             ))
         }
     }
@@ -207,8 +208,8 @@ impl Update {
         let deployed = Box::new(AppDefinition::from_json(&current.json));
         let (app, replace) = match self {
             Update::Fields { given: mut app, changes, replace } => {
-                let kept = if replace { Box::default() } else { deployed };
-                if let Some(implied) = changes.apply(&mut app, &kept)? {
+                let base = if replace { Box::default() } else { deployed };
+                if let Some(implied) = changes.apply(&mut app, &base)? {
                     implied.defer_to_policy(marathon, &mut app, id.as_str()).await;
                 }
                 (app, replace)
@@ -274,6 +275,7 @@ impl Update {
 }
 
 impl ChangeRequest {
+    /// What the request would change. `None` if this Marathon has no dry runs.
     async fn preview(&self, marathon: &Marathon, id: &PathId) -> anyhow::Result<Option<WithJson<Diff>>> {
         match self {
             ChangeRequest::Put(app, query) => Ok(marathon.dry_run(&app_path(id), app, query).await?),

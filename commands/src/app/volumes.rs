@@ -23,6 +23,7 @@ pub struct Volume {
 }
 
 impl Volume {
+    /// Parses `NAME[:PATH],SIZE`. The size is rounded up to whole MB.
     pub fn parse(text: &str) -> Result<Volume, BadFlag> {
         let refuse = |why: &str| {
             invalid_flag("volume", text, &format!("{why}; expected one such as data:/var/lib/db,1GiB"))

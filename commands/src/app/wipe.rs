@@ -27,6 +27,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let instance = matches.get_one::<String>("instance").map_or("", |text| text.trim());
     let as_json = flags.json()?;
     run_async(async {
+        // Fails if the app doesn't exist.
         marathon.app(&id).await?;
         let mut volumes = marathon.details(&id).await.volumes;
         volumes.retain(|volume| volume.instance == instance);

@@ -81,10 +81,12 @@ impl Archive {
         Archive::read(File::open(path)?)
     }
 
+    /// Reads a backup and verifies its header, length and checksum. Needs no passphrase.
     pub fn read(mut source: impl Read) -> Result<Archive, ArchiveError> {
         let mut file = Vec::new();
         source.by_ref().take(HEADER_LEN as u64).read_to_end(&mut file)?;
         let header = file.strip_prefix(MAGIC).ok_or(ArchiveError::Foreign)?;
+        // After the magic come one byte for the format and eight for the length.
         let Some(([format, length @ ..], _)) = header.split_first_chunk::<9>() else {
             return Err(ArchiveError::Truncated(file.len()));
         };
@@ -109,6 +111,7 @@ impl Archive {
 
     pub fn decrypt(mut self, passphrase: &Passphrase) -> Result<Vec<u8>, ArchiveError> {
         let (header, body) = self.0.split_at_mut(HEADER_LEN);
+        // The salt is the last field of the header.
         let key = derive_key(passphrase, &header[HEADER_LEN - SALT_LEN..]);
         let content = key.open_in_place(nonce(), Aad::from(header), body);
         Ok(content.map_err(|_| ArchiveError::WrongPassphrase)?.to_vec())

@@ -70,6 +70,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     run_with(invocation, matches, |_| Ok(None))
 }
 
+/// Writes the backup. The snapshot comes from `read_stopped` if that returns one, and otherwise from the cluster's API.
 pub fn run_with(invocation: &Invocation, matches: &ArgMatches, read_stopped: ReadStopped) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
     let backup_flags: BackupFlags = flags.typed();
@@ -79,10 +80,10 @@ pub fn run_with(invocation: &Invocation, matches: &ArgMatches, read_stopped: Rea
     let api = ClusterApi::connect(&flags)?;
     command_line::process::forbid_core_files();
     let passphrase = Passphrase::obtain(&backup_flags.passphrase, Purpose::Encrypt)?;
-    let stopped = read_stopped(&flags)?;
+    let offline_snapshot = read_stopped(&flags)?;
     run_async(async {
-        let is_running = stopped.is_none();
-        let json = match stopped {
+        let is_running = offline_snapshot.is_none();
+        let json = match offline_snapshot {
             Some(json) => json,
             None => api.send(snapshot_request()).await?.body.into(),
         };
@@ -96,10 +97,13 @@ pub fn run_with(invocation: &Invocation, matches: &ArgMatches, read_stopped: Rea
     })
 }
 
+/// Fails unless `path` doesn't exist yet, or is a regular file and `force` is set.
 fn check_target(path: &Path, force: bool) -> anyhow::Result<()> {
     let shown = path.display();
     match path.symlink_metadata() {
-        Ok(found) if !found.is_file() => bail!("{shown} is not a regular file; give the name of a new file"),
+        Ok(metadata) if !metadata.is_file() => {
+            bail!("{shown} is not a regular file; give the name of a new file")
+        }
         Ok(_) if !force => {
             bail!("{shown} already exists; choose another name, or give --force to replace it")
         }

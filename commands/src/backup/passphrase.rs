@@ -56,6 +56,7 @@ impl Passphrase {
 
     pub fn read(path: &Path, purpose: Purpose) -> Result<Passphrase, PassphraseError> {
         let mut bytes = Vec::new();
+        // One byte more than the limit lets `parse` reject a file that is too long.
         File::open(path)?.take(u64::from(MAX_BYTES) + 1).read_to_end(&mut bytes)?;
         Passphrase::parse(&bytes, purpose)
     }

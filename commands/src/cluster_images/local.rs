@@ -59,7 +59,7 @@ impl Blob {
         Ok(Blob { size: file.metadata()?.len(), offset: 0, file })
     }
 
-    /// The piece that starts at this position.
+    /// Reads up to `CHUNK_BYTES`, starting at the offset `from` within the blob.
     pub fn chunk(&self, from: u64) -> io::Result<Vec<u8>> {
         let mut bytes = vec![0; self.size.saturating_sub(from).min(CHUNK_BYTES) as usize];
         File::open(&self.file)?.read_exact_at(&mut bytes, self.offset + from)?;
@@ -110,16 +110,17 @@ enum Files {
 }
 
 impl Files {
+    /// Indexes the members of a tar archive by name, as byte ranges of the file at `path`.
     fn of_archive(path: &Path, file: File) -> io::Result<Files> {
-        let plain = |name: &Path| name.to_string_lossy().trim_start_matches(['.', '/']).to_owned();
+        let member_name = |name: &Path| name.to_string_lossy().trim_start_matches(['.', '/']).to_owned();
         let mut members = BTreeMap::new();
         let mut links = Vec::new();
         let mut archive = tar::Archive::new(file);
         for entry in archive.entries_with_seek()? {
             let entry = entry?;
-            let name = plain(&entry.path()?);
+            let name = member_name(&entry.path()?);
             if let Some(target) = entry.link_name()? {
-                links.push((name, plain(&target)));
+                links.push((name, member_name(&target)));
                 continue;
             }
             members.insert(
@@ -163,13 +164,14 @@ fn items(value: &Value) -> &[Value] {
 
 /// The only image in `index.json` or `manifest.json`, or the one with this name.
 fn select<'a>(entries: &'a [Value], name: Option<&str>) -> anyhow::Result<&'a Value> {
-    let mut found = entries.iter().filter(|entry| {
+    let mut matching = entries.iter().filter(|entry| {
         let keys = ["org.opencontainers.image.ref.name", "io.containerd.image.name"];
         let mut names = items(&entry["RepoTags"]).iter().chain(keys.map(|key| &entry["annotations"][key]));
         name.is_none_or(|name| names.any(|entry_name| Path::new(text(entry_name)).ends_with(name)))
     });
-    let first = found.next().context("it has no such image")?;
-    if found.any(|other| other["digest"] != first["digest"] || other["Config"] != first["Config"]) {
+    let first = matching.next().context("it has no such image")?;
+    // Several entries are fine as long as they refer to the same image.
+    if matching.any(|other| other["digest"] != first["digest"] || other["Config"] != first["Config"]) {
         bail!("it has several images; add the name of one after a colon");
     }
     Ok(first)
@@ -197,6 +199,7 @@ impl LocalImage {
             return LocalImage::open_plain(path, name);
         }
         let plain = decompress(file).context("failed to decompress it into a temporary file")?;
+        // The temporary file has no name, so it is reached through its descriptor, which the image keeps open.
         let image = LocalImage::open_plain(Path::new(&format!("/dev/fd/{}", plain.as_raw_fd())), name)?;
         Ok(LocalImage { _decompressed: Some(plain), ..image })
     }
@@ -239,7 +242,7 @@ impl LocalImage {
     /// configuration, so a layer that the registry already has is never read in full.
     fn of_docker(files: &Files, entry: &Value) -> anyhow::Result<LocalImage> {
         let config = files.get(text(&entry["Config"]))?;
-        let json = config.json()?;
+        let config_json = config.json()?;
         let mut layers = Vec::new();
         for (index, name) in items(&entry["Layers"]).iter().enumerate() {
             let blob = files.get(text(name))?;
@@ -251,7 +254,9 @@ impl LocalImage {
             };
             let stated_digest = match text(name).strip_prefix("blobs/sha256/") {
                 Some(hex) => Some(format!("sha256:{hex}")),
-                None if suffix.is_empty() => json["rootfs"]["diff_ids"][index].as_str().map(str::to_owned),
+                None if suffix.is_empty() => {
+                    config_json["rootfs"]["diff_ids"][index].as_str().map(str::to_owned)
+                }
                 None => None,
             };
             let digest = stated_digest.map_or_else(|| blob.digest(), Ok)?;

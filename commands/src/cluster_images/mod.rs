@@ -128,6 +128,7 @@ fn name_argument(id: &'static str) -> Arg {
     Arg::new(id).required(true).value_name("IMAGE").help("tepui.internal/PATH/NAME[:TAG]")
 }
 
+/// The trimmed value of the argument `name`; empty if it wasn't given.
 pub fn text<'a>(matches: &'a ArgMatches, name: &str) -> &'a str {
     matches.get_one::<String>(name).map_or("", |text| text.trim())
 }
@@ -142,6 +143,7 @@ fn parse(name: &str) -> Result<(Repository, &str), CommandError> {
     Ok((repository.parse::<Repository>().map_err(|why| usage(why.to_string()))?, target))
 }
 
+/// Turns a path or an image name into a lowercase path with a leading `/`, without the registry's host.
 fn normalize(path: &str) -> String {
     format!("/{}", path.to_ascii_lowercase().trim_start_matches(HOST).trim_matches('/'))
 }
@@ -153,6 +155,7 @@ pub(crate) fn parse_quota(text: &str) -> Option<u64> {
     let (number, unit) = size.split_at(size.find(char::is_alphabetic).or((size == "0").then_some(1))?);
     let unit = parse_bytes(&format!("1{}b", unit.trim_end_matches('b')))?;
     let number = number.parse::<f64>().ok().filter(|number| *number >= 0.0)?;
+    // The cast to `i64` caps the size at `i64::MAX`.
     Some(((number * unit as f64) as i64).unsigned_abs())
 }
 
@@ -285,7 +288,7 @@ fn quota(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     with_registry(flags, async |registry| {
         registry.set_quota(&quota).await?;
-        if registry.quota(&quota.path).await?.is_some_and(|now| now.used == 0) {
+        if registry.quota(&quota.path).await?.is_some_and(|current| current.used == 0) {
             print::note(format_args!("{} has no images so far", quota.path));
         }
         let line = format!("{}: its images may take {}", quota.path, model::size::format_bytes(bytes));

@@ -90,6 +90,7 @@ impl Registry {
         })
     }
 
+    /// Sends a request, and retries while it is rate-limited. Any status other than a success becomes a [`Refusal`].
     async fn send(&self, request: &HttpRequest) -> anyhow::Result<HttpResponse> {
         let mut throttled = 0;
         let response = loop {
@@ -116,7 +117,7 @@ impl Registry {
         Err(Refusal { status, code: error["code"].as_str().unwrap_or_default().to_owned(), message }.into())
     }
 
-    /// Whether a blob or a whole image is stored, such as `blobs/DIGEST`.
+    /// Whether a blob or a whole image is stored. `item` is its path below the repository, such as `blobs/DIGEST`.
     pub async fn has(&self, repository: &Repository, item: String) -> anyhow::Result<bool> {
         match self.send(&request(Method::HEAD, format!("/v2/{repository}/{item}"))).await {
             // A response to HEAD has no error message, so any refusal counts as "not stored". The upload then reports it.
@@ -196,9 +197,9 @@ impl Registry {
         let mut missing = Vec::new();
         for batch in blobs.chunks(MAX_LOOKUPS) {
             let lookups = batch.iter().map(|(digest, _)| self.has(repository, format!("blobs/{digest}")));
-            let found = try_join_all(lookups).await?;
+            let stored = try_join_all(lookups).await?;
             missing
-                .extend(batch.iter().zip(found).filter(|(_, is_stored)| !is_stored).map(|(blob, _)| *blob));
+                .extend(batch.iter().zip(stored).filter(|(_, is_stored)| !is_stored).map(|(blob, _)| *blob));
         }
         let mut progress = Progress::new(repository, missing.iter().map(|(_, blob)| blob.size).sum());
         for (digest, blob) in missing {
@@ -215,6 +216,7 @@ impl Registry {
         Ok(())
     }
 
+    /// Uploads a blob in chunks: PATCH for all but the last, whose PUT with the digest completes the upload.
     async fn upload(
         &self,
         repository: &Repository,
@@ -223,9 +225,9 @@ impl Registry {
         progress: &mut Progress,
     ) -> anyhow::Result<()> {
         // With `size`, a full quota is reported before anything is sent.
-        let start =
+        let start_path =
             format!("/v2/{repository}/blobs/uploads/?size={}", progress.total - progress.bar.position());
-        let started = self.send(&request(Method::POST, start)).await?;
+        let started = self.send(&request(Method::POST, start_path)).await?;
         let location = started.headers.get(LOCATION).context("the server has named no upload")?.to_str()?;
         let mut offset = 0;
         loop {
@@ -267,7 +269,7 @@ impl Progress {
     fn advance(&mut self, bytes: u64) {
         self.bar.inc(bytes);
         let done = self.bar.position();
-        // Small uploads get no line.
+        // The first line is printed after 8 MiB, so small uploads get none.
         let is_due = self.last_line.map_or(done >= 8 << 20, |last| last.elapsed() >= LINE_INTERVAL);
         if self.bar.is_hidden() && is_due {
             self.last_line = Some(Instant::now());

@@ -39,20 +39,21 @@ pub(super) fn run(matches: &ArgMatches, options: &Options) -> CommandResult {
 
 /// Appends a value in block style to a line that ends with its key or dash.
 fn write_yaml(value: &Value, indent: &str, text: &mut String) {
-    let inner = format!("{indent}  ");
+    let inner_indent = format!("{indent}  ");
     match value {
         Value::Object(map) if !map.is_empty() => {
             for (key, value) in map {
+                // The first key of a list item stays on the line of its dash.
                 let is_item_start = text.ends_with(" -") && map.keys().next() == Some(key);
                 *text += &if is_item_start { " ".to_owned() } else { format!("\n{indent}") };
                 *text += &format!("{}:", yaml_string(key));
-                write_yaml(value, &inner, text);
+                write_yaml(value, &inner_indent, text);
             }
         }
         Value::Array(items) if !items.is_empty() => {
             for item in items {
                 *text += &format!("\n{indent}-");
-                write_yaml(item, &inner, text);
+                write_yaml(item, &inner_indent, text);
             }
         }
         Value::String(string) => *text += &format!(" {}", yaml_string(string)),

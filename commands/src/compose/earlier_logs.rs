@@ -25,12 +25,12 @@ pub(super) async fn find(
     let silent = silent_agents(master).await;
     tasks.retain(|task| task.is_terminal() && !silent.contains_key(&task.slave_id));
     let services: Vec<Vec<&Task>> = scope.tasks(&tasks).into_values().collect();
-    let mut found = BTreeSet::new();
+    let mut task_ids = BTreeSet::new();
     for batch in services.chunks(MAX_PARALLEL) {
         let ids = join_all(batch.iter().map(|tasks| of_service(marathon, tasks))).await;
-        found.extend(ids.into_iter().flatten().flatten());
+        task_ids.extend(ids.into_iter().flatten().flatten());
     }
-    Ok(found)
+    Ok(task_ids)
 }
 
 /// The ids of a service's newest tasks since its last recreation.
@@ -38,6 +38,7 @@ async fn of_service(marathon: &Marathon, tasks: &[&Task]) -> Option<Vec<String>>
     let app = InstanceId::of_task(&tasks.last()?.id)?.app;
     let history: VersionHistory =
         marathon.get(&format!("{}/versions?embed=changes", app_path(&app))).await.ok()?;
+    // In seconds since the epoch, like the timestamps of task statuses.
     let since = last_recreation(&history.changes)?.parse::<Version>().ok()?.millis() as f64 / 1000.0;
     let is_later = |task: &&&Task| task.statuses.iter().all(|status| status.timestamp >= Some(since));
     Some(tasks.iter().rev().filter(is_later).take(MAX_INSTANCES).map(|task| task.id.clone()).collect())
@@ -48,8 +49,8 @@ fn last_recreation(versions: &[VersionChanges]) -> Option<&str> {
     let is_scaling_change = |FieldChange { field, .. }: &FieldChange| {
         field == "instances" || field.contains(STOPPED_LABEL) || field.contains(INSTANCES_LABEL)
     };
-    let edit = versions
+    let recreation = versions
         .iter()
         .find(|version| version.replaces_instances && !version.changes.iter().all(is_scaling_change));
-    Some(edit.or(versions.last())?.version.as_str())
+    Some(recreation.or(versions.last())?.version.as_str())
 }

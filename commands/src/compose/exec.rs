@@ -54,6 +54,7 @@ pub(super) fn service_and_command(matches: &ArgMatches) -> (String, Vec<String>)
     (service, words.collect())
 }
 
+/// Attaches standard input unless `--interactive=false`. Uses a terminal if stdin and stdout are one, unless `-T`.
 pub(super) fn streams(matches: &ArgMatches) -> Streams {
     let is_interactive = matches.get_one::<bool>("interactive") != Some(&false);
     Streams {

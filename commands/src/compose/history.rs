@@ -23,6 +23,7 @@ pub(super) fn describe(command: Command) -> Command {
         .arg(format_argument())
 }
 
+/// The time of an apply in RFC 3339, in whole seconds.
 fn time(result: &StackResult) -> String {
     let since_epoch = jiff::SignedDuration::try_from_secs_f64(result.time).unwrap_or_default();
     jiff::Timestamp::from_second(since_epoch.as_secs()).unwrap_or_default().to_string()

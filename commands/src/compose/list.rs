@@ -29,6 +29,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 /// The name, status, last result and origin of each stack.
 async fn rows(clients: &Clients) -> anyhow::Result<Vec<[String; 4]>> {
+    // For each stack, the number of instances in each state. Jobs are counted under "jobs".
     let mut stacks = BTreeMap::<String, BTreeMap<&str, usize>>::new();
     let name_of = |object: &Value| object["labels"][LABEL].as_str().unwrap_or_default().to_owned();
     let mut rolled_back = Vec::new();

@@ -59,7 +59,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     let marathon = Connection::new(flags).marathon();
     with_master(flags, async |master| {
         logs.scope.check_origin(&master).await?;
-        // The limit of lines applies to each instance.
+        // `--tail` applies to each instance, so earlier instances are included only without it.
         if !logs.options.has_tail()
             && let Ok(marathon) = marathon
         {
@@ -88,6 +88,7 @@ struct Source<'a> {
 }
 
 impl StackLogs {
+    /// The selected services' tasks that have a container, each with a line prefix such as `web-1 | `.
     fn sources<'a>(&self, all_tasks: &'a [Task]) -> Vec<Source<'a>> {
         let services = self.scope.tasks(all_tasks);
         let width = services.keys().map(|name| name.len() + "-1 ".len()).max().unwrap_or_default();
@@ -111,6 +112,7 @@ impl StackLogs {
         sources
     }
 
+    /// Prints the `earlier` tasks, and then the current ones: their existing output, or continuously with `--follow`.
     pub async fn print(&self, master: &Master) -> anyhow::Result<()> {
         let tasks = master.tasks().await?;
         let sources = self.sources(&tasks);
@@ -140,7 +142,7 @@ impl StackLogs {
         Ok(())
     }
 
-    /// Prints the output of present and future tasks until there is a `result`.
+    /// Prints the output of present and future tasks until `result`, which is called at each poll, returns a value.
     pub async fn follow<T>(&self, master: &Master, result: impl AsyncFn() -> Option<T>) -> anyhow::Result<T> {
         let mut seen = BTreeMap::<String, watch::Sender<bool>>::new();
         let mut copies = JoinSet::new();

@@ -111,6 +111,7 @@ pub fn describe(command: Command) -> Command {
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let (name, verb_matches) = matches.subcommand().expect("clap asks for a subcommand");
     let mut options = options(matches)?;
+    // `config` is the only subcommand that isn't in `VERBS`.
     let Some(verb) = VERBS.iter().find(|verb| verb.name == name) else {
         add_args(&mut options, verb_matches);
         return config::run(verb_matches, &options);
@@ -118,7 +119,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     if matches!(verb_matches.try_get_one::<String>("stop_timeout"), Ok(Some(_))) {
         print::note("tepui: warning: --timeout has no effect; set the service's stop_grace_period");
     }
-    // Some verbs load the project twice.
+    // Standard input is read once here, because some verbs load the project twice.
     if options.files.iter().any(|path| path == Path::new("-")) {
         options.stdin = Some(compose::read(Path::new("-")).map_err(failed)?);
     }

@@ -75,6 +75,7 @@ pub(super) fn as_job(service: &Object) -> JobDefinition {
     job
 }
 
+/// Sets a Docker parameter of the job's container, replacing any with the same key.
 pub(super) fn set_parameter(job: &mut JobDefinition, key: &str, value: &str) {
     let parameters = job.container.edit().parameters.edit();
     parameters.retain(|parameter| parameter.key.as_str() != key);
@@ -96,7 +97,7 @@ pub(super) fn task(job: &JobDefinition, definition: &Definition) -> anyhow::Resu
         .items()
         .iter()
         .map(|parameter| (parameter.key.as_str(), parameter.value.as_str()));
-    // The service's names must lead to the service, not to this container.
+    // Network aliases are dropped: the service's names must resolve to the service, not to this container.
     let (options, parameters) =
         model::docker::split(pairs.filter(|(key, _)| !["network-alias", "tty"].contains(key)));
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -138,6 +139,7 @@ pub(super) fn task(job: &JobDefinition, definition: &Definition) -> anyhow::Resu
     })
 }
 
+/// Converts a job's container to Mesos' `ContainerInfo`: its volumes, networks and Docker `parameters`.
 fn container_info(
     container: &Container,
     parameters: Vec<wire::v1::Parameter>,

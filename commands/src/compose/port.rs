@@ -33,7 +33,7 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
     let scope = Scope::read(matches, options)?;
     let service = &scope.selected[0];
-    let target = *matches.get_one::<u16>("private_port").expect("clap asks for the port");
+    let container_port = *matches.get_one::<u16>("private_port").expect("clap asks for the port");
     let protocol = matches.get_one::<String>("protocol").expect("it has a default");
     let address = with_clients(flags, async |clients| {
         scope.check_origin(&clients.master).await?;
@@ -43,10 +43,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         let mut ports = apps
             .iter()
             .flat_map(|app| ports_of(app, app.tasks.iter().find(|instance| instance.id == task.id)));
-        let port =
-            ports.find(|port| port.target == target && port.protocol() == protocol).with_context(|| {
+        let port = ports
+            .find(|port| port.target == container_port && port.protocol() == protocol)
+            .with_context(|| {
                 format!(
-                    "{} doesn't publish {target}/{protocol}; `tepui compose ps` lists its ports",
+                    "{} doesn't publish {container_port}/{protocol}; `tepui compose ps` lists its ports",
                     visible(service)
                 )
             })?;

@@ -44,6 +44,7 @@ impl Scope {
         Scope { stack: stack_name(name), ..Scope::default() }
     }
 
+    /// Records the name of each service under both its app id and its job name.
     fn add<'a>(&mut self, services: impl IntoIterator<Item = &'a String>) {
         for name in services {
             self.names.extend(ids(&self.stack, name).map(|id| (id, name.clone())));
@@ -73,8 +74,9 @@ impl Scope {
             scope
                 .dependencies
                 .insert(name.clone(), node.map("depends_on").map(|(name, _)| name.to_owned()).collect());
-            let awaited =
-                node.map("depends_on").filter(|(_, how)| how.text("condition") == Some("service_healthy"));
+            let awaited = node
+                .map("depends_on")
+                .filter(|(_, dependency)| dependency.text("condition") == Some("service_healthy"));
             scope.awaited_health.insert(name.clone(), awaited.map(|(name, _)| name.to_owned()).collect());
         }
         Ok(scope)
@@ -85,7 +87,7 @@ impl Scope {
         Scope::select(all_values(matches, "service"), options)
     }
 
-    /// Compose: with `-p` and without `-f`, no file is read.
+    /// Loads the project and selects these services. As in Docker Compose, with `-p` and without `-f` no file is read.
     pub(super) fn select(selected: Vec<String>, options: &Options) -> Result<Scope, CommandError> {
         if options.files.is_empty()
             && let Some(name) = &options.name
@@ -111,19 +113,20 @@ impl Scope {
             Err(Error::Refused { status, .. }) if matches!(status.as_u16(), 401 | 403) => None,
             records => records?,
         };
-        if let Some(other) =
+        if let Some(other_origin) =
             records.iter().flatten().find_map(|record| origin::find_other(&record.origin, local_origin))
         {
             bail!(
                 "the stack {name} belongs to another project, {}; if you mean that one, use `tepui compose -p {name}` \
                  without -f",
-                visible(other)
+                visible(other_origin)
             );
         }
         Ok(())
     }
 
     /// The name of the service with this app id or job name.
+    /// For a service that isn't known, this is the id without the stack's prefix.
     pub(super) fn name_of(&self, id: &str) -> String {
         let prefixes = [format!("/{}/", self.stack), format!("{}-", self.stack.replace('/', "-"))];
         let derived = prefixes.iter().find_map(|prefix| id.strip_prefix(prefix)).unwrap_or(id);
@@ -132,17 +135,17 @@ impl Scope {
 
     /// The ids of the apps that an app depends on, directly or through other services.
     pub(super) fn dependencies_of(&self, app: &str) -> BTreeSet<String> {
-        let mut found = BTreeSet::new();
+        let mut app_ids = BTreeSet::new();
         let mut unvisited = vec![self.name_of(app)];
         while let Some(service) = unvisited.pop() {
             for name in self.dependencies.get(&service).into_iter().flatten() {
                 let [id, _] = ids(&self.stack, name);
-                if found.insert(id) {
+                if app_ids.insert(id) {
                     unvisited.push(name.clone());
                 }
             }
         }
-        found
+        app_ids
     }
 
     /// The ids of the apps that must be healthy before a service starts, according to the files.
@@ -153,6 +156,7 @@ impl Scope {
         })
     }
 
+    /// Whether the service is selected. An empty selection means all.
     pub(super) fn has(&self, service: &str) -> bool {
         self.selected.is_empty() || self.selected.iter().any(|name| name == service)
     }
@@ -168,6 +172,7 @@ impl Scope {
         services
     }
 
+    /// The name of the service that a task belongs to; `None` for a task outside of this stack.
     fn service_of(&self, task: &Task) -> Option<String> {
         let is_labeled = has_label(&task.labels, (LABEL, &self.stack));
         if let Some(job) = task.name.strip_prefix(JOB_PREFIX) {
@@ -196,6 +201,7 @@ pub(crate) struct LocalService {
     pub job: String,
 }
 
+/// Looks up a service of the project in the current directory. `None` if no project loads, or it has no such service.
 pub(crate) fn local_service(name: &str) -> Option<LocalService> {
     let options = Options { stdin: Some(Vec::new()), ..super::default_options().ok()? };
     if name.contains('/') {

@@ -47,6 +47,7 @@ pub(super) struct Row {
 }
 
 impl Row {
+    /// The row of a service that is still waiting for an instance. `id` is its app id or job name.
     fn new(scope: &Scope, id: &str, image: Option<&str>) -> Row {
         let service = scope.name_of(id);
         Row {
@@ -60,6 +61,7 @@ impl Row {
         }
     }
 
+    /// Marks the row as exited, with the code found in `message`. The code of a failure is at least 1.
     fn exited(self, message: &str, has_failed: bool) -> Row {
         let exit_code = parse_code(message).unwrap_or_default().max(has_failed.into());
         Row {
@@ -128,6 +130,7 @@ pub(super) fn app_rows(scope: &Scope, app: &WithJson<App>) -> Vec<Row> {
     rows
 }
 
+/// Fills in `base` from the job's latest run. It stays unchanged if the job is waiting or has never run.
 fn job_row(base: Row, history: &History) -> Row {
     if history.waiting.is_some() {
         return base;

@@ -36,6 +36,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     let load = |options: &Options| compose::load(options).map_err(invalid).map_err(failed);
     let mut project = load(options)?;
     let scope = Scope::of_project(&project, all_values(matches, "service"))?;
+    // A named service is in an inactive profile, so the project is loaded again with all profiles.
     if scope.selected.iter().any(|name| project.disabled.contains(name)) {
         project = load(&Options { profiles: vec!["*".to_owned()], ..options.clone() })?;
     }
@@ -102,7 +103,7 @@ async fn pull(
     let mut failures = 0;
     for (lookup, resolution) in lookups.iter().zip(resolve_all(&clients.master, &lookups).await) {
         let image = &lookup.image;
-        // A pull would retry for half a minute.
+        // Fails at once if the registry is down, since a pull would retry for half a minute.
         if resolution.is_outage && !resolution.is_timeout {
             print::note(visible(&format!("tepui: {image}: {}", resolution.message)));
             failures += 1;
@@ -124,15 +125,15 @@ async fn pull(
             if !is_quiet
                 && is_tag(image)
                 && resolution.message.is_empty()
-                && let Some(new) = resolution.image
+                && let Some(resolved) = resolution.image
             {
                 let has_new_layers = results.iter().any(|pull| pull.total_bytes > 0);
                 let note = if has_new_layers { "" } else { ", whose layers were present" };
-                let mut old = pinned_images.values().filter_map(|pinned| digest_for(image, pinned));
-                let line = if old.any(|digest| digest != new.digest) {
-                    format!("{image}: new image {}{note}; the next `up` deploys it", new.digest)
+                let mut old_digests = pinned_images.values().filter_map(|pinned| digest_for(image, pinned));
+                let line = if old_digests.any(|digest| digest != resolved.digest) {
+                    format!("{image}: new image {}{note}; the next `up` deploys it", resolved.digest)
                 } else {
-                    format!("{image}: up to date, {}", new.digest)
+                    format!("{image}: up to date, {}", resolved.digest)
                 };
                 print::line(&visible(&line))?;
             }

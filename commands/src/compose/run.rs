@@ -58,10 +58,10 @@ fn read_entrypoint(matches: &ArgMatches) -> Result<Option<Vec<String>>, CommandE
     matches.get_one::<String>("entrypoint").map(split).transpose().map_err(|why| usage(why.to_string()))
 }
 
-/// Replaces the command, which is the last `length` arguments. Compose: another entrypoint also drops the command.
+/// Replaces the service's command, the last `old_command_len` arguments. Compose: another entrypoint also drops it.
 fn set_command(
     job: &mut JobDefinition,
-    length: usize,
+    old_command_len: usize,
     entrypoint: Option<Vec<String>>,
     command: Vec<String>,
 ) {
@@ -70,7 +70,7 @@ fn set_command(
         job.arguments = words.into_iter().skip(1).chain(command).collect();
     } else if !command.is_empty() {
         let arguments = job.arguments.edit();
-        arguments.truncate(arguments.len().saturating_sub(length));
+        arguments.truncate(arguments.len().saturating_sub(old_command_len));
         arguments.extend(command);
     }
 }
@@ -89,7 +89,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     let mut job = one_off::as_job(&object);
     set_command(&mut job, node.list("command").len(), entrypoint, command);
     if node.get("hostname").is_none() {
-        // The default is the service's name, which must lead to the service.
+        // The default host name is the service's name, which must resolve to the service, not to this container.
         job.container.edit().parameters.edit().retain(|parameter| parameter.key.as_str() != "hostname");
     }
     for key in ["user", "workdir"] {

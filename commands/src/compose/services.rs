@@ -88,9 +88,10 @@ impl Services {
 
     /// The selected apps that must be healthy before this one starts.
     fn awaited_health(&self, scope: &Scope, app: &WithJson<App>) -> BTreeSet<String> {
+        // Dependencies in this comma-separated label only have to be started, not healthy.
         let started = app.labels.get(STARTED_LABEL).and_then(Value::as_str).unwrap_or_default();
         let mut awaited = BTreeSet::new();
-        // The typed app also has the indirect dependencies from the files.
+        // Reads the JSON, because the typed app also has the indirect dependencies from the files.
         for id in app.json["dependencies"].as_array().into_iter().flatten().filter_map(Value::as_str) {
             if !started.split(',').any(|other| other == id) {
                 awaited.insert(id.to_owned());
@@ -123,6 +124,7 @@ fn tiers(apps: &[WithJson<App>]) -> Vec<Vec<&WithJson<App>>> {
     tiers
 }
 
+/// Sends a partial update of an app or a pod, overriding any deployment in progress.
 pub(super) async fn put(marathon: &Marathon, app: &App, change: &Value) -> anyhow::Result<Accepted> {
     let id = PathId::new(&app.id);
     let (path, body) = match app.pod {
@@ -171,7 +173,8 @@ pub(super) async fn change(
     lease.guard(Box::pin(work)).await
 }
 
-/// Gives the services that don't run their edited files. Returns the changes for the others, by their ids.
+/// Stores the edited mounted files, and updates jobs and apps without instances at once.
+/// Returns the changes for the other apps, by app id.
 async fn send_files(
     clients: &Clients,
     scope: &Scope,
@@ -201,8 +204,9 @@ async fn check_access(clients: &Clients, stack: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Kills the runs of jobs, then stops the apps in reverse dependency order, waiting for each tier.
 async fn stop(clients: &Clients, scope: &Scope, services: &Services) -> anyhow::Result<()> {
-    // Docker Compose accepts this too.
+    // Having nothing to stop is not an error, as in Docker Compose.
     if services.names(scope).is_empty() {
         print::note(format_args!("{}: nothing to stop", scope.stack));
     }
@@ -210,15 +214,15 @@ async fn stop(clients: &Clients, scope: &Scope, services: &Services) -> anyhow::
         clients.chronos.send(Method::DELETE, &format!("/task/kill/{}", escape(job_name(job))), None).await?;
     }
     for tier in tiers(&services.apps).into_iter().rev() {
-        let mut sent = Vec::new();
+        let mut stopping = Vec::new();
         for app in tier {
             if let Some(change) = stop_change(app) {
                 put(&clients.marathon, app, &change).await?;
-                sent.push(app.id.as_str());
+                stopping.push(app.id.as_str());
             }
         }
-        watch::stopped(&clients.marathon, &scope.stack, sent.clone()).await?;
-        for id in sent {
+        watch::stopped(&clients.marathon, &scope.stack, stopping.clone()).await?;
+        for id in stopping {
             print::note(format_args!("{}: stopped", visible(id)));
         }
     }
@@ -258,6 +262,7 @@ fn launch_of(scope: &Scope, app: &App, edited: Option<&BTreeMap<String, Value>>)
     {
         return Some(Launch::Change(change));
     }
+    // An app that could be stopped is not scaled to 0.
     if stop_change(app).is_some() {
         let needs_restart = app.instances > 0 && (restarts || app.tasks.is_empty());
         return needs_restart.then_some(Launch::Restart);
@@ -283,9 +288,9 @@ async fn launch_in_order(
     let mut versions: BTreeMap<String, String> = BTreeMap::new();
     let target = |id: &str, version: Option<String>| {
         let app = services.apps.iter().find(|app| app.id == id);
-        let is_early =
+        let has_dependencies =
             app.is_some_and(|app| services.apps.iter().any(|other| app.dependencies.contains(&other.id)));
-        (id.to_owned(), Target::new(version, is_early))
+        (id.to_owned(), Target::new(version, has_dependencies))
     };
     let mut errors = Vec::new();
     while let Some(step) = order.next_step() {

@@ -29,6 +29,8 @@ impl<'a> StartOrder<'a> {
         self.waiting.push(Waiting { app, awaited });
     }
 
+    /// Starts all apps that are ready, or else awaits the health of a started app that the first waiting one needs.
+    /// `None` once no app is waiting.
     pub fn next_step(&mut self) -> Option<Step<'a>> {
         let unstarted: BTreeSet<String> = self.waiting.iter().map(|entry| entry.app.id.clone()).collect();
         let is_ready = |entry: &mut Waiting<'a>| {
@@ -40,7 +42,7 @@ impl<'a> StartOrder<'a> {
         }
         match self.waiting.first()?.awaited.difference(&unstarted).next() {
             Some(id) => Some(Step::AwaitHealth(id.clone())),
-            // The files and the deployed apps together can form a cycle.
+            // The files and the deployed apps together can form a dependency cycle. Starting the first app breaks it.
             None => Some(Step::Start(vec![self.waiting.remove(0).app])),
         }
     }
@@ -53,6 +55,7 @@ impl<'a> StartOrder<'a> {
 
     /// Gives up the apps that need this one's health, and their dependents. Returns them.
     pub fn on_unhealthy(&mut self, id: &str) -> Vec<&'a App> {
+        // One pass also finds indirect dependents, because each app was added after its dependencies.
         let mut given_up: Vec<&App> = Vec::new();
         self.waiting.retain(|entry| {
             let is_blocked = entry.awaited.contains(id)

@@ -58,6 +58,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     })
 }
 
+/// Runs the built-in process lister in the task's container, and parses its tab-separated lines.
 async fn list(master: &Master, task: &str) -> anyhow::Result<TextTable> {
     let output = read_builtin(&find_running(master, task).await?, PROGRAM, MAX_LIST_BYTES).await?;
     let mut table = TextTable::new(&COLUMNS);

@@ -106,6 +106,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         has_prefix: !matches.get_flag("no_log_prefix"),
         ..StackLogs::default()
     };
+    // The services whose exit stops all the others.
     let decisive = match matches.get_one::<String>("exit_code_from") {
         Some(service) => Some(Scope::select(vec![service.clone()], options)?),
         None => matches.get_flag("abort_on_container_exit").then(|| logs.scope.clone()),
@@ -117,7 +118,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     with_clients(flags, async |clients| attach(clients, &logs, decisive.as_ref()).await.map(ExitCode::from))
 }
 
-/// Follows the output until all services have exited, or one of the `decisive` ones. Returns the exit code.
+/// Follows the output until all services have exited, one in `decisive` has, or a signal arrives. Returns the exit code.
+/// In the last two cases it stops the services first, except after a hangup without `decisive`.
 async fn attach(clients: &Clients, logs: &StackLogs, decisive: Option<&Scope>) -> anyhow::Result<u8> {
     let mut signals = Signals::new()?;
     print::note("tepui: attached; Ctrl-C stops the services, Ctrl-\\ leaves them running");

@@ -52,11 +52,12 @@ pub async fn attach(
     let Streams { input, is_terminal } = streams;
     let mut signals = Signals::new()?;
     // For a terminal without input the sender is kept, so that the input doesn't end.
-    let (sender, empty) = mpsc::channel(1);
-    let (mut typed, _sender) = match input {
+    let (sender, no_input) = mpsc::channel(1);
+    let (mut stdin_parts, _sender) = match input {
         Input::Typed { detaches } => (read_stdin(detaches), None),
-        Input::Nothing | Input::Others => (empty, is_terminal.then_some(sender)),
+        Input::Nothing | Input::Others => (no_input, is_terminal.then_some(sender)),
     };
+    // The guard keeps the local terminal in raw mode until this function returns.
     let _raw = (is_terminal && matches!(input, Input::Typed { .. })).then(RawMode::enter);
     let printing = async {
         while let Some(part) = output.next().await? {
@@ -67,7 +68,7 @@ pub async fn attach(
     let feeding = async {
         match input {
             Input::Others => Ok(InputOutcome::Done),
-            _ => client.send_input(id, &mut typed, is_terminal).await,
+            _ => client.send_input(id, &mut stdin_parts, is_terminal).await,
         }
     };
     tokio::pin!(printing, feeding);

@@ -13,20 +13,21 @@ pub struct DetachKeys {
 impl DetachKeys {
     /// Returns the input to forward, and whether both keys followed it.
     pub fn pass(&mut self, typed: &[u8]) -> (Vec<u8>, bool) {
-        let mut passed = Vec::with_capacity(typed.len() + 1);
+        let mut forwarded = Vec::with_capacity(typed.len() + 1);
         for &key in typed {
-            let is_begun = std::mem::replace(&mut self.is_begun, key == CTRL_P);
-            if is_begun && key == CTRL_Q {
-                return (passed, true);
+            let follows_ctrl_p = std::mem::replace(&mut self.is_begun, key == CTRL_P);
+            if follows_ctrl_p && key == CTRL_Q {
+                return (forwarded, true);
             }
-            if is_begun {
-                passed.push(CTRL_P);
+            // The Ctrl-P that was held back is ordinary input after all.
+            if follows_ctrl_p {
+                forwarded.push(CTRL_P);
             }
             if key != CTRL_P {
-                passed.push(key);
+                forwarded.push(key);
             }
         }
-        (passed, false)
+        (forwarded, false)
     }
 }
 

@@ -41,6 +41,7 @@ impl ContainerClient {
         Ok(Forward { to_server, from_server })
     }
 
+    /// Passes a 200 response through, and turns any other into an error with the agent's message.
     async fn accepted(&self, response: StreamingResponse) -> anyhow::Result<StreamingResponse> {
         if response.status == StatusCode::OK {
             return Ok(response);
@@ -77,6 +78,7 @@ impl Forward {
             }
             // The end of the request closes this direction. The server's data may still be on its way.
             drop(to_server);
+            // Never finishes, so that the `select!` below keeps downloading.
             std::future::pending::<()>().await;
         };
         let download = async {

@@ -46,7 +46,7 @@ pub enum InputOutcome {
 
 /// Reads standard input on a thread of its own, which is never joined. With `detaches`, it looks for Ctrl-P Ctrl-Q.
 pub fn read_stdin(detaches: bool) -> mpsc::Receiver<StdinPart> {
-    let (sender, typed) = mpsc::channel(2);
+    let (sender, receiver) = mpsc::channel(2);
     std::thread::spawn(move || {
         let (mut buffer, mut keys) = (vec![0; BUFFER_SIZE], detaches.then(DetachKeys::default));
         loop {
@@ -70,7 +70,7 @@ pub fn read_stdin(detaches: bool) -> mpsc::Receiver<StdinPart> {
             }
         }
     });
-    typed
+    receiver
 }
 
 impl ContainerClient {
@@ -79,7 +79,7 @@ impl ContainerClient {
     pub async fn send_input(
         &self,
         id: &ContainerId,
-        typed: &mut mpsc::Receiver<StdinPart>,
+        stdin_parts: &mut mpsc::Receiver<StdinPart>,
         is_terminal: bool,
     ) -> anyhow::Result<InputOutcome> {
         let (records, body) = mpsc::channel(2);
@@ -106,7 +106,7 @@ impl ContainerClient {
         tokio::pin!(answer);
         let written = tokio::select! {
             answered = &mut answer => return answered.map(|()| InputOutcome::Done),
-            written = write(Records(records), id, typed, is_terminal) => written?,
+            written = write(Records(records), id, stdin_parts, is_terminal) => written?,
         };
         if written == InputOutcome::Done {
             answer.await?;
@@ -129,17 +129,20 @@ impl Records {
         self.0.send(media::encode_record(ContentType::Protobuf, &call)).await.is_ok()
     }
 
+    /// Sends a `ProcessIO` message. Returns false if the connection is closed.
     async fn message(&self, message: ProcessIo) -> bool {
         let kind = Some(attach_container_input::Type::ProcessIo.into());
         self.send(AttachContainerInput { r#type: kind, container_id: None, process_io: Some(message) }).await
     }
 
+    /// Sends standard input; empty `bytes` mean EOF. Returns false if the connection is closed.
     async fn data(&self, bytes: Bytes) -> bool {
         let data = Data { r#type: Some(data::Type::Stdin.into()), data: Some(bytes) };
         let kind = Some(process_io::Type::Data.into());
         self.message(ProcessIo { r#type: kind, data: Some(data), control: None }).await
     }
 
+    /// Sends a control message. Returns false if the connection is closed.
     async fn control(&self, kind: control::Type, control: Control) -> bool {
         let control = Control { r#type: Some(kind.into()), ..control };
         let kind = Some(process_io::Type::Control.into());
@@ -147,12 +150,14 @@ impl Records {
     }
 
     /// Sends the size of our terminal, if there is one.
+    /// Returns false if the connection is closed.
     async fn size(&self) -> bool {
         let Some(size) = terminal::size() else { return true };
         let tty_info = Some(TtyInfo { window_size: Some(size) });
         self.control(control::Type::TtyInfo, Control { tty_info, ..Control::default() }).await
     }
 
+    /// Sends a heartbeat that announces its interval. Returns false if the connection is closed.
     async fn heartbeat(&self) -> bool {
         let nanoseconds = i64::try_from(HEARTBEAT.as_nanos()).unwrap_or(i64::MAX);
         let heartbeat = Some(control::Heartbeat { interval: Some(DurationInfo { nanoseconds }) });
@@ -164,7 +169,7 @@ impl Records {
 async fn write(
     records: Records,
     id: &ContainerId,
-    typed: &mut mpsc::Receiver<StdinPart>,
+    stdin_parts: &mut mpsc::Receiver<StdinPart>,
     is_terminal: bool,
 ) -> anyhow::Result<InputOutcome> {
     let mut resized = signal(SignalKind::window_change())?;
@@ -177,7 +182,7 @@ async fn write(
     }
     while is_connected {
         is_connected = tokio::select! {
-            next = typed.recv(), if is_stdin_open => match next {
+            next = stdin_parts.recv(), if is_stdin_open => match next {
                 Some(StdinPart::Bytes(bytes)) => records.data(bytes).await,
                 Some(StdinPart::Detach) => return Ok(InputOutcome::Detached),
                 Some(StdinPart::Failed(error)) => return Err(error).context("cannot read the standard input"),

@@ -94,6 +94,7 @@ impl ContainerClient {
         Ok(())
     }
 
+    /// Launches a nested container session and returns its output.
     /// Mesos has no fields for the `parameters`. tepui's agents accept them as options of `docker exec`.
     async fn launch_with(
         &self,
@@ -127,14 +128,14 @@ impl ContainerClient {
     pub async fn attach_output(
         &self,
         id: &ContainerId,
-        from: Option<[u64; 2]>,
+        offsets: Option<[u64; 2]>,
     ) -> anyhow::Result<OutputReader> {
         let call = Call {
             r#type: Some(call::Type::AttachContainerOutput.into()),
             attach_container_output: Some(call::AttachContainerOutput { container_id: id.clone() }),
             ..Call::default()
         };
-        let path = match from {
+        let path = match offsets {
             Some([stdout, stderr]) => format!("/api/v1?stdout={stdout}&stderr={stderr}"),
             None => "/api/v1".to_owned(),
         };

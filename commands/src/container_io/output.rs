@@ -62,6 +62,7 @@ impl OutputReader {
             let piece = piece.with_context(|| format!("agent {} stopped responding", self.agent))?;
             // A server that aborts a stream can't give its reason, and the transport's error explains nothing.
             let piece = piece.inspect_err(|error| tracing::debug!(?error, "the output stream broke")).ok();
+            // At the end of the stream, an incomplete record is an error.
             let Some(piece) = piece.ok_or(super::ConnectionLost)? else {
                 let records = std::mem::replace(&mut self.records, Decoder::new(MAX_RECORD));
                 return records.finish().map(|()| None).with_context(|| format!("agent {}", self.agent));
@@ -79,6 +80,7 @@ impl OutputReader {
         let data = message.data?;
         let is_error = data.r#type() == data::Type::Stderr;
         let data = data.data.unwrap_or_default();
+        // Index 0 is standard output, index 1 standard error.
         if let Some(offsets) = &mut self.offsets {
             offsets[usize::from(is_error)] += data.len() as u64;
         }
@@ -86,6 +88,7 @@ impl OutputReader {
     }
 }
 
+/// Parses the offsets header: those of `stdout` and `stderr`, separated by a space.
 fn offsets(text: &str) -> Option<[u64; 2]> {
     let (stdout, stderr) = text.split_once(' ')?;
     Some([stdout.parse().ok()?, stderr.parse().ok()?])

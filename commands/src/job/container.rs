@@ -19,6 +19,7 @@ pub fn apply(job: &mut JobDefinition, networks: Option<&str>, mounts: &[Mount]) 
     networks.map_or(Ok(()), |networks| join(container, networks))
 }
 
+/// Sets the container's network mode and network names from the value of `--network`.
 fn join(container: &mut Container, text: &str) -> Result<(), BadFlag> {
     let names: Vec<&str> = text.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
     // Chronos: `network` counts only for the type DOCKER.

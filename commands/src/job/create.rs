@@ -83,7 +83,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let mut chronos = Connection::new(flags).chronos()?;
     let create_flags: CreateFlags = flags.typed();
     let as_json = flags.json()?;
-    let is_dry = create_flags.dry_run.get()?;
+    let is_dry_run = create_flags.dry_run.get()?;
     let (mut jobs, is_list) = match read(flags, matches)? {
         Value::Array(jobs) => (jobs, true),
         job => (vec![job], false),
@@ -95,7 +95,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let mut created = Vec::new();
     let mut refused = Vec::new();
     let work = async {
-        if is_dry {
+        if is_dry_run {
             return Box::pin(import_jobs::dry_run(&chronos, jobs, adds_defaults, as_json)).await;
         }
         if is_list {
@@ -117,19 +117,20 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         anyhow::ensure!(refused.is_empty(), "{} of {} jobs were refused", refused.len(), jobs.len());
         Ok(())
     };
-    let done = block_on(async { work.await.map_err(failed) });
-    if as_json && !is_dry {
+    // A failure is returned only after the JSON is printed, which lists the jobs that were created before it.
+    let outcome = block_on(async { work.await.map_err(failed) });
+    if as_json && !is_dry_run {
         let mut result = json!({ "jobs": created });
         if !refused.is_empty() {
             result["refused"] = refused.into();
         }
         print::json(&result).map_err(failed)?;
     }
-    done?;
+    outcome?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints when the job will run, or returns its history if the output is JSON.
+/// Creates or replaces a job. Prints when it will run, or with `as_json` returns its history instead.
 async fn create(chronos: &Chronos, job: &Value, as_json: bool) -> anyhow::Result<Option<Value>> {
     let Job { name, parents, .. } = view(job);
     let is_dependent = !parents.is_empty();
@@ -154,7 +155,7 @@ async fn create(chronos: &Chronos, job: &Value, as_json: bool) -> anyhow::Result
 
 /// Says what a POST of `job` to `path` changes in the existing job of its name; `None` if there is none.
 async fn describe_replacement(chronos: &Chronos, name: &str, path: &str, job: &Value) -> Option<String> {
-    // Only tepui's Chronos has this route. Another one would ignore `dryRun`.
+    // The history shows that the job exists and that this is tepui's Chronos. Another one would ignore `dryRun`.
     chronos.history(&JobName::new(name).ok()?).await.ok()?;
     let dry_run = chronos.send(Method::POST, &format!("{path}?dryRun=true"), Some(job)).await;
     let changes = dry_run.ok().and_then(|response| parse::<Diff>(&response.body).ok()?.changes);

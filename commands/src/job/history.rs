@@ -55,19 +55,19 @@ fn table(history: &History) -> TextTable {
 
 /// The result of a run with its reason, such as `missed: no agent had room for it`.
 pub(super) fn outcome(run: &JobRun) -> String {
-    let mut words = run.outcome.clone();
+    let mut text = run.outcome.clone();
     if run.runs > 1 {
-        words.push_str(&format!(" {} runs", run.runs));
+        text.push_str(&format!(" {} runs", run.runs));
     }
     if run.attempts > 1 {
-        words.push_str(&format!(" after {} tries", run.attempts));
+        text.push_str(&format!(" after {} tries", run.attempts));
     }
     let has_failed = !["succeeded", "running"].contains(&run.outcome.as_str());
     let why = [&run.reason, &run.message].into_iter().find(|why| !why.is_empty());
     if has_failed && let Some(why) = why {
-        words.push_str(&format!(": {why}"));
+        text.push_str(&format!(": {why}"));
     }
-    words
+    text
 }
 
 #[cfg(test)]

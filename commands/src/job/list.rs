@@ -30,9 +30,9 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     })
 }
 
-fn table(answer: &JobList) -> TextTable {
+fn table(list: &JobList) -> TextTable {
     let mut table = TextTable::new(&["JOB", "STATE", "LAST RUN", "NEXT RUN", "RUNS"]);
-    for job in &answer.jobs {
+    for job in &list.jobs {
         let or_none = |text: &str| if text.is_empty() { "-" } else { text }.to_owned();
         table.row([
             job.name.clone(),

@@ -37,17 +37,17 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (chronos, job) = (Connection::new(flags).chronos()?, job_of(matches)?);
     let (master, options) = (Connection::new(flags).optional_masters()?, LogOptions::read(flags)?);
     let follows = options.follows;
-    let wanted = logs_flags.task.text().map(str::trim);
+    let task_id = logs_flags.task.text().map(str::trim);
     run_async(async {
         let history = match chronos.history(&job).await {
             Ok(history) => history,
             Err(refusal) => {
                 let service = OneShotService::find(flags, &job, refusal).await?;
-                return Box::pin(service.print_logs(master, options, wanted)).await;
+                return Box::pin(service.print_logs(master, options, task_id)).await;
             }
         };
-        let Some((location, is_running)) = find(&history, wanted) else {
-            match wanted {
+        let Some((location, is_running)) = find(&history, task_id) else {
+            match task_id {
                 Some(task) => {
                     bail!("{job} had no task '{task}'; `tepui job history {job}` lists the last ones")
                 }
@@ -68,11 +68,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     })
 }
 
-/// The task `wanted`, or else the last one, and whether it runs.
-fn find(history: &History, wanted: Option<&str>) -> Option<(TaskLocation, bool)> {
+/// The task with the id `task_id`, or without an id the latest one, and whether it runs.
+fn find(history: &History, task_id: Option<&str>) -> Option<(TaskLocation, bool)> {
     let mut tasks =
         history.runs.iter().filter_map(|run| Some((run.task.as_ref()?, run.outcome == "running")));
-    let (task, is_running) = tasks.find(|(task, _)| wanted.is_none_or(|wanted| task.id == wanted))?;
+    let (task, is_running) = tasks.find(|(task, _)| task_id.is_none_or(|task_id| task.id == task_id))?;
     let JobTask { id, agent, host } = task.clone();
     // Mesos: a command task's executor has the task's id.
     Some((TaskLocation { executor: id.clone(), task: id, agent, host }, is_running))

@@ -85,6 +85,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     })
 }
 
+/// `tepui job run` for a one-shot Compose service, which is an app instead of a job. `limit` is the time to wait.
 async fn run_service(
     service: &OneShotService,
     job: &JobName,
@@ -144,8 +145,12 @@ fn last_requested(history: &History) -> String {
     requested(history).map(|run| run.due.as_str()).max().unwrap_or_default().to_owned()
 }
 
-/// Waits until the run that was requested after `before` has finished.
-async fn wait_for_end(chronos: &Chronos, job: &JobName, before: &str) -> anyhow::Result<WithJson<JobRun>> {
+/// Waits for the first requested run that is due after `previous_due`, printing each change of its state.
+async fn wait_for_end(
+    chronos: &Chronos,
+    job: &JobName,
+    previous_due: &str,
+) -> anyhow::Result<WithJson<JobRun>> {
     let mut last_state = String::new();
     let mut note_change = |state: String| {
         if state != last_state {
@@ -153,8 +158,8 @@ async fn wait_for_end(chronos: &Chronos, job: &JobName, before: &str) -> anyhow:
             last_state = state;
         }
     };
-    let find = |history: &History| {
-        let Some(run) = requested(history).rfind(|run| run.due.as_str() > before) else {
+    let find_finished = |history: &History| {
+        let Some(run) = requested(history).rfind(|run| run.due.as_str() > previous_due) else {
             note_change(wait_reason(history).unwrap_or_else(|| "is queued".to_owned()));
             return None;
         };
@@ -171,7 +176,7 @@ async fn wait_for_end(chronos: &Chronos, job: &JobName, before: &str) -> anyhow:
             _ => Some(run.clone()),
         }
     };
-    Ok(chronos.follow(job, find).await?)
+    Ok(chronos.follow(job, find_finished).await?)
 }
 
 #[cfg(test)]

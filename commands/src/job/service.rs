@@ -26,6 +26,7 @@ pub(super) struct OneShotService {
     id: PathId,
 }
 
+/// Whether the app is a Compose service with `restart: "no"` whose job name, `STACK-SERVICE`, is `job`.
 fn has_job_name(app: &App, job: &JobName) -> bool {
     let label = |key: &str| app.labels.get(key).and_then(Value::as_str);
     let (Some(stack), Some("no")) = (label(LABEL), label(RESTART_LABEL)) else { return false };
@@ -62,12 +63,12 @@ impl OneShotService {
         }
     }
 
-    /// Prints the output of the task `wanted`, or else of the last one.
+    /// Prints the output of the task with the id `task_id`, or without an id of the last one.
     pub async fn print_logs(
         &self,
         masters: Option<Masters>,
         options: LogOptions,
-        wanted: Option<&str>,
+        task_id: Option<&str>,
     ) -> anyhow::Result<()> {
         let id = &self.id;
         let master = self.marathon.registration(masters).await?.master;
@@ -75,14 +76,13 @@ impl OneShotService {
         let mut service_tasks = tasks
             .iter()
             .filter(|task| InstanceId::of_task(&task.id).is_some_and(|instance| instance.app == *id));
-        let task =
-            service_tasks.rfind(|task| wanted.is_none_or(|wanted| task.id == wanted)).with_context(|| {
-                match wanted {
-                    Some(task) => {
-                        format!("{id} had no task '{}'; `tepui ps -a` lists the last ones", visible(task))
-                    }
-                    None => format!("{id} has not started yet; `tepui app explain {id}` says why"),
+        let task = service_tasks
+            .rfind(|task| task_id.is_none_or(|task_id| task.id == task_id))
+            .with_context(|| match task_id {
+                Some(task) => {
+                    format!("{id} had no task '{}'; `tepui ps -a` lists the last ones", visible(task))
                 }
+                None => format!("{id} has not started yet; `tepui app explain {id}` says why"),
             })?;
         crate::task::logs::print(&master, options, &task.id).await
     }
@@ -91,6 +91,7 @@ impl OneShotService {
     /// the new one follows it if the caller `waits`.
     pub async fn start(&self, waits: bool) -> anyhow::Result<String> {
         let id = &self.id;
+        // Fetches the app as it is now, tolerating an outage of Marathon.
         let mut app = self.wait_until(&|_| true).await?;
         if !has_finished(&app) {
             ensure!(waits, "{id} has not finished; leave out --no-wait to run it again afterwards");

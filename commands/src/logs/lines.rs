@@ -32,7 +32,7 @@ impl LabelledLines {
         complete
     }
 
-    /// The last line, if it has no line end.
+    /// Returns the buffered incomplete line, with its label and a newline; empty if there is none.
     pub fn finish(&mut self, label: &str) -> Vec<u8> {
         let mut line = std::mem::take(&mut self.rest);
         if !line.is_empty() {
@@ -41,6 +41,7 @@ impl LabelledLines {
         self.labelled(label, &line)
     }
 
+    /// Drops the lines that don't match the pattern, and puts `label` before each of the others.
     fn labelled(&self, label: &str, lines: &[u8]) -> Vec<u8> {
         let lines = lines.split_inclusive(|byte| *byte == b'\n');
         let lines = lines.filter(|line| self.pattern.as_ref().is_none_or(|pattern| pattern.matches(line)));

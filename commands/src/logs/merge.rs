@@ -95,6 +95,7 @@ impl Merge {
         }
     }
 
+    /// Removes up to `limit` bytes from the front of a file's buffer, and returns them as a part written at `millis`.
     fn take(&mut self, file: usize, limit: u64, millis: Option<i64>) -> Part {
         let buffer = &mut self.files[file];
         let length = usize::try_from(limit).unwrap_or(usize::MAX).min(buffer.data.len());

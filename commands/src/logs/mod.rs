@@ -134,6 +134,7 @@ impl LogOptions {
     ) -> anyhow::Result<()> {
         let has_ended = *ended.borrow();
         let printer = LogPrinter::start(self, sandbox, label, has_ended).await?;
+        // With a pattern, `start` has already printed the existing matches.
         if self.pattern.is_some() && !self.follows {
             return Ok(());
         }
@@ -141,7 +142,8 @@ impl LogOptions {
     }
 }
 
-/// Prints an error of one of several tasks, such as a lost agent, and goes on with the others.
+/// Prints the error of one of several tasks, such as a lost agent, and returns `Ok` so that the others go on.
+/// Only a closed pipe and lost access remain errors.
 pub fn report(copied: anyhow::Result<()>) -> anyhow::Result<()> {
     match copied {
         Err(error) if !print::is_closed_pipe(&error) && !error.is::<AccessLost>() => {
@@ -160,8 +162,8 @@ pub fn label(task: &str) -> String {
         return format!("{random} {} | ", print::visible(container));
     }
     // Marathon 1.8: `shop_web.instance-<uuid>._app.1`.
-    let newer = task.split_once(".instance-").map(|(_, random)| random.to_owned());
-    let random = newer.or_else(|| Some(InstanceId::of_task(task)?.uuid.to_string()));
+    let after_marker = task.split_once(".instance-").map(|(_, random)| random.to_owned());
+    let random = after_marker.or_else(|| Some(InstanceId::of_task(task)?.uuid.to_string()));
     let label = random.map_or_else(|| task.to_owned(), |random| random.chars().take(8).collect());
     format!("{} | ", print::visible(&label))
 }

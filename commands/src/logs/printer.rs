@@ -120,6 +120,7 @@ impl LogPrinter {
         self.read_times_of_offsets(options, sizes, times_size).await?;
         // Without times it is unknown which file has the newest lines, so the last ones of both are shown.
         if !self.merge.marks.is_empty() {
+            // Each file contributes up to `tail` lines, so the oldest of the merged lines are dropped.
             self.writer.skip = lines.saturating_sub(tail);
         }
         Ok(())
@@ -171,7 +172,7 @@ impl LogPrinter {
         self.writer.flush().await
     }
 
-    /// Reads the times backwards from the end, until `is_enough`.
+    /// Loads the marks by reading the times file backwards from `size`, until `is_enough` accepts them or the file begins.
     async fn read_times_back(
         &mut self,
         size: u64,
@@ -188,12 +189,12 @@ impl LogPrinter {
             part.extend(text);
             text = part;
             // The text before the first line end may be a partial line.
-            let first = if begin == 0 {
+            let first_line_start = if begin == 0 {
                 0
             } else {
                 text.iter().position(|byte| *byte == b'\n').map_or(text.len(), |at| at + 1)
             };
-            marks = parse(&text[first..]);
+            marks = parse(&text[first_line_start..]);
         }
         self.times = Some(TimesReader { offset: size, rest: Vec::new() });
         self.merge.marks = marks.into();
@@ -259,13 +260,13 @@ async fn last_lines(
         begin = end.saturating_sub(CHUNK).max(range.start);
         let data = read_range(sandbox, file, begin..end).await?;
         let first_kept = end - data.len() as u64;
-        for (at, _) in data.iter().enumerate().rev().filter(|(_, byte)| **byte == b'\n') {
-            let after = first_kept + at as u64 + 1;
+        for (index, _) in data.iter().enumerate().rev().filter(|(_, byte)| **byte == b'\n') {
+            let line_start = first_kept + index as u64 + 1;
             // The line end at the end of the file begins no further line.
-            if after < range.end {
+            if line_start < range.end {
                 lines += 1;
                 if lines == limit {
-                    return Ok((after, lines));
+                    return Ok((line_start, lines));
                 }
             }
         }
@@ -280,6 +281,7 @@ async fn last_lines(
 impl OutputCopy for LogPrinter {
     const REPORTS_LOST_ACCESS: bool = true;
 
+    /// Refills the empty buffers, and reads the marks for the new data. Returns whether there is more to print or to read.
     async fn read(&mut self) -> anyhow::Result<bool> {
         let first = self.merge.begin();
         let (mut has_new_data, mut needs_times) = (false, false);
@@ -366,6 +368,7 @@ impl Writer {
         }
     }
 
+    /// Buffers a part of the output. Unless it is copied verbatim, only complete lines pass, each with its prefix.
     async fn add(&mut self, part: Part) -> anyhow::Result<()> {
         let Part { file, millis, data } = part;
         let data = self.without_skipped(file, data);
@@ -388,10 +391,11 @@ impl Writer {
         format!("{}{time}", self.label.as_deref().unwrap_or_default())
     }
 
-    /// Removes the skipped lines.
+    /// Drops leading lines of `data` while lines remain to be skipped. A skipped line may continue in the next call.
     fn without_skipped(&mut self, file: usize, mut data: Vec<u8>) -> Vec<u8> {
         let mut begin = 0;
         while begin < data.len() && (self.skips[file] || self.skip > 0) {
+            // A line is counted once, when it begins.
             if !std::mem::replace(&mut self.skips[file], true) {
                 self.skip -= 1;
             }
@@ -402,6 +406,7 @@ impl Writer {
         data.split_off(begin)
     }
 
+    /// Buffers data for the stream that `file` goes to. Flushes first if the buffer is for the other stream.
     async fn put(&mut self, file: usize, data: Vec<u8>) -> anyhow::Result<()> {
         let is_error = self.splits && file == 1;
         if self.pending.1 != is_error {

@@ -42,6 +42,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let inventory = Inventory::fetch(&clusters.old, &ids).await?;
         let selection = inventory.select(&ids)?;
         clusters.require_distinct(&selection).await?;
+        // All apps are checked before anything is moved. They return in the reverse order of the move.
         let mut moved = Vec::new();
         for id in selection.apps.iter().rev() {
             let pair = clusters.app(id, &inventory.marathon.workloads[id].definition)?;

@@ -53,7 +53,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let mut rows: Vec<Row> = verdicts.iter().map(row).collect();
         if ids.is_empty() {
             let unread = inventory.marathon.refused.into_iter();
-            rows.extend(unread.map(|(what, why)| Row::new(&what, "blocked", &[why])));
+            rows.extend(unread.map(|(entry, why)| Row::new(&entry, "blocked", &[why])));
         }
         ensure!(!rows.is_empty(), "the old cluster has no apps, pods or jobs");
         Ok((rows, most_useful_flags(&verdicts)))
@@ -75,6 +75,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     }
 }
 
+/// The table row of a workload. A move that has begun, or a conflict, takes precedence over the check's result.
 fn row(verdict: &Verdict) -> Row {
     let (result, reasons) = match (verdict.standing(), conflict(verdict)) {
         (Standing::Moved, _) => ("moved", Vec::new()),

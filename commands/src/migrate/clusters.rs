@@ -47,7 +47,7 @@ impl Clusters {
         Ok(JobSides { old: ChronosApi::old(old).await?, new: ChronosApi::New(&self.chronos) })
     }
 
-    /// With one scheduler on both sides, a move would stop the workload.
+    /// Fails if an `--old_…` flag names tepui's own scheduler, since a move would then stop the workload.
     pub async fn require_distinct(&self, selection: &Selection) -> anyhow::Result<()> {
         if !selection.apps.is_empty() {
             let tepui_info = self.marathon.get("/v2/info").await?;
@@ -102,6 +102,7 @@ impl Clusters {
             verdict.existing = existing.remove(verdict.definition.id());
         }
         let cycles = inventory.cycles();
+        // The verdicts of apps and pods come first, so the `zip` leaves out the jobs.
         for (verdict, workload) in verdicts.iter_mut().zip(workloads()) {
             if cycles.contains(&workload.definition.path()) {
                 verdict.blockers.push("its dependencies form a cycle".to_owned());
@@ -114,6 +115,7 @@ impl Clusters {
     }
 }
 
+/// Fails if the old scheduler has the same framework id as tepui's. `path` is its info route; `flag` is for errors.
 async fn require_other(
     flag: &str,
     old: Option<&Source>,
@@ -122,13 +124,14 @@ async fn require_other(
 ) -> anyhow::Result<()> {
     let server: &Server = old.and_then(Source::server).with_context(|| format!("{flag} is missing"))?;
     ensure!(!server.names_page(), "{flag}: give the URL without the path of a page");
-    let other: SchedulerInfo = parse(&server.send(Method::GET, path, None).await?.body).unwrap_or_default();
+    let old_info: SchedulerInfo =
+        parse(&server.send(Method::GET, path, None).await?.body).unwrap_or_default();
     ensure!(
         !tepui_info.framework_id.is_empty(),
         "tepui's scheduler has not reached its master yet; see `tepui status`"
     );
     ensure!(
-        other.framework_id != tepui_info.framework_id,
+        old_info.framework_id != tepui_info.framework_id,
         "{flag} names tepui's own scheduler, not that of the old cluster"
     );
     Ok(())

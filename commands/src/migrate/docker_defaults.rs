@@ -7,7 +7,8 @@ pub(super) const NAMES: &str = "Docker's default privileges (NET_RAW, MKNOD, set
 const CAPABILITIES: [&str; 2] = ["NET_RAW", "MKNOD"];
 const NO_NEW_PRIVILEGES: &str = "no-new-privileges";
 
-/// The definition with those defaults about which it says nothing itself; `None` if it needs none.
+/// A copy of the definition with each of Docker's default privileges that it neither adds nor drops itself.
+/// `None` if there is nothing to add, as for a privileged container or one that isn't Docker's.
 pub(super) fn add(definition: &Definition) -> Option<Definition> {
     let values_for = |key: &'static str| {
         let parameters =

@@ -56,17 +56,18 @@ pub(super) struct Exported {
 impl Exported {
     /// Reads a file in any common encoding. The error names the place and the likely cause.
     pub fn read(bytes: &[u8]) -> Result<Exported, String> {
-        let mut found = Exported::default();
+        let mut exported = Exported::default();
         for value in read_values(bytes).map_err(|why| why.to_string())? {
-            found.add(value);
+            exported.add(value);
         }
-        Ok(found)
+        Ok(exported)
     }
 
+    /// Reads a single response that is already parsed.
     pub fn of(response: Value) -> Exported {
-        let mut found = Exported::default();
-        found.add(response);
-        found
+        let mut exported = Exported::default();
+        exported.add(response);
+        exported
     }
 
     /// Adds an answer of any kind.
@@ -90,6 +91,7 @@ impl Exported {
         }
     }
 
+    /// Adds a group's apps, pods and subgroups, and the group itself if it is empty or has settings.
     fn add_group(&mut self, mut group: Map<String, Value>, parent: &PathId) {
         let id =
             group.get("id").and_then(Value::as_str).map_or_else(|| parent.clone(), |id| parent.resolve(id));
@@ -111,8 +113,8 @@ impl Exported {
         let name = definition.get("id").and_then(Value::as_str).map(str::trim);
         let id = name.filter(|name| !name.is_empty()).map(|name| group.resolve(name));
         if id.is_none() {
-            let what = Value::Object(definition.clone()).to_string().chars().take(60).collect();
-            self.refused.push((what, "it has no id, which apps and groups require".to_owned()));
+            let excerpt = Value::Object(definition.clone()).to_string().chars().take(60).collect();
+            self.refused.push((excerpt, "it has no id, which apps and groups require".to_owned()));
         }
         id
     }
@@ -131,6 +133,7 @@ impl Exported {
         self.workloads.insert(id, Workload { definition, volumes, has_run });
     }
 
+    /// Adds an app without its status fields, and with an absolute id and absolute dependencies.
     fn add_app(&mut self, mut app: Map<String, Value>, group: &PathId) {
         let Some(id) = self.id_of(&app, group) else { return };
         let volumes = volume_sets(app.get("tasks"));
@@ -155,6 +158,7 @@ impl Exported {
     }
 }
 
+/// The persistent volumes of each task or pod instance that has any, those of running ones first.
 fn volume_sets(tasks: Option<&Value>) -> Vec<VolumeSet> {
     let mut tasks: Vec<OldTask> = tasks.map(view).unwrap_or_default();
     tasks.retain(|task| !task.local_volumes.is_empty());

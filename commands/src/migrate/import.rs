@@ -83,6 +83,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
+/// The table row for a verdict in a dry run.
 pub(super) fn dry_row(verdict: &Verdict) -> Row {
     let result = if !verdict.refusals.is_empty() {
         REFUSED
@@ -105,6 +106,7 @@ pub(super) fn require_success(rows: &[Row]) -> anyhow::Result<()> {
     }
 }
 
+/// Creates the groups, then the apps, then the pods, skipping existing ids. Returns a row for each; refusals are rows too.
 async fn import(marathon: &Marathon, exported: Exported, options: Options) -> anyhow::Result<Vec<Row>> {
     // Also checks that Marathon responds and accepts the credentials.
     let root_group: Group =
@@ -130,6 +132,7 @@ async fn import(marathon: &Marathon, exported: Exported, options: Options) -> an
     }
     let inspector = Inspector::of_scheduler(Schedulers { marathon: Some(marathon), chronos: None }).await;
     let subjects = workloads.iter().filter(is_new).map(subject).collect();
+    // There is one verdict for each new workload, in the same order.
     let mut verdicts = Box::pin(inspector.inspect(subjects)).await?.into_iter();
     for workload in &workloads {
         if is_new(&workload)
@@ -141,11 +144,12 @@ async fn import(marathon: &Marathon, exported: Exported, options: Options) -> an
         }
     }
     rows.extend(
-        exported.refused.iter().map(|(what, why)| Row::new(what, REFUSED, std::slice::from_ref(why))),
+        exported.refused.iter().map(|(entry, why)| Row::new(entry, REFUSED, std::slice::from_ref(why))),
     );
     Ok(rows)
 }
 
+/// Creates one app or pod. It gets 0 instances with `--stopped`, or if it had persistent volumes on the old cluster.
 async fn create(marathon: &Marathon, workload: &Workload, mut verdict: Verdict, options: Options) -> Row {
     let id = workload.definition.id();
     let had_data = workload.has_run && has_persistent_volumes(&workload.definition);
@@ -163,9 +167,10 @@ async fn create(marathon: &Marathon, workload: &Workload, mut verdict: Verdict, 
     if had_data || options.is_stopped {
         set_count(&mut verdict.definition, 0);
     }
-    let list = if let Definition::Pod(_) = verdict.definition { "/v2/pods" } else { "/v2/apps" };
+    let route = if let Definition::Pod(_) = verdict.definition { "/v2/pods" } else { "/v2/apps" };
+    // The real request decides about a refusal, so those of the dry run aren't reported.
     verdict.refusals.clear();
-    match marathon.send(Method::POST, list, Some(&verdict.definition.to_json())).await {
+    match marathon.send(Method::POST, route, Some(&verdict.definition.to_json())).await {
         Ok(_) => Row::new(id, "created", &verdict.reasons()),
         Err(error) => refused(id, error),
     }
@@ -179,8 +184,8 @@ async fn create_group(marathon: &Marathon, group: &ExportedGroup, is_dry: bool) 
             .parent()
             .filter(|parent| !parent.is_root())
             .map(|parent| client::escape(parent.as_str()));
-        let place = format!("/v2/groups{}?dryRun=true&force=true", parent.unwrap_or_default());
-        marathon.send(Method::PUT, &place, Some(&json!({"groups": [group]}))).await.map(|_| "accepted")
+        let path = format!("/v2/groups{}?dryRun=true&force=true", parent.unwrap_or_default());
+        marathon.send(Method::PUT, &path, Some(&json!({"groups": [group]}))).await.map(|_| "accepted")
     } else {
         marathon.send(Method::POST, "/v2/groups", Some(&json!(group))).await.map(|_| "created")
     };
@@ -190,6 +195,7 @@ async fn create_group(marathon: &Marathon, group: &ExportedGroup, is_dry: bool) 
     )
 }
 
+/// The row for a failed request. `/groups(0)`, the wrapper of a group's dry run, is removed from the error's paths.
 fn refused(id: &str, error: client::Error) -> Row {
     Row::new(id, REFUSED, &[format!("{:#}", anyhow::Error::new(error)).replace("/groups(0)", "")])
 }

@@ -12,7 +12,7 @@ use super::docker_defaults;
 use super::inspect::{Inspector, Row, Schedulers, Subject, Verdict};
 use super::jobs::{ChronosApi, is_marked, of_response, parents_first};
 
-/// The jobs as they would be created, parents first.
+/// A verdict for each job, without those that have already moved. `jobs` must be sorted parents first.
 async fn inspect(
     chronos: &Chronos,
     mut jobs: Vec<JobDefinition>,
@@ -41,7 +41,7 @@ async fn inspect(
     };
     let inspector = Inspector::of_scheduler(Schedulers { chronos: Some(chronos), marathon: None }).await;
     let mut verdicts = Box::pin(inspector.inspect(jobs.into_iter().map(subject).collect())).await?;
-    // A dry run assumes that the parents will exist.
+    // Chronos' dry run assumes that the parents will exist, so they are checked here.
     let mut available: Vec<String> = existing.into_keys().collect();
     for verdict in &mut verdicts {
         let parents = verdict.definition.job().map_or(&[][..], |job| job.parents.items());
@@ -65,7 +65,7 @@ pub(crate) async fn prepare(
     adds_defaults: bool,
 ) -> anyhow::Result<Vec<Value>> {
     let jobs = read(jobs);
-    // Another Chronos would carry out a dry run.
+    // A Chronos without dry runs would really create the jobs, so they aren't inspected there.
     if chronos.require_dry_runs().await.is_err() {
         return Ok(jobs.iter().map(JobDefinition::to_json).collect());
     }

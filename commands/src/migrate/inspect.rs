@@ -152,7 +152,8 @@ impl<'a> Inspector<'a> {
         Ok(Inspector { schedulers, master: Some(master), agents, volumes })
     }
 
-    /// For the import commands, which need only their scheduler. They ask it for its master.
+    /// An inspector for the import commands, which know only their scheduler and ask it for its master.
+    /// If that fails, it warns and skips the agents' checks.
     pub async fn of_scheduler(schedulers: Schedulers<'a>) -> Inspector<'a> {
         let connect = async {
             let registration = match (schedulers.marathon, schedulers.chronos) {
@@ -202,9 +203,9 @@ impl<'a> Inspector<'a> {
     /// The differences that the definition itself shows.
     fn first_verdict(&self, definition: Definition) -> Verdict {
         let mut differences = Vec::new();
-        let written: Vec<&str> = definition.written_host_paths().collect();
-        if !written.is_empty() {
-            differences.push(format!("a move doesn't copy the host path {}", written.join(", ")));
+        let host_paths: Vec<&str> = definition.written_host_paths().collect();
+        if !host_paths.is_empty() {
+            differences.push(format!("a move doesn't copy the host path {}", host_paths.join(", ")));
         }
         let mut empty_volumes = definition.named_volumes();
         empty_volumes.retain(|path| !self.volumes.contains(path));
@@ -217,11 +218,12 @@ impl<'a> Inspector<'a> {
             differences.push("after a move it waits for a new run of each parent".to_owned());
         }
         let is_direct = |job: &&JobDefinition| job.shell.get() == Some(&false) && !definition.is_docker();
-        if let Some(first) = definition.job().filter(is_direct).and_then(|job| job.arguments.items().first())
+        if let Some(first_argument) =
+            definition.job().filter(is_direct).and_then(|job| job.arguments.items().first())
         {
             // Mesos: without a shell, the arguments begin with the program's name.
             differences.push(format!(
-                "'{first}' was the program's name under Mesos, and is its first argument here"
+                "'{first_argument}' was the program's name under Mesos, and is its first argument here"
             ));
         }
         Verdict {
@@ -237,6 +239,7 @@ impl<'a> Inspector<'a> {
         }
     }
 
+    /// Asks the agents in batches, and returns one `Admission` for each plan. Agents that fail only cause a warning.
     async fn ask_agents(&self, plans: &[Questions<'_>]) -> Vec<Admission> {
         let mut admissions: Vec<Admission> = plans.iter().map(|_| Admission::default()).collect();
         let Some(master) = &self.master else { return admissions };
@@ -276,21 +279,21 @@ impl<'a> Inspector<'a> {
         };
         let requests: Vec<PullRequest> = images.map(request).collect();
         let mut messages = Vec::new();
-        for (request, found) in requests.iter().zip(resolve_all(master, &requests).await) {
-            if found.image.is_some() || found.message.is_empty() {
+        for (request, resolution) in requests.iter().zip(resolve_all(master, &requests).await) {
+            if resolution.image.is_some() || resolution.message.is_empty() {
                 continue;
             }
-            let text = format!("can't look up the image {}: {}", request.image, found.message);
+            let text = format!("can't look up the image {}: {}", request.image, resolution.message);
             // Only a launch fetches the files, which may have the credentials.
             let has_files = plan.needs.uris.iter().any(|uri| may_hold_credentials(uri, None));
-            if plan.needs.is_docker && has_files && found.is_unauthorized {
+            if plan.needs.is_docker && has_files && resolution.is_unauthorized {
                 verdict
                     .differences
                     .push(format!("it starts only if its files have registry credentials: {text}"));
             } else {
                 verdict.blockers.push(text);
             }
-            messages.push(found.message);
+            messages.push(resolution.message);
         }
         messages
     }
@@ -315,7 +318,7 @@ impl<'a> Inspector<'a> {
             }
             _ => return Ok(()),
         };
-        let is_new = |text: &String| !lookup_errors.iter().any(|known| text.contains(known));
+        let is_new = |text: &String| !lookup_errors.iter().any(|lookup_error| text.contains(lookup_error));
         match result {
             Ok(Diff { changes, warnings, blocker, .. }) => {
                 verdict.changed_fields = changes.into_iter().flatten().map(|change| change.field).collect();
@@ -325,7 +328,7 @@ impl<'a> Inspector<'a> {
                     verdict.flags.clear();
                 }
             }
-            // Marathon 1.9 adds its own role to each definition.
+            // Marathon 1.9 adds its own role to each definition, so a rejected role is removed and the dry run repeated.
             Err(errors)
                 if errors.iter().any(|error| error.path.ends_with("/role")) && remove_role(verdict) =>
             {
@@ -412,11 +415,12 @@ async fn ask_agent(master: &Master, agent: &Agent, plans: &[Questions<'_>]) -> c
 }
 
 impl Admission {
+    /// Records one agent's answer: that it accepts the workload, or else its refusals if they are the fewest so far.
     fn add(&mut self, agent: &Agent, answer: Answer) {
         if answer.refusals.is_empty() {
             self.is_accepted = true;
             self.without_defaults = self.without_defaults.take().or(answer.with_defaults.into_iter().next());
-        } else if self.closest.as_ref().is_none_or(|(_, known)| answer.refusals.len() < known.len()) {
+        } else if self.closest.as_ref().is_none_or(|(_, fewest)| answer.refusals.len() < fewest.len()) {
             self.closest = Some((agent.hostname.clone(), answer.refusals));
         }
     }

@@ -71,13 +71,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         clusters.require_distinct(&selection).await?;
         let master = masters.leader().await?;
         let mut definitions = Box::pin(approve(&clusters, master, &inventory, &selection, consent)).await?;
+        // The definitions of apps and pods come first, followed by the jobs.
         let jobs = definitions.split_off(selection.apps.len());
         for (index, (id, definition)) in selection.apps.iter().zip(definitions).enumerate() {
             create_groups(&clusters, &inventory, id).await?;
             let moved = Box::pin(clusters.app(id, &definition)?.move_here(definition, options)).await;
-            let left = selection.apps.len() - index - 1 + jobs.len();
-            if moved.is_err() && left > 0 {
-                print::note(format_args!("{left} later workloads were not tried"));
+            let untried_count = selection.apps.len() - index - 1 + jobs.len();
+            if moved.is_err() && untried_count > 0 {
+                print::note(format_args!("{untried_count} later workloads were not tried"));
             }
             moved.with_context(|| id.clone())?;
         }

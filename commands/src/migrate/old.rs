@@ -96,7 +96,7 @@ impl OldCluster {
     }
 }
 
-/// DC/OS: Admin Router takes the token in this form.
+/// Reads a DC/OS token, and returns it as the `Authorization` value that Admin Router expects.
 fn read_token(path: &str) -> anyhow::Result<String> {
     let bytes = read_up_to(path, MAX_TOKEN_BYTES).with_context(|| format!("--old_token_file={path}"))?;
     let text = String::from_utf8_lossy(&bytes);
@@ -114,8 +114,8 @@ impl Source {
             return Ok(Source::Server(Server::new(text, tls, tls_flags).map_err(failed)?.into()));
         }
         let name = if text == "-" { "standard input" } else { without_login(text) };
-        let unread = |error| format!("{name}: can't be read: {error}; a URL begins with http://");
-        let bytes = read_up_to(text, MAX_BYTES as u64).map_err(|error| usage(unread(error)))?;
+        let read_error = |error| format!("{name}: can't be read: {error}; a URL begins with http://");
+        let bytes = read_up_to(text, MAX_BYTES as u64).map_err(|error| usage(read_error(error)))?;
         if bytes.len() > MAX_BYTES {
             return Err(failed(anyhow!("{name}: larger than the limit of {} MB", MAX_BYTES >> 20)));
         }
@@ -134,7 +134,7 @@ impl Source {
     }
 }
 
-/// Messages don't repeat credentials.
+/// The part of a URL after `user:password@`, so that messages don't repeat credentials.
 fn without_login(url: &str) -> &str {
     url.rsplit_once('@').map_or(url, |(_, rest)| rest)
 }
@@ -158,7 +158,7 @@ impl Server {
         Ok(Server {
             http: HttpClient::secured(if is_tls { tls } else { None }, None),
             address,
-            // The address bar of Marathon's UI ends like this.
+            // A URL that was copied from Marathon's UI ends with `/ui`.
             path: path.trim_end_matches('/').trim_end_matches("/ui").to_owned(),
             authorization: authorization.transpose()?,
         })
@@ -169,6 +169,7 @@ impl Server {
         self.path.contains("/v2/") || self.path.ends_with("/scheduler/jobs")
     }
 
+    /// Sends a request below the server's path. A redirect is an error, but an error status is returned as a response.
     pub async fn send(
         &self,
         method: Method,

@@ -20,6 +20,7 @@ api::responses! {
     struct PodContainer { artifacts: Vec<Artifact> }
 }
 
+/// What an agent must allow for the workload: its privileges, host paths, fetched URIs and user.
 pub(super) fn needs(definition: &Definition) -> Needs {
     let Extras { uris, fetch, user, run_as_user, containers } = view(&definition.to_json());
     let artifacts = fetch.into_iter().chain(containers.into_iter().flat_map(|container| container.artifacts));
@@ -77,6 +78,7 @@ pub(super) fn images(definition: &Definition) -> Vec<(String, Option<String>)> {
     }
 }
 
+/// The specific host ports that an app needs: those of its port mappings, or else the defined ones with `requirePorts`.
 fn fixed_ports(definition: &Definition) -> Vec<u16> {
     let Some(app) = definition.app() else { return Vec::new() };
     let is_required = app.require_ports.get() == Some(&true);
@@ -91,7 +93,8 @@ fn fixed_ports(definition: &Definition) -> Vec<u16> {
     ports
 }
 
-/// How many instances fit on an agent. Apps need free resources, while a job can wait for them.
+/// How many instances fit on an agent by this one resource; infinite if they don't need it.
+/// Apps need free resources, while a job can wait for them.
 fn places(definition: &Definition, agent: &Agent, resource: &str) -> f64 {
     let Some(amount) = definition.amount(resource).filter(|amount| *amount > 0.0) else {
         return f64::INFINITY;
@@ -103,7 +106,7 @@ fn places(definition: &Definition, agent: &Agent, resource: &str) -> f64 {
     } else {
         agent.room(resource, &roles)
     };
-    // Resources have three decimals.
+    // Resources have three decimals, so half a thousandth absorbs rounding errors.
     ((room + 0.0005) / amount).floor()
 }
 
@@ -116,11 +119,12 @@ pub(super) fn candidates<'a>(
     const RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
     let mut remaining: Vec<&Agent> = agents.iter().collect();
     // Drops the agents that fail a requirement, and fails if none is left.
-    let mut narrow = |keeps: &dyn Fn(&Agent) -> bool, lack: &str, remedy: &str| {
+    let mut narrow = |keeps: &dyn Fn(&Agent) -> bool, requirement: &str, remedy: &str| {
         let among = if remaining.len() < agents.len() { "agent that suits it otherwise" } else { "agent" };
         remaining.retain(|agent| keeps(agent));
-        if remaining.is_empty() { Err(format!("no {among} {lack}; {remedy}")) } else { Ok(()) }
+        if remaining.is_empty() { Err(format!("no {among} {requirement}; {remedy}")) } else { Ok(()) }
     };
+    // Fails only if there is no agent at all.
     narrow(&|_| true, "is active", "see `tepui agents list`")?;
     for constraint in definition.constraints() {
         let flag = if constraint.first().is_some_and(|field| is_hostname(field)) {
@@ -128,8 +132,8 @@ pub(super) fn candidates<'a>(
         } else {
             "attributes"
         };
-        let lack = format!("meets the constraint {}", constraint.join(":"));
-        narrow(&|agent| agent.meets(constraint), &lack, &format!("start one with matching --{flag}"))?;
+        let requirement = format!("meets the constraint {}", constraint.join(":"));
+        narrow(&|agent| agent.meets(constraint), &requirement, &format!("start one with matching --{flag}"))?;
     }
     let ports = fixed_ports(definition);
     for port in &ports {
@@ -137,8 +141,13 @@ pub(super) fn candidates<'a>(
         narrow(&|agent| agent.resources.has_port(*port), &format!("offers the port {port}"), &remedy)?;
     }
     for resource in RESOURCES {
-        let lack = format!("has {resource}:{} free", plain(definition.amount(resource).unwrap_or_default()));
-        narrow(&|agent| count == 0 || places(definition, agent, resource) >= 1.0, &lack, "add an agent")?;
+        let requirement =
+            format!("has {resource}:{} free", plain(definition.amount(resource).unwrap_or_default()));
+        narrow(
+            &|agent| count == 0 || places(definition, agent, resource) >= 1.0,
+            &requirement,
+            "add an agent",
+        )?;
     }
     let is_unique = |constraint: &Vec<String>| match constraint.as_slice() {
         [field, rule, ..] => is_hostname(field) && rule == "UNIQUE",
@@ -146,10 +155,10 @@ pub(super) fn candidates<'a>(
     };
     let is_one_per_agent = !ports.is_empty() || definition.constraints().iter().any(is_unique);
     let max_per_agent = if is_one_per_agent { 1.0 } else { f64::INFINITY };
-    let on_agent = |agent: &&Agent| {
+    let places_on = |agent: &&Agent| {
         RESOURCES.map(|name| places(definition, agent, name)).into_iter().fold(max_per_agent, f64::min)
     };
-    let total: f64 = remaining.iter().map(on_agent).sum();
+    let total: f64 = remaining.iter().map(places_on).sum();
     if total < f64::from(count) {
         return Err(format!("only {total} of its {count} instances fit on the agents; add more"));
     }

@@ -49,7 +49,7 @@ pub(super) async fn read_marathon(source: &Source) -> anyhow::Result<Exported> {
 }
 
 impl Inventory {
-    /// Ids that all begin with a slash need no Chronos.
+    /// Reads the old cluster's apps and jobs. Chronos is skipped if there are `ids` and all begin with a slash.
     pub async fn fetch(old: &OldCluster, ids: &[String]) -> anyhow::Result<Inventory> {
         let mut inventory = Inventory::default();
         if let Some(source) = &old.marathon {
@@ -71,6 +71,7 @@ impl Inventory {
         Selection { apps: self.marathon.workloads.keys().cloned().collect(), families: vec![jobs] }
     }
 
+    /// Resolves the user's ids to apps, pods and jobs.
     /// A job comes with its descendants. Its parents must be named too, since a dependency can't span two clusters.
     pub fn select(&self, ids: &[String]) -> anyhow::Result<Selection> {
         let mut apps = BTreeSet::new();
@@ -96,12 +97,14 @@ impl Inventory {
         Ok(Selection { apps: self.in_order(&apps), families: self.families(jobs)? })
     }
 
+    /// The app or pod with this id, and all those below it.
     fn members(&self, group: &PathId) -> impl Iterator<Item = &PathId> + use<'_> {
         let workloads = &self.marathon.workloads;
         let members = workloads.get_key_value(group).into_iter().chain(workloads.range(group.below()));
         members.map(|(id, _)| id)
     }
 
+    /// The apps and pods that `id` directly depends on.
     /// Marathon: an app also has the dependencies of its groups, and a dependency on a group covers all its members.
     fn dependencies(&self, id: &PathId) -> Vec<&PathId> {
         let app_dependencies =
@@ -111,22 +114,26 @@ impl Inventory {
             .iter()
             .map(|text| PathId::new(text))
             .chain(groups.flat_map(|group| group.dependencies.clone()));
-        dependency_ids.flat_map(|other| self.members(&other)).collect()
+        dependency_ids.flat_map(|dependency| self.members(&dependency)).collect()
     }
 
     /// One app or pod of each cycle of dependencies.
     pub fn cycles(&self) -> BTreeSet<PathId> {
+        // In this order, a dependency comes after its dependent only if they are in a cycle.
         let order = self.in_order(&self.marathon.workloads.keys().collect());
         let positions: BTreeMap<&PathId, usize> = order.iter().zip(0..).collect();
-        let mut found = BTreeSet::new();
+        let mut in_cycle = BTreeSet::new();
         for id in &order {
-            for other in self.dependencies(id).into_iter().filter(|other| positions[other] > positions[id]) {
-                found.insert(id.max(other).clone());
+            for dependency in
+                self.dependencies(id).into_iter().filter(|dependency| positions[dependency] > positions[id])
+            {
+                in_cycle.insert(id.max(dependency).clone());
             }
         }
-        found
+        in_cycle
     }
 
+    /// Sorts the selected ids so that dependencies come first, also when they are linked through unselected apps.
     fn in_order(&self, selected: &BTreeSet<&PathId>) -> Vec<PathId> {
         let mut seen = BTreeSet::new();
         let mut ordered = Vec::new();
@@ -139,7 +146,7 @@ impl Inventory {
                 }
             } else if seen.insert(id) {
                 stack.push((id, true));
-                stack.extend(self.dependencies(id).into_iter().map(|other| (other, false)));
+                stack.extend(self.dependencies(id).into_iter().map(|dependency| (dependency, false)));
             }
         }
         ordered
@@ -167,9 +174,12 @@ impl Inventory {
             let joined: BTreeSet<&str> =
                 parents.iter().filter_map(|parent| family_of.get(parent.as_str()).copied()).collect();
             let key = joined.first().copied().unwrap_or(name);
-            for other in joined.into_iter().skip(1) {
-                let members = families.remove(other).unwrap_or_default();
-                family_of.values_mut().filter(|family| **family == other).for_each(|family| *family = key);
+            for merged_key in joined.into_iter().skip(1) {
+                let members = families.remove(merged_key).unwrap_or_default();
+                family_of
+                    .values_mut()
+                    .filter(|family| **family == merged_key)
+                    .for_each(|family| *family = key);
                 families.entry(key).or_default().extend(members);
             }
             family_of.insert(name, key);

@@ -22,6 +22,7 @@ pub(super) enum Standing {
     Moved,
 }
 
+/// Whether a job is enabled, or an app or pod isn't scaled to 0.
 fn runs(definition: &Definition) -> bool {
     definition.job().map_or(definition.count().number() != Some(0), |job| job.disabled.get() != Some(&true))
 }
@@ -56,10 +57,10 @@ pub(super) fn conflict(verdict: &Verdict) -> Option<String> {
         fields.push("it refuses the old one");
     }
     // Deleting an app deletes what it has written on tepui.
-    let otherwise = if has_persistent_volumes(&verdict.definition) { "update" } else { "delete" };
+    let alternative = if has_persistent_volumes(&verdict.definition) { "update" } else { "delete" };
     (verdict.standing() == Standing::Prepared && !fields.is_empty()).then(|| {
         format!(
-            "has another definition on tepui ({}); give --edited to use that one, or {otherwise} it there",
+            "has another definition on tepui ({}); give --edited to use that one, or {alternative} it there",
             fields.join(", ")
         )
     })

@@ -36,9 +36,9 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (wanted, as_json) = (task_of(matches), flags.json()?);
+    let (target, as_json) = (task_of(matches), flags.json()?);
     let server = matches.get_one::<String>("server").map(String::as_str);
-    let (task, answer) = with_master(flags, async |master| fetch(&master, wanted, server).await)?;
+    let (task, answer) = with_master(flags, async |master| fetch(&master, target, server).await)?;
     let network: ContainerNetwork = serde_json::from_value(answer.clone()).map_err(failed)?;
     let printed = if as_json { print::json(&answer) } else { print_network(&task, &network) };
     printed.map_err(failed)?;
@@ -47,8 +47,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 /// Lets the agent of a task test the network. Returns the id of the task and the agent's response.
-async fn fetch(master: &Master, wanted: &str, server: Option<&str>) -> anyhow::Result<(String, Value)> {
-    let task = find_running(master, wanted).await?;
+/// `server` is an optional `NAME[:PORT]` that the task should reach.
+async fn fetch(master: &Master, target: &str, server: Option<&str>) -> anyhow::Result<(String, Value)> {
+    let task = find_running(master, target).await?;
     let (agent, container) = (&task.agent, escape(&task.container.value));
     let request = match server {
         Some(server) => {

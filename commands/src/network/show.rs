@@ -24,11 +24,11 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (wanted, as_json) = (network_of(matches), flags.json()?);
+    let (name, as_json) = (network_of(matches), flags.json()?);
     let network = with_master(flags, async |master| {
         let NetworkList { networks } = master.networks().await?;
-        let found = networks.into_iter().find(|network| network.name == wanted);
-        found.ok_or_else(|| anyhow!("there is no network '{wanted}'; `tepui network list` shows all"))
+        let found = networks.into_iter().find(|network| network.name == name);
+        found.ok_or_else(|| anyhow!("there is no network '{name}'; `tepui network list` shows all"))
     })?;
     finish(if as_json { print::json(&network.json) } else { show(&network) })
 }

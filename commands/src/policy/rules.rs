@@ -55,6 +55,7 @@ impl RuleChanges {
     }
 
     pub fn apply(&self, policy: &mut WorkloadPolicy) {
+        // Set union, then set difference.
         policy.allow = &(&policy.allow | &self.allow) - &self.deny;
     }
 }

@@ -49,16 +49,18 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         return finish(print::result(as_json, &json!({"unrestricted": path}), &text));
     }
     let policy = with_master(flags, async |master| {
-        let before = fetch_grants(&master).await?;
-        let revives_workloads = before.was_team_deleted(&path)
-            && before.restrictions_at(&path).is_none_or(|restrictions| restrictions.path.is_root());
+        let old_grants = fetch_grants(&master).await?;
+        let revives_workloads = old_grants.was_team_deleted(&path)
+            && old_grants.restrictions_at(&path).is_none_or(|restrictions| restrictions.path.is_root());
         if revives_workloads {
             print::note(visible(&format!(
                 "warning: with a policy, any apps and jobs that a deleted team has left at {path} can run again"
             )));
         }
-        let mut policy =
-            before.restrictions_at(&path).map(|restrictions| restrictions.policy.clone()).unwrap_or_default();
+        let mut policy = old_grants
+            .restrictions_at(&path)
+            .map(|restrictions| restrictions.policy.clone())
+            .unwrap_or_default();
         changes.apply(&mut policy);
         if let Some(networks) = items(matches, "networks") {
             check_networks(&master, &networks).await?;
@@ -83,10 +85,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
 /// Refuses unknown networks, with which no task of the path would start.
 async fn check_networks(master: &Master, names: &[String]) -> anyhow::Result<()> {
-    let known: Networks = master.networks().await?;
+    let existing: Networks = master.networks().await?;
     for name in names {
         model::networks::check_name(name).map_err(anyhow::Error::msg)?;
-        if !known.cni.contains(name) && known.networks.iter().all(|network| network.name != *name) {
+        if !existing.cni.contains(name) && existing.networks.iter().all(|network| network.name != *name) {
             bail!("there is no network {name}; create it with `tepui network create {name} --subnet=…`");
         }
     }

@@ -28,7 +28,7 @@ impl Workloads {
     }
 
     pub fn frameworks(&self) -> impl Iterator<Item = &get_frameworks::Framework> {
-        self.0.get_frameworks.iter().flat_map(|all| &all.frameworks)
+        self.0.get_frameworks.iter().flat_map(|response| &response.frameworks)
     }
 
     /// The tasks that haven't finished, including unreachable ones.
@@ -37,7 +37,11 @@ impl Workloads {
         let principals: BTreeMap<&str, &str> = infos
             .filter_map(|info| Some((info.id.as_ref()?.value.as_str(), info.principal.as_deref()?)))
             .collect();
-        let tasks = self.0.get_tasks.iter().flat_map(|all| all.tasks.iter().chain(&all.unreachable_tasks));
+        let tasks = self
+            .0
+            .get_tasks
+            .iter()
+            .flat_map(|response| response.tasks.iter().chain(&response.unreachable_tasks));
         tasks.filter(|task| !TaskState::from(task.state()).is_terminal()).map(move |task| {
             let role = role_of(task);
             let principal = principals.get(task.framework_id.value.as_str()).copied();
@@ -47,7 +51,7 @@ impl Workloads {
 
     /// Whether the master remembers finished tasks at a path.
     pub fn has_finished_tasks(&self, path: &Path) -> bool {
-        let mut finished = self.0.get_tasks.iter().flat_map(|all| &all.completed_tasks);
+        let mut finished = self.0.get_tasks.iter().flat_map(|response| &response.completed_tasks);
         finished.any(|task| path.covers(&Path::of_task(task.labels.as_ref(), role_of(task), None)))
     }
 
@@ -56,12 +60,15 @@ impl Workloads {
         let policy_networks =
             grants.policies.get(path).map(|policy| policy.networks.as_slice()).unwrap_or_default();
         let mut refused = Vec::new();
+        // The reason is the first of: a network of the policy that the task may not join, a rule that a task
+        // within `path` breaks, or a role within `path` that a task from outside uses.
         for placed in self.tasks() {
             let executor = self.executor_of(placed.task);
-            let container = executor.map_or(placed.task.container.as_deref(), |it| it.container.as_ref());
+            let container = executor.map_or(placed.task.container.as_deref(), |info| info.container.as_ref());
             let mut networks = wanted(container).into_iter().map(|interface| interface.network);
-            let forbidden_network = networks
-                .find(|it| policy_networks.contains(it) && grants.check_network(&placed.path, it).is_err());
+            let forbidden_network = networks.find(|name| {
+                policy_networks.contains(name) && grants.check_network(&placed.path, name).is_err()
+            });
             let why = forbidden_network.map(|name| format!("network {name}"));
             let is_covered = path.covers(&placed.path);
             let why = why.or_else(|| if is_covered { violation(grants, &placed, executor) } else { None });
@@ -80,14 +87,16 @@ impl Workloads {
 
     fn executor_of(&self, task: &v1::Task) -> Option<&v1::ExecutorInfo> {
         let id = task.executor_id.as_ref()?;
-        let all = self.0.get_executors.iter().flat_map(|all| &all.executors);
-        let mut on_agent =
-            all.filter(|executor| executor.agent_id == task.agent_id).map(|executor| &executor.executor_info);
+        let listed = self.0.get_executors.iter().flat_map(|listed| &listed.executors);
+        let mut on_agent = listed
+            .filter(|executor| executor.agent_id == task.agent_id)
+            .map(|executor| &executor.executor_info);
         on_agent
             .find(|info| info.executor_id == *id && info.framework_id.as_ref() == Some(&task.framework_id))
     }
 }
 
+/// The role that the task's resources are allocated to, or `*`.
 fn role_of(task: &v1::Task) -> &str {
     task.resources
         .iter()

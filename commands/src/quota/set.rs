@@ -57,9 +57,11 @@ impl LimitChanges {
         if self.0.is_empty() {
             return Ok(());
         }
+        // The second value of `fetch_one` is the cluster's capacity.
         check_names(self.0.iter(), &fetch_one(master, role).await?.1)
     }
 
+    /// Writes the changes into a team's settings, where `None` as an amount removes that limit.
     pub fn add_to(&self, team: &mut TeamSettings) {
         for change in &self.0 {
             match change {
@@ -124,14 +126,14 @@ fn weight(text: &str) -> Result<f64, BadFlag> {
 /// Parses the values of `--guarantee` or `--limit`.
 fn changes(flag: &str, values: &[String]) -> Result<Vec<Change>, BadFlag> {
     let change = |item: &str| {
-        let wrong = |why: &str| invalid_flag(flag, item, why);
+        let invalid = |why: &str| invalid_flag(flag, item, why);
         let Some((name, value)) =
             item.split_once([':', '=']).map(|(name, value)| (name.trim(), value.trim()))
         else {
             let is_none = item.eq_ignore_ascii_case("none");
             return is_none
                 .then_some(Change::RemoveAll)
-                .ok_or_else(|| wrong("expected amounts such as cpus:4,mem:8GiB"));
+                .ok_or_else(|| invalid("expected amounts such as cpus:4,mem:8GiB"));
         };
         let name = match name.to_ascii_lowercase().as_str() {
             "cpu" | "cpus" => "cpus",
@@ -148,7 +150,7 @@ fn changes(flag: &str, values: &[String]) -> Result<Vec<Change>, BadFlag> {
             _ => (value.parse().ok(), "expected a number, such as 0.5"),
         };
         let amount = amount.filter(|amount: &f64| amount.is_finite() && *amount >= 0.0);
-        amount.map(|amount| Change::Set(name.to_owned(), amount)).ok_or_else(|| wrong(expected))
+        amount.map(|amount| Change::Set(name.to_owned(), amount)).ok_or_else(|| invalid(expected))
     };
     values
         .iter()
@@ -190,7 +192,7 @@ fn apply(amounts: &mut NamedAmounts, changes: &[Change]) {
     }
 }
 
-/// The call that gives a role this quota.
+/// The `UPDATE_QUOTA` call for the row's guarantees and limits. Fails if a guarantee exceeds its limit.
 fn update(row: &RoleRow, force: bool) -> anyhow::Result<Value> {
     for (name, guarantee) in &row.guarantee {
         if let Some(limit) = row.limit.get(name).filter(|limit| *limit < guarantee) {

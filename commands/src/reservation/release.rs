@@ -45,6 +45,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(print::result(as_json, &json!({"released": row}), &visible(&text)))
 }
 
+/// Releases a reservation, or destroys a volume if `deletes_files` allows it. Returns its row as it was before.
 pub async fn release(master: &Master, id: &str, deletes_files: bool) -> anyhow::Result<Reservation> {
     let Some(row) = fetch(master, "id", id).await?.into_iter().find(|row| row.id == id) else {
         bail!(

@@ -152,13 +152,14 @@ pub fn use_docker_type(task: &mut TaskDescription) {
 pub fn has_no_ports(task: &TaskDescription) -> bool {
     let docker = task.container.as_ref().and_then(|container| container.docker.as_ref());
     let network = docker.and_then(|docker| docker.network);
-    [Network::Host, Network::None].into_iter().any(|other| network == Some(other.into()))
+    [Network::Host, Network::None].into_iter().any(|mode| network == Some(mode.into()))
 }
 
 fn capabilities(flag: &Setting<Option<Json>>) -> Result<Option<CapabilityInfo>, CommandError> {
     flag.text().map(|text| message(flag.name(), text)).transpose()
 }
 
+/// Parses a flag's JSON text as a Mesos message. `flag` is the name for errors.
 fn message<T: V1Message>(flag: &str, text: &str) -> Result<T, CommandError> {
     decode_body(ContentType::Json, text.as_bytes())
         .map_err(|error| invalid_flag(flag, text, &error.to_string()).into())

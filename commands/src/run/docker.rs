@@ -96,7 +96,7 @@ pub fn arguments() -> impl Iterator<Item = Arg> {
     REPEATED.iter().map(|&(name, short, value, help)| repeatable(name, value, help).short(short))
 }
 
-/// Describes a task by these options.
+/// Creates a task description with the settings of the Docker options. The caller fills in the rest.
 pub fn read(flags: &DockerFlags, matches: &ArgMatches) -> Result<TaskDescription, CommandError> {
     if let Some(text) = flags.restart.text().filter(|text| !["no", ""].contains(text)) {
         return Err(usage(format!(
@@ -137,6 +137,7 @@ pub fn read(flags: &DockerFlags, matches: &ArgMatches) -> Result<TaskDescription
     }
     for (name, text) in options {
         let parameter = Parameter { key: name.replace('_', "-"), value: text.to_owned() };
+        // Parsed only for validation; the task gets the option as a Docker parameter.
         Parameters::default().add(&parameter.key, text).map_err(|why| usage(format!("--{name}: {why}")))?;
         task.container_mut().docker.get_or_insert_default().parameters.push(parameter);
     }
@@ -152,10 +153,10 @@ pub fn read(flags: &DockerFlags, matches: &ArgMatches) -> Result<TaskDescription
 pub fn env_files<'a>(paths: impl Iterator<Item = &'a str>) -> Result<Vec<(String, String)>, CommandError> {
     let mut variables = Vec::new();
     for path in paths {
-        let wrong = |why: &str| CommandError::from(invalid_flag("env_file", path, why));
-        let read =
-            std::fs::read(Path::new(path)).map_err(|error| wrong(&format!("can't be read: {error}")))?;
-        let text = String::from_utf8(read).map_err(|_| wrong("the file is not UTF-8"))?;
+        let invalid = |why: &str| CommandError::from(invalid_flag("env_file", path, why));
+        let bytes =
+            std::fs::read(Path::new(path)).map_err(|error| invalid(&format!("can't be read: {error}")))?;
+        let text = String::from_utf8(bytes).map_err(|_| invalid("the file is not UTF-8"))?;
         for (number, line) in (1..).zip(clean(&text).lines()) {
             let line = line.trim_start();
             if line.is_empty() || line.starts_with('#') {
@@ -164,7 +165,7 @@ pub fn env_files<'a>(paths: impl Iterator<Item = &'a str>) -> Result<Vec<(String
             // Docker: names contain no whitespace, so `export NAME=value` is an error.
             let name = line.split('=').next().unwrap_or_default();
             if name.is_empty() || name.trim_end().contains(char::is_whitespace) {
-                return Err(wrong(&format!(
+                return Err(invalid(&format!(
                     "line {number}: expected NAME=value, or NAME to inherit the value"
                 )));
             }

@@ -14,15 +14,15 @@ use super::publish::{self, PublishedPort};
 /// The first offer that is large enough, the resources to use from it, and the host ports. Offers with GPUs come last.
 pub fn choose<'a>(
     offers: impl Iterator<Item = &'a Offer>,
-    wanted: &Resources,
+    requested: &Resources,
     ports: &[PublishedPort],
     random: &mut SeededRng,
 ) -> Option<(&'a Offer, Resources, Vec<PortMapping>)> {
     let has_gpus = |offer: &&Offer| offer.resources.iter().any(|resource| resource.name == "gpus");
-    let (with_gpus, others): (Vec<_>, Vec<_>) = offers.partition(has_gpus);
-    others.into_iter().chain(with_gpus).find_map(|offer| {
+    let (with_gpus, without_gpus): (Vec<_>, Vec<_>) = offers.partition(has_gpus);
+    without_gpus.into_iter().chain(with_gpus).find_map(|offer| {
         let mut unused = Resources::from_wire(&offer.resources).ok()?;
-        let mut picked = sdk::fit::pick(&unused, wanted)?;
+        let mut picked = sdk::fit::pick(&unused, requested)?;
         unused.subtract_up_to(&picked);
         let (port_resources, mappings) = publish::assign(ports, &unused, random)?;
         picked.add(&port_resources);
@@ -63,6 +63,7 @@ pub fn explain_absence(agents: &[Agent]) -> Option<String> {
         "" => None,
         problem => Some(format!("{} takes no tasks: {problem}", agent.hostname)),
     };
+    // Collecting into an `Option` gives `None` as soon as one agent takes tasks.
     let mut causes = agents.iter().map(describe).collect::<Option<Vec<_>>>()?;
     causes.truncate(3);
     Some(causes.join("; "))
@@ -76,11 +77,11 @@ pub struct QuotaShortage {
 }
 
 /// Finds a limit in `/roles`, of the role or one above it, that has no room for a task.
-pub fn explain_quota(answer: &RoleQuotas, wanted: &Resources, role: &Role) -> Option<QuotaShortage> {
+pub fn explain_quota(quotas: &RoleQuotas, requested: &Resources, role: &Role) -> Option<QuotaShortage> {
     let shortage = |row: &RoleQuota, resource: &str| {
         let limit = row.quota.limit.scalar(resource).and_then(Milli::from_f64)?;
         let used = row.quota.consumed.scalar(resource).and_then(Milli::from_f64).unwrap_or_default();
-        let needed = wanted.scalar(resource);
+        let needed = requested.scalar(resource);
         let name = &row.name;
         let text = format!(
             "the task needs {resource}:{needed}, and the quota of the role {name} allows {limit}, of which {used} is in use"
@@ -88,8 +89,8 @@ pub fn explain_quota(answer: &RoleQuotas, wanted: &Resources, role: &Role) -> Op
         (used + needed > limit).then_some(QuotaShortage { text, is_permanent: needed > limit })
     };
     let path = Path::of(role.as_str());
-    let rows = answer.roles.iter().filter(|row| Path::of(&row.name).covers(&path));
-    rows.flat_map(|row| wanted.iter().filter_map(move |want| shortage(row, &want.name)))
+    let rows = quotas.roles.iter().filter(|row| Path::of(&row.name).covers(&path));
+    rows.flat_map(|row| requested.iter().filter_map(move |want| shortage(row, &want.name)))
         .max_by_key(|shortage| shortage.is_permanent)
 }
 
@@ -98,19 +99,19 @@ pub fn explain_withheld_quota(
     agents: &[Agent],
     recovered: &[Agent],
     quotas: &RoleQuotas,
-    wanted: &Resources,
+    requested: &Resources,
     role: &Role,
 ) -> Option<String> {
     let missing = recovered.first()?;
     let path = Path::of(role.as_str());
     let is_limited = |row: &&RoleQuota| {
         Path::of(&row.name).covers(&path)
-            && wanted.iter().any(|want| row.quota.limit.scalar(&want.name).is_some())
+            && requested.iter().any(|want| row.quota.limit.scalar(&want.name).is_some())
     };
     let limited = quotas.roles.iter().find(is_limited)?;
     let has_room = |agent: &Agent| {
         let free = |name: &str| agent.resources.amount(name) - agent.used_resources.amount(name);
-        wanted.iter().all(|want| free(&want.name) >= wanted.scalar(&want.name).as_f64())
+        requested.iter().all(|want| free(&want.name) >= requested.scalar(&want.name).as_f64())
     };
     if !agents.iter().any(has_room) {
         return None;
@@ -123,14 +124,14 @@ pub fn explain_withheld_quota(
     ))
 }
 
-/// Names an agent that would be large enough with another role.
-fn suggest_role(agents: &[(&Agent, Resources)], wanted: &Resources) -> String {
-    let found = agents.iter().find_map(|(agent, _)| {
+/// A message suffix that names an agent that would be large enough with another role; empty if there is none.
+fn suggest_role(agents: &[(&Agent, Resources)], requested: &Resources) -> String {
+    let suggestion = agents.iter().find_map(|(agent, _)| {
         let mut roles = agent.reserved_resources.keys();
-        let role = roles.find(|role| wanted.iter().all(|want| has(&total(agent, role), want)))?;
+        let role = roles.find(|role| requested.iter().all(|want| has(&total(agent, role), want)))?;
         Some(format!("; {} offers it to --role={role}", agent.hostname))
     });
-    found.unwrap_or_default()
+    suggestion.unwrap_or_default()
 }
 
 /// Names the frameworks in `/frameworks` that hold offers without using them; empty if there are none.
@@ -149,6 +150,7 @@ fn single(resource: &Resource) -> Resources {
     resources
 }
 
+/// Whether `total` has enough of one resource. Scalars are compared by name and amount only.
 fn has(total: &Resources, want: &Resource) -> bool {
     match &want.amount {
         Amount::Scalar(amount) => total.scalar(&want.name) >= *amount,
@@ -172,8 +174,8 @@ fn total(agent: &Agent, role: &str) -> Resources {
                 }
             }
             Value::String(text) => {
-                if let Ok(read) = parse(&format!("{name}:{text}"), &Role::star()) {
-                    total.add(&read);
+                if let Ok(parsed) = parse(&format!("{name}:{text}"), &Role::star()) {
+                    total.add(&parsed);
                 }
             }
             _ => {}

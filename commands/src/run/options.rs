@@ -171,6 +171,7 @@ fn may_be_program(image: &str) -> bool {
 }
 
 impl RunOptions {
+    /// Validates the command line, and builds the task and the options of its session.
     pub fn read(flags: &Flags, matches: &ArgMatches, positionals: Positionals) -> Result<Self, CommandError> {
         let run_flags: RunFlags = flags.typed();
         let (environment, mut task) = (variables(matches)?, docker::read(&run_flags.docker, matches)?);
@@ -182,9 +183,11 @@ impl RunOptions {
             let program = format!("{image} {}", positionals.argv.join(" "));
             format!("to run a program without an image: tepui run -- {}", program.trim_end())
         });
+        // The default memory limit applies only to `tepui run IMAGE` without `--mem` and `--resources`.
         let has_size =
             run_flags.mem.is_given() || run_flags.resources.text() != run_flags.resources.default_text();
         let default_limits = if positionals.image.is_some() && !has_size { IMAGE_LIMITS } else { "" };
+        // `tepui run IMAGE [ARGUMENTS]` behaves like `docker run`.
         let as_docker = positionals.are_arguments;
         let positionals = positionals.with_entrypoint(run_flags.docker.entrypoint.text(), image.is_some())?;
         let command = command(&run_flags, positionals, image.is_some())?;
@@ -290,7 +293,7 @@ fn read_secrets(
     Ok(secrets)
 }
 
-/// Mesos: the principal of a framework is that of its scheduler's credentials.
+/// `--principal`, or else that of the credentials. Mesos: the principal of a framework is that of its scheduler's credentials.
 fn principal(run_flags: &RunFlags, flags: &Flags) -> Result<Option<String>, CommandError> {
     let from_flag = run_flags.principal.get()?;
     Ok(from_flag.or(Connection::new(flags).credential()?.map(|credential| credential.principal().to_owned())))
@@ -300,6 +303,7 @@ fn sanitize(c: char) -> char {
     if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '_' }
 }
 
+/// Decides what the task runs: `--command`, the positional arguments, or else the image's default command.
 fn command(run_flags: &RunFlags, positionals: Positionals, has_image: bool) -> Result<Command, CommandError> {
     let Positionals { argv, are_arguments, .. } = positionals;
     match (run_flags.command.text(), argv.is_empty()) {
@@ -314,6 +318,7 @@ fn command(run_flags: &RunFlags, positionals: Positionals, has_image: bool) -> R
     }
 }
 
+/// The default task name: the last path component of the program or the image, without a tag or digest.
 fn name(command: &Command, image: Option<&str>) -> String {
     let path = match (command, image) {
         (Command::Program(argv), _) => argv.first().map_or("task", String::as_str),
@@ -337,37 +342,38 @@ fn role(text: &str) -> Result<Role, CommandError> {
     Role::new(text).map_err(|error| invalid_flag("role", text, &error.to_string()).into())
 }
 
+/// `--resources`, in which `--cpus`, `--mem` and `--gpus` replace the amounts of those names.
 fn requested_resources(run_flags: &RunFlags) -> Result<Resources, CommandError> {
     let text = run_flags.resources.text();
-    let read = resources::parse(text, &Role::star());
-    let mut wanted = read.map_err(|error| invalid_flag("resources", text, &error.to_string()))?;
+    let parsed = resources::parse(text, &Role::star());
+    let mut requested = parsed.map_err(|error| invalid_flag("resources", text, &error.to_string()))?;
     for flag in [&run_flags.cpus, &run_flags.mem] {
         let Some(text) = flag.text() else { continue };
         let name = flag.name();
         let amount = Milli::from_f64(parse_amount(name, text)?).filter(|amount| *amount > Milli::ZERO);
         let amount = amount.ok_or_else(|| flag.invalid("expected a number above zero"))?;
-        wanted = wanted.filter(|r| &*r.name != name);
-        wanted.add_one(&Resource::scalar(name, amount));
+        requested = requested.filter(|r| &*r.name != name);
+        requested.add_one(&Resource::scalar(name, amount));
     }
     if let Some(text) = run_flags.gpus.text() {
         let why = "expected a number such as 1; the agent chooses the devices";
         let count: u16 = text.trim().parse().map_err(|_| run_flags.gpus.invalid(why))?;
-        wanted = wanted.filter(|r| &*r.name != "gpus");
-        wanted.add_one(&Resource::scalar("gpus", Milli::from_millis(i64::from(count) * 1000)));
+        requested = requested.filter(|r| &*r.name != "gpus");
+        requested.add_one(&Resource::scalar("gpus", Milli::from_millis(i64::from(count) * 1000)));
     }
-    if wanted.iter().any(|r| !r.kind.reservations.is_empty() || matches!(r.amount, Amount::Set(_))) {
+    if requested.iter().any(|r| !r.kind.reservations.is_empty() || matches!(r.amount, Amount::Set(_))) {
         let why =
             "expected amounts only, such as cpus:1;mem:64;ports:[80-80]; for reserved resources use --role";
         return Err(invalid_flag("resources", text, why).into());
     }
-    if wanted.is_empty() {
+    if requested.is_empty() {
         return Err(invalid_flag("resources", text, "a task needs cpus or mem").into());
     }
-    Ok(wanted)
+    Ok(requested)
 }
 
 fn limits(text: &str) -> Result<Vec<(String, f64)>, CommandError> {
-    let read = |part: &str| {
+    let parse_part = |part: &str| {
         let (name, limit) = part.split_once(':')?;
         let limit = match limit.trim() {
             "infinite" | "infinity" | "Infinity" => f64::INFINITY,
@@ -376,10 +382,10 @@ fn limits(text: &str) -> Result<Vec<(String, f64)>, CommandError> {
         Some((name.trim().to_owned(), limit))
     };
     let parts = text.split(';').map(str::trim).filter(|part| !part.is_empty());
-    let wrong = || {
+    let invalid = || {
         invalid_flag("limits", text, "expected name:amount;name:amount, such as cpus:2;mem:infinite").into()
     };
-    parts.map(|part| read(part).ok_or_else(wrong)).collect()
+    parts.map(|part| parse_part(part).ok_or_else(invalid)).collect()
 }
 
 /// Parses variables: `NAME=value`, or one JSON object as `mesos-execute` takes it.

@@ -34,15 +34,15 @@ pub fn from_status(status: &TaskStatus) -> RunOutcome {
 }
 
 pub(super) fn has_label(status: &TaskStatus, key: &str) -> bool {
-    status.labels.iter().flat_map(|all| &all.labels).any(|label| label.key == key)
+    status.labels.iter().flat_map(|labels| &labels.labels).any(|label| label.key == key)
 }
 
 fn describe(state: TaskState, status: &TaskStatus) -> String {
-    let mut words = state.name().to_owned();
+    let mut text = state.name().to_owned();
     if status.reason.is_some() {
-        words.push_str(&format!(" ({})", status.reason().as_str_name()));
+        text.push_str(&format!(" ({})", status.reason().as_str_name()));
     }
-    if status.message().is_empty() { words } else { format!("{words}: {}", status.message()) }
+    if status.message().is_empty() { text } else { format!("{text}: {}", status.message()) }
 }
 
 /// Converts to the eight bits of an exit code, so that a failed task never becomes 0.
@@ -50,6 +50,7 @@ fn exit_code(code: i32) -> u8 {
     u8::try_from(code & 0xff).ok().filter(|code| *code != 0).unwrap_or(1)
 }
 
+/// The exit code in a Mesos status message; 128 + n for signal n. `None` if the message has neither.
 pub fn parse_code(message: &str) -> Option<i32> {
     if let Some(rest) = after(message, "exited with status ") {
         let digits: String = rest.chars().take_while(char::is_ascii_digit).collect();
@@ -58,8 +59,9 @@ pub fn parse_code(message: &str) -> Option<i32> {
     after(message, "terminated with signal ").and_then(signal).map(|signal| SIGNAL_BASE + signal)
 }
 
-fn after<'a>(text: &'a str, words: &str) -> Option<&'a str> {
-    text.find(words).map(|at| &text[at + words.len()..])
+/// The part of `text` after the first occurrence of `marker`.
+fn after<'a>(text: &'a str, marker: &str) -> Option<&'a str> {
+    text.find(marker).map(|at| &text[at + marker.len()..])
 }
 
 /// Finds a signal's number by the C library's description.

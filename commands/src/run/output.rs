@@ -42,11 +42,12 @@ pub async fn copy_to_end<C: OutputCopy>(mut copy: C, mut ended: watch::Receiver<
     let mut was_allowed = false;
     let mut refused_since: Option<Instant> = None;
     loop {
-        let (has_task_ended, begun) = (*ended.borrow_and_update(), Instant::now());
+        let (has_task_ended, read_began) = (*ended.borrow_and_update(), Instant::now());
         let read = copy.read().await;
         was_allowed |= read.is_ok();
+        // A refusal means lost access only if an earlier read has succeeded.
         let is_refused = C::REPORTS_LOST_ACCESS && was_allowed && read.as_ref().is_err_and(is_refusal);
-        refused_since = is_refused.then_some(refused_since.unwrap_or(begun));
+        refused_since = is_refused.then_some(refused_since.unwrap_or(read_began));
         match read {
             Err(error) if refused_since.is_some_and(|since| since.elapsed() > REFUSAL_TIMEOUT) => {
                 tracing::debug!(error = %format!("{error:#}"), "output is refused");
@@ -60,13 +61,13 @@ pub async fn copy_to_end<C: OutputCopy>(mut copy: C, mut ended: watch::Receiver<
             Ok(false) if has_task_ended => return copy.finish().await,
             Ok(false) => failing_since = None,
             Err(error) if has_task_ended => {
-                let since = *failing_since.get_or_insert(begun);
+                let since = *failing_since.get_or_insert(read_began);
                 if since.elapsed() > AGENT_TIMEOUT {
                     let (file, offset) = copy.position();
-                    let what = format!(
+                    let message = format!(
                         "the rest of the task's {file} (from byte {offset}) could not be read from its agent"
                     );
-                    return Err(error.context(what));
+                    return Err(error.context(message));
                 }
             }
             Err(error) => tracing::debug!(error = %format!("{error:#}"), "output can't be read now"),

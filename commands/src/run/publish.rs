@@ -24,19 +24,19 @@ pub struct PublishedPort {
 impl PublishedPort {
     /// Reads `80`, `8000:80` or `8000:53/udp`.
     pub fn read(text: &str) -> Result<PublishedPort, BadFlag> {
-        let wrong = |why: &str| invalid_flag("publish", text, why);
-        let expected = || wrong("expected a port of the container such as 80, or HOST:CONTAINER");
+        let invalid = |why: &str| invalid_flag("publish", text, why);
+        let expected = || invalid("expected a port of the container such as 80, or HOST:CONTAINER");
         let (ports, protocol) = text.split_once('/').unwrap_or((text, "tcp"));
         let protocol = match protocol.trim().to_ascii_lowercase().as_str() {
             "tcp" => "tcp",
             "udp" => "udp",
-            _ => return Err(wrong("expected tcp or udp after the '/'")),
+            _ => return Err(invalid("expected tcp or udp after the '/'")),
         };
         let parts: Vec<&str> = ports.split(':').map(str::trim).collect();
         let (host, container) = match parts[..] {
             [container] => ("", container),
             [host, container] | ["" | "0.0.0.0", host, container] => (host, container),
-            [_, _, _] => return Err(wrong("ports are published on all addresses; omit the address")),
+            [_, _, _] => return Err(invalid("ports are published on all addresses; omit the address")),
             _ => return Err(expected()),
         };
         let port = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
@@ -59,6 +59,7 @@ impl PublishedPort {
     }
 }
 
+/// The `ports` resource with exactly these port numbers.
 fn resources(ports: impl IntoIterator<Item = u16>) -> Resources {
     let pairs = ports.into_iter().map(|port| (port.into(), port.into())).collect();
     let amount = Amount::Ranges(Ranges::from_pairs(pairs));
@@ -72,23 +73,23 @@ pub fn fixed(ports: &[PublishedPort]) -> Resources {
     resources(ports.iter().filter_map(|port| port.host))
 }
 
-/// Assigns a host port to each published port. Random ones come from `left`, the unused part of an offer. None if that
-/// has too few.
+/// Assigns a host port to each published port, taking random ones from `unused`, the rest of an offer.
+/// Returns the resources of the random ports, and all mappings. `None` if the offer has too few ports.
 pub fn assign(
     ports: &[PublishedPort],
-    left: &Resources,
+    unused: &Resources,
     random: &mut SeededRng,
 ) -> Option<(Resources, Vec<PortMapping>)> {
-    let mut free = highest(&left.ports());
+    let mut free = highest(&unused.ports());
     let (mut taken, mut mappings) = (Resources::none(), Vec::new());
     for port in ports {
         let host = match port.host {
             Some(host) => host,
             None if free.is_empty() => return None,
             None => {
-                let at = random.below(free.len() as u64);
-                let host = free.swap_remove(usize::try_from(at).ok()?);
-                taken.add(&sdk::fit::pick(left, &resources([host]))?);
+                let index = random.below(free.len() as u64);
+                let host = free.swap_remove(usize::try_from(index).ok()?);
+                taken.add(&sdk::fit::pick(unused, &resources([host]))?);
                 host
             }
         };
@@ -97,6 +98,7 @@ pub fn assign(
     Some((taken, mappings))
 }
 
+/// Up to `MAX_CANDIDATES` valid port numbers from the ranges, highest first.
 fn highest(ports: &Ranges) -> Vec<u16> {
     let last = u64::from(u16::MAX);
     let descending =

@@ -75,7 +75,8 @@ pub(super) async fn apply_policy(
     Ok(())
 }
 
-/// A user who may edit only a part of the role's path gets the role of that part. The quota above covers it.
+/// Gives a user who may edit only a part of the role's path the role of that part. The quota above covers it.
+/// Returns `None` if the role stays as it is.
 async fn narrow_role(options: &mut RunOptions, detector: &dyn LeaderDetector) -> Option<()> {
     if options.is_role_given {
         return None;
@@ -84,11 +85,12 @@ async fn narrow_role(options: &mut RunOptions, detector: &dyn LeaderDetector) ->
     let role_path = Path::of_role(options.role.as_str(), options.principal.as_deref());
     let leader = detector.leader().wait_for(Option::is_some).await.ok()?.clone()?;
     let roles = ask(&Master::new(&options.http, leader.address), &path).await?.roles?;
-    let editable = || roles.iter().filter(|(role, _)| *role >= Role::Edit).map(|(_, at)| at);
-    if editable().any(|at| at.covers(&role_path)) {
+    let editable = || roles.iter().filter(|(role, _)| *role >= Role::Edit).map(|(_, granted)| granted);
+    if editable().any(|granted| granted.covers(&role_path)) {
         return None;
     }
-    let widest = editable().filter(|at| at.covers(&path)).min()?;
+    let widest = editable().filter(|granted| granted.covers(&path)).min()?;
+    // A role's name is its path without the leading slash.
     options.role = model::Role::new(&widest.as_str()[1..]).ok()?;
     Some(())
 }
@@ -107,9 +109,10 @@ async fn path_of_volumes(options: &RunOptions, detector: &dyn LeaderDetector) ->
     }
     let leader = detector.leader().wait_for(Option::is_some).await.ok()?.clone()?;
     let roles = ask(&Master::new(&options.http, leader.address), &path).await?.roles?;
-    roles.iter().any(|(role, at)| *role >= Role::Edit && at.covers(&path)).then_some(path)
+    roles.iter().any(|(role, granted)| *role >= Role::Edit && granted.covers(&path)).then_some(path)
 }
 
+/// The flag with which a user selects this team.
 fn flag_of(team: &Team) -> String {
     match team.policy.policy.role.as_ref().filter(|role| Path::of(role) == team.path) {
         Some(role) => format!("--role={role}"),
@@ -149,6 +152,7 @@ async fn find_teams(options: &RunOptions, detector: &dyn LeaderDetector) -> Opti
     Some(teams)
 }
 
+/// The user's roles and the policy at `path`; `None` if the request fails.
 async fn ask(master: &Master, path: &Path) -> Option<Permissions> {
     master.get(&format!("/access/may?path={}", escape(path.as_str()))).await.ok()
 }
@@ -173,6 +177,7 @@ fn join(options: &mut RunOptions, team: &Team) -> anyhow::Result<()> {
         task.resources = task.resources.filter(|resource| &*resource.name != "mem");
         task.resources.add_one(&Resource::scalar("mem", IMAGE_MEMORY));
     }
+    // The policy checks a complete task, so this copy gets placeholder ports and an empty agent id.
     let mut example = options.task.clone();
     publish::apply(&vec![PortMapping::default(); options.ports.len()], &mut example);
     let example = example.into_task_info(&AgentId::default(), &options.task.base.resources);

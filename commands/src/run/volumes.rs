@@ -26,9 +26,9 @@ pub fn read(task: &mut TaskDescription, texts: &[String]) -> Result<Vec<HostVolu
         };
         // Docker: such paths are relative to the caller's directory, and other words are names of volumes.
         let host = if matches!(source.split('/').next(), Some("." | "..")) {
-            let whole =
+            let absolute =
                 std::fs::canonicalize(source).map_err(|error| refuse(&format!("{source}: {error}")))?;
-            whole.into_os_string().into_string().map_err(|_| refuse("the path is not valid UTF-8"))?
+            absolute.into_os_string().into_string().map_err(|_| refuse("the path is not valid UTF-8"))?
         } else if source.starts_with('/') {
             source.to_owned()
         } else if source.starts_with(['~', '$']) {
@@ -62,6 +62,7 @@ pub fn replace_host_paths(
     Ok(())
 }
 
+/// The top-level path of the task's label or role, to which plain volume names belong.
 fn home(task: &TaskDescription, role: &str) -> Path {
     labeled_path(task).unwrap_or_else(|| Path::of_role(role, None)).top_level()
 }

@@ -71,7 +71,7 @@ pub fn amount(flag: &Setting<Option<String>>) -> Result<Option<f64>, BadFlag> {
     flag.text().map(|text| parse_amount(flag.name(), text)).transpose()
 }
 
-/// Parses such a number. `name` is the flag for errors.
+/// Parses a number that is not negative. `name` is the flag for errors; with `mem`, a size with a unit gives MB.
 pub fn parse_amount(name: &str, text: &str) -> Result<f64, BadFlag> {
     let is_memory = name == "mem";
     let amount = match text.trim().parse::<f64>() {

@@ -25,7 +25,7 @@ impl TaskLogs {
         TaskLogs { registration, options }
     }
 
-    /// The same for tasks that start later, of which all output is wanted.
+    /// Removes the limits of lines and time, for tasks that start later and are printed from their beginning.
     #[must_use]
     pub fn whole(self) -> TaskLogs {
         TaskLogs { options: self.options.whole(), ..self }

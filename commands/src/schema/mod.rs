@@ -72,7 +72,7 @@ fn schema(name: &str) -> Option<Value> {
     let definition_schema = match roots.as_slice() {
         [] => return None,
         [root] => reference(root),
-        all => json!({"anyOf": all.iter().map(|root| reference(root)).collect::<Vec<_>>()}),
+        several => json!({"anyOf": several.iter().map(|root| reference(root)).collect::<Vec<_>>()}),
     };
     // Unlike `anyOf`, a condition lets editors report the error of the form that was meant.
     Some(json!({
@@ -85,7 +85,7 @@ fn schema(name: &str) -> Option<Value> {
     }))
 }
 
-/// The objects that these lead to through described fields, each after the first one that refers to it.
+/// The roots and all objects that are reachable from them through described fields, each once, depth first.
 fn objects(roots: &[&'static ObjectNames]) -> Vec<&'static ObjectNames> {
     fn add(shape: &Shape, found: &mut Vec<&'static ObjectNames>) {
         match shape {
@@ -121,14 +121,14 @@ fn object_schema(object: &ObjectNames) -> Value {
         schema["description"] = about.into();
         properties.insert(field.name.to_owned(), schema);
     }
-    // As patterns they are accepted, but editors don't suggest them.
+    // Undescribed fields and comment keys are listed as patterns: they are accepted, but editors don't suggest them.
     let hidden = object.fields.iter().filter(|field| field.about.is_none()).map(|field| field.name);
-    let others: Vec<&str> = hidden.chain(["comment", "[^A-Za-z0-9].*"]).collect();
+    let patterns: Vec<&str> = hidden.chain(["comment", "[^A-Za-z0-9].*"]).collect();
     json!({
         "type": "object",
         "required": object.required,
         "properties": properties,
-        "patternProperties": {format!("^({})$", others.join("|")): {}},
+        "patternProperties": {format!("^({})$", patterns.join("|")): {}},
         "additionalProperties": false,
     })
 }
@@ -146,6 +146,6 @@ fn shape_schema(shape: &Shape) -> Value {
         Shape::Map(value) => json!({"type": "object", "additionalProperties": shape_schema(value)}),
         Shape::Object(object) => reference(object),
         Shape::Objects(object) => json!({"type": "array", "items": reference(object)}),
-        Shape::Either(all) => json!({"anyOf": all.iter().map(shape_schema).collect::<Vec<_>>()}),
+        Shape::Either(shapes) => json!({"anyOf": shapes.iter().map(shape_schema).collect::<Vec<_>>()}),
     }
 }

@@ -63,10 +63,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(print::result(as_json, &json!({"set": path.as_str()}), &text))
 }
 
+/// Reads `--from_file` verbatim, or else a prompt or standard input without the line end.
 fn read_value(flags: &Flags, path: &SecretPath) -> Result<Vec<u8>, CommandError> {
     let set_flags: SetFlags = flags.typed();
     let read = |name: &str| {
         let shown = if name == "-" { "standard input" } else { name };
+        // Two more bytes leave room for a line end, which may be removed later.
         read_up_to(name, MAX_SECRET_BYTES as u64 + 2)
             .map_err(|error| usage(format!("{shown}: can't be read: {error}")))
     };

@@ -34,10 +34,10 @@ pub fn read(matches: &ArgMatches) -> Result<Vec<SecretUse>, CommandError> {
     let mut uses = Vec::new();
     let [variable, file]: [fn(String) -> SecretTarget; 2] = [SecretTarget::Variable, SecretTarget::File];
     let targets = [("secret_env", "NAME", variable), ("secret_file", "FILE", file)];
-    for (flag, word, target) in targets {
+    for (flag, placeholder, target) in targets {
         for text in all_values(matches, flag) {
             let pair = text.split_once('=').filter(|(name, _)| !name.trim().is_empty());
-            let (name, path) = pair.ok_or_else(|| usage(format!("--{flag}: expected {word}=PATH")))?;
+            let (name, path) = pair.ok_or_else(|| usage(format!("--{flag}: expected {placeholder}=PATH")))?;
             let new = SecretUse { source: source(flag, path)?, target: target(name.trim().to_owned()) };
             uses.retain(|old: &SecretUse| old.target != new.target);
             uses.push(new);

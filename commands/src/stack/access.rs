@@ -16,8 +16,8 @@ pub(super) fn advise(name: &str, roles: &[(Role, Path)]) -> Option<String> {
         ));
     }
     let (_, home) = roles.first()?;
-    let inside = format!("{}/{}", &home.as_str()[1..], name.rsplit('/').next()?);
-    Some(format!("you have no role at /{name}; `-p {inside}` puts the stack into {home}"))
+    let suggested_name = format!("{}/{}", &home.as_str()[1..], name.rsplit('/').next()?);
+    Some(format!("you have no role at /{name}; `-p {suggested_name}` puts the stack into {home}"))
 }
 
 /// Fails if the master says that none of the user's roles covers the stack.

@@ -46,6 +46,7 @@ pub(super) fn subnets(remembered: &Remembered) -> impl Iterator<Item = Subnet> {
     remembered.iter().filter(|(key, _)| !key.contains('/')).filter_map(|(_, subnet)| subnet.parse().ok())
 }
 
+/// The value of a label on the definition's attachment to `network`.
 fn label<'a>(definition: &'a Definition, network: &str, key: &str) -> Option<&'a str> {
     definition
         .networks()
@@ -61,6 +62,7 @@ fn addresses_of(definition: &Definition, network: &str) -> Option<ReplicaAddress
     ReplicaAddresses::parse(label(definition, network, REPLICA_ADDRESSES)?)
 }
 
+/// Whether a service gets stable replica addresses: it runs on one host, and isn't global or updated start-first.
 /// An instance that starts beside its predecessor can't have that one's address.
 fn keeps_addresses(definition: &Definition) -> bool {
     definition.label(ONE_HOST_LABEL).is_some()
@@ -71,11 +73,12 @@ fn keeps_addresses(definition: &Definition) -> bool {
 /// The settings of a network, as it exists or will be created.
 fn find_network(stack: &Stack, snapshot: &Snapshot, name: &str) -> Option<NewNetwork> {
     let key = Key::new(Kind::Network, name);
-    let new = || Some(&stack.objects.iter().find(|object| Key::of(object) == key)?.definition);
-    let definition = snapshot.objects.get(&key).map(|deployed| &deployed.definition).or_else(new)?;
+    let planned = || Some(&stack.objects.iter().find(|object| Key::of(object) == key)?.definition);
+    let definition = snapshot.objects.get(&key).map(|deployed| &deployed.definition).or_else(planned)?;
     NewNetwork::parse(&serde_json::from_value(definition.to_json()).ok()?).ok()
 }
 
+/// Writes replica addresses into the network attachments of all services that keep their addresses.
 pub(super) fn assign(
     stack: &mut Stack,
     snapshot: &Snapshot,
@@ -129,14 +132,15 @@ fn assign_in(
         }
     }
     for object in stack.objects.iter_mut().filter(|object| keeps_addresses(&object.definition)) {
-        let before = snapshot.find(object).map(|deployed| &deployed.definition);
+        let previous = snapshot.find(object).map(|deployed| &deployed.definition);
         let is_dynamic = |attachment: &&mut Network| {
             attachment.name.as_str() == name
                 && attachment.labels.get().is_none_or(|labels| !labels.contains_key(IP_ADDRESS))
         };
         let networks = object.definition.app_mut().and_then(|app| app.networks.get_mut());
         let Some(attachment) = networks.into_iter().flatten().find(is_dynamic) else { continue };
-        let kept = before.and_then(|before| addresses_of(before, name)).or(returning.remove(&object.id));
+        let kept =
+            previous.and_then(|previous| addresses_of(previous, name)).or(returning.remove(&object.id));
         let kept = kept.filter(|kept| range.contains(kept.range.first) && !fixed.contains(&kept.range.first));
         // Other stacks of a team may be hidden from this user, so the search starts at a hash.
         let hash = digest(&SHA256, object.id.as_bytes());
@@ -148,7 +152,7 @@ fn assign_in(
         };
         match kept.or_else(allocate) {
             Some(addresses) => drop(attachment.labels.edit().insert(REPLICA_ADDRESSES.to_owned(), addresses.to_string().into())),
-            None if before.is_none() => findings.notes.push(object.location.problem(format!(
+            None if previous.is_none() => findings.notes.push(object.location.problem(format!(
                 "{}: its address changes with each restart, since the network {name} keeps those of only {step} services",
                 object.id
             ))),

@@ -68,7 +68,7 @@ pub(super) async fn fetch(master: &Master, records: &Records) -> anyhow::Result<
 
 /// The agents that don't respond, by id; none if the master doesn't list them.
 pub(crate) async fn silent_agents(master: &Master) -> BTreeMap<String, Agent> {
-    // An agent's `problem` may also be one that it reports itself.
+    // `down` decides, not the agent's `problem`, which may also be one that a responsive agent reports itself.
     let VolumeList { down, .. } = master.get("/volumes").await.unwrap_or_default();
     if down.is_empty() {
         return BTreeMap::new();
@@ -78,6 +78,7 @@ pub(crate) async fn silent_agents(master: &Master) -> BTreeMap<String, Agent> {
     agents.filter(|agent| down.contains(&agent.id)).map(|agent| (agent.id.clone(), agent)).collect()
 }
 
+/// Collects an agent's volumes, flags and port report. The fields stay `None` if it is disconnected or goes down.
 async fn ask(master: &Master, agent: &Agent, records: &Records) -> AgentState {
     let mut state = AgentState { agent: agent.clone(), ..AgentState::default() };
     let is_connected = (agent.active || agent.deactivated) && !records.list.down.contains(&agent.id);

@@ -85,6 +85,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     execute(&flags, arguments::options(matches)?, Request::default())
 }
 
+/// Plans and applies a stack under its lease, in the steps of the diagram above. `tepui compose up` uses it too.
 pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> CommandResult {
     let Request { services, no_deps, scale, recreate, no_recreate, prune, rerun, wait, timeout } = request;
     let run_flags: RunFlags = flags.typed();

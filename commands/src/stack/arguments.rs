@@ -49,11 +49,12 @@ pub fn default_options() -> Result<Options, CommandError> {
     })
 }
 
+/// Adds the values of [`args`] to `options`. Lists are extended, and a project name replaces the earlier one.
 pub fn add_args(options: &mut Options, matches: &ArgMatches) {
     options.files.extend(all_values(matches, "file").into_iter().map(PathBuf::from));
     options.env_files.extend(all_values(matches, "env_file").into_iter().map(PathBuf::from));
     options.profiles.extend(all_values(matches, "profile"));
-    // Messages call a stack by its path, such as /shop/prod.
+    // A leading slash is accepted, because messages call a stack by its path, such as /shop/prod.
     let without_slash =
         |name: &String| name.strip_prefix('/').filter(|rest| !rest.is_empty()).unwrap_or(name).to_owned();
     options.name = matches.get_one::<String>("project_name").map(without_slash).or(options.name.take());

@@ -62,9 +62,9 @@ impl Building {
         let BuildFlags { build, .. } = flags.typed();
         let BuilderFlags { builder, builder_args, build_registry } = flags.typed();
         let parse_builder = |text: &str| {
-            let found =
+            let matching =
                 Builder::ALL.into_iter().find(|candidate| candidate.name().eq_ignore_ascii_case(text.trim()));
-            found.ok_or_else(|| builder.invalid_value(text, "expected docker, podman or buildah"))
+            matching.ok_or_else(|| builder.invalid_value(text, "expected docker, podman or buildah"))
         };
         let parse_registry = |text: &str| {
             let name = text.trim().trim_start_matches("https://").trim_end_matches('/').to_ascii_lowercase();
@@ -74,6 +74,7 @@ impl Building {
             let host = name.split('/').next().unwrap_or_default();
             let is_outside =
                 (host.contains(['.', ':']) || host == "localhost") && host != cluster_images::HOST;
+            // A repository's name has no colon, so the one before a port is replaced for this check.
             if is_outside && name.replacen(':', ".", 1).parse::<Repository>().is_ok() {
                 Ok(Some(name))
             } else {
@@ -168,10 +169,11 @@ impl Work {
             let problem = |text: &str| build.location.problem(format!("service {}: {text}", build.service));
             let is_for_agents = build.inputs.platform.is_none();
             let agents = Vec::from_iter(work.platforms.iter().cloned()).join(" and ");
+            // `Some(false)` is `--no_build`, and `None` means that neither it nor `--build` was given.
             match options.building.is_wanted {
                 Some(false) => {}
-                wanted if options.is_dry_run && options.settings.build_registry.is_some() => {
-                    let list = if wanted.is_some() && options.is_diff {
+                build_flag if options.is_dry_run && options.settings.build_registry.is_some() => {
+                    let list = if build_flag.is_some() && options.is_diff {
                         &mut findings.errors
                     } else {
                         &mut findings.notes
@@ -196,13 +198,13 @@ impl Work {
                 _ => work.builds.push(build.clone()),
             }
         }
-        let old = agents.iter().find(|state| state.is_old || state.platform.as_deref() == Some(""));
-        if let Some(old) = old
+        let outdated = agents.iter().find(|state| state.is_old || state.platform.as_deref() == Some(""));
+        if let Some(outdated) = outdated
             && work.needs_servers()
         {
             findings.errors.push(Location::default().problem(format!(
                 "the agent {} can't pull images from the servers; finish the upgrade of the cluster first",
-                old.agent.hostname
+                outdated.agent.hostname
             )));
         }
         Ok(work)
@@ -212,6 +214,7 @@ impl Work {
         self.builds.is_empty() && self.directories.is_empty()
     }
 
+    /// Whether any image goes to the servers' registry.
     fn needs_servers(&self) -> bool {
         !self.directories.is_empty()
             || self.builds.iter().any(|build| cluster_images::split(&build.repository).is_some())
@@ -346,16 +349,18 @@ impl Work {
             return Ok(None);
         }
         let scratch = scratch()?;
-        let into = scratch.path().to_owned();
+        let scratch_path = scratch.path().to_owned();
         ensure!(
-            !into.starts_with(source),
+            !scratch_path.starts_with(source),
             "it contains the directory for temporary files; set TMPDIR to another one"
         );
         let owned_directory = directory.clone();
         let platform = self.platforms.first().cloned().unwrap_or_default();
         let image = match packing.image.clone() {
             Some(image) => image,
-            None => Arc::new(spawn_blocking(move || pack::image(&owned_directory, &platform, &into)).await??),
+            None => Arc::new(
+                spawn_blocking(move || pack::image(&owned_directory, &platform, &scratch_path)).await??,
+            ),
         };
         packing.image = Some(image.clone());
         let origin = format!("packed {}", source.file_name().unwrap_or_default().display());
@@ -370,7 +375,7 @@ impl Made<'_> {
         let report = |digest: &str, rest: &str| {
             print::note(visible(&format!("{service}: {origin}; pushed {repository}@{digest:.15}{rest}")));
         };
-        let (image, target, comment) = match &self.content {
+        let (image, target, tag) = match &self.content {
             Content::InBuilder(image) => {
                 let digest = image.push(repository, self.scratch.path()).await?;
                 report(&digest, "");
@@ -386,15 +391,16 @@ impl Made<'_> {
             let sent = registry.push(image, &on_servers(repository)?, target).await?;
             report(&image.root.digest, &format!(" ({} new)", print::bytes(sent.bytes)));
         }
-        Ok(format!("{repository}{comment}@{}", image.root.digest))
+        Ok(format!("{repository}{tag}@{}", image.root.digest))
     }
 }
 
+/// The repository in the servers' registry that an image name such as `tepui.internal/shop/web` refers to.
 fn on_servers(name: &str) -> anyhow::Result<Repository> {
     Ok(cluster_images::split(name).unwrap_or_default().0.parse()?)
 }
 
-/// A private directory.
+/// Creates a temporary directory that only this user can access.
 fn scratch() -> anyhow::Result<TempDir> {
     let mut builder = tempfile::Builder::new();
     builder.prefix("tepui-image-").permissions(std::fs::Permissions::from_mode(0o700));

@@ -33,6 +33,7 @@ pub(crate) fn execute(flags: &Flags, project: compose::Options, request: &Reques
     let project = source.project().ok_or_else(|| usage("the files are not a Compose project"))?;
     let selection =
         ServiceSelection { named, no_deps: !request.with_dependencies, ..ServiceSelection::default() };
+    // A dry run builds the images, but doesn't push them.
     let options = Options { building, selection, is_dry_run: !request.push, ..Options::default() };
     block_on(async {
         let clients = Clients::connect(flags).await?;
@@ -47,6 +48,7 @@ pub(crate) fn execute(flags: &Flags, project: compose::Options, request: &Reques
     })
 }
 
+/// Builds the selected services, and pushes them unless this is a dry run. `flags` are added to each build.
 async fn build(
     clients: &Clients,
     project: &Project,

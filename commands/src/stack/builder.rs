@@ -120,9 +120,9 @@ impl Builder {
                 Err(_) => reasons.push(format!("{} doesn't respond", builder.name())),
             }
         }
-        let other = if wanted.is_some() { "choose another with --builder, or " } else { "" };
+        let alternative = if wanted.is_some() { "choose another with --builder, or " } else { "" };
         bail!(
-            "`build` needs a builder on this machine ({}); {other}install one with {INSTALL}. With --no_build, \
+            "`build` needs a builder on this machine ({}); {alternative}install one with {INSTALL}. With --no_build, \
              services keep their deployed images",
             reasons.join("; ")
         )
@@ -131,7 +131,7 @@ impl Builder {
     fn command(self, verb: &str) -> Command {
         let mut command = Command::new(self.name());
         command.arg(verb).stdin(Stdio::null()).kill_on_drop(true);
-        // A build has another working directory than this process.
+        // Paths are made absolute, because a build has another working directory than this process.
         for name in PATH_VARIABLES {
             if let Some(path) = std::env::var_os(name).and_then(|path| std::path::absolute(path).ok()) {
                 command.env(name, path);
@@ -192,14 +192,14 @@ impl Builder {
         Ok(())
     }
 
-    /// Compose builds with BuildKit. Docker before version 23 has it, but not as its default.
+    /// Whether this is Docker 19 or 20, which has BuildKit, but not as its default. Compose builds with BuildKit.
     async fn has_optional_buildkit(self) -> bool {
         let version = self.output(&mut self.command("--version")).await.unwrap_or_default();
         ["Docker version 19.", "Docker version 20."].iter().any(|old| version.starts_with(old))
     }
 
-    /// Unlike Docker and podman, buildah may look for a newer base image in each build. Since version 1.24 it can be
-    /// told not to.
+    /// Whether this is buildah 1.24 or later, which accepts `--pull=missing`.
+    /// Without that flag, buildah may look for a newer base image in each build.
     async fn has_pull_policies(self) -> bool {
         let version = self.output(&mut self.command("--version")).await.unwrap_or_default();
         let minor = version
@@ -213,10 +213,10 @@ impl Builder {
         let mut list = self.command("images");
         list.arg("--format={{.Tag}}").arg(format!("--filter=reference={RESULT_REPOSITORY}"));
         let Ok(tags) = self.output(&mut list).await else { return };
-        let limit = jiff::Timestamp::now().as_second() - STALE_TAG_SECONDS;
+        let cutoff = jiff::Timestamp::now().as_second() - STALE_TAG_SECONDS;
         for tag in tags.split_whitespace() {
             let started = tag.split_once('-').and_then(|(seconds, _)| seconds.parse::<i64>().ok());
-            if started.is_some_and(|started| started < limit) {
+            if started.is_some_and(|started| started < cutoff) {
                 let _ = self.output(self.command("rmi").arg(format!("{RESULT_REPOSITORY}:{tag}"))).await;
             }
         }
@@ -357,12 +357,14 @@ impl Drop for BuiltImage {
         let mut command = self.builder.command("rmi");
         command.arg(&self.name).stdout(Stdio::null()).stderr(Stdio::null());
         let Ok(mut child) = command.as_std_mut().spawn() else { return };
+        // Waits on a thread, because `Child::wait` has no timeout.
         let (exited, exit) = mpsc::channel();
         std::thread::spawn(move || exited.send(child.wait()));
         let _ = exit.recv_timeout(UNTAG_TIMEOUT);
     }
 }
 
+/// The path of the Dockerfile in a local context.
 /// Like the builders, accepts `dockerfile` and `Containerfile` in place of the default name.
 fn find_dockerfile(context: &Path, name: &str) -> anyhow::Result<PathBuf> {
     let mut names = vec![name];

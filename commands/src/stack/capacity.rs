@@ -32,25 +32,26 @@ fn amount_of(app: &App, resource: &str) -> f64 {
     }
 }
 
+/// Whether a rolling update starts a new instance before it stops an old one. That is the default for several instances.
 fn is_start_first<'a>(label: impl Fn(&str) -> Option<&'a str>, count: f64) -> bool {
     label(UPDATE_PARALLELISM_LABEL).is_some()
         && label(UPDATE_ORDER_LABEL).map_or(count > 1.0, |order| order == START_FIRST)
 }
 
 impl Demand<'_> {
-    /// What each instance needs.
+    /// The amount of a resource that each instance needs: from the definition, else the planned change, else the live app.
     fn each(&self, resource: &str) -> f64 {
-        let default = match self.action {
+        let planned = match self.action {
             Action::Update(changes) => {
                 changes.iter().find(|change| change.field == resource).and_then(|change| change.new.as_f64())
             }
             _ => None,
         };
-        let known = self.object.definition.amount(resource).or(default);
-        known.or(self.live.map(|app| amount_of(app, resource))).unwrap_or_default()
+        let defined = self.object.definition.amount(resource).or(planned);
+        defined.or(self.live.map(|app| amount_of(app, resource))).unwrap_or_default()
     }
 
-    /// `None` for one on each agent.
+    /// The desired number of instances; `None` for one on each agent.
     fn count(&self) -> Option<f64> {
         self.object.definition.count().number().map(f64::from)
     }
@@ -74,11 +75,13 @@ impl Demand<'_> {
             && self.running() >= count
     }
 
+    /// Whether the agent is active and meets the workload's constraints.
     fn accepts(&self, state: &AgentState) -> bool {
         state.agent.active && state.agent.meets_all(self.object.definition.constraints())
     }
 }
 
+/// Adds an error to `findings` if a quota or the agents lack room for the plan. Skipped if there are errors already.
 pub(super) async fn check(
     clients: &Clients,
     plan: &Plan,
@@ -138,9 +141,9 @@ pub(crate) async fn check_restart(clients: &Clients, app: &App) -> anyhow::Resul
     let Some(role) = quotas.roles.iter().find(|role| role.name == app.role) else { return Ok(()) };
     for resource in RESOURCES {
         let Some(limit) = role.quota.limit.scalar(resource) else { continue };
-        let left = (limit - role.quota.consumed.scalar(resource).unwrap_or_default()).max(0.0);
+        let available = (limit - role.quota.consumed.scalar(resource).unwrap_or_default()).max(0.0);
         anyhow::ensure!(
-            amount_of(app, resource) <= left + TOLERANCE,
+            amount_of(app, resource) <= available + TOLERANCE,
             "{}: the quota of {} has no room for the instance that starts first; use `tepui compose stop` and `start`, \
              or set update_config.order to stop-first",
             app.id,
@@ -214,6 +217,7 @@ fn check_room(
             state.agent.room(name, &roles) + freed
         })
     };
+    // For each agent, the free amounts in the order of `RESOURCES`.
     let mut free: Vec<[f64; 4]> = agents.iter().map(unused).collect();
     // Replaced apps are placed first, beginning with the ones that don't grow, since they make room for the others.
     apps.sort_by_key(|demand| {
@@ -224,8 +228,8 @@ fn check_room(
         let needs = RESOURCES.map(|name| demand.each(name));
         let mut volumes = demand.object.definition.named_volumes();
         volumes.retain(|path| agents.iter().any(|state| state.has_volume(path)));
-        let wanted = demand.count().unwrap_or(1.0);
-        let mut missing = wanted;
+        let desired = demand.count().unwrap_or(1.0);
+        let mut missing = desired;
         let mut places: Vec<_> = agents.iter().zip(&mut free).collect();
         // Agents that already run the app come first, and get back what its old instances hold.
         places.sort_by_key(|(state, _)| instances_on(app, state) < 1.0);
@@ -252,7 +256,7 @@ fn check_room(
                 .collect();
             findings.errors.push(demand.object.location.problem(format!(
                 "the stack keeps running as it is: for {}, \
-                 no active agent with its constraints and volumes has room for {missing} of {wanted} new \
+                 no active agent with its constraints and volumes has room for {missing} of {desired} new \
                  instances ({} each); see `tepui agents list`",
                 demand.object.id,
                 amounts.join(", ")

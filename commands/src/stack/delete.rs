@@ -127,7 +127,7 @@ async fn keep_hosts(lease: &Lease<'_>, name: &str, hosts: BTreeMap<String, Strin
             ));
             Ok(())
         }
-        kept => Ok(kept?),
+        result => Ok(result?),
     }
 }
 
@@ -147,6 +147,7 @@ async fn plan(
     let options = Options::default().with_stored(record.settings);
     let Defined { mut stack, disabled, findings, .. } =
         prepare::define(clients, snapshot, source, &options, &[]).await?;
+    // A stack that was only named with `-p` has no files, and so no objects.
     let is_selected_by_name = stack.objects.is_empty();
     let is_whole = request.services.is_empty();
     let selected: BTreeSet<String> =
@@ -158,11 +159,13 @@ async fn plan(
     if !findings.errors.is_empty() {
         return Err(invalid(findings.errors));
     }
-    if !is_selected_by_name && let Some(other) = origin::find_other(&record.origin, &origin::of(source)) {
+    if !is_selected_by_name
+        && let Some(other_origin) = origin::find_other(&record.origin, &origin::of(source))
+    {
         let name = &stack.name;
         bail!(
             "the stack {name} belongs to another project, {}; `tepui delete -p {name}` deletes it anyway",
-            visible(other)
+            visible(other_origin)
         );
     }
     snapshot.check_jobs(stack, true)?;
@@ -182,8 +185,9 @@ async fn plan(
             selected.contains(&key.id)
         }
     };
-    let (keys, others): (Vec<Key>, Vec<Key>) = snapshot.owned_by(&stack.name).cloned().partition(is_selected);
-    for key in others.iter().filter(|key| is_whole && !snapshot.objects[*key].is_stopped()) {
+    let (keys, kept_keys): (Vec<Key>, Vec<Key>) =
+        snapshot.owned_by(&stack.name).cloned().partition(is_selected);
+    for key in kept_keys.iter().filter(|key| is_whole && !snapshot.objects[*key].is_stopped()) {
         let why = if disabled.contains(key) { "its profile isn't active" } else { "it isn't in the files" };
         warn(format_args!("{key} stays, because {why}; `tepui delete -p {}` removes all", stack.name));
     }
@@ -223,6 +227,7 @@ async fn plan(
         records.all().any(|record| record.path == *path)
             && removal.volumes.iter().all(|volume| volume.path != *path)
     });
-    let record_change = if others.is_empty() { StackChange::Delete(volumes) } else { StackChange::Release };
+    let record_change =
+        if kept_keys.is_empty() { StackChange::Delete(volumes) } else { StackChange::Release };
     Ok((removal, record_change, super::hosts::of_deployed(&stack.name, snapshot)))
 }

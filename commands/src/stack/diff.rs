@@ -30,7 +30,7 @@ pub fn describe(command: Command) -> Command {
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
-    // The exit code 1 means a difference here.
+    // Exit code 1 means a difference here, so failures become usage errors, which exit with 2.
     compare(invocation, matches).map_err(|error| match error {
         CommandError::Failed(error) => usage(format!("{error:#}")),
         usage => usage,

@@ -26,6 +26,7 @@ pub(super) struct Located<'a> {
 }
 
 impl Located<'_> {
+    /// The positions in `stack.objects` of the objects of this kind.
     fn indexes(self, kind: Kind) -> Vec<usize> {
         (0..self.stack.objects.len()).filter(|index| self.stack.objects[*index].kind == kind).collect()
     }
@@ -108,8 +109,10 @@ pub(super) async fn compare(
                 }));
             }
             Err(mut errors) => {
-                // The placement of volumes finds the same obstacles.
-                errors.retain(|new| !findings.errors.iter().any(|known| new.text.contains(&known.message)));
+                // Drops errors that are known already: the placement of volumes finds the same obstacles.
+                errors.retain(|error| {
+                    !findings.errors.iter().any(|problem| error.text.contains(&problem.message))
+                });
                 // Marathon's message about persistent volumes names no app.
                 let resident = stack.objects.iter().position(|object| changes_volumes(object, snapshot));
                 findings.errors.extend(errors.iter().map(
@@ -150,7 +153,7 @@ fn changes_volumes(app: &Object, snapshot: &Snapshot) -> bool {
         definition.volumes().iter().filter_map(|volume| volume.persistent_name().map(str::to_owned)).collect()
     };
     app.kind == Kind::App
-        && snapshot.find(app).is_some_and(|old| paths(&old.definition) != paths(&app.definition))
+        && snapshot.find(app).is_some_and(|deployed| paths(&deployed.definition) != paths(&app.definition))
 }
 
 fn new_networks<'a>(stack: &'a Stack, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a Object> {

@@ -29,7 +29,7 @@ const IGNORED_IN_FIRST_FORMAT: [&[&str]; 8] = [
     &["deploy", "update_config"],
     &["deploy", "endpoint_mode"],
 ];
-/// The same for [`Earlier::SecondFormat`].
+/// Keys whose edits [`Earlier::SecondFormat`] may not show.
 const IGNORED_IN_SECOND_FORMAT: [&[&str]; 3] = [&["networks"], &["secrets"], &["configs"]];
 
 /// The app or job of each service that the stack has in the cluster.
@@ -52,6 +52,7 @@ pub(super) fn deployed(project: &Project, snapshot: &Snapshot) -> BTreeMap<Strin
     project.services.keys().filter_map(find).collect()
 }
 
+/// A short hash of the service's keys whose edits these rules may not show.
 fn hash(service: &Node, rules: Earlier) -> String {
     let keys = match rules {
         Earlier::FirstFormat => &IGNORED_IN_FIRST_FORMAT[..],
@@ -62,6 +63,7 @@ fn hash(service: &Node, rules: Earlier) -> String {
     hash.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// The earlier rules under which a definition was deployed, by its labels; `None` for the current rules.
 fn rules_of(deployed: &Definition) -> Option<Earlier> {
     match [STACK_FORMAT_LABEL, ONE_HOST_LABEL].map(|key| deployed.label(key).is_some()) {
         [false, _] => Some(Earlier::FirstFormat),
@@ -83,6 +85,7 @@ pub(super) fn candidates(project: &Project, snapshot: &Snapshot, options: &mut O
     let mut candidates = as_deployed(project, snapshot);
     let hashes = &mut options.settings.legacy;
     let deployed_services = deployed(project, snapshot);
+    // Forgets the hashes of services that now run under the current rules. `/2` marks a key of the second format.
     hashes.retain(|key, _| {
         let name = key.trim_end_matches("/2");
         candidates.contains_key(name) || !deployed_services.contains_key(name)
@@ -128,7 +131,7 @@ pub(super) fn drop_refused(project: &Project, options: &mut translate::Options) 
 pub(super) fn drop_changed(services: &mut EarlierServices, plan: &Plan) -> bool {
     let replaced = plan.steps().filter(|(_, action)| action.replaces());
     let replaced: BTreeSet<&String> = replaced.map(|(object, _)| &object.id).collect();
-    let before = services.len();
+    let old_count = services.len();
     services.retain(|name, _| !ids(&plan.stack.name, name).iter().any(|id| replaced.contains(id)));
-    services.len() < before
+    services.len() < old_count
 }

@@ -24,11 +24,13 @@ use crate::volume::named::Records;
 /// Maximum number of files that a message names.
 const MAX_NAMED: usize = 10;
 
+/// Whether a volume mounts the image into which a large directory of the project was packed.
 fn is_packed(volume: &Volume) -> bool {
     packed_repository(volume.image.as_str()).is_some()
 }
 
-/// The mount points of a project's directories, each with what holds their files.
+/// The mount points of a project's directories, each with the name of its volume. The name is empty for a read-only
+/// directory, which is a tmpfs.
 fn directories(definition: &Definition) -> BTreeSet<(String, String)> {
     let tmpfs = definition.parameters().iter().filter(|parameter| parameter.key.as_str() == "tmpfs");
     let read_only = tmpfs.filter_map(|parameter| {
@@ -50,7 +52,7 @@ fn directories(definition: &Definition) -> BTreeSet<(String, String)> {
 
 /// A deployed definition with the files of a new one, for the mounts that both have. Also returns the changed paths.
 fn graft(deployed: &Definition, new: &Definition) -> (Definition, BTreeSet<String>) {
-    let common: Vec<String> =
+    let common_targets: Vec<String> =
         directories(deployed).intersection(&directories(new)).map(|(target, _)| target.clone()).collect();
     let mut result = deployed.clone();
     let mut edited = BTreeSet::new();
@@ -61,7 +63,7 @@ fn graft(deployed: &Definition, new: &Definition) -> (Definition, BTreeSet<Strin
     for path in files.keys().chain(new_files.keys()).cloned().collect::<BTreeSet<String>>() {
         let versions = [files.get(&path), new_files.get(&path)];
         let is_mounted = versions.iter().all(Option::is_some)
-            || common.iter().any(|target| Path::new(&path).starts_with(target));
+            || common_targets.iter().any(|target| Path::new(&path).starts_with(target));
         let is_project_file = versions.iter().flatten().all(|file| without_digest(&file.source).is_some());
         let has_changed = versions[0] != versions[1] || owners.get(&path) != new_owners.get(&path);
         if is_mounted && is_project_file && has_changed {
@@ -89,8 +91,8 @@ fn graft(deployed: &Definition, new: &Definition) -> (Definition, BTreeSet<Strin
         }
     }
     let mut copied = deployed.copied_directories();
-    copied.retain(|target, _| !common.contains(target));
-    copied.extend(new.copied_directories().into_iter().filter(|(target, _)| common.contains(target)));
+    copied.retain(|target, _| !common_targets.contains(target));
+    copied.extend(new.copied_directories().into_iter().filter(|(target, _)| common_targets.contains(target)));
     for (key, is_empty, value) in
         [(COPIED_LABEL, copied.is_empty(), json!(copied)), (OWNERS_LABEL, owners.is_empty(), json!(owners))]
     {
@@ -102,6 +104,7 @@ fn graft(deployed: &Definition, new: &Definition) -> (Definition, BTreeSet<Strin
     (result, edited)
 }
 
+/// Whether a definition mounts any secret file, project directory or packed directory.
 fn has_files(definition: &Definition) -> bool {
     !definition.secret_files().is_empty()
         || !directories(definition).is_empty()
@@ -151,9 +154,9 @@ pub(crate) async fn store(
         return Ok(new_definitions);
     }
     if record.origin.directory != origin::of(&source).directory {
-        let last = visible(&record.origin.directory);
+        let last_directory = visible(&record.origin.directory);
         print::note(format_args!(
-            "{}: keeps its deployed files, since the last `up` was in {last}",
+            "{}: keeps its deployed files, since the last `up` was in {last_directory}",
             record.name
         ));
         return Ok(new_definitions);

@@ -74,6 +74,7 @@ pub(super) fn read(mut options: compose::Options, services: &[String]) -> Result
     let Some(documents) = native_documents(&options).map_err(refuse)? else {
         let load = |options: &compose::Options| compose::load(options).map_err(|problems| refuse(problems.0));
         let mut project = load(&options)?;
+        // A named service is in an inactive profile. All profiles are loaded once to find out which to activate.
         if services.iter().any(|name| project.disabled.contains(name)) {
             let all_profiles = load(&compose::Options { profiles: vec!["*".to_owned()], ..options.clone() })?;
             let wanted_services = services
@@ -121,8 +122,8 @@ fn native_documents(options: &compose::Options) -> Result<Option<Vec<Node>>, Vec
         let paths =
             if is_directory { files_in(argument).map_err(|why| vec![why])? } else { vec![argument.clone()] };
         for path in paths {
-            let parsed = parse(&path, options).unwrap_or_else(|mut found| {
-                problems.append(&mut found);
+            let parsed = parse(&path, options).unwrap_or_else(|mut file_problems| {
+                problems.append(&mut file_problems);
                 Vec::new()
             });
             match parsed.iter().find(|document| compose::is_compose(document)) {
@@ -139,6 +140,7 @@ fn native_documents(options: &compose::Options) -> Result<Option<Vec<Node>>, Vec
     if problems.is_empty() { Ok(Some(documents)) } else { Err(problems) }
 }
 
+/// Parses the documents of one file, or of the buffered standard input for `-`. An empty file is an error.
 fn parse(path: &Path, options: &compose::Options) -> Result<Vec<Node>, Vec<Problem>> {
     let (name, bytes) = match &options.stdin {
         Some(bytes) if path == Path::new(STDIN) => ("standard input".into(), bytes.clone()),
@@ -158,16 +160,17 @@ pub(super) fn defined_beside(given_paths: &[PathBuf], stack: &Stack) -> BTreeMap
     let files = given_paths.iter().filter(|path| *path != Path::new(STDIN) && path.is_file());
     let directories: BTreeSet<PathBuf> = files.map(|path| path.with_file_name(".")).collect();
     let paths = directories.iter().flat_map(|directory| files_in(directory).unwrap_or_default());
-    let mut found = BTreeMap::new();
+    let mut files_by_key = BTreeMap::new();
     for path in paths.filter(|path| path.is_file()) {
         let documents = parse(&path, &compose::Options::default()).unwrap_or_default();
         let keys: BTreeSet<Key> =
             native::read(String::new(), &documents).stack.objects.iter().map(Key::of).collect();
         if keys.is_disjoint(&given_keys) {
-            found.extend(keys.into_iter().map(|key| (key, path.components().collect())));
+            // Collecting the components removes the inner `.` that `with_file_name` has added.
+            files_by_key.extend(keys.into_iter().map(|key| (key, path.components().collect())));
         }
     }
-    found
+    files_by_key
 }
 
 /// The definitions directly in a directory, without hidden files, sorted by name.

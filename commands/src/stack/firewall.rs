@@ -17,6 +17,7 @@ use super::{Findings, MAX_PARALLEL};
 /// Stands for the host ports that Marathon chooses.
 const DYNAMIC_PORT: &str = "31000/tcp";
 
+/// A port number with the protocol of `port`, such as `80/tcp`.
 fn name(number: u16, port: Published) -> String {
     format!("{number}/{}", port.protocol())
 }
@@ -42,22 +43,23 @@ fn served<'a>(stack: &'a Stack, host: &str) -> Vec<(&'a Object, Published)> {
         .collect()
 }
 
-/// A host's report, with remedies only for the ports that it serves.
+/// Asks a host about the ports that it serves, and then about replaced and dynamic ones.
+/// Remedies come only from the first answer, and denials only from the second.
 async fn inspect(master: &Master, state: &AgentState, stack: &Stack) -> PortReport {
     let host = &state.agent.hostname;
     let ports = served(stack, host);
     let served_names: Vec<String> = ports.iter().map(|(_, port)| name(port.port, *port)).collect();
     let substituted = ports.iter().filter(|(_, port)| port.port != port.requested);
-    let mut others: Vec<String> = substituted.map(|(_, port)| name(port.requested, *port)).collect();
+    let mut unserved_names: Vec<String> = substituted.map(|(_, port)| name(port.requested, *port)).collect();
     if stack.objects.iter().any(|app| has_dynamic_port(app, host)) {
-        others.push(DYNAMIC_PORT.to_owned());
+        unserved_names.push(DYNAMIC_PORT.to_owned());
     }
     let mut combined = PortReport::default();
     for (_, report) in ask(master, from_ref(state), &served_names).await {
         combined.closed.extend(report.closed);
         combined.remedies.extend(report.remedies);
     }
-    for (_, report) in ask(master, from_ref(state), &others).await {
+    for (_, report) in ask(master, from_ref(state), &unserved_names).await {
         combined.closed.extend(report.closed);
         combined.denied.extend(report.denied);
     }
@@ -69,11 +71,12 @@ fn has_dynamic_port(app: &Object, host: &str) -> bool {
         && app.definition.port_mappings().iter().any(|mapping| mapping.host_port.get() == Some(&0))
 }
 
+/// Asks all agents how their firewalls treat the stack's ports, and adds the results to `findings`.
 pub(super) async fn check(master: &Master, stack: &Stack, agents: &[AgentState], findings: &mut Findings) {
     let mut reports = Vec::new();
     for agents in agents.chunks(MAX_PARALLEL) {
-        let found = join_all(agents.iter().map(|state| inspect(master, state, stack))).await;
-        reports.extend(agents.iter().map(|state| state.agent.hostname.as_str()).zip(found));
+        let batch = join_all(agents.iter().map(|state| inspect(master, state, stack))).await;
+        reports.extend(agents.iter().map(|state| state.agent.hostname.as_str()).zip(batch));
     }
     explain(stack, &reports, findings);
 }
@@ -90,11 +93,11 @@ fn explain(stack: &Stack, reports: &[(&str, PortReport)], findings: &mut Finding
         }
         if report.closed.iter().any(|port| port == DYNAMIC_PORT) {
             for app in stack.objects.iter().filter(|app| has_dynamic_port(app, host)) {
-                let what = format!(
+                let ports_text = format!(
                     "the dynamic ports of {}; for clients outside the cluster, publish a fixed port",
                     app.id
                 );
-                closed.entry(what).or_default().insert(*host);
+                closed.entry(ports_text).or_default().insert(*host);
             }
         }
         for (app, port) in served(stack, host) {
@@ -108,11 +111,11 @@ fn explain(stack: &Stack, reports: &[(&str, PortReport)], findings: &mut Finding
             }
         }
     }
-    for (what, hosts) in closed {
+    for (ports_text, hosts) in closed {
         let hosts: Vec<&str> = hosts.into_iter().collect();
-        findings
-            .notes
-            .push(Location::default().problem(format!("the firewall of {} closes {what}", hosts.join(", "))));
+        findings.notes.push(
+            Location::default().problem(format!("the firewall of {} closes {ports_text}", hosts.join(", "))),
+        );
     }
 }
 

@@ -25,6 +25,8 @@ pub(super) struct Hosts {
 }
 
 impl Hosts {
+    /// Adds the deployed services' hosts to `kept`, those of the stack's record. Asks Marathon only if a service that uses its
+    /// host isn't pinned, and the agents only if a host path is new.
     pub async fn fetch(
         clients: &Clients,
         stack: &Stack,
@@ -47,21 +49,21 @@ impl Hosts {
         let members =
             || stack.placement_sets.iter().flat_map(|set| &set.members).map(|index| &stack.objects[*index]);
         let has_new_path = |object: &Object| {
-            let before =
+            let old_paths =
                 snapshot.find(object).map(|deployed| Vec::from_iter(deployed.definition.host_paths()));
             object
                 .definition
                 .host_paths()
-                .any(|path| before.as_ref().is_none_or(|before| !before.contains(&path)))
+                .any(|path| old_paths.as_ref().is_none_or(|old_paths| !old_paths.contains(&path)))
         };
         if members().any(has_new_path) {
             let paths = members().flat_map(|object| object.definition.host_paths()).map(|(path, _)| path);
             let paths: BTreeSet<&str> = paths.take(MAX_LOCATED_PATHS).collect();
             for agents in agents.chunks(MAX_PARALLEL) {
-                let found =
+                let located =
                     join_all(agents.iter().map(|state| locate(&clients.master, state, &stack.name, &paths)))
                         .await;
-                hosts.paths.extend(found.into_iter().flatten());
+                hosts.paths.extend(located.into_iter().flatten());
             }
         }
         Ok(hosts)
@@ -69,17 +71,21 @@ impl Hosts {
 
     /// Where a service of the stack has written to this path, or else above or below it.
     pub fn last_host_of(&self, path: &str) -> Option<&str> {
-        let overlaps = |other: &str| Path::new(path).starts_with(other) || Path::new(other).starts_with(path);
-        let near = || self.kept.iter().find(|(other, _)| overlaps(other)).map(|(_, host)| host);
-        self.kept.get(path).or_else(near).map(String::as_str)
+        let overlaps = |kept_path: &str| {
+            Path::new(path).starts_with(kept_path) || Path::new(kept_path).starts_with(path)
+        };
+        let overlapping =
+            || self.kept.iter().find(|(kept_path, _)| overlaps(kept_path)).map(|(_, host)| host);
+        self.kept.get(path).or_else(overlapping).map(String::as_str)
     }
 
+    /// What the agent has at this host path; `None` if it wasn't asked or didn't answer.
     pub fn find(&self, agent: &AgentState, path: &str) -> Option<HostPath> {
         self.paths.get(&agent.agent.id)?.get(path).copied()
     }
 }
 
-/// `None` for an agent that is away or older.
+/// Asks an agent what it has at these host paths, and returns that with its id. `None` if it is away or too old.
 async fn locate(
     master: &Master,
     state: &AgentState,

@@ -14,6 +14,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Number of agents that are asked after the first has failed.
 const MAX_AGENTS: usize = 8;
 
+/// Looks up images in parallel batches. The results are in the order of the requests.
 pub(crate) async fn resolve_all(master: &Master, requests: &[PullRequest]) -> Vec<Resolution> {
     let mut resolutions = Vec::new();
     for batch in requests.chunks(MAX_PARALLEL) {
@@ -45,13 +46,13 @@ pub(super) async fn insist(
         resolution.image.is_some() && (resolution.message.is_empty() || failed.image.is_none())
     };
     if requests.len() > 1
-        && let Some(found) = resolve_all(master, &requests)
+        && let Some(best) = resolve_all(master, &requests)
             .await
             .into_iter()
             .filter(is_better)
             .min_by_key(|resolution| resolution.message.len())
     {
-        return found;
+        return best;
     }
     if !failed.is_timeout {
         return failed;

@@ -71,7 +71,7 @@ struct Service {
 }
 
 impl Service {
-    /// `live` is its app or job in the cluster.
+    /// Starts the choice of a service's image from what is deployed. `live` is the service's app or job in the cluster.
     fn new(
         name: &str,
         object: &Object,
@@ -122,11 +122,12 @@ impl Service {
         }
     }
 
-    /// Whether only its agents know what it runs.
+    /// Whether the service's agents must be asked, because only their stores know which image it runs.
     fn needs_stored(&self) -> bool {
         self.choice.image.is_none() && self.has_same_name && !self.agents.is_empty() && !self.is_legacy
     }
 
+    /// Whether the service's image name must be looked up in its registry.
     fn needs_registry(&self) -> bool {
         if self.is_pending {
             return false;
@@ -138,6 +139,7 @@ impl Service {
         }
     }
 
+    /// Whether two pinned apps have the same image name, but different digests.
     fn is_other_build(&self, other: &Service) -> bool {
         let images = self.choice.image.as_ref().zip(other.choice.image.as_ref());
         self.image == other.image
@@ -163,13 +165,15 @@ impl Service {
         }
     }
 
-    /// While a new image is unknown, the service keeps the volumes and the check of its previous one.
+    /// The chosen image. While a new one is unknown, this is the deployed one without its digest and platform, so that the
+    /// service keeps its volumes and its check.
     fn info(&self) -> Option<ImageInfo> {
         let previous =
             || Some(ImageInfo { digest: String::new(), platform: String::new(), ..self.deployed.clone()? });
         self.choice.image.clone().or_else(previous).filter(|image| *image != ImageInfo::default())
     }
 
+    /// The lookup request for the service's image. With `prefer_stored` it names the deployed digest, if there is one.
     fn request(&self, inputs: &Inputs<'_>, prefer_stored: bool) -> PullRequest {
         let image = match &self.deployed {
             Some(deployed) if prefer_stored => deployed.pin(&self.image),
@@ -354,7 +358,8 @@ pub(super) fn pull(object: &mut Object) {
     }
 }
 
-/// A migration must be of the same build as the app with that image name.
+/// Gives a job the image of an app with the same image name, if the app's tag has moved or the name is new to the job.
+/// A migration must be of the same build as its app.
 fn align_jobs(services: &mut [Service]) {
     let (jobs, apps): (Vec<_>, Vec<_>) =
         services.iter_mut().partition(|service| service.key.kind == Kind::Job);
@@ -410,22 +415,23 @@ async fn look_up(master: &Master, inputs: &Inputs<'_>, services: &[Service]) -> 
             service.force;
     }
     let requests: Vec<PullRequest> = requests.into_values().collect();
+    // `volumes` is `None` for an unreachable agent.
     let connected = inputs.agents.iter().filter(|state| state.volumes.is_some());
     let agents: &Vec<String> = &connected.map(|state| state.agent.id.clone()).collect();
-    let found = resolve_all(master, &requests).await;
-    let lookups = requests.iter().zip(found).map(|(request, mut found)| {
+    let resolved = resolve_all(master, &requests).await;
+    let lookups = requests.iter().zip(resolved).map(|(request, mut resolved)| {
         let is_needed = unresolved()
             .filter(|service| service.is_selected && service.wanted == request.image)
             .any(|service| {
                 let is_pull_requested = service.force && inputs.options.pull;
-                let has_no_image = service.choice.image.is_none() && found.image.is_none();
+                let has_no_image = service.choice.image.is_none() && resolved.image.is_none();
                 is_pull_requested || has_no_image
             });
         async move {
-            if is_needed && !inputs.options.is_diff && !found.message.is_empty() {
-                found = Box::pin(insist(master, request, agents, found)).await;
+            if is_needed && !inputs.options.is_diff && !resolved.message.is_empty() {
+                resolved = Box::pin(insist(master, request, agents, resolved)).await;
             }
-            (request.image.clone(), found)
+            (request.image.clone(), resolved)
         }
     });
     join_all(lookups).await.into_iter().collect()

@@ -81,8 +81,8 @@ pub(crate) async fn running(
         }
     }
     let stored = resolve_all(master, &requests).await;
-    for (request, found) in requests.into_iter().zip(stored) {
-        pinned.extend(found.image.map(|image| (request.path, image.pin(&request.image))));
+    for (request, resolution) in requests.into_iter().zip(stored) {
+        pinned.extend(resolution.image.map(|image| (request.path, image.pin(&request.image))));
     }
     pinned
 }
@@ -116,6 +116,7 @@ pub(super) async fn remember(clients: &Clients, lease: &Lease<'_>, stack: &str) 
     Ok(())
 }
 
+/// Adds the earlier entries whose id and image name aren't in `current`. Current ones come first for `MAX_KEPT`.
 fn merge(mut earlier: PinnedNames, current: PinnedNames) -> PinnedNames {
     earlier.retain(|id, old| {
         !current.contains_key(id) && current.values().all(|new| unpinned(new) != unpinned(old))
@@ -129,6 +130,7 @@ pub(super) fn after_apply(plan: &Plan) -> StackSettings {
     let objects = &plan.stack.objects;
     let mut settings = plan.settings.clone();
     settings.images.retain(|id, _| !objects.iter().any(|object| object.id == *id && is_applied(object)));
+    // A name stays marked as pulled until all objects that use it have been applied.
     settings.pulled.retain(|name| {
         let mut users = objects.iter().filter(|object| {
             let image = object.definition.image();

@@ -40,6 +40,7 @@ fn replace(
     old: &BTreeMap<String, Entry>,
     new: &BTreeMap<String, Entry>,
 ) {
+    // A prefix that ends with `[` matches the items of a list, and also the list itself.
     let is_raw = |change: &FieldChange| {
         fields
             .iter()
@@ -59,12 +60,14 @@ fn replace(
     }
 }
 
+/// The entry of a mounted file: a stack's own file is shown by its name, and any other as a secret.
 fn file(SecretFile { source, mode }: SecretFile) -> Entry {
     let name = without_digest(&source).and_then(|prefix| prefix.rsplit_once("/stack-"));
-    let what = name.map_or_else(|| format!("secret {source}"), |(_, name)| format!("file {name}"));
-    Entry { text: format!("{what} (mode {mode})"), source }
+    let kind = name.map_or_else(|| format!("secret {source}"), |(_, name)| format!("file {name}"));
+    Entry { text: format!("{kind} (mode {mode})"), source }
 }
 
+/// The volumes and files of a definition, by the field name under which the diff shows them, such as `mount /data`.
 fn mounts(definition: &Definition) -> BTreeMap<String, Entry> {
     let mut mounts = BTreeMap::new();
     for volume in definition
@@ -99,6 +102,7 @@ fn mounts(definition: &Definition) -> BTreeMap<String, Entry> {
     mounts
 }
 
+/// The Docker parameters by key. The values of a repeated key are joined with commas.
 fn parameters(definition: &Definition) -> BTreeMap<String, Entry> {
     let mut entries = BTreeMap::<String, Entry>::new();
     for parameter in definition.parameters() {

@@ -34,16 +34,16 @@ struct Parent {
 
 /// Reads documents that each have a definition, or a list of them.
 pub fn read(name: String, documents: &[Node]) -> Definitions {
-    let mut found = Definitions { stack: Stack { name, ..Stack::default() }, ..Definitions::default() };
+    let mut definitions = Definitions { stack: Stack { name, ..Stack::default() }, ..Definitions::default() };
     let root = Parent { id: PathId::root(), dependencies: Vec::new() };
     for document in documents {
         match &document.value {
-            NodeValue::List(items) => items.iter().for_each(|item| found.add(item, None, &root)),
-            _ => found.add(document, None, &root),
+            NodeValue::List(items) => items.iter().for_each(|item| definitions.add(item, None, &root)),
+            _ => definitions.add(document, None, &root),
         }
     }
-    found.refuse_duplicates();
-    found
+    definitions.refuse_duplicates();
+    definitions
 }
 
 /// The apps of a group with absolute ids, as definitions that belong to no stack.
@@ -89,7 +89,7 @@ fn implied_kind(node: &Node) -> &'static str {
 }
 
 impl Definitions {
-    /// `expected` is the kind that a list in a group requires.
+    /// Adds a definition of any kind, or records an error. `expected` is the kind that a list in a group requires.
     fn add(&mut self, node: &Node, expected: Option<&str>, parent: &Parent) {
         if !matches!(node.value, NodeValue::Map(_)) {
             return self
@@ -127,6 +127,7 @@ impl Definitions {
         definition
     }
 
+    /// Adds a group's members, which get its path and its dependencies. The group itself becomes no object.
     fn add_group(&mut self, node: &Node, parent: &Parent) {
         let group = self.checked_json(node, &GROUP, &["kind", "apps", "pods", "groups"]);
         for field in ["enforceRole", "scaleBy"] {
@@ -187,6 +188,7 @@ impl Definitions {
         self.nodes.push(node.clone());
     }
 
+    /// Keeps the first definition of each id. Later ones are removed and recorded as errors.
     fn refuse_duplicates(&mut self) {
         let mut seen = BTreeMap::<(Kind, String), Location>::new();
         let objects = std::mem::take(&mut self.stack.objects);

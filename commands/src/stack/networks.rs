@@ -91,25 +91,26 @@ pub(super) fn complete(
 fn difference(network: &Object, deployed: &Deployed) -> Option<String> {
     let requested = network.definition.network()?;
     let current = deployed.definition.network()?;
-    let mut wanted: OverlayNetwork = match serde_json::from_value(network.definition.to_json()) {
-        Ok(wanted) => wanted,
+    let mut desired: OverlayNetwork = match serde_json::from_value(network.definition.to_json()) {
+        Ok(desired) => desired,
         Err(error) => return Some(error.to_string()),
     };
-    if wanted.subnet.is_empty() {
-        current.subnet.as_str().clone_into(&mut wanted.subnet);
+    if desired.subnet.is_empty() {
+        current.subnet.as_str().clone_into(&mut desired.subnet);
     }
-    let wanted = match NewNetwork::parse(&wanted) {
-        Ok(wanted) => wanted,
+    let desired = match NewNetwork::parse(&desired) {
+        Ok(desired) => desired,
         Err(why) => return Some(why.to_string()),
     };
+    // Each entry has the field, whether the files set it, its current value, and the requested one.
     let settings = [
-        ("subnet", requested.subnet.is_set(), current.subnet.text(), wanted.subnet.to_string()),
-        ("gateway", requested.gateway.is_set(), current.gateway.text(), wanted.gateway.to_string()),
-        ("range", requested.range.is_set(), current.range.text(), wanted.range.to_string()),
+        ("subnet", requested.subnet.is_set(), current.subnet.text(), desired.subnet.to_string()),
+        ("gateway", requested.gateway.is_set(), current.gateway.text(), desired.gateway.to_string()),
+        ("range", requested.range.is_set(), current.range.text(), desired.range.to_string()),
         ("vni", requested.vni.is_set(), current.vni.text(), requested.vni.text()),
     ];
     let (field, _, current, _) =
-        settings.into_iter().find(|(_, is_given, current, wanted)| *is_given && current != wanted)?;
+        settings.into_iter().find(|(_, is_given, current, desired)| *is_given && current != desired)?;
     Some(format!(
         "its {field} is {current} and can't be changed; use another name, or remove the network first, for example with its stack"
     ))

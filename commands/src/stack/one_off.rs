@@ -29,7 +29,8 @@ pub(crate) struct Prepared {
     pub node: Node,
 }
 
-/// The inner error is the exit code after a signal. Services that run are not updated.
+/// Applies what a one-off container of `service` needs, but not the service itself. Services that run are not updated.
+/// The inner error is the exit code after a signal.
 pub(crate) fn prepare(
     flags: &Flags,
     project: compose::Options,

@@ -10,7 +10,7 @@ use super::files::Source;
 /// Maximum number of services in a record.
 const MAX_SERVICES: usize = 200;
 
-/// The origin with its commit.
+/// The origin of a stack's files: their repository, directory, services and git commit.
 pub(super) fn of(source: &Source) -> Origin {
     let origin = match source {
         Source::Compose(project) => of_project(project),
@@ -40,6 +40,7 @@ fn of_path(path: &Path, mut services: Vec<&String>) -> Origin {
     }
 }
 
+/// The normalized URL of the git remote, preferably `origin`. For a subdirectory, `#` and its path follow.
 fn repository(directory: &Path) -> Option<String> {
     let root = directory.ancestors().find(|parent| parent.join(".git").exists())?;
     let arguments = ["config", "--local", "--get-regexp", r"^remote\..*\.url$"];
@@ -56,6 +57,7 @@ fn repository(directory: &Path) -> Option<String> {
 /// Removes the scheme, credentials and port, which differ between the clones of colleagues and CI.
 fn normalize(url: &str) -> String {
     let url = url.trim().to_lowercase();
+    // Without a scheme the URL has the form `git@host:path`.
     let (rest, separator) = url.split_once("://").map_or((url.as_str(), ':'), |(_, rest)| (rest, '/'));
     let rest = rest.rsplit('@').next().unwrap_or(rest);
     let (host, path) = rest.split_once(separator).unwrap_or(("", rest));
@@ -63,7 +65,8 @@ fn normalize(url: &str) -> String {
     format!("{}/{path}", host.split(':').next().unwrap_or(host))
 }
 
-/// Where the recorded project is, if it is another one.
+/// The repository or directory of the recorded project, if that is another one than `local`. Without two repositories to
+/// compare, both the directory and the services must differ.
 pub(crate) fn find_other<'a>(recorded: &'a Origin, local: &Origin) -> Option<&'a str> {
     if !recorded.repository.is_empty() && !local.repository.is_empty() {
         return (recorded.repository != local.repository).then_some(recorded.repository.as_str());

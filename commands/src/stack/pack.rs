@@ -35,12 +35,12 @@ fn check_limits(bytes: u64, entries: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Symlinks are not followed.
+/// Lists the files, directories and symlinks to pack, within the size limits. Symlinks in it are not followed.
 fn list(directory: &LargeDirectory) -> anyhow::Result<Entries> {
-    let top = fs::metadata(&directory.source)?;
-    if top.is_file() {
-        check_limits(top.len(), 1)?;
-        return Ok(Entries::from([(SINGLE_FILE.into(), top)]));
+    let root_metadata = fs::metadata(&directory.source)?;
+    if root_metadata.is_file() {
+        check_limits(root_metadata.len(), 1)?;
+        return Ok(Entries::from([(SINGLE_FILE.into(), root_metadata)]));
     }
     let mut entries = Entries::new();
     let mut unvisited = vec![PathBuf::new()];
@@ -85,6 +85,7 @@ fn split(entries: Entries) -> Vec<Entries> {
         let is_small_file = class == 0 && !metadata.is_dir();
         let key = if is_small_file { path.parent().unwrap_or(path) } else { path.as_path() };
         let number = digest(&SHA256, key.as_os_str().as_encoded_bytes()).as_ref()[0] % LAYERS_PER_CLASS;
+        // Each layer also gets the parent directories of its entries.
         let chain = path.ancestors().filter_map(|path| Some((path.to_owned(), entries.get(path)?.clone())));
         layers.entry((class, number)).or_default().extend(chain);
     }
@@ -105,6 +106,7 @@ fn has_own_access(directory: &LargeDirectory, metadata: &Metadata) -> bool {
         && keeps_access(metadata.mode(), metadata.uid(), directory.project_uid)
 }
 
+/// The local path of an entry. The name `SINGLE_FILE` stands for a source that is a file.
 fn source_of(directory: &LargeDirectory, path: &Path) -> PathBuf {
     if path == Path::new(SINGLE_FILE) { directory.source.clone() } else { directory.source.join(path) }
 }
@@ -120,6 +122,7 @@ fn write(
     for (path, metadata) in entries {
         let source = source_of(directory, &path);
         let mut header = Header::new_gnu();
+        // By default only the owner's execute bit carries over.
         header.set_mode(if metadata.mode() & 0o100 == 0 { 0o644 } else { 0o755 });
         header.set_uid(0);
         header.set_gid(0);

@@ -135,6 +135,7 @@ impl Plan {
     }
 }
 
+/// One line for a changed field. It omits the values if only a file's content differs, or if they may hold a password.
 fn describe_change(change: &FieldChange, passwords: &Passwords) -> String {
     let field = &change.field;
     if field == super::services::RESTART_FIELD {
@@ -158,7 +159,7 @@ pub(super) fn check_ownership(stack: &Stack, snapshot: &Snapshot, adopts: bool, 
     for object in stack.objects.iter().filter(|object| object.kind != Kind::Network) {
         let key = Key::of(object);
         let owner = match snapshot.find(object).map(|deployed| deployed.owner()) {
-            Some(Some(other)) if other != stack.name => format!("the stack {other}"),
+            Some(Some(owner_name)) if owner_name != stack.name => format!("the stack {owner_name}"),
             Some(None) => "no stack".to_owned(),
             _ => continue,
         };
@@ -217,6 +218,7 @@ pub(super) fn job_body(job: &Object) -> Value {
     body.to_json()
 }
 
+/// The trimmed names of a job's parents; none for a definition of another kind.
 pub(super) fn parents(job: &Definition) -> impl Iterator<Item = &str> {
     let names = job.job().into_iter().flat_map(|job| job.parents.items()).map(String::as_str);
     names.map(str::trim).filter(|name| !name.is_empty())
@@ -241,9 +243,10 @@ pub(super) fn order_jobs(
 ) -> Vec<usize> {
     let stack_jobs = stack.objects.iter().enumerate().filter(|(_, object)| object.kind == Kind::Job);
     let indexes: BTreeMap<&str, usize> = stack_jobs.map(|(index, job)| (job.id.as_str(), index)).collect();
-    let others = snapshot.objects.iter().filter(|(key, _)| key.kind == Kind::Job && !removed.contains(key));
+    let deployed_jobs =
+        snapshot.objects.iter().filter(|(key, _)| key.kind == Kind::Job && !removed.contains(key));
     let mut jobs: BTreeMap<&str, &Definition> =
-        others.map(|(key, job)| (key.id.as_str(), &job.definition)).collect();
+        deployed_jobs.map(|(key, job)| (key.id.as_str(), &job.definition)).collect();
     jobs.extend(indexes.iter().map(|(name, index)| (*name, &stack.objects[*index].definition)));
     let (sorted, cyclic) = sort_jobs(&jobs);
     for job in indexes.values().map(|index| &stack.objects[*index]) {
@@ -289,10 +292,10 @@ pub(super) fn check_deployments(plan: &Plan, snapshot: &Snapshot, findings: &mut
     for deployment in running(&plan.stack, snapshot) {
         let changed =
             plan.steps().find(|(object, action)| action.is_change() && deployment.affects(&object.id));
-        if let (Some((object, _)), Some(other)) = (changed, deployment.affected().find(is_foreign)) {
+        if let (Some((object, _)), Some(foreign_id)) = (changed, deployment.affected().find(is_foreign)) {
             findings.errors.push(object.location.problem(format!(
-                "{} is locked by the deployment {}, which also changes {other}; wait for it, or undo it with `tepui \
-                 app rollback {other}`",
+                "{} is locked by the deployment {}, which also changes {foreign_id}; wait for it, or undo it with `tepui \
+                 app rollback {foreign_id}`",
                 object.id, deployment.id
             )));
         }

@@ -47,6 +47,7 @@ struct Wish {
 }
 
 impl Wish {
+    /// Makes `port` the candidate for all protocols of the mapping.
     fn set(&mut self, port: u16) {
         self.ports.iter_mut().for_each(|published| published.port = port);
     }
@@ -55,11 +56,12 @@ impl Wish {
         self.ports[0].port != self.ports[0].requested
     }
 
+    /// The ports that the files ask for, regardless of a substitute.
     fn requested(&self) -> impl Iterator<Item = Published> {
         self.ports.iter().map(|published| Published { port: published.requested, ..*published })
     }
 
-    /// A port as agents are asked about it.
+    /// The name under which agents are asked about a port: `PUBLICATION/PROTOCOL@APP`.
     fn name(&self, port: Published) -> String {
         format!("{}/{}@{}", port.publication(), port.protocol(), self.id)
     }
@@ -68,11 +70,13 @@ impl Wish {
         self.ports.iter().map(|port| self.name(*port))
     }
 
+    /// The candidate ports, each with the id of the app.
     fn claims(&self) -> impl Iterator<Item = (Published, String)> {
         self.ports.iter().map(|port| (*port, self.id.clone()))
     }
 
-    /// Moves on to the next substitute.
+    /// Moves on to the next substitute: `SUBSTITUTE_OFFSET` above the requested port, or below it if that is too high.
+    /// Only the first reason is kept.
     fn reject(&mut self, why: String) {
         let requested = self.ports[0].requested;
         let has_room = requested < u16::MAX - SUBSTITUTE_OFFSET - MAX_SUBSTITUTES;
@@ -88,7 +92,7 @@ impl Wish {
 fn wishes(stack: &Stack, snapshot: &Snapshot) -> Vec<Wish> {
     let mut wishes = Vec::new();
     for (object, app) in stack.objects.iter().enumerate() {
-        let before = snapshot
+        let deployed_ports = snapshot
             .find(app)
             .map(|deployed| published::of_mappings(deployed.definition.port_mappings()))
             .unwrap_or_default();
@@ -104,12 +108,15 @@ fn wishes(stack: &Stack, snapshot: &Snapshot) -> Vec<Wish> {
                 tries: 0,
                 obstacle: None,
             };
-            let kept = before.iter().filter(|old| Published { port: old.requested, ..**old }.overlaps(first));
+            // A mapping starts from the port that was deployed for the same request, which may be a substitute.
+            let kept = deployed_ports
+                .iter()
+                .filter(|old| Published { port: old.requested, ..**old }.overlaps(first));
             if let Some(old) =
                 kept.min_by_key(|old| (old.target != first.target, old.address != first.address))
             {
                 wish.set(old.port);
-                wish.is_deployed = wish.ports.iter().all(|port| before.contains(port));
+                wish.is_deployed = wish.ports.iter().all(|port| deployed_ports.contains(port));
             }
             wishes.push(wish);
         }
@@ -131,6 +138,7 @@ struct Usage {
 }
 
 impl Usage {
+    /// Divides the published ports of all deployed apps into `held`, whose apps the plan defines or prunes, and `others`.
     fn of(stack: &Stack, snapshot: &Snapshot, prunes: bool) -> Usage {
         let defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
         let mut usage = Usage::default();
@@ -145,6 +153,7 @@ impl Usage {
         usage
     }
 
+    /// Why a wish can't have this port; `None` if no obstacle is known. `chosen` has the ports that other wishes claim.
     fn obstacle(&self, wish: &Wish, port: Published, chosen: &[(Published, String)]) -> Option<String> {
         if self.is_restricted && is_reserved_port(port.port) {
             return Some("is reserved for administrators".to_owned());
@@ -159,8 +168,8 @@ impl Usage {
     /// Records for each of these ports on which host it is in use, if any.
     fn learn(&mut self, names: Vec<String>, reports: &[(String, PortReport)]) {
         for name in names {
-            let found = reports.iter().find(|(_, report)| report.taken.contains(&name));
-            self.on_hosts.insert(name, found.map(|(host, _)| host.clone()));
+            let in_use = reports.iter().find(|(_, report)| report.taken.contains(&name));
+            self.on_hosts.insert(name, in_use.map(|(host, _)| host.clone()));
         }
     }
 
@@ -258,6 +267,7 @@ pub(super) async fn assign(
         options.selection.recreates(services[&wish.id])
             || snapshot.find(&stack.objects[wish.object]).is_some_and(Deployed::is_stopped)
     });
+    // Repeats until the agents have been asked about every candidate.
     while !usage.choose(&mut wishes).is_empty() {
         let port_names: Vec<String> = wishes.iter().flat_map(Wish::names).collect();
         reports = ask(master, agents, &port_names).await;
@@ -285,11 +295,12 @@ fn pin_to_address(
     let owners = reports.iter().filter(|(_, report)| report.local.contains(&name));
     let owners: Vec<&str> = owners.map(|(host, _)| host.as_str()).collect();
     let deployed = snapshot.find(app).and_then(|deployed| deployed.definition.pinned_host());
-    let away = deployed.filter(|pin| wish.is_deployed && reports.iter().all(|(host, _)| host != pin));
+    let unreachable_pin =
+        deployed.filter(|pin| wish.is_deployed && reports.iter().all(|(host, _)| host != pin));
     let problem = |why: &str| {
         app.location.problem(format!("{}: port {} is not published on {address}, {why}", wish.id, port.port))
     };
-    let host = match (&owners[..], away) {
+    let host = match (&owners[..], unreachable_pin) {
         (&[host], _) | ([], Some(host)) => host,
         ([], None) => {
             let why = "since no reachable agent has that address; correct it, and apply again";
@@ -297,9 +308,9 @@ fn pin_to_address(
         }
         _ => return,
     };
-    if let Some(other) = app.definition.pinned_host() {
-        if other != host {
-            let why = format!("which is on {host}, since the service must run on {other}");
+    if let Some(pinned_host) = app.definition.pinned_host() {
+        if pinned_host != host {
+            let why = format!("which is on {host}, since the service must run on {pinned_host}");
             findings.warnings.push(problem(&why));
         }
     } else if app.definition.count() != Count::All {
@@ -331,11 +342,11 @@ fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings)
             app.id
         )));
     };
-    let start = format!("{}: port {requested} {obstacle}", app.id);
+    let headline = format!("{}: port {requested} {obstacle}", app.id);
     if wish.tries > MAX_SUBSTITUTES {
-        return findings
-            .errors
-            .push(app.location.problem(format!("{start}, and no substitute is free; choose another port")));
+        return findings.errors.push(
+            app.location.problem(format!("{headline}, and no substitute is free; choose another port")),
+        );
     }
     let ingress = match requested {
         80 | 443 => {
@@ -346,7 +357,7 @@ fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings)
         }
         _ => String::new(),
     };
-    findings.warnings.push(app.location.problem(format!("{start}; its substitute is {port}{ingress}")));
+    findings.warnings.push(app.location.problem(format!("{headline}; its substitute is {port}{ingress}")));
 }
 
 #[cfg(test)]

@@ -173,6 +173,7 @@ pub(super) async fn define(
     let forbids = |rule| policy.as_ref().is_some_and(|policy| !policy.restrictions().allows(rule));
     let mut allowed =
         agents.iter().flat_map(|state| TIME_ZONE_FILES.map(|path| state.allows_host_path(path)));
+    // At least one agent's settings are known, and none forbids the time zone files.
     let has_time_zones = allowed.clone().any(|is_allowed| is_allowed.is_some())
         && allowed.all(|is_allowed| is_allowed != Some(false));
     let networks = &snapshot.networks;
@@ -218,10 +219,10 @@ pub(super) async fn define(
         if options.building.is_allowed() {
             translation.build.missing.extend(images.missing());
         }
-        let builds = stack.builds.len();
+        let build_count = stack.builds.len();
         stack = translate(project, &translation).map_err(|problems| invalid(problems.0))?;
-        // A build that replaces a missing image has another name.
-        if stack.builds.len() == builds {
+        // A build that replaces a missing image has another name, so the images are chosen again if builds were added.
+        if stack.builds.len() == build_count {
             break images;
         }
     };
@@ -242,6 +243,7 @@ pub(super) async fn define(
     })
 }
 
+/// The app and job keys that the services of inactive profiles would have in the stack `name`.
 fn disabled(project: &Project, name: &str) -> BTreeSet<Key> {
     let keys = project.disabled.iter().flat_map(|service| {
         let [app, job] = translate::ids(name, service);
@@ -284,9 +286,10 @@ async fn validate(
     let (snapshot, master_state) =
         tokio::join!(Box::pin(Snapshot::fetch(clients)), Box::pin(fetch_from_master));
     let mut snapshot = snapshot?;
-    let (records, agents, found) = master_state?;
-    let is_old_cluster = found.is_none();
-    let mut record = found.unwrap_or_default().pop().unwrap_or_default();
+    let (records, agents, stack_records) = master_state?;
+    // `find_stacks` gives `None` if the master is too old to keep records of stacks.
+    let is_old_cluster = stack_records.is_none();
+    let mut record = stack_records.unwrap_or_default().pop().unwrap_or_default();
     record.settings.volumes.retain(|path| !needs_agents || records.all().any(|volume| volume.path == *path));
     let origin = origin::of(source);
     let is_deployed = snapshot.owned_by(&name).next().is_some();
@@ -303,12 +306,12 @@ async fn validate(
     let exists = is_deployed || !record.settings.volumes.is_empty();
     if exists
         && !options.adopt
-        && let Some(other) = origin::find_other(&record.origin, &origin)
+        && let Some(other_origin) = origin::find_other(&record.origin, &origin)
     {
         bail!(
             "the stack {name} belongs to another project, {}; give this one its own name with -p, or take over that \
              stack and its volumes with --adopt",
-            visible(other)
+            visible(other_origin)
         );
     }
     if exists
@@ -368,6 +371,7 @@ async fn choose_rules(
     } else {
         earlier_rules::candidates(project, snapshot, options)
     };
+    // Plans again until none of the services that keep their earlier rules is replaced.
     loop {
         options.earlier.clone_from(&unchanged);
         if let Some(newest) = newest {
@@ -390,7 +394,8 @@ fn note_unlimited(plan: &Plan, options: &Options, findings: &mut Findings) {
     }
 }
 
-/// The plan for one choice of [`Options::earlier`].
+/// Makes the plan for one choice of [`Options::earlier`]: defines the stack, assigns addresses, ports and agents, has
+/// the schedulers compare it, and adds the removals and the changes of files.
 async fn draft(
     clients: &Clients,
     source: &Source,

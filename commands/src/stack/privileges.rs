@@ -11,12 +11,14 @@ use super::{Findings, MAX_PARALLEL};
 /// The options of `docker run` that need an agent's consent.
 const GUARDED: [&str; 6] = ["cap-add", "device", "pid", "ipc", "privileged", "security-opt"];
 
-/// `None` for an agent that is away or older.
+/// An agent's refusals for each of `needs`, in their order. `None` for an agent that is away or too old.
 async fn ask(master: &Master, state: &AgentState, needs: &[Needs]) -> Option<Vec<Vec<Refusal>>> {
+    // `volumes` is `None` for an unreachable agent.
     state.volumes.as_ref()?;
     master.client_for(&state.agent).ok()?.admission(needs).await.ok()
 }
 
+/// Adds an error for each new or replaced service whose privileges all of its eligible agents refuse.
 pub(super) async fn check(master: &Master, plan: &Plan, agents: &[AgentState], findings: &mut Findings) {
     let replaced = plan.steps().filter(|(_, action)| action.replaces());
     let (objects, needs): (Vec<_>, Vec<_>) = replaced

@@ -49,6 +49,7 @@ impl Directory {
     }
 }
 
+/// The absolute path of the named volume that is mounted at `target`.
 fn volume_at(definition: &Definition, target: &str) -> Option<String> {
     let mount = definition.volumes().iter().find(|volume| volume.container_path.as_str() == target)?;
     Some(format!("/{}", mount.external_name()?))
@@ -80,7 +81,7 @@ pub(super) fn list(stack: &Stack, project: Option<&Project>) -> Vec<Directory> {
     directories
 }
 
-/// None if it is read-only.
+/// The [`Directory`] for a large directory. `None` if it is read-only, and so has no volume.
 fn of_large(stack: &Stack, large: &LargeDirectory) -> Option<Directory> {
     let definition = &stack.objects[large.object].definition;
     let mounts = definition.volumes().iter().map(|volume| volume.container_path.text());
@@ -113,6 +114,7 @@ pub(super) struct FileChanges {
     overwrites: bool,
 }
 
+/// Asks an agent which files of a directory conflict with its volume, and which ones the project has dropped.
 async fn compare(
     master: &Master,
     state: &AgentState,
@@ -130,8 +132,8 @@ async fn compare(
     // An older agent takes a small directory only as a whole, and a batch is larger than that.
     for batch in files.chunks(BATCH) {
         let mut part = Listing { files: batch.iter().cloned().collect(), ..empty.clone() };
-        let found: Vec<String> = request(master, agent, "compare", volume, &part).await?;
-        conflicts.files.extend(found.iter().filter_map(|file| part.files.remove_entry(file)));
+        let conflicting: Vec<String> = request(master, agent, "compare", volume, &part).await?;
+        conflicts.files.extend(conflicting.iter().filter_map(|file| part.files.remove_entry(file)));
     }
     let mut dropped = Dropped::default();
     if state.keeps_files == Some(true) {
@@ -277,6 +279,7 @@ fn report_conflicts(
     }
 }
 
+/// The number of files with the first few names, such as `2 files (a, b)`.
 fn count(files: &BTreeSet<String>) -> String {
     let mut names = Vec::from_iter(files.iter().take(MAX_NAMED).map(String::as_str)).join(", ");
     if files.len() > MAX_NAMED {
@@ -325,6 +328,7 @@ impl FileChanges {
     }
 }
 
+/// Posts a listing to an agent's `/api/volumes` with this action, and parses the response.
 async fn request<T: client::Response>(
     master: &Master,
     agent: &Agent,

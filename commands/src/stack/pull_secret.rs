@@ -10,6 +10,7 @@ use model::secrets::SecretPath;
 /// The key of the secret in an app's or pod's `secrets`.
 const NAME: &str = "stack-pull-secret";
 
+/// Makes `secret` the pull secret of each image that has none, and lists it among the stack's external secrets.
 pub(super) fn add(stack: &mut Stack, secret: &SecretPath) {
     stack.external_secrets.push(Reference { path: secret.to_string(), location: Location::default() });
     for object in &mut stack.objects {
@@ -60,6 +61,7 @@ fn refer(config: &mut Field<SecretName>) -> bool {
     is_missing
 }
 
+/// Adds the pull secret to an app's or pod's `secrets`, under `NAME`.
 fn declare(secrets: &mut Field<BTreeMap<String, SecretSource>>, secret: &SecretPath) {
     if is_editable(secrets) {
         secrets.edit().insert(NAME.to_owned(), SecretSource::new(secret.as_str()));

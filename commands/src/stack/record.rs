@@ -45,6 +45,7 @@ impl<'a> Lease<'a> {
     }
 
     /// Waits for the lease, or with `seizes` takes it from its holder.
+    /// Also returns `Ok`, without holding the lease, if the master keeps no records or refuses access to this one.
     pub async fn acquire(&self, seizes: bool) -> anyhow::Result<()> {
         loop {
             match self.send(if seizes { StackChange::Seize } else { StackChange::Acquire }).await {
@@ -82,7 +83,7 @@ impl<'a> Lease<'a> {
         }
     }
 
-    /// Changes the record, if the stack has one.
+    /// Changes the record if the lease is held, and otherwise does nothing.
     pub async fn update(&self, change: StackChange) -> Result<(), Error> {
         self.has_begun.fetch_or(matches!(change, StackChange::Begin { .. }), Ordering::Relaxed);
         if self.is_held.load(Ordering::Relaxed) { self.send(change).await } else { Ok(()) }

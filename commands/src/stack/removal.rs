@@ -57,11 +57,13 @@ pub(super) struct Removal {
 }
 
 impl Removal {
+    /// Decides for each selected object whether it is deleted, scaled to 0 to keep its persistent volumes, or stays.
     pub fn plan(selection: &Selection<'_>, snapshot: &Snapshot, agents: &[AgentState]) -> Removal {
         let mut removal = Removal::default();
         let mut jobs = BTreeMap::new();
         for key in selection.keys.iter().filter(|key| key.kind != Kind::Network) {
             let deployed = &snapshot.objects[key];
+            // `Some` marks a resident app or pod.
             match &deployed.volumes {
                 _ if key.kind == Kind::Job => drop(jobs.insert(key.id.as_str(), &deployed.definition)),
                 Some(_) if !selection.destroys && deployed.is_stopped() => {}
@@ -90,7 +92,7 @@ impl Removal {
         removal
     }
 
-    /// Anonymous volumes go to the trash with their service, even without `--volumes`.
+    /// Adds the anonymous volumes of the deleted services. They go to the trash even without `--volumes`.
     fn add_replica_volumes(
         &mut self,
         selection: &Selection<'_>,
@@ -228,9 +230,9 @@ fn remark_about(path: &str) -> String {
 /// The definitions that exist after the removal.
 fn staying<'a>(selection: &Selection<'a>, snapshot: &'a Snapshot) -> BTreeMap<Key, &'a Definition> {
     let removed: BTreeSet<&Key> = selection.keys.iter().collect();
-    let others = snapshot.objects.iter().filter(|(key, _)| !removed.contains(key));
+    let remaining = snapshot.objects.iter().filter(|(key, _)| !removed.contains(key));
     let mut staying: BTreeMap<Key, &Definition> =
-        others.map(|(key, deployed)| (key.clone(), &deployed.definition)).collect();
+        remaining.map(|(key, deployed)| (key.clone(), &deployed.definition)).collect();
     if selection.is_stack_kept {
         staying.extend(selection.stack.objects.iter().map(|object| (Key::of(object), &object.definition)));
     }

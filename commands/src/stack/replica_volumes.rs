@@ -41,6 +41,7 @@ pub(super) fn check(
         let is_deployed = snapshot.find(app).is_some();
         for path in in_use(app, map) {
             let copies = map.copies(&path).to_vec();
+            // Prefers a copy that isn't lost.
             let Some(copy) = copies.iter().min_by_key(|copy| copy.is_lost()) else { continue };
             if copies.iter().any(is_usable) {
                 continue;

@@ -12,9 +12,9 @@ pub(super) fn host_paths(object: &Object) -> impl Iterator<Item = &str> {
 
 /// Reports the ports, host paths and DNS that the stack needs and no agent has.
 pub(super) fn check_agents(stack: &Stack, agents: &[AgentState], checks_dns: bool, findings: &mut Findings) {
-    // An agent that is away may have what the others lack.
-    let is_complete = !agents.is_empty() && agents.iter().all(|state| state.volumes.is_some());
-    let problems = if is_complete { &mut findings.errors } else { &mut findings.notes };
+    // Problems are errors only if all agents are reachable: one that is away may have what the others lack.
+    let are_all_reachable = !agents.is_empty() && agents.iter().all(|state| state.volumes.is_some());
+    let problems = if are_all_reachable { &mut findings.errors } else { &mut findings.notes };
     for published in &stack.fixed_host_ports {
         let port = published.port;
         if !agents.iter().any(|state| state.agent.resources.has_port(port)) {
@@ -22,14 +22,14 @@ pub(super) fn check_agents(stack: &Stack, agents: &[AgentState], checks_dns: boo
                 .definition
                 .app()
                 .is_none_or(|app| app.require_ports.get() != Some(&true));
-            let otherwise = if is_mapped {
+            let alternative = if is_mapped {
                 "give --dynamic_ports to take any free port"
             } else {
                 "remove network_mode: host"
             };
             problems.push(published.location.problem(format!(
                 "no agent offers the port {port}; add it to an agent's --resources, as in \
-                 'ports:[{port}-{port},31000-32000]', or {otherwise}"
+                 'ports:[{port}-{port},31000-32000]', or {alternative}"
             )));
         }
     }

@@ -40,11 +40,11 @@ pub(super) async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::
     for changes in &plan.files {
         changes.send(master).await?;
     }
-    for new in &plan.volumes {
-        for lost in &new.replaces {
+    for placed in &plan.volumes {
+        for lost in &placed.replaces {
             volume::named::forget(master, lost).await?;
         }
-        volume::named::create(master, &new.agent_id, &new.path).await?;
+        volume::named::create(master, &placed.agent_id, &placed.path).await?;
     }
     Box::pin(secrets::store(master, &plan.stack, |_| true)).await
 }
@@ -121,12 +121,14 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     Ok(!started.is_empty() || has_rerun_jobs)
 }
 
+/// The steps of the objects that the command is about.
 fn selected(plan: &Plan) -> impl Iterator<Item = (&Object, &Action)> {
     plan.steps().filter(|(object, _)| !plan.skipped.contains(&object.id))
 }
 
 /// Prints the state and the addresses of an app. A closed pipe doesn't stop the command.
 async fn report(marathon: &Marathon, app: &App) {
+    // An empty version skips the check for a later change.
     let mut lines = vec![status::outcome(Some(app), "").unwrap_or_else(|why| why)];
     let has_no_ports = app.container.port_mappings.get().is_some_and(Vec::is_empty);
     if app.tasks_running > 0 && (app.pod.is_some() || !has_no_ports) {
@@ -154,16 +156,20 @@ async fn deploy(
         |kind| phase_steps().filter(move |(object, action)| object.kind == kind && action.is_change());
     let force = plan.is_resumed;
     let mut started = BTreeMap::new();
-    let kept: BTreeSet<&String> =
+    let unchanged_ids: BTreeSet<&String> =
         phase_steps().filter(|(_, action)| !action.is_change()).map(|(object, _)| &object.id).collect();
-    let live =
-        if kept.is_empty() { Vec::new() } else { Feed::new(marathon, &plan.stack.name).next().await?.apps };
-    for app in live.iter().filter(|app| kept.contains(&app.id)) {
+    let live = if unchanged_ids.is_empty() {
+        Vec::new()
+    } else {
+        Feed::new(marathon, &plan.stack.name).next().await?.apps
+    };
+    for app in live.iter().filter(|app| unchanged_ids.contains(&app.id)) {
         let progress = &app.progress;
         let is_rerun = (reruns || progress.is_server) && progress.finished > 0;
         let is_restarted = progress.failed > 0 || is_rerun;
         // The files match the cluster again, and the request clears the warning about the rollback.
         let is_reverted = progress.rolled_back.is_some() && progress.finished == 0;
+        // Resetting the app's launch delay makes Marathon launch it again.
         if is_restarted || is_reverted || progress.state == "delayed" {
             match marathon
                 .0
@@ -208,8 +214,8 @@ fn early_starters(plan: &Plan) -> Vec<PathId> {
         let started = app.definition.label(STARTED_LABEL).unwrap_or_default();
         let dependencies = app.definition.app().into_iter().flat_map(|app| app.dependencies.items());
         dependencies.map(String::as_str).any(|id| {
-            changed.get(id).is_some_and(|other| {
-                other.app().is_none_or(|app| app.health_checks.items().is_empty())
+            changed.get(id).is_some_and(|dependency| {
+                dependency.app().is_none_or(|app| app.health_checks.items().is_empty())
                     || started.split(',').any(|started_id| started_id == id)
             })
         })
@@ -238,6 +244,7 @@ async fn run_jobs(clients: &Clients, plan: &Plan, phase: usize, reruns: bool) ->
             chronos.send(Method::POST, "/iso8601", Some(&body)).await.with_context(|| failed_to_send(job))?;
         }
         if job.one_shot {
+            // The run of an unchanged job may join one that is active already.
             due.push((JobName::new(&job.id).map_err(|why| anyhow!(why))?, !action.is_change()));
         }
     }

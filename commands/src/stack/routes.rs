@@ -9,6 +9,7 @@ use super::Findings;
 use super::plan::Plan;
 use super::snapshot::{Key, Snapshot};
 
+/// Adds an error for each selected object whose new labels have a mistake that costs it an HTTP route.
 pub(super) fn check(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
     for object in plan.stack.objects.iter().filter(|object| !plan.skipped.contains(&object.id)) {
         let problem = snapshot.find(object).and_then(|old| find_closed(&old.definition, &object.definition));
@@ -19,6 +20,7 @@ pub(super) fn check(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
     }
 }
 
+/// The gateway routes that an app's labels define, with the mistakes in them.
 fn exposures(definition: &Definition) -> Exposures {
     let app_labels = definition.app().and_then(|app| app.labels.get()).into_iter().flatten();
     let texts = app_labels.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())));

@@ -20,24 +20,25 @@ pub(super) struct ScheduleChange {
 }
 
 /// The changes of the backup schedules. A schedule that was set by hand is replaced only by one from the files, and never
-/// removed. `known` is `None` if the master is too old for backups.
+/// removed. `overview` is `None` if the master is too old for backups.
 pub(super) fn plan(
     stack: &Stack,
-    known: Option<&BackupOverview>,
+    overview: Option<&BackupOverview>,
     findings: &mut Findings,
 ) -> Vec<ScheduleChange> {
-    let first = stack.volumes.values().find(|volume| volume.backup.is_some()).map(|volume| &volume.location);
-    let Some(known) = known else {
+    let first_location =
+        stack.volumes.values().find(|volume| volume.backup.is_some()).map(|volume| &volume.location);
+    let Some(overview) = overview else {
         let why = "x-tepui-backup needs a newer master; upgrade the cluster";
-        findings.errors.extend(first.map(|at| at.problem(why.to_owned())));
+        findings.errors.extend(first_location.map(|at| at.problem(why.to_owned())));
         return Vec::new();
     };
-    if known.target.is_none() {
-        findings.warnings.extend(first.map(|at| at.problem(NO_TARGET.to_owned())));
+    if overview.target.is_none() {
+        findings.warnings.extend(first_location.map(|at| at.problem(NO_TARGET.to_owned())));
     }
     let changes = stack.volumes.values().map(|volume| ScheduleChange {
         path: volume.path.clone(),
-        old: known.schedules.get(&volume.path).copied(),
+        old: overview.schedules.get(&volume.path).copied(),
         new: volume.backup,
     });
     changes.filter(|change| change.old.filter(|old| old.is_from_stack) != change.new).collect()

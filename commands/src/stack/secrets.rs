@@ -50,20 +50,20 @@ pub(super) async fn resolve(
     // Entries that a deleted team has left are locked, and are set again.
     let stored = master.get::<SecretList>(PATH).await?.secrets.into_iter();
     let usable = stored.filter(|secret| secret.problem.is_none() || without_digest(&secret.path).is_none());
-    let mut known: BTreeSet<String> = usable.map(|secret| secret.path).collect();
-    for missing in stack.external_secrets.iter().filter(|secret| !known.contains(&secret.path)) {
+    let mut known_paths: BTreeSet<String> = usable.map(|secret| secret.path).collect();
+    for missing in stack.external_secrets.iter().filter(|secret| !known_paths.contains(&secret.path)) {
         let path = &missing.path;
         let why = format!("there is no secret {path}; create it with `tepui secret set {path}`");
         findings.errors.push(missing.location.problem(why));
     }
-    let mut new = Vec::new();
+    let mut to_create = Vec::new();
     for (entry, digest) in digests(master, stack).await?.iter().enumerate() {
         let path = stack.name_secret(entry, digest);
-        if known.insert(path.clone()) {
-            new.push(NewSecret { path, entry });
+        if known_paths.insert(path.clone()) {
+            to_create.push(NewSecret { path, entry });
         }
     }
-    Ok(new)
+    Ok(to_create)
 }
 
 /// The SHA-256 of a file in hexadecimal.
@@ -97,12 +97,12 @@ pub(super) async fn store(
     // To make room for one entry, the master may evict another that only earlier versions have used so far.
     for _ in 0..=stack.secrets.len() {
         let mut missing = resolve(master, &mut stack.clone(), &mut Findings::default()).await?;
-        missing.retain(|new| is_wanted(&new.path));
+        missing.retain(|secret| is_wanted(&secret.path));
         if missing.is_empty() {
             return Ok(());
         }
-        for new in missing {
-            create(master, &new.path, &stack.secrets[new.entry].content).await?;
+        for secret in missing {
+            create(master, &secret.path, &stack.secrets[secret.entry].content).await?;
         }
     }
     bail!("the copies of the mounted files were deleted while they were written; run the command again")
@@ -134,7 +134,7 @@ pub(super) async fn prune(clients: &Clients, name: &str, applied: Option<Applied
         return Ok(());
     }
     let snapshot = Snapshot::fetch(clients).await?;
-    // Separate components may have no Chronos, or one that is down. Only the user can tell.
+    // Chronos may be absent, or down with jobs that use these entries. So an apply without --prune keeps them.
     if snapshot.chronos_error.is_some() && applied.is_some_and(|applied| !applied.is_pruning) {
         return Ok(());
     }
@@ -166,6 +166,7 @@ pub(super) async fn prune(clients: &Clients, name: &str, applied: Option<Applied
     Ok(())
 }
 
+/// Removes from `paths` each one that occurs as a string value anywhere in `json`.
 fn remove_mentioned(json: &Value, paths: &mut BTreeSet<String>) {
     match json {
         Value::String(text) => drop(paths.remove(text)),

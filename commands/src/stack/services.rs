@@ -16,7 +16,7 @@ use serde_json::Value;
 use super::plan::{Action, Plan};
 use super::snapshot::{Deployed, Key, Snapshot};
 
-/// The field of the change that stands for such a restart.
+/// The field name of the artificial change that [`restart`] adds to a plan.
 pub(super) const RESTART_FIELD: &str = "restarts";
 
 /// The services that a command is about.
@@ -31,6 +31,7 @@ pub(super) struct ServiceSelection {
 }
 
 impl ServiceSelection {
+    /// Whether `--force-recreate` applies to this service.
     pub fn recreates(&self, service: &str) -> bool {
         self.recreate && (self.named.is_empty() || self.named.iter().any(|name| name == service))
     }
@@ -60,7 +61,8 @@ impl ServiceSelection {
         Ok(selected)
     }
 
-    /// Sets the counts of `--scale`, and keeps the generations.
+    /// Sets the counts of `--scale`, and copies the deployed generation labels, so that they cause no restart.
+    /// Fails if a service with a static address would have several replicas.
     pub fn complete(&self, stack: &mut Stack, project: &Project, snapshot: &Snapshot) -> anyhow::Result<()> {
         for (name, index) in indexes(project, stack) {
             let object = &mut stack.objects[index];
@@ -112,7 +114,9 @@ impl ServiceSelection {
         }
         for cause in replaced {
             for (&name, &index) in indexes.iter().filter(|(name, _)| selected.contains(*name)) {
-                if project.services[name].find(&["depends_on", cause]).is_some_and(|how| how.flag("restart"))
+                if project.services[name]
+                    .find(&["depends_on", cause])
+                    .is_some_and(|dependency| dependency.flag("restart"))
                 {
                     restart(plan, index, &format!("after {cause}"));
                 }

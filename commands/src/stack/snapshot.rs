@@ -47,6 +47,7 @@ pub(super) struct Deployed {
 }
 
 impl Deployed {
+    /// The name of the stack that the object belongs to.
     pub fn owner(&self) -> Option<&str> {
         self.definition.label(LABEL)
     }
@@ -58,7 +59,7 @@ impl Deployed {
     /// The number of instances. For a stopped app, that from before.
     pub fn count(&self) -> Count {
         match self.definition.label(STOPPED_LABEL).map(str::parse) {
-            Some(Ok(before)) if self.is_stopped() => before,
+            Some(Ok(stored_count)) if self.is_stopped() => stored_count,
             _ => self.definition.count(),
         }
     }

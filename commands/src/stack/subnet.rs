@@ -11,6 +11,7 @@ pub(super) async fn taken(master: &Master, networks: &Networks) -> anyhow::Resul
     let vips: Vips = master.get("/virtual_addresses").await?;
     let ranges = networks.networks.iter().map(|network| network.subnet.as_str()).chain([vips.range.as_str()]);
     let agents = master.agents().await?;
+    // An agent's pid has the form `name@ip:port`.
     let hosts = agents.iter().filter_map(|agent| match agent.pid.rsplit('@').next()?.parse().ok()? {
         SocketAddr::V4(address) => Some(Subnet::around(*address.ip(), 32)),
         SocketAddr::V6(_) => None,

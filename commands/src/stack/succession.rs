@@ -42,13 +42,13 @@ pub(super) fn predecessors(
             of_mappings(old.port_mappings()).iter().any(|published| ports.contains(&published.port));
         if prunes && (shared.is_some() || has_port) {
             stops.push(Stop::of(key, snapshot));
-        } else if let Some((path, new)) = shared
+        } else if let Some((path, new_app)) = shared
             && old.count() != 0.into()
         {
-            findings.errors.push(new.location.problem(format!(
+            findings.errors.push(new_app.location.problem(format!(
                 "{} would use the volume {path} together with {}, which is no longer in the files; --prune stops that \
                  one first",
-                new.id, key.id
+                new_app.id, key.id
             )));
         }
     }
@@ -60,14 +60,14 @@ pub(super) fn note_unmounted(stack: &Stack, snapshot: &Snapshot, findings: &mut 
     let mut seen: BTreeSet<String> =
         stack.objects.iter().flat_map(|object| object.definition.named_volumes()).collect();
     for object in &stack.objects {
-        let before = snapshot.find(object).map(|deployed| snapshot.data_of(&deployed.definition));
-        for path in before.into_iter().flatten().filter(|path| seen.insert(path.clone())) {
+        let old_paths = snapshot.find(object).map(|deployed| snapshot.data_of(&deployed.definition));
+        for path in old_paths.into_iter().flatten().filter(|path| seen.insert(path.clone())) {
             let until = if replica_of(&path).is_some() { " until the service is deleted" } else { "" };
-            let new =
+            let new_name =
                 snapshot.find(object).and_then(|old| successor(&path, &old.definition, &object.definition));
-            let advice = new.map(|new| {
+            let advice = new_name.map(|new_name| {
                 format!(
-                    ". To carry it over, stop the service and run `tepui run -v {path}:/old:ro -v /{new}:/new busybox \
+                    ". To carry it over, stop the service and run `tepui run -v {path}:/old:ro -v /{new_name}:/new busybox \
                      cp -a /old/. /new`, after emptying /new if the service has initialized it"
                 )
             });
@@ -83,9 +83,9 @@ pub(super) fn note_unmounted(stack: &Stack, snapshot: &Snapshot, findings: &mut 
 
 /// The name of the volume that takes over the mount point of the one with this path.
 fn successor(path: &str, old: &Definition, new: &Definition) -> Option<String> {
-    let before = old.volumes().iter().find(|volume| volume.external_name() == path.strip_prefix('/'))?;
-    let after = new.volumes().iter().find(|volume| volume.container_path == before.container_path)?;
-    after.external_name().filter(|name| name.contains('/')).map(str::to_owned)
+    let old_mount = old.volumes().iter().find(|volume| volume.external_name() == path.strip_prefix('/'))?;
+    let new_mount = new.volumes().iter().find(|volume| volume.container_path == old_mount.container_path)?;
+    new_mount.external_name().filter(|name| name.contains('/')).map(str::to_owned)
 }
 
 #[cfg(test)]

@@ -60,6 +60,7 @@ pub(super) async fn delete_workloads(clients: &Clients, name: &str, keys: &[Key]
         keys.iter().filter(|key| matches!(key.kind, Kind::App | Kind::Pod)).collect();
     let apps = if remaining.len() > 1 { Feed::new(marathon, name).next().await?.apps } else { Vec::new() };
     while !remaining.is_empty() {
+        // Each round deletes the apps that no remaining one depends on, or all of them if they form a cycle.
         let running = apps.iter().filter(|app| remaining.iter().any(|key| key.id == app.id));
         let needed: BTreeSet<&String> = running.flat_map(|app| &app.dependencies).collect();
         let is_cycle = remaining.iter().all(|key| needed.contains(&key.id));
@@ -77,6 +78,7 @@ pub(super) async fn delete_workloads(clients: &Clients, name: &str, keys: &[Key]
     Ok(())
 }
 
+/// Carries out a removal: deletes or stops the workloads, then deletes the networks, and moves volumes to the trash.
 pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> anyhow::Result<()> {
     let Clients { marathon, master, .. } = clients;
     Box::pin(delete_workloads(clients, name, &removal.deleted)).await?;
@@ -135,6 +137,7 @@ pub(super) async fn stop(marathon: &Marathon, Stop { key, count }: &Stop) -> any
     Ok(marathon.send(Method::PUT, &format!("{path}?force=true"), Some(&body)).await?)
 }
 
+/// Repeats a request after any error, for up to `RELEASE_TIMEOUT`.
 async fn retry(request: impl AsyncFn() -> anyhow::Result<()>) -> anyhow::Result<()> {
     let deadline = Instant::now() + RELEASE_TIMEOUT;
     loop {

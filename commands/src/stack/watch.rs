@@ -61,7 +61,7 @@ impl<'a> Feed<'a> {
         Feed { marathon, stack, token: String::new(), with_apps: true, paced_until: Instant::now() }
     }
 
-    /// Returns at once the first time, and later after a change or a second.
+    /// The stack's next status. Returns at once the first time, and later after a change or a second.
     pub async fn next(&mut self) -> anyhow::Result<StackStatus> {
         self.paced_until = self.paced_until.max(Instant::now()) + REQUEST_SPACING;
         if let Some(pause) = self.paced_until.duration_since(Instant::now()).checked_sub(BURST) {
@@ -77,6 +77,7 @@ impl<'a> Feed<'a> {
         }
     }
 
+    /// Long-polls the stack's status. For a Marathon without that route, it pauses and builds one with an empty token.
     async fn request(&self) -> Result<StackStatus, Error> {
         let path = format!(
             "/overview/stack?name={}&apps={}&after={}",
@@ -112,7 +113,7 @@ pub(crate) async fn stopped(marathon: &Marathon, stack: &str, mut stopping: Vec<
     let mut last_explained = began;
     while !stopping.is_empty() {
         let running = feed.next().await?.unfinished;
-        stopping.retain(|id| running.iter().any(|other| other == id));
+        stopping.retain(|id| running.iter().any(|running_id| running_id == id));
         if began.elapsed() > QUIET_TIME {
             for app in &stopping {
                 notes.print(app, "progress", "stopping its instances".to_owned());
@@ -151,6 +152,7 @@ enum Verdict {
 }
 
 impl Target {
+    /// `sent` is the version of this command's change, if any. An `is_early` app may exit until its dependencies are ready.
     pub fn new(sent: Option<String>, is_early: bool) -> Target {
         Target { sent, is_early, ..Target::default() }
     }
@@ -159,10 +161,12 @@ impl Target {
         Target { ignores_health, ..self }
     }
 
+    /// Starts the stall timer unless it is running, and returns whether it has run for longer than `limit`.
     fn has_stalled(&mut self, limit: Duration) -> bool {
         self.stalled_since.get_or_insert_with(Instant::now).elapsed() > limit
     }
 
+    /// Whether failures are still ignored, because the app starts early and its first one is within `STARTUP_GRACE`.
     fn is_tolerated(&self) -> bool {
         self.is_early && self.first_failure.is_none_or(|first| first.elapsed() < STARTUP_GRACE)
     }
@@ -170,6 +174,7 @@ impl Target {
     /// Decides from an app's status whether the wait is over. Also records its failures, and how long it has stalled.
     fn judge(&mut self, app: &App, wait: Wait) -> Verdict {
         let config = app.version_info.last_config_change_at.clone().unwrap_or_default();
+        // The first status fixes which configuration is awaited, and from when failures count.
         if self.config.is_none() {
             let is_replaced = self.sent.as_ref().is_some_and(|sent| app.version > *sent);
             self.config = if is_replaced { self.sent.clone() } else { Some(config.clone()) };
@@ -257,6 +262,7 @@ impl Target {
 struct Notes(BTreeMap<(String, &'static str), String>);
 
 impl Notes {
+    /// Prints `text` unless it repeats the previous message of this kind about the app.
     fn print(&mut self, app: &str, kind: &'static str, text: String) {
         let last = self.0.entry((app.to_owned(), kind)).or_default();
         if *last != text {
@@ -265,6 +271,7 @@ impl Notes {
         }
     }
 
+    /// Prints what is new about a pending app: its progress, an unreachable agent, a rollback, the watch, and failures.
     fn print_progress(&mut self, app: &App, target: &Target, is_quiet: bool) {
         let watch = Duration::from_millis(app.progress.watch_millis);
         let is_watched = watch > Duration::from_secs(1)
@@ -279,6 +286,7 @@ impl Notes {
         if app.progress.rolled_back.is_some() {
             self.print(&app.id, "rollback", "rolling back; the other services keep their changes".to_owned());
         }
+        // The watch is announced again whenever another instance has started.
         let newest = app.new_instances().map(|task| task.started_at.clone()).max().unwrap_or_default();
         if is_watched && self.0.insert((app.id.clone(), "watch"), newest.clone()) != Some(newest) {
             print::note(format_args!(
@@ -317,6 +325,7 @@ impl Notes {
         Some(())
     }
 
+    /// Prints why an app isn't ready: a failing health check, an image pull, or Marathon's reason for its wait.
     async fn explain(&mut self, marathon: &Marathon, pulls: &Pulls, app: &App) {
         let id = &app.id;
         if let Some(cause) = status::failed_check(app) {
@@ -339,6 +348,7 @@ impl Notes {
     }
 }
 
+/// The error message for a failed app, with the last line of its standard error and, if possible, how to roll back.
 async fn describe_failure(marathon: &Marathon, app: &App, why: &str) -> String {
     let id = &app.id;
     let line = match app.last_task_failure.as_ref().filter(|failure| failure.state == "TASK_FAILED") {
@@ -347,16 +357,17 @@ async fn describe_failure(marathon: &Marathon, app: &App, why: &str) -> String {
     };
     let printed = line.map(|line| format!(" ({line})")).unwrap_or_default();
     let is_rolled_back = app.last_task_failure.as_ref().is_some_and(|last| !app.is_current(&last.version));
-    let earlier =
+    let rollback_version =
         marathon.versions(&PathId::new(id)).await.ok().and_then(|versions| versions.rollback_version);
-    let undo = match earlier.filter(|version| !is_rolled_back && !version.is_empty()) {
+    let undo = match rollback_version.filter(|version| !is_rolled_back && !version.is_empty()) {
         Some(_) => format!(". `tepui app rollback {id}` returns to its previous definition and image"),
         None => String::new(),
     };
     visible(&format!("{id}: {why}{printed}; see `tepui app logs {id}` and `tepui app explain {id}`{undo}"))
 }
 
-/// Waits until all targets have reached a state at the same time, and returns the stack's apps.
+/// Waits until all targets satisfy `wait` at the same time, and returns the stack's apps; none if there are no targets.
+/// Fails as soon as a target fails, or a dependency that holds one back.
 pub(crate) async fn apps(
     marathon: &Marathon,
     stack: &str,
@@ -390,13 +401,13 @@ pub(crate) async fn apps(
         let mut errors = Vec::new();
         let unchanged = needed.iter().filter(|id| unfinished.contains(id) && !targets.contains_key(**id));
         for &app in unchanged.filter_map(|id| by_id.get(id)) {
-            let other = awaited_dependencies.entry(app.id.clone()).or_default();
-            match other.judge(app, Wait::Works) {
+            let dependency = awaited_dependencies.entry(app.id.clone()).or_default();
+            match dependency.judge(app, Wait::Works) {
                 Verdict::Done => {}
                 Verdict::Failed(why) => errors.push(describe_failure(marathon, app, &why).await),
                 Verdict::Pending => {
                     notes.print(&app.id, "needed", "its dependents wait until it works".to_owned());
-                    notes.print_progress(app, other, false);
+                    notes.print_progress(app, dependency, false);
                 }
             }
         }

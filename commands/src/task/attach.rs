@@ -38,12 +38,12 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let attach_flags: AttachFlags = flags.typed();
-    let (forwards_stdin, wanted) = (attach_flags.stdin.get()?, task_of(matches));
-    with_master(flags, async |master| attach_task(&master, wanted, forwards_stdin).await)
+    let (forwards_stdin, target) = (attach_flags.stdin.get()?, task_of(matches));
+    with_master(flags, async |master| attach_task(&master, target, forwards_stdin).await)
 }
 
-async fn attach_task(master: &Master, wanted: &str, forwards_stdin: bool) -> anyhow::Result<ExitCode> {
-    let task = find_running(master, wanted).await?;
+async fn attach_task(master: &Master, target: &str, forwards_stdin: bool) -> anyhow::Result<ExitCode> {
+    let task = find_running(master, target).await?;
     let client = task.containers();
     let end = background::spawn(client.clone().wait(task.container.clone()));
     let output = client.attach_output(&task.container, None).await?;

@@ -67,11 +67,11 @@ pub(crate) enum Endpoint {
 fn endpoints(from: &OsStr, to: &OsStr) -> Result<(Endpoint, Endpoint), CommandError> {
     let is_of_app = |text: &OsStr| text.as_bytes().contains(&b':') && !Path::new(text).exists();
     match (endpoint(from, false)?, endpoint(to, false)?) {
-        (Endpoint::Local(here), Endpoint::Local(_)) if is_of_app(to) => {
-            Ok((Endpoint::Local(here), endpoint(to, true)?))
+        (Endpoint::Local(local), Endpoint::Local(_)) if is_of_app(to) => {
+            Ok((Endpoint::Local(local), endpoint(to, true)?))
         }
-        (Endpoint::Local(_), Endpoint::Local(here)) if is_of_app(from) => {
-            Ok((endpoint(from, true)?, Endpoint::Local(here)))
+        (Endpoint::Local(_), Endpoint::Local(local)) if is_of_app(from) => {
+            Ok((endpoint(from, true)?, Endpoint::Local(local)))
         }
         endpoints => Ok(endpoints),
     }
@@ -131,6 +131,7 @@ struct CopyProcess {
 }
 
 impl CopyProcess {
+    /// Starts the built-in copy program in the task. `verb` is `GET`, `PUT` or `FILL` of `file_copy`.
     async fn start(task: &RunningTask, verb: &str, path: String) -> anyhow::Result<CopyProcess> {
         CopyProcess::launch(task, vec![file_copy::PROGRAM.to_owned(), verb.to_owned(), path]).await
     }
@@ -178,8 +179,9 @@ fn note(text: &str) {
     print::note(format_args!("tepui: {text}"));
 }
 
-pub(crate) async fn download(master: &Master, wanted: &str, from: String, to: PathBuf) -> anyhow::Result<()> {
-    let task = find_running(master, wanted).await?;
+/// Copies `from` out of the task that `target` names to the local path `to`; `-` is standard output.
+pub(crate) async fn download(master: &Master, target: &str, from: String, to: PathBuf) -> anyhow::Result<()> {
+    let task = find_running(master, target).await?;
     let is_content = file_copy::is_content(Path::new(&from));
     let requested = Path::new(&from).file_name().map(OsStr::to_owned);
     let mut process = CopyProcess::start(&task, file_copy::GET, from).await?;
@@ -203,14 +205,15 @@ pub(crate) async fn download(master: &Master, wanted: &str, from: String, to: Pa
     drop(sender);
     let received = receiving.await?;
     if is_fully_read {
-        // An error in the task is the cause of the local one.
+        // An error in the task is reported first, since it is the cause of the local one.
         process.finish(&task).await?;
     }
     Ok(received?)
 }
 
-pub(crate) async fn upload(master: &Master, wanted: &str, from: PathBuf, to: String) -> anyhow::Result<()> {
-    let task = find_running(master, wanted).await?;
+/// Copies the local path `from`, or standard input for `-`, to `to` in the task that `target` names.
+pub(crate) async fn upload(master: &Master, target: &str, from: PathBuf, to: String) -> anyhow::Result<()> {
+    let task = find_running(master, target).await?;
     let verb = if file_copy::is_content(&from) { file_copy::FILL } else { file_copy::PUT };
     let mut process = CopyProcess::start(&task, verb, to).await?;
     let (sender, mut parts) = mpsc::channel(4);

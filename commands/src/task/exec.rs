@@ -68,9 +68,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (is_interactive, is_terminal) = (exec_flags.interactive.get()?, exec_flags.tty.get()?);
     let command = command_of(all_values(matches, "argv"), matches, exec_flags.user.get()?)?;
     let input = if is_interactive { Input::Typed { detaches: false } } else { Input::Nothing };
-    let (wanted, streams) = (task_of(matches), Streams { input, is_terminal });
+    let (target, streams) = (task_of(matches), Streams { input, is_terminal });
     let workdir = exec_flags.workdir.text();
-    with_master(flags, async |master| exec(&master, wanted, command, workdir, streams).await)
+    with_master(flags, async |master| exec(&master, target, command, workdir, streams).await)
 }
 
 /// A command with the variables of `--env`.
@@ -91,14 +91,15 @@ pub(crate) fn command_of(
     })
 }
 
+/// Runs a command in the task that `target` names, connects the standard streams, and returns its exit code.
 pub(crate) async fn exec(
     master: &Master,
-    wanted: &str,
+    target: &str,
     command: CommandInfo,
     workdir: Option<&str>,
     streams: Streams,
 ) -> anyhow::Result<ExitCode> {
-    let task = pick_running(master, wanted).await?;
+    let task = pick_running(master, target).await?;
     let (client, id) = (task.containers(), task.nested_id()?);
     let default_size = WindowSize { rows: 24, columns: 80 };
     let size = streams.is_terminal.then(|| terminal::size().unwrap_or(default_size));

@@ -11,15 +11,15 @@ use super::names::{JOB_PREFIX, fixed_name};
 const MAX_SHOWN: usize = 5;
 
 /// The only task that matches. Several are an error.
-pub fn find<'a>(tasks: &'a [Task], wanted: &str) -> anyhow::Result<&'a Task> {
-    match find_all(tasks, wanted)?[..] {
+pub fn find<'a>(tasks: &'a [Task], target: &str) -> anyhow::Result<&'a Task> {
+    match find_all(tasks, target)?[..] {
         [task] => Ok(task),
         ref several => {
             let ids: Vec<String> = several.iter().take(MAX_SHOWN).map(|task| visible(&task.id)).collect();
             let more = if several.len() > MAX_SHOWN { ", …" } else { "" };
             let (count, ids) = (several.len(), ids.join(", "));
             Err(anyhow!(
-                "'{wanted}' matches {count} tasks: {ids}{more}; give one of these ids, or its first characters"
+                "'{target}' matches {count} tasks: {ids}{more}; give one of these ids, or its first characters"
             ))
         }
     }
@@ -27,18 +27,18 @@ pub fn find<'a>(tasks: &'a [Task], wanted: &str) -> anyhow::Result<&'a Task> {
 
 /// Like [`find`], but of several instances of one app it picks a running one: a healthy one if possible, and of those
 /// the oldest, which is the least likely to be a failing new version. Also returns whether there was a choice.
-pub fn pick<'a>(tasks: &'a [Task], wanted: &str) -> anyhow::Result<(&'a Task, bool)> {
-    let found = find_all(tasks, wanted)?;
-    let app = app_of(found[0]);
-    let is_one_app = app.is_some() && found.iter().all(|task| app_of(task) == app);
+pub fn pick<'a>(tasks: &'a [Task], target: &str) -> anyhow::Result<(&'a Task, bool)> {
+    let matching = find_all(tasks, target)?;
+    let app = app_of(matching[0]);
+    let is_one_app = app.is_some() && matching.iter().all(|task| app_of(task) == app);
     let rank = |task: &&&Task| {
         let health = task.statuses.iter().rev().find_map(|status| status.healthy);
         (task.state != "TASK_RUNNING", health == Some(false), health.is_none())
     };
-    if is_one_app && let Some(task) = found.iter().min_by_key(rank) {
-        return Ok((task, found.len() > 1));
+    if is_one_app && let Some(task) = matching.iter().min_by_key(rank) {
+        return Ok((task, matching.len() > 1));
     }
-    Ok((find(tasks, wanted)?, false))
+    Ok((find(tasks, target)?, false))
 }
 
 fn app_of(task: &Task) -> Option<PathId> {
@@ -47,48 +47,49 @@ fn app_of(task: &Task) -> Option<PathId> {
 
 /// All matching tasks, at least one: the task with this id, or else those with this name, or else those whose ids begin
 /// with the text. Terminal tasks are left out if others match; if all tasks of a name are terminal, the newest is returned.
-pub fn find_all<'a>(all_tasks: &'a [Task], wanted: &str) -> anyhow::Result<Vec<&'a Task>> {
-    if wanted.trim().is_empty() {
+pub fn find_all<'a>(all_tasks: &'a [Task], target: &str) -> anyhow::Result<Vec<&'a Task>> {
+    if target.trim().is_empty() {
         // Every id begins with an empty text: `tepui kill "$TASK"` would kill the only task that there is.
         bail!("the id of the task is empty");
     }
-    if let Some(task) = all_tasks.iter().rev().find(|task| task.id == wanted) {
+    if let Some(task) = all_tasks.iter().rev().find(|task| task.id == target) {
         return Ok(vec![task]);
     }
     let active = |tasks: &[&'a Task]| -> Vec<&'a Task> {
         tasks.iter().copied().filter(|task| !task.is_terminal()).collect()
     };
-    let named = named(all_tasks, wanted);
+    let named = named(all_tasks, target);
     if let Some(&newest) = named.last() {
         let active_tasks = active(&named);
         return Ok(if active_tasks.is_empty() { vec![newest] } else { active_tasks });
     }
-    let prefix_matches: Vec<&Task> = all_tasks.iter().filter(|task| task.id.starts_with(wanted)).collect();
+    let prefix_matches: Vec<&Task> = all_tasks.iter().filter(|task| task.id.starts_with(target)).collect();
     if prefix_matches.is_empty() {
-        bail!("no task '{wanted}'; `tepui task list --all` lists all tasks");
+        bail!("no task '{target}'; `tepui task list --all` lists all tasks");
     }
     let active_tasks = active(&prefix_matches);
     Ok(if active_tasks.is_empty() { prefix_matches } else { active_tasks })
 }
 
 /// Whether a task has exactly this id or name.
-pub fn is_known(tasks: &[Task], wanted: &str) -> bool {
-    tasks.iter().any(|task| task.id == wanted) || !named(tasks, wanted).is_empty()
+pub fn is_known(tasks: &[Task], target: &str) -> bool {
+    tasks.iter().any(|task| task.id == target) || !named(tasks, target).is_empty()
 }
 
-fn named<'a>(tasks: &'a [Task], wanted: &str) -> Vec<&'a Task> {
-    let path = name_of_app(wanted);
-    let app = PathId::new(wanted);
+/// The tasks that `target` names: by task name, app path, job name, or the name in `tepui ps`.
+fn named<'a>(tasks: &'a [Task], target: &str) -> Vec<&'a Task> {
+    let app_task_name = name_of_app(target);
+    let app = PathId::new(target);
     let is_named = |task: &&Task| {
         let name = task.name.as_str();
         // The path of the root is empty, like the names that some frameworks give their tasks.
-        let is_app = name == path && !path.is_empty();
+        let is_app = name == app_task_name && !app_task_name.is_empty();
         // The tasks of a pod have the names of its containers.
         let is_app = is_app || app_of(task).is_some_and(|task_app| task_app == app);
-        name == wanted
+        name == target
             || is_app
-            || name.strip_prefix(JOB_PREFIX) == Some(wanted)
-            || fixed_name(task).is_some_and(|name| name == wanted)
+            || name.strip_prefix(JOB_PREFIX) == Some(target)
+            || fixed_name(task).is_some_and(|name| name == target)
     };
     tasks.iter().filter(is_named).collect()
 }

@@ -35,7 +35,7 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<KillFlags>();
 /// The signals that stop a task, with their numbers on Linux.
 pub(crate) const FATAL_SIGNALS: [u32; 2] = [9, 15];
 const SIGSTOP: i32 = 19;
-/// A kill must work without Marathon.
+/// Timeout for looking up the task's app. It is short, since a kill must work without Marathon.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) fn describe(command: Command) -> Command {
@@ -64,14 +64,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let kill_flags: KillFlags = flags.typed();
     let text = if matches.get_flag("nine") { "KILL" } else { kill_flags.signal.text() };
     let (signal, as_json) = (signal(text)?, flags.json()?);
-    let wanted = all_values(matches, "task");
+    let targets = all_values(matches, "task");
     let marathon = Connection::new(flags).marathon().ok();
     let has_failed = with_master(flags, async |master| {
         let mut has_failed = false;
-        for task in &wanted {
+        for task in &targets {
             match Box::pin(kill(&master, marathon.as_ref(), task, signal, as_json)).await {
                 // If a task has just exited, the others are killed all the same.
-                Err(error) if wanted.len() > 1 && !print::is_closed_pipe(&error) => {
+                Err(error) if targets.len() > 1 && !print::is_closed_pipe(&error) => {
                     print::note(format_args!("tepui: {error:#}"));
                     has_failed = true;
                 }
@@ -86,11 +86,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 async fn kill(
     master: &Master,
     marathon: Option<&Marathon>,
-    wanted: &str,
+    target: &str,
     signal: u32,
     as_json: bool,
 ) -> anyhow::Result<()> {
-    let task = find_launched(master, wanted).await?;
+    let task = find_launched(master, target).await?;
     if let Some(marathon) = marathon
         && FATAL_SIGNALS.contains(&signal)
     {
@@ -102,8 +102,8 @@ async fn kill(
     Ok(print::result(as_json, &json!({"id": id, "signal": signal}), &text)?)
 }
 
-/// With `forcePullImage`, a killed instance is replaced with the tag's current image. To Marathon this kill looks like a
-/// crash, so an empty update has it resolve the tag.
+/// Sends an empty update of an app with `forcePullImage`, so that Marathon resolves its tag and the replacement gets the
+/// current image; the kill alone looks like a crash. Best effort: `None` means that nothing could be checked or sent.
 async fn follow_moved_tag(marathon: &Marathon, task: &str) -> Option<()> {
     let id = InstanceId::of_task(task)?.app;
     let app = tokio::time::timeout(LOOKUP_TIMEOUT, marathon.find_app(&id)).await.ok()?.ok()??;

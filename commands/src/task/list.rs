@@ -44,7 +44,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let list_flags: ListFlags = flags.typed();
-    let (all, is_quiet) = (list_flags.all.get()?, list_flags.quiet.get()?);
+    let (includes_terminated, is_quiet) = (list_flags.all.get()?, list_flags.quiet.get()?);
     let (as_json, is_wide) = match list_flags.output.text() {
         None => (flags.json()?, false),
         Some("json") => (true, false),
@@ -53,7 +53,7 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     };
     let framework = list_flags.framework.text();
     let is_shown = |task: &&WithJson<Task>| {
-        (all || !task.is_terminal()) && framework.is_none_or(|id| task.framework_id == id)
+        (includes_terminated || !task.is_terminal()) && framework.is_none_or(|id| task.framework_id == id)
     };
     let (tasks, agents) = with_master(flags, async |master| {
         let TaskListWithJson { tasks } = master.get(TaskList::PATH).await?;

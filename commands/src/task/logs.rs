@@ -42,19 +42,20 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (wanted, options) = (task_of(matches), LogOptions::read(flags)?);
-    with_master(flags, async |master| print(&master, options, wanted).await)?;
+    let (target, options) = (task_of(matches), LogOptions::read(flags)?);
+    with_master(flags, async |master| print(&master, options, target).await)?;
     Ok(ExitCode::SUCCESS)
 }
 
-pub(crate) async fn print(master: &Master, options: LogOptions, wanted: &str) -> anyhow::Result<()> {
+/// Prints the output of the tasks that `target` matches, or of a whole stack if it names one instead of a task.
+pub(crate) async fn print(master: &Master, options: LogOptions, target: &str) -> anyhow::Result<()> {
     let all_tasks = master.tasks().await?;
-    let wanted = &expand_service(master, &all_tasks, wanted).await?;
-    let scope = Scope::of_stack(wanted.trim_matches('/'));
-    if !is_known(&all_tasks, wanted) && !scope.tasks(&all_tasks).is_empty() {
+    let target = &expand_service(master, &all_tasks, target).await?;
+    let scope = Scope::of_stack(target.trim_matches('/'));
+    if !is_known(&all_tasks, target) && !scope.tasks(&all_tasks).is_empty() {
         return StackLogs { scope, options, has_prefix: true, ..StackLogs::default() }.print(master).await;
     }
-    let (tasks, follows) = (find_all(&all_tasks, wanted)?, options.follows);
+    let (tasks, follows) = (find_all(&all_tasks, target)?, options.follows);
     let (count, mut unreadable_count) = (tasks.len(), 0);
     let (mut ends, mut copies) = (Vec::new(), JoinSet::new());
     for &task in &tasks {
@@ -112,11 +113,11 @@ async fn wait_for_ends(master: &Master, tasks: &[(Task, watch::Sender<bool>)]) -
     let mut outage = Outage::default();
     loop {
         tick.tick().await;
-        let Some(answer) = outage.tolerate(master.tasks().await)? else { continue };
+        let Some(listed_tasks) = outage.tolerate(master.tasks().await)? else { continue };
         for (task, end) in tasks {
             let is_same = |listed: &&Task| listed.id == task.id && listed.framework_id == task.framework_id;
             // A task that the master no longer knows terminated long ago.
-            let is_over = answer.iter().rev().find(is_same).is_none_or(Task::is_terminal);
+            let is_over = listed_tasks.iter().rev().find(is_same).is_none_or(Task::is_terminal);
             // Notifies the reader only when the task goes from running to terminated.
             end.send_if_modified(|ended| !std::mem::replace(ended, is_over) && is_over);
         }

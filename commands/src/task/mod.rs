@@ -50,12 +50,12 @@ pub fn task_of(matches: &ArgMatches) -> &str {
 }
 
 /// In a project's directory, the name of a service stands for its app or job, unless a task has that name.
-async fn expand_service(master: &Master, tasks: &[Task], wanted: &str) -> anyhow::Result<String> {
-    if is_known(tasks, wanted) {
-        return Ok(wanted.to_owned());
+async fn expand_service(master: &Master, tasks: &[Task], target: &str) -> anyhow::Result<String> {
+    if is_known(tasks, target) {
+        return Ok(target.to_owned());
     }
-    let Some(service) = local_service(wanted) else {
-        return Ok(wanted.to_owned());
+    let Some(service) = local_service(target) else {
+        return Ok(target.to_owned());
     };
     service.scope.check_origin(master).await?;
     let is_job = !is_known(tasks, service.app.as_str()) && is_known(tasks, &service.job);
@@ -70,16 +70,17 @@ pub struct RunningTask {
     pub agent: AgentClient,
 }
 
-pub async fn find_running(master: &Master, wanted: &str) -> anyhow::Result<RunningTask> {
-    let (task, agent) = find_active(master, wanted).await?;
+/// Finds the one task that `target` names. Fails if it has terminated or has no container yet.
+pub async fn find_running(master: &Master, target: &str) -> anyhow::Result<RunningTask> {
+    let (task, agent) = find_active(master, target).await?;
     let container = task.container_id().map(str::to_owned);
     RunningTask::new(task, container, agent)
 }
 
 /// Like [`find_running`], but picks one of several instances of an app, and says which.
-pub async fn pick_running(master: &Master, wanted: &str) -> anyhow::Result<RunningTask> {
+pub async fn pick_running(master: &Master, target: &str) -> anyhow::Result<RunningTask> {
     let tasks = master.tasks().await?;
-    let (task, is_choice) = pick(&tasks, &expand_service(master, &tasks, wanted).await?)?;
+    let (task, is_choice) = pick(&tasks, &expand_service(master, &tasks, target).await?)?;
     let agent = agent_of_active(master, task).await?;
     let running = RunningTask::new(task.clone(), task.container_id().map(str::to_owned), agent)?;
     if is_choice {
@@ -89,8 +90,8 @@ pub async fn pick_running(master: &Master, wanted: &str) -> anyhow::Result<Runni
 }
 
 /// Finds a task that runs or is being launched. Until it runs, only its agent knows the container.
-pub(crate) async fn find_launched(master: &Master, wanted: &str) -> anyhow::Result<RunningTask> {
-    let (task, agent) = find_active(master, wanted).await?;
+pub(crate) async fn find_launched(master: &Master, target: &str) -> anyhow::Result<RunningTask> {
+    let (task, agent) = find_active(master, target).await?;
     let container = match task.container_id() {
         Some(container) => Some(container.to_owned()),
         None => container_at(&agent.get("/state").await?, &task).map(str::to_owned),
@@ -99,9 +100,9 @@ pub(crate) async fn find_launched(master: &Master, wanted: &str) -> anyhow::Resu
 }
 
 /// Finds a task that has not terminated, and its agent.
-async fn find_active(master: &Master, wanted: &str) -> anyhow::Result<(Task, AgentClient)> {
+async fn find_active(master: &Master, target: &str) -> anyhow::Result<(Task, AgentClient)> {
     let tasks = master.tasks().await?;
-    let task = find(&tasks, &expand_service(master, &tasks, wanted).await?)?;
+    let task = find(&tasks, &expand_service(master, &tasks, target).await?)?;
     Ok((task.clone(), agent_of_active(master, task).await?))
 }
 
@@ -128,6 +129,7 @@ impl RunningTask {
         ContainerClient::new(self.agent.clone())
     }
 
+    /// A new random id for a container nested in the task's.
     pub(crate) fn nested_id(&self) -> anyhow::Result<ContainerId> {
         let mut random = [0; 8];
         getrandom::fill(&mut random).map_err(|error| anyhow!("no random bytes: {error}"))?;

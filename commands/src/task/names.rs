@@ -21,10 +21,10 @@ pub(super) fn fixed_name(task: &Task) -> Option<String> {
 
 /// A name for each task. Where several would have the same, they get the beginnings of their ids.
 pub(super) fn names(tasks: &[&Task]) -> Vec<String> {
-    let wanted: Vec<String> =
+    let preferred: Vec<String> =
         tasks.iter().map(|task| fixed_name(task).unwrap_or_else(|| task.name.clone())).collect();
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    wanted.iter().for_each(|name| *counts.entry(name).or_default() += 1);
+    preferred.iter().for_each(|name| *counts.entry(name).or_default() += 1);
     let ids: BTreeSet<&str> = tasks.iter().map(|task| task.id.as_str()).collect();
     let unique = |(task, name): (&&Task, &String)| {
         if name.is_empty() || counts[name.as_str()] > 1 {
@@ -33,7 +33,7 @@ pub(super) fn names(tasks: &[&Task]) -> Vec<String> {
             name.clone()
         }
     };
-    tasks.iter().zip(&wanted).map(unique).collect()
+    tasks.iter().zip(&preferred).map(unique).collect()
 }
 
 /// The shortest unique beginning of an id, up to the end of a word.
@@ -44,7 +44,8 @@ fn short<'a>(id: &'a str, ids: &BTreeSet<&str>) -> &'a str {
     let common_prefix_length =
         |other: &&str| id.char_indices().zip(other.chars()).take_while(|((_, a), b)| a == b).count();
     let length = before.into_iter().chain(after).map(common_prefix_length).max().unwrap_or(0);
-    let is_end = |(at, (_, c)): &(usize, (usize, char))| *at > length && !c.is_alphanumeric();
+    // `index` counts characters, like `length`. The inner index of `char_indices` counts bytes.
+    let is_end = |(index, (_, c)): &(usize, (usize, char))| *index > length && !c.is_alphanumeric();
     id.char_indices().enumerate().find(is_end).map_or(id, |(_, (end, _))| &id[..end])
 }
 

@@ -36,10 +36,10 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
-    let wanted = all_values(matches, "task");
+    let targets = all_values(matches, "task");
     let (ids, has_failed) = with_master(flags, async |master| {
         let (mut ids, mut has_failed) = (Vec::new(), false);
-        for task in &wanted {
+        for task in &targets {
             match stop(&master, task).await {
                 Ok(id) => {
                     if !as_json {
@@ -63,16 +63,16 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 /// Stops a task and returns its id.
-pub(crate) async fn stop(master: &Master, wanted: &str) -> anyhow::Result<String> {
+pub(crate) async fn stop(master: &Master, target: &str) -> anyhow::Result<String> {
     let tasks = master.tasks().await?;
-    if let Some(app) = app_of(&find_all(&tasks, wanted)?) {
+    if let Some(app) = app_of(&find_all(&tasks, target)?) {
         bail!(
-            "'{wanted}' is the app {app} with several instances: `tepui app scale {app} 0` stops all of \
+            "'{target}' is the app {app} with several instances: `tepui app scale {app} 0` stops all of \
              them, `tepui app delete {app}` also deletes the app, and `tepui stop ID` stops one, which is \
              replaced"
         );
     }
-    let task = find(&tasks, wanted)?;
+    let task = find(&tasks, target)?;
     let (id, has_ended) = (task.id.clone(), task.is_terminal());
     let is_detached =
         has_label(&task.labels, detached::LABEL) || is_framework_detached(master, &task.framework_id).await?;
@@ -107,9 +107,8 @@ fn app_of(tasks: &[&Task]) -> Option<PathId> {
 }
 
 async fn is_framework_detached(master: &Master, id: &str) -> anyhow::Result<bool> {
-    let found: FrameworkList =
-        master.get(&format!("/frameworks?framework_id={}", client::escape(id))).await?;
-    Ok(found
+    let list: FrameworkList = master.get(&format!("/frameworks?framework_id={}", client::escape(id))).await?;
+    Ok(list
         .frameworks
         .iter()
         .any(|framework| framework.id == id && has_label(&framework.labels, detached::LABEL)))

@@ -70,6 +70,7 @@ fn ports(task: &Task) -> String {
     if !mapped.is_empty() {
         return mapped.join(", ");
     }
+    // Without mappings, the allocated host ports are shown, and a range of one port as a number.
     let allocated = task.resources.ports();
     let ranges =
         allocated.trim_matches(['[', ']']).split(',').map(str::trim).filter(|range| !range.is_empty());

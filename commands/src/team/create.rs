@@ -69,23 +69,24 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let team = with_master(flags, async |master| {
         let name = settings.team.name.as_str();
         let path = Path::of(name);
-        let before = fetch_grants(&master).await?;
+        let old_grants = fetch_grants(&master).await?;
         let workloads = Workloads::fetch(&master).await?;
-        let exists = before.team_records.contains_key(name);
-        let is_namesake = !exists && before.was_team_deleted(&path);
+        let exists = old_grants.team_records.contains_key(name);
+        // The new team has the name of a deleted one.
+        let is_namesake = !exists && old_grants.was_team_deleted(&path);
         if is_namesake && !force {
-            let found = schedulers.definitions(&workloads, &path).await;
+            let leftovers = schedulers.definitions(&workloads, &path).await;
             refuse_leftovers(
-                &found.context("failed to list the deleted team's apps and jobs; --force skips that")?,
+                &leftovers.context("failed to list the deleted team's apps and jobs; --force skips that")?,
             )?;
         }
         let grants = settings.submit(&master, TeamChange::Create).await?;
-        if exists && before.team_users(name) != grants.team_users(name) {
+        if exists && old_grants.team_users(name) != grants.team_users(name) {
             print::note(format_args!(
                 "warning: the team {name} already existed; the new members can use its data"
             ));
         }
-        if !is_namesake && before.policies.get(&path).is_none_or(|policy| policy.role.is_none()) {
+        if !is_namesake && old_grants.policies.get(&path).is_none_or(|policy| policy.role.is_none()) {
             let warnings = match schedulers.definitions(&workloads, &path).await {
                 Ok(older) => migration_warnings(name, &older),
                 Err(why) => {
@@ -97,8 +98,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             }
         }
         workloads.warn_about_violations(&grants, &path);
-        if before.is_open() {
-            report_closing(&before, &grants);
+        if old_grants.is_open() {
+            report_closing(&old_grants, &grants);
         }
         for grant in unrestricted_grants(&grants, name) {
             print::note(visible(&format!(

@@ -66,26 +66,26 @@ impl Schedulers<'_> {
             ![marathon.default_text(), chronos.default_text()].contains(&flag.text())
                 || workloads.frameworks().any(|framework| framework.framework_info.name == flag.name())
         };
-        let mut found = Vec::new();
+        let mut definitions = Vec::new();
         if exists(&marathon) {
             let AppList { apps } = self.marathon.get("/v2/apps").await.context("check --marathon")?;
             let pods: Vec<App> = self.marathon.get("/v2/pods").await.context("check --marathon")?;
-            found.extend(apps.iter().chain(&pods).map(Definition::of_app));
+            definitions.extend(apps.iter().chain(&pods).map(Definition::of_app));
         }
         if exists(&chronos) {
             let jobs: Vec<Job> = self.chronos.get("/jobs").await.context("check --chronos")?;
-            found.extend(jobs.iter().map(Definition::of_job));
+            definitions.extend(jobs.iter().map(Definition::of_job));
         }
-        found.retain(|definition| path.covers(&definition.path));
-        found.sort();
-        found.dedup();
-        Ok(found)
+        definitions.retain(|definition| path.covers(&definition.path));
+        definitions.sort();
+        definitions.dedup();
+        Ok(definitions)
     }
 }
 
-/// The apps and jobs of a deleted team would run in its namesake, with the new team's secrets.
-pub(super) fn refuse_leftovers(found: &[Definition]) -> anyhow::Result<()> {
-    let names: Vec<String> = found.iter().map(ToString::to_string).collect();
+/// Fails if a deleted team has left apps or jobs: they would run in a new team of that name, with its secrets.
+pub(super) fn refuse_leftovers(leftovers: &[Definition]) -> anyhow::Result<()> {
+    let names: Vec<String> = leftovers.iter().map(ToString::to_string).collect();
     anyhow::ensure!(
         names.is_empty(),
         "a deleted team of this name has left {}; remove them, or give --force to let them run in the new team",

@@ -59,9 +59,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let workloads = Workloads::fetch(&master).await?;
         if !force {
             // The master doesn't know the apps and jobs without tasks, which a later team would inherit.
-            let found = schedulers.definitions(&workloads, &path).await;
-            let found = found.context("failed to list the team's apps and jobs; --force skips that")?;
-            let remaining: Vec<String> = found.iter().map(ToString::to_string).collect();
+            let definitions = schedulers.definitions(&workloads, &path).await;
+            let definitions =
+                definitions.context("failed to list the team's apps and jobs; --force skips that")?;
+            let remaining: Vec<String> = definitions.iter().map(ToString::to_string).collect();
             if !remaining.is_empty() {
                 bail!("the team {name} still has {}; remove them first", named(&remaining));
             }
@@ -84,8 +85,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 /// Names what a deleted team leaves behind.
 async fn report_remains(master: &Master, workloads: &Workloads, path: &Path) {
     let SecretList { secrets } = master.get("/secrets").await.unwrap_or_default();
-    let team_secrets: Vec<String> =
-        secrets.into_iter().map(|row| row.path).filter(|at| at.starts_with(&format!("{path}/"))).collect();
+    let team_secrets: Vec<String> = secrets
+        .into_iter()
+        .map(|row| row.path)
+        .filter(|secret_path| secret_path.starts_with(&format!("{path}/")))
+        .collect();
     if !team_secrets.is_empty() {
         print::note(format_args!(
             "these secrets stay, but no task can use them: {}. Remove them with `tepui secret delete`",

@@ -29,6 +29,7 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     for team in &teams {
         let members = cell(&team.members);
         let stored = print::bytes(team.stored_bytes);
+        // Stored data is shown from 1 MiB on.
         let used = match role::cell(&team.used) {
             used if team.stored_bytes < 1 << 20 => used,
             _ if team.used.is_empty() => format!("{stored} stored"),

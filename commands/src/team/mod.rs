@@ -75,7 +75,7 @@ async fn fetch_teams(master: &Master) -> anyhow::Result<Vec<Team>> {
     Ok(list_teams(&grants, &roles, &networks, &fetch_storage(master).await?))
 }
 
-/// Empty if the master is too old to know.
+/// The bytes that each team stores. Empty if the master is too old to know.
 async fn fetch_storage(master: &Master) -> anyhow::Result<TeamStorage> {
     let answer = master.request(&sdk::http::HttpRequest::get(TEAMS_PATH)).await?;
     Ok(serde_json::from_slice(&answer.body).unwrap_or_default())

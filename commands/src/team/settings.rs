@@ -62,6 +62,7 @@ impl Settings {
     ) -> anyhow::Result<AccessRecord> {
         if !self.force {
             self.quota.check(master, &Role::new(&self.team.name)?).await?;
+            // The disk quota is in MiB; an inner `None` would remove it.
             if let Some(Some(limit)) = self.team.quota.get("disk")
                 && let Some(stored) = super::fetch_storage(master).await?.stored_bytes.remove(&self.team.name)
                 && stored as f64 > limit * f64::from(1 << 20)

@@ -7,23 +7,23 @@ use security::access::{AccessRecord, TeamSettings};
 /// Refuses a new name that differs from a known one only by case, and a handover to unknown names by an `author` who
 /// couldn't undo it.
 pub(super) fn check(
-    before: &AccessRecord,
+    grants: &AccessRecord,
     settings: &TeamSettings,
     author: Option<&str>,
 ) -> anyhow::Result<()> {
-    let known = before.roles_by_name();
+    let known_users = grants.roles_by_name();
     let mentioned_users = settings.members.iter().chain(&settings.admins).flatten().chain(&settings.add);
-    for user in mentioned_users.filter(|user| !known.contains_key(*user)) {
-        let mut staying = known.keys().filter(|name| !settings.remove.contains(*name));
-        if let Some(meant) = staying.find(|name| name.eq_ignore_ascii_case(user)) {
+    for user in mentioned_users.filter(|user| !known_users.contains_key(*user)) {
+        let mut staying = known_users.keys().filter(|name| !settings.remove.contains(*name));
+        if let Some(similar) = staying.find(|name| name.eq_ignore_ascii_case(user)) {
             bail!(visible(&format!(
-                "there is no user {user}; did you mean {meant}? To add {user}, give --force"
+                "there is no user {user}; did you mean {similar}? To add {user}, give --force"
             )));
         }
     }
     if let Some(admins) = &settings.admins
-        && author.is_some_and(|author| before.team_admins(&settings.name).contains(author))
-        && !admins.iter().any(|user| known.contains_key(user))
+        && author.is_some_and(|author| grants.team_admins(&settings.name).contains(author))
+        && !admins.iter().any(|user| known_users.contains_key(user))
     {
         bail!(
             "--admins replaces all admins of {}, including you, and names none of its members; check the names, or \

@@ -66,18 +66,19 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let path = Path::of(name);
     let api = TokenApi::of_masters(Connection::new(flags).masters()?);
     let team = with_master(flags, async |master| {
-        let before = fetch_grants(&master).await?;
-        let users = before.team_users(name);
+        let old_grants = fetch_grants(&master).await?;
+        let users = old_grants.team_users(name);
         for user in remove.difference(&users) {
-            if let Some(meant) = users.difference(remove).find(|known| known.eq_ignore_ascii_case(user)) {
-                anyhow::bail!(visible(&format!("{user} is not a member of {name}; did you mean {meant}?")));
+            if let Some(similar) = users.difference(remove).find(|member| member.eq_ignore_ascii_case(user)) {
+                anyhow::bail!(visible(&format!("{user} is not a member of {name}; did you mean {similar}?")));
             }
         }
         let administered = Box::pin(api.administered_paths()).await;
         if !force {
             let caller: Value = Box::pin(api.send(&HttpRequest::get("/access/may"))).await?;
+            // An admin of the whole cluster can undo any handover, so that check is skipped for them.
             let author = if administered.contains(&Path::root()) { None } else { caller["name"].as_str() };
-            super::typos::check(&before, &settings.team, author)?;
+            super::typos::check(&old_grants, &settings.team, author)?;
         }
         let tokens = Box::pin(api.issued()).await.unwrap_or_default();
         if let Some(quota) = &images {
@@ -113,7 +114,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         let leavers: Vec<&str> = leavers.iter().map(String::as_str).collect();
         Box::pin(api.note_lost_access(&tokens, &leavers)).await;
-        for user in before.team_admins(name).difference(&grants.team_admins(name)) {
+        for user in old_grants.team_admins(name).difference(&grants.team_admins(name)) {
             print::note(visible(&format!("{user} is no longer an admin of {name}")));
         }
         for user in grants.team_users(name).difference(&users) {
@@ -125,6 +126,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(print::result(as_json, &json!(team), &text))
 }
 
+/// Warns if a new member's login is limited to another path, and so won't work at the team's `path`.
 async fn warn_of_limited_login(api: &TokenApi, user: &str, path: &Path) {
     let request = HttpRequest::get(format!("/access/may?action=view&path={path}&name={}", encode(user)));
     if api.send::<Value>(&request).await.is_ok_and(|answer| answer["needs_new_login"] == true) {

@@ -99,29 +99,30 @@ impl Ended {
     fn between(before: &[Token], after: &[Token], leavers: &[&str]) -> Ended {
         let mut ended = Ended::default();
         for token in before {
-            let Some(now) = after.iter().find(|now| now.id == token.id) else {
+            let Some(current) = after.iter().find(|current| current.id == token.id) else {
                 ended.revoked.push(Token { state: Some("revoked".to_owned()), ..token.clone() });
                 continue;
             };
-            if now.is_suspended() && !token.is_suspended() {
-                ended.suspended.push(now.clone());
+            if current.is_suspended() && !token.is_suspended() {
+                ended.suspended.push(current.clone());
             }
-            if now.lacks_role() && !token.lacks_role() {
-                ended.without_role.push(now.clone());
+            if current.lacks_role() && !token.lacks_role() {
+                ended.without_role.push(current.clone());
             }
-            let is_of_leaver = now.maker.as_deref().is_some_and(|maker| leavers.contains(&maker));
+            let is_of_leaver = current.maker.as_deref().is_some_and(|maker| leavers.contains(&maker));
             let has_lost_inviter = token.is_backed == Some(true) || is_of_leaver;
-            let is_orphaned = has_lost_inviter && now.is_backed != Some(true);
+            let is_orphaned = has_lost_inviter && current.is_backed != Some(true);
             // The list is in the order of creation, so an inviter's login comes first.
-            let is_indirect = ended.invited.iter().any(|inviter| now.via.as_ref() == Some(&inviter.id));
-            if now.kind == "login" && (is_orphaned || is_indirect) {
-                ended.invited.push(now.clone());
+            let is_indirect = ended.invited.iter().any(|inviter| current.via.as_ref() == Some(&inviter.id));
+            if current.kind == "login" && (is_orphaned || is_indirect) {
+                ended.invited.push(current.clone());
             }
         }
         ended.invited.retain(|login| !login.is_dead() && !login.is_current);
         ended
     }
 
+    /// One line for each affected token, with the commands that adopt, restore or revoke it.
     pub fn lines(&self) -> Vec<String> {
         let revoked = self.revoked.iter().map(|token| token.line("revoked"));
         let mut lines: Vec<_> =
@@ -199,11 +200,12 @@ impl TokenApi {
         let mut paths: Vec<Path> =
             roles.into_iter().filter(|(role, _)| *role == Role::Admin).map(|(_, path)| path).collect();
         paths.sort();
+        // Drops the paths that lie within an earlier one.
         paths.dedup_by(|inner, outer| outer.covers(inner));
         paths
     }
 
-    /// Points the admin of a team to the commands that don't need an admin of the cluster.
+    /// Fails for a user who administers only teams, and names the commands that need no admin of the cluster.
     pub async fn refuse_team_admin(&self) -> anyhow::Result<()> {
         if self.administered_paths().await.first().is_some_and(|path| !path.is_root()) {
             bail!(
@@ -214,6 +216,7 @@ impl TokenApi {
         Ok(())
     }
 
+    /// Sends a change of logins and CI tokens, such as `{"revoke": {"id": …}}`, to the master.
     pub async fn update(&self, update: Value) -> anyhow::Result<()> {
         let request = HttpRequest { method: Method::PATCH, ..json_request(ISSUED_TOKENS, &update) };
         self.send::<Value>(&request).await.map(drop)

@@ -72,11 +72,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     }
     let kind: TokenKind =
         kind.parse().map_err(|_| usage("invalid kind of token: expected agent, server, user or ci"))?;
-    let mut new = new_token(&create_flags, kind)?;
+    let mut request = new_token(&create_flags, kind)?;
     let as_json = flags.json()?;
     let api = ClusterApi::connect(flags)?;
     block_on(async {
-        if let Some(user) = &mut new.user {
+        if let Some(user) = &mut request.user {
             let has_roles =
                 Box::pin(review(&TokenApi::of_masters(api.masters()), user, create_flags.path.is_given()))
                     .await;
@@ -84,19 +84,20 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 create_flags.path.refuse("needs --role, too, unless the user has a role already")?;
             }
         }
-        create_join_token(&api, &new, servers, as_json, as_link).await.map_err(failed)?;
+        create_join_token(&api, &request, servers, as_json, as_link).await.map_err(failed)?;
         Ok(ExitCode::SUCCESS)
     })
 }
 
+/// Creates a join token or an invitation, and prints it. `servers` replace the addresses in the token.
 async fn create_join_token(
     api: &ClusterApi,
-    new: &NewToken,
+    request: &NewToken,
     servers: Option<Vec<ServerAddress>>,
     as_json: bool,
     as_link: bool,
 ) -> anyhow::Result<()> {
-    let mut created: CreatedToken = api.post(JOIN_TOKENS, new).await?;
+    let mut created: CreatedToken = api.post(JOIN_TOKENS, request).await?;
     if let Some(servers) = servers {
         let mut token: JoinToken = created.token.parse()?;
         token.set_servers(servers);
@@ -117,16 +118,16 @@ async fn create_join_token(
         result["link"] = link.into();
     }
     let servers = token.endpoints();
-    let purpose = match new.kind {
+    let purpose = match request.kind {
         TokenKind::User => "On a Linux machine without tepui, first install it:",
         _ => "On a host without tepui, first install it, as root:",
     };
     Box::pin(offer_binary(api, &servers, purpose, as_json.then_some(&mut result))).await;
     if io::stdout().is_terminal() && !as_json {
-        let lifetime = format_duration(Duration::from_secs(new.valid_seconds));
+        let lifetime = format_duration(Duration::from_secs(request.valid_seconds));
         print::note(format_args!(
             "Within {lifetime}, run `{} --join=TOKEN` with this token:",
-            new.kind.command()
+            request.kind.command()
         ));
     }
     Ok(print::result(as_json, &result, &created.token)?)
@@ -189,6 +190,7 @@ fn create_for_ci(
     })
 }
 
+/// The request for a token of this kind, from its defaults and the flags. Refuses flags that don't apply to the kind.
 fn new_token(flags: &CreateFlags, kind: TokenKind) -> Result<NewToken, CommandError> {
     let defaults = match kind {
         TokenKind::Agent => NewToken::agent(),

@@ -30,13 +30,14 @@ pub(super) async fn review(api: &TokenApi, user: &mut User, has_path: bool) -> b
     has_roles
 }
 
+/// A likely mistake: an unknown name that gets no role, a cluster-wide role without `--path`, or a path in no team.
 fn warning(record: &AccessRecord, user: &User, has_path: bool) -> Option<String> {
     let User { name, path, .. } = user;
     let Some(grant) = user.invitation(Default::default()).grant() else {
-        let known = record.roles_by_name();
-        let near = model::text::nearest(name, known.keys().map(String::as_str));
+        let known_users = record.roles_by_name();
+        let near = model::text::nearest(name, known_users.keys().map(String::as_str));
         let hint = near.map(|near| format!(" (did you mean {near}?)")).unwrap_or_default();
-        return (!known.contains_key(name)).then(|| format!("{name} has no grants yet{hint}"));
+        return (!known_users.contains_key(name)).then(|| format!("{name} has no grants yet{hint}"));
     };
     if !has_path && path.is_root() && !record.team_records.is_empty() {
         return Some(format!(

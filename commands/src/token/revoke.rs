@@ -34,11 +34,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let api = TokenApi::connect(flags)?;
     run_async(Box::pin(async {
-        let before = api.list().await?;
+        let old_tokens = api.list().await?;
         let summary = match (&id, user) {
-            (Some(id), _) => return revoke_one(&api, id, &before, as_json).await,
+            (Some(id), _) => return revoke_one(&api, id, &old_tokens, as_json).await,
             (None, Some(name)) => {
-                crate::user::check_name(&api, name, &before, matches.get_flag("force")).await?;
+                crate::user::check_name(&api, name, &old_tokens, matches.get_flag("force")).await?;
                 api.update(json!({ "revoke_user": { "name": name } })).await?;
                 api.revoke_invitations(name).await?;
                 format!("{name}: all logins and tokens revoked")
@@ -48,7 +48,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 "revoked the logins and tokens of the backup".to_owned()
             }
         };
-        let ended = api.ended_since(&before, user.as_slice()).await;
+        let ended = api.ended_since(&old_tokens, user.as_slice()).await;
         Ok(print::result(
             as_json,
             &json!(ended),
@@ -57,9 +57,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     }))
 }
 
-async fn revoke_one(api: &TokenApi, id: &str, before: &[Token], as_json: bool) -> anyhow::Result<()> {
+/// Revokes one token, and prints what that has affected. An id that is no login or CI token in `old_tokens` is tried as a
+/// join token.
+async fn revoke_one(api: &TokenApi, id: &str, old_tokens: &[Token], as_json: bool) -> anyhow::Result<()> {
     let mut lines = vec![format!("{id}: revoked")];
-    let mut result = match before.iter().find(|token| token.id == id && !token.is_join_token()) {
+    let mut result = match old_tokens.iter().find(|token| token.id == id && !token.is_join_token()) {
         None => json!(api.revoke_join_token(id).await?),
         Some(token) => {
             api.update(json!({ "revoke": { "id": id } })).await?;
@@ -69,7 +71,8 @@ async fn revoke_one(api: &TokenApi, id: &str, before: &[Token], as_json: bool) -
                      run `tepui token create user --name=NAME`",
                 );
             }
-            let mut ended = api.ended_since(before, &[]).await;
+            let mut ended = api.ended_since(old_tokens, &[]).await;
+            // The first line already reports the revocation.
             ended.revoked.clear();
             lines.extend(ended.lines());
             let mut result = json!(token);

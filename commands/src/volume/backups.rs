@@ -67,26 +67,27 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 /// The table and JSON for the backups of one volume, or an overview of the volumes below a path or of all volumes.
-async fn fetch(session: &Session<'_>, wanted: &str) -> anyhow::Result<(TextTable, Value)> {
+async fn fetch(session: &Session<'_>, target: &str) -> anyhow::Result<(TextTable, Value)> {
     let mut volumes = session.volumes().await?;
     volumes.extend(Box::pin(fetch_unreachable(&session.master(), &session.marathon, &volumes)).await?);
     let mut rows = summarize(&session.backups.statuses, &volumes);
-    if wanted.is_empty() || wanted == "/" {
+    if target.is_empty() || target == "/" {
         for (team, share) in session.backups.shares.iter().filter(|(_, share)| share.used > 0) {
             print::note(format_args!("the backups of the team {team} take {}", describe_share(share)));
         }
         return Ok(overview(&rows));
     }
-    let paths = paths_for(&session.master(), wanted).await;
+    let paths = paths_for(&session.master(), target).await;
     let mut names =
         volumes.iter().map(|volume| &volume.volume).chain(rows.iter().map(|row| &row.status.volume.name));
+    // The text names no volume, so it may be the path of an app or a stack.
     if !names.any(|name| paths.contains(name)) {
         rows.retain(|row| is_below(&paths, &place(&row.status.volume)));
         if !rows.is_empty() {
             return Ok(overview(&rows));
         }
     }
-    let (volume, current) = session.resolve(&volumes, wanted).await?;
+    let (volume, current) = session.resolve(&volumes, target).await?;
     let (backups, names) =
         session.list_with_earlier(&session.reader(current.as_ref()).await?, &volume).await?;
     if backups.is_empty() {
@@ -124,6 +125,7 @@ async fn fetch(session: &Session<'_>, wanted: &str) -> anyhow::Result<(TextTable
     Ok((table, json!({"backups": backups})))
 }
 
+/// The volume on an agent that is this copy of `volume`; `None` if the copy is gone.
 fn find_copy<'a>(volumes: &'a [Volume], volume: &VolumeRef, copy: &str) -> Option<&'a Volume> {
     volumes.iter().find(|candidate| {
         candidate.volume == volume.name && candidate.copy() == copy && !candidate.agent_id.is_empty()
@@ -144,7 +146,7 @@ struct Row<'a> {
     host: Option<&'a str>,
 }
 
-/// Sorts by path or app, newest first. A copy that is gone has a row only if it has its volume's last backup.
+/// The overview's rows, by path or app, newest first. A copy that is gone has a row only if it has its volume's last backup.
 fn summarize<'a>(statuses: &'a [BackupStatus], volumes: &'a [Volume]) -> Vec<Row<'a>> {
     let mut rows = Vec::new();
     for status in
@@ -182,18 +184,18 @@ fn overview(rows: &[Row<'_>]) -> (TextTable, Value) {
 /// Deletes all backups of a volume, or the one whose id begins with `id_prefix`.
 pub(super) fn purge(
     flags: &Flags,
-    wanted: &str,
+    target: &str,
     id_prefix: Option<&str>,
     is_confirmed: bool,
 ) -> CommandResult {
     let as_json = flags.json()?;
     let (volume, count, due) = with_session(flags, async |session| {
-        let (volume, current) = session.resolve(&session.volumes().await?, wanted).await?;
+        let (volume, current) = session.resolve(&session.volumes().await?, target).await?;
         let agent = session.reader(current.as_ref()).await?;
         let backups = session.list(&agent, &volume).await;
         let backups =
             backups.map_err(|error| error.context(format!("failed to purge the backups of {volume}")))?;
-        let (count, what, step) = match id_prefix {
+        let (count, subject, step) = match id_prefix {
             None => (
                 backups.len(),
                 format!("all backups of {volume} ({}), from every host", backups.len()),
@@ -205,23 +207,27 @@ pub(super) fn purge(
                 (1, format!("the backup {id:.8} of {volume}"), Step::Forget { id: Some(id), before_ms: 0 })
             }
         };
-        confirm(&format!("This permanently deletes {what}."), is_confirmed)?;
+        confirm(&format!("This permanently deletes {subject}."), is_confirmed)?;
         let due = session.complete(&transfer(&agent, &volume, "purge", step)?).await?.due;
         Ok((volume, count, due))
     })?;
-    let what = if id_prefix.is_some() { "backup" } else { "backups" };
+    let subject = if id_prefix.is_some() { "backup" } else { "backups" };
     let delay = due.map(|due| {
         format!(" as of {}; until then `tepui volume purge {volume} --cancel` undoes that", print::utc(due))
     });
     let result = json!({"purged": {"volume": volume.name, "backups": count, "due": due}});
-    finish(print::result(as_json, &result, &format!("{volume}: {what} purged{}", delay.unwrap_or_default())))
+    finish(print::result(
+        as_json,
+        &result,
+        &format!("{volume}: {subject} purged{}", delay.unwrap_or_default()),
+    ))
 }
 
-pub(super) fn cancel_purge(flags: &Flags, wanted: &str) -> CommandResult {
+pub(super) fn cancel_purge(flags: &Flags, target: &str) -> CommandResult {
     let as_json = flags.json()?;
     let volume = with_session(flags, async |session| {
         session.require_current_master()?;
-        let (volume, _) = session.resolve(&session.volumes().await?, wanted).await?;
+        let (volume, _) = session.resolve(&session.volumes().await?, target).await?;
         session.post(json!({"cancel_purge": volume})).await.map(|_| volume)
     })?;
     finish(print::result(
@@ -232,12 +238,12 @@ pub(super) fn cancel_purge(flags: &Flags, wanted: &str) -> CommandResult {
 }
 
 /// Reads all data of the repositories that have backups of the volumes at or below a path.
-async fn verify(session: &Session<'_>, wanted: &str) -> anyhow::Result<()> {
+async fn verify(session: &Session<'_>, target: &str) -> anyhow::Result<()> {
     session.require_current_master()?;
-    let paths = paths_for(&session.master(), wanted).await;
+    let paths = paths_for(&session.master(), target).await;
     let volumes = session.backups.statuses.iter().map(|status| &status.volume);
     let volumes = volumes
-        .filter(|volume| volume.name == wanted || is_below(&paths, &place(volume)) || wanted.is_empty());
+        .filter(|volume| volume.name == target || is_below(&paths, &place(volume)) || target.is_empty());
     let repositories: BTreeMap<String, &VolumeRef> =
         volumes.map(|volume| (volume.repository(), volume)).collect();
     let agent = session.reader(None).await?;

@@ -94,6 +94,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 format!("{name} is mounted by {}", visible(&users))
             })?,
         }
+        // With `--force` the agent may have erased the volume; then its trash has no new entry for it.
         let is_erased = is_forced && {
             let trash = fetch_trash(&master.agent(&volume.agent_id).await?).await?;
             !trash

@@ -15,6 +15,7 @@ api::responses! {
     struct Definitions { apps: Vec<WithJson<App>> }
 }
 
+/// Whether an app mounts the volume at `path`, and has instances that will still run or resume.
 fn will_mount(app: &App, definition: &Definition, path: &str) -> bool {
     let is_interrupted = app.labels.contains_key(STOPPED_FOR_VOLUME_LABEL);
     let is_mounted = match replica_of(path) {
@@ -35,6 +36,7 @@ pub(super) async fn of(
     if records.all().filter(|copy| copy.path == volume.volume && !copy.is_lost()).count() > 1 {
         return Ok(Vec::new());
     }
+    // An unreachable Marathon is an error only if the cluster is known to have one.
     let is_expected = flags.context.is_some()
         || flags.local_server.is_some()
         || flags.typed::<MarathonFlag>().marathon.is_given();

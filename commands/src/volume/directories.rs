@@ -53,20 +53,20 @@ pub(crate) async fn measure(flags: &Flags, ids: &[&String]) -> anyhow::Result<Ve
     let session = Session::open(flags).await?;
     let master = session.master();
     let volumes = Box::pin(fetch_all(&master, &session.marathon)).await?;
-    let mut found = Vec::new();
+    let mut directories = Vec::new();
     for volume in volumes.iter().filter(|volume| volume.is_directory() && ids.contains(&&volume.volume)) {
         let request = HttpRequest::get(format!("/trash?measure={}", encode(&volume.volume)));
         let agent = master.agent(&volume.agent_id).await?;
         let reply = agent.send(&HttpRequest { timeout: MEASURE_TIMEOUT, ..request }).await?;
         let Measured { orphans } = client::parse(&reply.body).context("unexpected response")?;
         let measured = orphans.into_iter().filter(|orphan| volume.directory.as_ref() == Some(&orphan.path));
-        found.extend(measured.map(|orphan| Directory {
+        directories.extend(measured.map(|orphan| Directory {
             id: volume.volume.clone(),
             host: volume.host.clone(),
             content: orphan.content,
         }));
     }
-    Ok(found)
+    Ok(directories)
 }
 
 /// Makes the directories with the persistence ids of one task the volumes of one instance.
@@ -95,29 +95,31 @@ pub(super) async fn find_all<'a>(
     volumes: &'a [Volume],
     list: &str,
 ) -> anyhow::Result<Vec<&'a Volume>> {
-    let mut found = Vec::new();
+    let mut directories = Vec::new();
     if list.contains(',') && volumes.iter().all(|volume| volume.volume != list) {
-        for wanted in list.split(',') {
-            let volume = find(flags, master, volumes, wanted.trim(), Volume::is_directory).await?;
+        for name in list.split(',') {
+            let volume = find(flags, master, volumes, name.trim(), Volume::is_directory).await?;
             ensure!(
                 volume.is_directory(),
                 "{} is not a directory of Mesos; restore it alone",
                 volume.reference()
             );
-            found.push(volume);
+            directories.push(volume);
         }
     }
-    Ok(found)
+    Ok(directories)
 }
 
+/// Whether an instance of the app already has a copy of the directories with these ids.
 async fn is_attached(session: &Session<'_>, app: &PathId, ids: &[String]) -> anyhow::Result<bool> {
-    let known: Volumes = retry(|| session.marathon.get("/v2/volumes")).await?;
-    let app_volumes = known.apps.iter().find(|entry| entry.id == app.as_str());
+    let listed: Volumes = retry(|| session.marathon.get("/v2/volumes")).await?;
+    let app_volumes = listed.apps.iter().find(|entry| entry.id == app.as_str());
     Ok(app_volumes.is_some_and(|app_volumes| {
         instance_with_copy(app_volumes, &hash(ids.iter().map(String::as_str))).is_some()
     }))
 }
 
+/// A UUID whose first `HASH_BYTES` are a hash of the ids, whatever their order.
 fn hash<'a>(ids: impl Iterator<Item = &'a str>) -> [u8; 16] {
     let mut ids = Vec::from_iter(ids);
     ids.sort_unstable();
@@ -126,8 +128,10 @@ fn hash<'a>(ids: impl Iterator<Item = &'a str>) -> [u8; 16] {
     model::random::uuid_v4(bytes)
 }
 
+/// The current instance whose reservation's UUID begins with the hashed bytes of `hash`.
 fn instance_with_copy<'a>(app: &'a AppVolumes, hash: &[u8; 16]) -> Option<&'a str> {
     let text = Uuid::from_bytes(*hash).to_string();
+    // Cuts off the remaining bytes, which have two hex digits each.
     let prefix = &text[..text.len() - 2 * (hash.len() - HASH_BYTES)];
     let mut current = app
         .volumes
@@ -144,7 +148,7 @@ fn with_ids<'a>(volumes: &'a [Volume], ids: &[String]) -> anyhow::Result<Vec<&'a
     for volume in volumes.iter().filter(|volume| volume.is_directory() && ids.contains(&volume.volume)) {
         by_place.entry((&volume.agent_id, &volume.role)).or_default().push(volume);
     }
-    let mut complete = by_place.into_values().filter(|found| found.len() >= ids.len());
+    let mut complete = by_place.into_values().filter(|directories| directories.len() >= ids.len());
     let first = complete.next().unwrap_or_default();
     if let Some(second) = complete.next() {
         bail!(
@@ -181,12 +185,12 @@ fn match_names<'a>(
     let mut chosen = BTreeMap::new();
     for name in &app.names {
         let has_name = |volume: &&Volume| parts(volume).is_some_and(|(volume_name, _)| volume_name == name);
-        let mut found: Vec<&Volume> = requested.iter().copied().filter(has_name).collect();
-        if found.is_empty() {
-            found.extend(volumes.iter().filter(is_beside).filter(has_name));
+        let mut candidates: Vec<&Volume> = requested.iter().copied().filter(has_name).collect();
+        if candidates.is_empty() {
+            candidates.extend(volumes.iter().filter(is_beside).filter(has_name));
         }
         let name_shown = visible(name);
-        match found[..] {
+        match candidates[..] {
             [only] => chosen.insert(name.as_str(), only),
             [] => bail!(
                 "{} has no directory for the volume {name_shown}, which would start empty",
@@ -216,7 +220,8 @@ pub(super) struct Attachment<'a> {
 }
 
 impl Attachment<'_> {
-    /// Returns false if the app keeps an earlier copy.
+    /// Copies the directories through the agent's trash, and gives the copies to an instance of the app.
+    /// Returns false if the app keeps an earlier copy instead.
     pub(super) async fn run(&self, volumes: &[Volume], requested: &[&Volume]) -> anyhow::Result<bool> {
         let Attachment { session, app, .. } = *self;
         let app_volumes = handover::fetch_app(session, app).await?;
@@ -227,9 +232,10 @@ impl Attachment<'_> {
             return Ok(false);
         }
         let instance = self.instance.or(earlier);
-        // Marathon would refuse only after the copy. A pod has no such count.
-        if let Ok(found) = session.marathon.app(app).await {
-            handover::choose_displaced(&app_volumes, found.instances, "", instance)?;
+        // Checks now that the instance to replace is unambiguous: Marathon would refuse only after the copy.
+        // A pod has no such count.
+        if let Ok(deployed) = session.marathon.app(app).await {
+            handover::choose_displaced(&app_volumes, deployed.instances, "", instance)?;
         }
         uuid[HASH_BYTES..].copy_from_slice(&random()?.to_be_bytes()[..16 - HASH_BYTES]);
         let id = ReservationId { app: app.clone(), uuid: Uuid::from_bytes(uuid) };
@@ -251,7 +257,7 @@ impl Attachment<'_> {
         created.map(|()| true)
     }
 
-    /// Returns the copy's entry in the trash.
+    /// Has the agent copy a directory into its trash, and returns that entry.
     async fn copy(&self, directory: &Volume, role: &str) -> anyhow::Result<Volume> {
         let step = Step::CopyOrphan { role: role.to_owned() };
         let job = transfer(&directory.agent_id, &directory.reference(), "attach", step)?;
@@ -259,7 +265,7 @@ impl Attachment<'_> {
         Ok(Volume { id, ..directory.clone() })
     }
 
-    /// Frees the space for another attempt. What remains in the trash expires.
+    /// Purges the copies, to free the space for another attempt. What remains in the trash expires.
     async fn discard(&self, copies: impl Iterator<Item = &Volume>) {
         for copy in copies {
             let Ok(agent) = self.session.master().agent(&copy.agent_id).await else { return };

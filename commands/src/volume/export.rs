@@ -68,6 +68,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 async fn save(session: &Session<'_>, job: &Transfer, name: &str) -> anyhow::Result<u64> {
     let part_of = |run: &str| format!("{name}.{}.part", named::id_of("export", run));
     let mut progress = session.poll(job).await?;
+    // An earlier export whose partial file is gone can't be resumed, so a new one is started.
     if !progress.is_new && !Path::new(&part_of(&progress.run)).exists() {
         session.cancel(job).await;
         progress = session.poll(job).await?;
@@ -86,12 +87,13 @@ async fn save(session: &Session<'_>, job: &Transfer, name: &str) -> anyhow::Resu
     bytes
 }
 
+/// Writes the archive of this `run` of the export from `offset` on, and returns its total size.
 async fn download(
     session: &Session<'_>,
     job: &Transfer,
     run: &str,
     mut offset: u64,
-    to: &mut impl Write,
+    output: &mut impl Write,
 ) -> anyhow::Result<u64> {
     let mut meter = Meter::new(&job.volume);
     let total = session.poll(job).await?.total;
@@ -100,7 +102,7 @@ async fn download(
         if chunk.is_empty() {
             return Ok(offset);
         }
-        to.write_all(&chunk).and_then(|()| to.flush()).context("failed to write the archive")?;
+        output.write_all(&chunk).and_then(|()| output.flush()).context("failed to write the archive")?;
         offset += chunk.len() as u64;
         meter.show(offset, total);
     }

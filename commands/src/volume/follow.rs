@@ -28,7 +28,7 @@ pub(super) async fn run(
     then: impl AsyncFnOnce() -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let mut signals = Signals::new()?;
-    let whole = async {
+    let work = async {
         // The same request again, as for an operation that is running already, changes nothing.
         session.post(json!({"operation": plan})).await?;
         let operation = watch(session, plan).await?;
@@ -37,7 +37,7 @@ pub(super) async fn run(
         bail!("the {} has failed, and {outcome}: {}", plan.noun(), visible(&failure.cause))
     };
     tokio::select! {
-        ended = Box::pin(whole) => return ended,
+        ended = Box::pin(work) => return ended,
         _ = signals.next() => {}
     }
     print::note(format_args!("cancelling the {}", plan.noun()));
@@ -51,7 +51,7 @@ pub(super) async fn run(
     Err(Interrupted(outcome).into())
 }
 
-/// Waits for the undo. Fails if it is too late for that.
+/// Cancels the operation, and waits for the undo. Fails if it is too late for that.
 pub(super) async fn cancel(session: &Session<'_>, plan: &Plan) -> anyhow::Result<()> {
     session.post(json!({"cancel": plan.id})).await?;
     watch(session, plan).await.map(drop)
@@ -62,7 +62,7 @@ async fn watch(session: &Session<'_>, plan: &Plan) -> anyhow::Result<Operation> 
     let volume = &plan.parts[0].volume;
     let mut meter = Meter::new(volume);
     let mut announced = 0;
-    let mut failed = None;
+    let mut failed_since = None;
     loop {
         let body = session.read(format!("/volumes?operation={}", plan.id)).await;
         let body =
@@ -77,7 +77,7 @@ async fn watch(session: &Session<'_>, plan: &Plan) -> anyhow::Result<Operation> 
             return Ok(operation);
         }
         match &operation.failure {
-            Some(failure) if failed.get_or_insert_with(Instant::now).elapsed() > UNDO_TIMEOUT => {
+            Some(failure) if failed_since.get_or_insert_with(Instant::now).elapsed() > UNDO_TIMEOUT => {
                 bail!(
                     "the {} is undone once the agent of {volume} responds: {}",
                     plan.noun(),

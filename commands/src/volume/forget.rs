@@ -26,6 +26,7 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let marathon = Connection::new(flags).marathon()?;
     let as_json = flags.json()?;
+    // A `#` marks the id of a persistent volume.
     if volume_of(matches).contains('#') {
         return forget_persistent(flags, volume_of(matches));
     }

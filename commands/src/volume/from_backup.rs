@@ -70,16 +70,16 @@ fn keep_own(backups: &mut Vec<Backup>, volumes: &[Volume], current: &Volume) -> 
     // A restore has already chosen among the earlier backups. Later backups of another copy still count: they are of a
     // copy that a restored cluster doesn't know.
     let is_settled = record.is_restored && backups.last().is_some_and(is_of_current_copy);
-    let other = if is_settled {
+    let other_history = if is_settled {
         None
     } else {
         backups.iter().rfind(|backup| !is_of_current_copy(backup)).map(describe)
     };
     backups.retain(is_of_current_copy);
-    if let Some((other, latest)) = other.zip(backups.last()) {
+    if let Some((other_history, latest)) = other_history.zip(backups.last()) {
         bail!(
             "the backups of {} have two histories, since it was created again; give {} for this copy's data, or \
-             {other} for that of the other one",
+             {other_history} for that of the other one",
             current.reference(),
             describe(latest)
         );
@@ -87,14 +87,15 @@ fn keep_own(backups: &mut Vec<Backup>, volumes: &[Volume], current: &Volume) -> 
     Ok(())
 }
 
+/// The source for restoring a backup. `names` has the volume under which each backup was made, by backup id.
 fn source(names: &BTreeMap<String, VolumeRef>, backup: &Backup) -> Source {
     Source::Backup { from: names[&backup.id].clone(), id: backup.id.clone() }
 }
 
 /// The names of the volumes at or below a path that are gone. For a persistent instance with backups,
 /// the list has only one of its volumes.
-async fn find_missing(session: &Session<'_>, wanted: &str) -> anyhow::Result<Vec<String>> {
-    let paths = paths_for(&session.master(), wanted).await;
+async fn find_missing(session: &Session<'_>, target: &str) -> anyhow::Result<Vec<String>> {
+    let paths = paths_for(&session.master(), target).await;
     let volumes = session.volumes().await?;
     let missing_volumes = volumes
         .iter()
@@ -106,6 +107,7 @@ async fn find_missing(session: &Session<'_>, wanted: &str) -> anyhow::Result<Vec
     if statuses.is_empty() {
         return Ok(names);
     }
+    // Each app gets as many lost instances as it lacks, those with the newest backups first.
     statuses.sort_unstable_by_key(|status| std::cmp::Reverse(status.history.succeeded));
     for app in session.marathon.get::<Volumes>("/v2/volumes").await?.apps {
         let state_of =
@@ -212,7 +214,7 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
         return Ok((copy, to, backup.id));
     }
     // An instance adopts all of its persistent volumes at once.
-    let known = session
+    let known_volumes = session
         .backups
         .statuses
         .iter()
@@ -221,7 +223,8 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
     let is_sibling = |other: &VolumeRef| {
         other.role == volume.role && other.instance().is_some() && other.instance() == volume.instance()
     };
-    let siblings: BTreeSet<VolumeRef> = known.filter(|other| *other != volume && is_sibling(other)).collect();
+    let siblings: BTreeSet<VolumeRef> =
+        known_volumes.filter(|other| *other != volume && is_sibling(other)).collect();
     let mut parts = vec![(volume.clone(), source(&names, &backup))];
     for sibling in &siblings {
         let (backups, names) = session.list_with_earlier(&to.id, sibling).await?;

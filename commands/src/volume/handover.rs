@@ -26,8 +26,8 @@ pub(super) fn new_reservation(app: &PathId) -> anyhow::Result<ReservationId> {
 }
 
 pub(super) async fn fetch_app(session: &Session<'_>, app: &PathId) -> anyhow::Result<AppVolumes> {
-    let known: Volumes = retry(|| session.marathon.get("/v2/volumes")).await?;
-    let found = known.apps.into_iter().find(|entry| entry.id == app.as_str());
+    let listed: Volumes = retry(|| session.marathon.get("/v2/volumes")).await?;
+    let found = listed.apps.into_iter().find(|entry| entry.id == app.as_str());
     found.with_context(|| format!("there is no app {app} with persistent volumes; create it first"))
 }
 
@@ -46,8 +46,9 @@ pub(super) async fn plan(
     ensure!(app_volumes.names.len() <= parts.len(), "{app} has further volumes, which would start empty");
     let is_single_volume = parts.len() == 1;
     for part in &mut parts {
-        let old = part.volume.name.split('#').nth(1);
-        let name = app_volumes.names.iter().find(|name| is_single_volume || old == Some(name.as_str()));
+        // The volume's name is the second of the `#`-separated parts of a persistence id.
+        let old_name = part.volume.name.split('#').nth(1);
+        let name = app_volumes.names.iter().find(|name| is_single_volume || old_name == Some(name.as_str()));
         let name = name.with_context(|| {
             format!(
                 "{app} has the volumes {}; none matches {}",

@@ -73,7 +73,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(print::result(as_json, &result, &visible(&format!("{volume} on {}: imported", to.name))))
 }
 
-/// Returns the run that has staged the data.
+/// Uploads the archive in chunks, resuming an earlier upload of the same file. Returns the run that has staged the data.
 async fn upload(
     session: &Session<'_>,
     agent: &str,
@@ -95,6 +95,7 @@ async fn upload(
     }
     let mut meter = Meter::new(volume);
     let mut is_sent = progress.outcome.is_some();
+    // The last chunk is empty, and marks the end.
     while !is_sent {
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         let length = file.take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;

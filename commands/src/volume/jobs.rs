@@ -28,11 +28,13 @@ fn is_user(job: &Definition, volume: &Volume, all_volumes: &[Volume]) -> bool {
 }
 
 impl Jobs {
+    /// Finds the jobs that use any of `volumes`. `all_volumes` tells which jobs belong to another copy of one.
     pub async fn of(flags: &Flags, volumes: &[Volume], all_volumes: &[Volume]) -> anyhow::Result<Jobs> {
         let chronos = Connection::new(flags).chronos().map_err(|error| match error {
             CommandError::Usage(usage) => anyhow::anyhow!("{usage}"),
             CommandError::Failed(error) => error,
         })?;
+        // An unreachable Chronos is an error only if the cluster is known to have one.
         let is_expected = flags.context.is_some()
             || flags.local_server.is_some()
             || flags.typed::<ChronosFlag>().chronos.is_given();
@@ -48,6 +50,7 @@ impl Jobs {
         Ok(Jobs { chronos, names: jobs.iter().map(|job| job.id().to_owned()).collect() })
     }
 
+    /// The current definitions of these jobs.
     async fn fetch(&self) -> anyhow::Result<Vec<Definition>> {
         if self.names.is_empty() {
             return Ok(Vec::new());
@@ -68,6 +71,7 @@ impl Jobs {
         Ok(jobs.iter().map(|job| job.id().to_owned()).collect())
     }
 
+    /// Fails if one of the jobs couldn't run on the agent.
     pub async fn check(&self, agent: &Agent) -> anyhow::Result<()> {
         self.fetch().await?.iter().try_for_each(|job| constraints::check(job, agent))
     }

@@ -55,14 +55,14 @@ pub(super) async fn fetch_unreachable(
     if away.is_empty() {
         return Ok(volumes);
     }
-    let known = marathon.get::<Volumes>("/v2/volumes").await.unwrap_or_else(|error| {
+    let app_volumes = marathon.get::<Volumes>("/v2/volumes").await.unwrap_or_else(|error| {
         print::note(format_args!(
             "the persistent volumes of lost agents are unknown: {}",
             model::error_chain(&error)
         ));
         Volumes::default()
     });
-    for app in known.apps {
+    for app in app_volumes.apps {
         let rows = app.volumes.into_iter().filter(|row| {
             away.contains(&row.agent_id) && listed.iter().all(|volume| volume.volume != row.persistence_id)
         });

@@ -45,6 +45,7 @@ impl Volume {
         self.record.as_ref().is_none_or(|record| !record.workloads.is_empty())
     }
 
+    /// Fails for a directory that Mesos has left.
     pub(super) fn require_managed(&self) -> anyhow::Result<()> {
         let Some(directory) = &self.directory else { return Ok(()) };
         bail!(
@@ -75,25 +76,26 @@ impl Session<'_> {
         Ok(volumes)
     }
 
-    pub async fn find(&self, volumes: &[Volume], wanted: &str) -> anyhow::Result<Volume> {
+    /// Finds the volume that `target` names. If a persistent one is unreachable or a directory of Mesos, the error says so.
+    pub async fn find(&self, volumes: &[Volume], target: &str) -> anyhow::Result<Volume> {
         let master = self.master();
-        let found = Box::pin(find(self.flags, &master, volumes, wanted, Volume::is_bound)).await;
-        if found.is_err() && wanted.contains('#') {
+        let found = Box::pin(find(self.flags, &master, volumes, target, Volume::is_bound)).await;
+        if found.is_err() && target.contains('#') {
             let away = Box::pin(fetch_unreachable(&master, &self.marathon, volumes)).await?;
-            away.iter().filter(|volume| volume.volume == wanted).try_for_each(Volume::require_present)?;
+            away.iter().filter(|volume| volume.volume == target).try_for_each(Volume::require_present)?;
             let listed = Box::pin(fetch_all(&master, &self.marathon)).await?;
             ensure!(
-                !listed.iter().any(|volume| volume.is_directory() && volume.volume == wanted),
+                !listed.iter().any(|volume| volume.is_directory() && volume.volume == target),
                 "{} is a directory of Mesos; first give it to an app with `tepui volume restore`",
-                visible(wanted)
+                visible(target)
             );
         }
         found.cloned()
     }
 
     /// The named volume that a name stands for.
-    pub async fn named(&self, wanted: &str) -> anyhow::Result<VolumeRef> {
-        let paths = paths_for(&self.master(), wanted).await;
+    pub async fn named(&self, name: &str) -> anyhow::Result<VolumeRef> {
+        let paths = paths_for(&self.master(), name).await;
         let [path] = &paths[..] else { bail!("you are in several teams; write {}", paths.join(" or ")) };
         Ok(VolumeRef::named(&path.parse::<VolumePath>()?))
     }
@@ -102,15 +104,15 @@ impl Session<'_> {
     pub async fn resolve(
         &self,
         volumes: &[Volume],
-        wanted: &str,
+        target: &str,
     ) -> anyhow::Result<(VolumeRef, Option<Volume>)> {
-        let error = match self.find(volumes, wanted).await {
-            Ok(found) => return Ok((found.reference(), Some(found))),
+        let error = match self.find(volumes, target).await {
+            Ok(volume) => return Ok((volume.reference(), Some(volume))),
             Err(error) => error,
         };
-        let gone = match self.backups.statuses.iter().find(|status| status.volume.name == wanted) {
+        let gone = match self.backups.statuses.iter().find(|status| status.volume.name == target) {
             Some(status) => Some(status.volume.clone()),
-            None => self.named(wanted).await.ok(),
+            None => self.named(target).await.ok(),
         };
         // If copies of that name exist, the lookup failed because the name is ambiguous, so its error is returned.
         let gone = gone.filter(|gone| volumes.iter().all(|volume| volume.volume != gone.name));
@@ -124,7 +126,7 @@ impl Session<'_> {
         Ok(up.map(|agent| Host { id: agent.id, name: agent.hostname }).collect())
     }
 
-    /// An agent that can read the target for a volume.
+    /// The id of an agent that can read the backup target: that of the volume if it is up, or else any connected one.
     pub async fn reader(&self, current: Option<&Volume>) -> anyhow::Result<String> {
         let up = self.hosts_up().await?.into_iter().map(|host| host.id);
         up.max_by_key(|id| current.is_some_and(|volume| volume.agent_id == *id))
@@ -164,6 +166,7 @@ impl Session<'_> {
         for name in std::iter::successors(Some(volume), predecessor).take(MAX_NAMES) {
             let listed = self.list(agent, name).await?;
             names.extend(listed.iter().map(|backup| (backup.id.clone(), name.clone())));
+            // The backups under a former name are older, so they go first.
             backups.splice(..0, listed);
         }
         Ok((backups, names))
@@ -173,12 +176,12 @@ impl Session<'_> {
 /// The seconds by which the clocks of a cluster may differ.
 const MAX_CLOCK_SKEW: u64 = 300;
 
-/// The backup whose id begins with `wanted`, or the `latest`.
-pub(super) fn choose(mut backups: Vec<Backup>, volume: &VolumeRef, wanted: &str) -> anyhow::Result<Backup> {
-    let wanted = wanted.to_ascii_lowercase();
-    if wanted != "latest" {
-        backups.retain(|backup| !wanted.is_empty() && backup.id.starts_with(&wanted));
-        ensure!(backups.len() < 2, "the IDs of several backups begin with '{}'", visible(&wanted));
+/// The backup whose id begins with `selector`, or for `latest` the last one.
+pub(super) fn choose(mut backups: Vec<Backup>, volume: &VolumeRef, selector: &str) -> anyhow::Result<Backup> {
+    let selector = selector.to_ascii_lowercase();
+    if selector != "latest" {
+        backups.retain(|backup| !selector.is_empty() && backup.id.starts_with(&selector));
+        ensure!(backups.len() < 2, "the IDs of several backups begin with '{}'", visible(&selector));
     } else if let Some(last) = backups.last() {
         let is_future = |backup: &Backup| backup.time_ms / 1000 > authority::now() + MAX_CLOCK_SKEW;
         ensure!(
@@ -189,7 +192,7 @@ pub(super) fn choose(mut backups: Vec<Backup>, volume: &VolumeRef, wanted: &str)
         );
     }
     backups.pop().with_context(|| {
-        format!("{volume} has no backup '{}'; see `tepui volume backups {volume}`", visible(&wanted))
+        format!("{volume} has no backup '{}'; see `tepui volume backups {volume}`", visible(&selector))
     })
 }
 

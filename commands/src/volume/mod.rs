@@ -142,29 +142,30 @@ impl Volume {
         self.directory.is_some()
     }
 
-    /// What tells its backups from those of other copies.
+    /// The id that tells this copy's backups from those of others: its record's id, or without a record its agent's.
     fn copy(&self) -> &String {
         self.record.as_ref().map_or(&self.agent_id, |record| &record.id)
     }
 }
 
+/// The value of a reservation's label. The row lists its labels as `key=value`.
 fn label<'a>(row: &'a Reservation, key: &str) -> Option<&'a str> {
     row.labels.iter().find_map(|label| label.strip_prefix(key)?.strip_prefix('='))
 }
 
-/// Describes a volume that exists. `known` is Marathon's `/v2/volumes`, and `frameworks` the master's `/frameworks`.
-fn describe_existing(row: &Reservation, known: &Volumes, frameworks: &[Framework]) -> Option<Volume> {
+/// Describes a volume that exists. `app_volumes` is Marathon's `/v2/volumes`, and `frameworks` the master's `/frameworks`.
+fn describe_existing(row: &Reservation, app_volumes: &Volumes, frameworks: &[Framework]) -> Option<Volume> {
     let volume = row.volume.clone()?;
-    let owner = known.apps.iter().find_map(|app| {
+    let owner = app_volumes.apps.iter().find_map(|app| {
         Some((app.id.as_str(), app.volumes.iter().find(|app_volume| app_volume.persistence_id == volume)?))
     });
     let reservation = label(row, RESERVATION_LABEL);
     let framework = label(row, FRAMEWORK_LABEL).unwrap_or_default();
-    let is_of_other_framework = known.framework_id.as_deref() != Some(framework)
+    let is_of_other_framework = app_volumes.framework_id.as_deref() != Some(framework)
         && frameworks.iter().any(|listed| listed.id == framework && listed.active);
     // Only a client that may see all apps gets the list of reservations.
     let is_unknown = reservation
-        .zip(known.reservations.as_ref())
+        .zip(app_volumes.reservations.as_ref())
         .is_some_and(|(id, known_ids)| known_ids.iter().all(|known_id| known_id != id));
     let state = match owner {
         // Its agent is back, which Marathon learns only from an offer.
@@ -225,13 +226,13 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
     // would look orphaned.
     let rows = reservation::fetch(master, "q", "").await?;
     let marathon_ids: Vec<&str> = rows.iter().filter_map(|row| label(row, FRAMEWORK_LABEL)).collect();
-    let mut known = Volumes::default();
+    let mut app_volumes = Volumes::default();
     let mut frameworks = Vec::new();
     if !marathon_ids.is_empty() {
         match marathon.get::<Volumes>("/v2/volumes").await {
             Ok(answer) => {
-                known = answer;
-                if marathon_ids.iter().any(|id| known.framework_id.as_deref() != Some(*id)) {
+                app_volumes = answer;
+                if marathon_ids.iter().any(|id| app_volumes.framework_id.as_deref() != Some(*id)) {
                     frameworks = master.frameworks().await?;
                 }
             }
@@ -241,7 +242,7 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
         }
     }
     let mut volumes: Vec<Volume> =
-        rows.iter().filter_map(|row| describe_existing(row, &known, &frameworks)).collect();
+        rows.iter().filter_map(|row| describe_existing(row, &app_volumes, &frameworks)).collect();
     let list = Records::fetch(master).await?.list;
     for volume in volumes
         .iter_mut()
@@ -328,12 +329,12 @@ async fn fetch_trashed(master: &Master, list: &VolumeList) -> anyhow::Result<Vec
         let mut requests = JoinSet::new();
         for agent in agents {
             let client = master.client_for(agent)?;
-            let place =
+            let template =
                 Volume { agent_id: agent.id.clone(), host: agent.hostname.clone(), ..Volume::default() };
             requests.spawn(async move {
-                let fetched = tokio::time::timeout(TRASH_TIMEOUT, fetch_trashed_on(&client, &place)).await;
+                let fetched = tokio::time::timeout(TRASH_TIMEOUT, fetch_trashed_on(&client, &template)).await;
                 let fetched = fetched.unwrap_or_else(|_| Err(anyhow::anyhow!("the agent doesn't answer")));
-                fetched.with_context(|| format!("failed to list the trash on {}", place.host))
+                fetched.with_context(|| format!("failed to list the trash on {}", template.host))
             });
         }
         for fetched in requests.join_all().await {
@@ -346,16 +347,17 @@ async fn fetch_trashed(master: &Master, list: &VolumeList) -> anyhow::Result<Vec
     Ok(volumes)
 }
 
-async fn fetch_trashed_on(agent: &AgentClient, place: &Volume) -> anyhow::Result<Vec<Volume>> {
+/// An agent's trashed volumes and Mesos' directories. `template` supplies the agent's id and host for each.
+async fn fetch_trashed_on(agent: &AgentClient, template: &Volume) -> anyhow::Result<Vec<Volume>> {
     let trash = fetch_trash(agent).await?;
     let directories = trash.orphans.into_iter().map(|orphan| Volume {
-        id: named::id_of(&place.agent_id, &orphan.path),
+        id: named::id_of(&template.agent_id, &orphan.path),
         volume: orphan.volume,
         state: VolumeState::Orphaned,
         role: orphan.role,
         directory: Some(orphan.path),
         disk: orphan.disk,
-        ..place.clone()
+        ..template.clone()
     });
     let entries = trash.volumes.into_iter().filter(|entry| !entry.is_restored);
     let volumes = entries.map(|entry| Volume {
@@ -368,7 +370,7 @@ async fn fetch_trashed_on(agent: &AgentClient, place: &Volume) -> anyhow::Result
         destroyed: entry.destroyed,
         is_kept: entry.is_kept,
         disk: entry.disk,
-        ..place.clone()
+        ..template.clone()
     });
     Ok(volumes.chain(directories).collect())
 }
@@ -389,6 +391,7 @@ async fn paths_for(master: &Master, name: &str) -> Vec<String> {
     paths.into_iter().collect()
 }
 
+/// Whether `place` is one of `paths`, or lies below one.
 fn is_below(paths: &[String], place: &str) -> bool {
     paths.iter().any(|path| {
         place
@@ -417,12 +420,12 @@ async fn find<'a>(
     flags: &Flags,
     master: &Master,
     volumes: &'a [Volume],
-    wanted: &str,
+    target: &str,
     is_usable: fn(&Volume) -> bool,
 ) -> anyhow::Result<&'a Volume> {
-    let is_exact_name = volumes.iter().any(|volume| volume.volume == wanted);
-    let parts = if is_exact_name { None } else { wanted.rsplit_once('@') };
-    let name = parts.map_or(wanted, |(name, _)| name);
+    let is_exact_name = volumes.iter().any(|volume| volume.volume == target);
+    let parts = if is_exact_name { None } else { target.rsplit_once('@') };
+    let name = parts.map_or(target, |(name, _)| name);
     let paths = paths_for(master, name).await;
     let agent = match parts {
         Some((_, host)) => {
@@ -437,28 +440,28 @@ async fn find<'a>(
             && parts
                 .is_none_or(|(_, host)| volume.host.eq_ignore_ascii_case(host) || volume.agent_id == agent)
     };
-    let mut found: Vec<&Volume> = volumes.iter().filter(matches).collect();
-    if found.iter().copied().any(is_usable) {
-        found.retain(|volume| is_usable(volume));
+    let mut matching: Vec<&Volume> = volumes.iter().filter(matches).collect();
+    if matching.iter().copied().any(is_usable) {
+        matching.retain(|volume| is_usable(volume));
     }
     let below = list_below(volumes, &paths);
-    match found[..] {
+    match matching[..] {
         [only] => Ok(only),
         [] if !below.is_empty() => {
-            bail!("there is no volume '{}'; name one of these:\n{below}", visible(wanted))
+            bail!("there is no volume '{}'; name one of these:\n{below}", visible(target))
         }
-        [] => match volumes.iter().find(|volume| volume.volume.ends_with(&format!("/{wanted}"))) {
+        [] => match volumes.iter().find(|volume| volume.volume.ends_with(&format!("/{target}"))) {
             Some(similar) => {
-                bail!("there is no volume '{}'; did you mean {}?", visible(wanted), visible(&similar.volume))
+                bail!("there is no volume '{}'; did you mean {}?", visible(target), visible(&similar.volume))
             }
-            None => bail!("there is no volume '{}'; see `tepui volume list`", visible(wanted)),
+            None => bail!("there is no volume '{}'; see `tepui volume list`", visible(target)),
         },
-        [first, ..] if found.iter().all(|volume| volume.agent_id == first.agent_id) => {
-            bail!("several volumes are named '{}'; give an ID from `tepui volume list`", visible(wanted))
+        [first, ..] if matching.iter().all(|volume| volume.agent_id == first.agent_id) => {
+            bail!("several volumes are named '{}'; give an ID from `tepui volume list`", visible(target))
         }
         _ => bail!(
             "several volumes are named '{}'; give an ID from `tepui volume list`, or add @HOST or @AGENT_ID",
-            visible(wanted)
+            visible(target)
         ),
     }
 }

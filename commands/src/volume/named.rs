@@ -29,6 +29,7 @@ pub(crate) struct Records {
 }
 
 impl Records {
+    /// Fetches the records, waiting briefly for connected agents that haven't reported yet. Falls back to asking the agents.
     pub async fn fetch(master: &Master) -> anyhow::Result<Records> {
         let is_settled = |list: &VolumeList| list.unlisted.keys().all(|agent| list.down.contains(agent));
         Ok(match wait_for(master, "/volumes", is_settled).await? {
@@ -85,6 +86,7 @@ async fn wait_for(
     }
 }
 
+/// Builds the list from the agents' own answers, for a master without records. Agents that don't answer count as down.
 async fn ask_agents(master: &Master) -> anyhow::Result<VolumeList> {
     let AgentList { slaves, recovered_slaves, lost_slaves } = master.get("/slaves").await?;
     let mut list = VolumeList::default();
@@ -147,6 +149,7 @@ pub(super) async fn await_copies(master: &Master, path: &str) -> anyhow::Result<
     for agents in master.agents().await?.chunks(MAX_PARALLEL) {
         let requests =
             agents.iter().map(|agent| tokio::time::timeout(REPORT_TIMEOUT, ask_agent(master, agent)));
+        // The first two `flatten`s skip timeouts and errors.
         let rows = join_all(requests).await.into_iter().flatten().flatten().flatten();
         for row in rows.filter(|row| row.record.path == path) {
             await_report(master, &row.record.agent_id, path, true).await?;

@@ -65,6 +65,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(print::result(as_json, &json!({"purged": volume}), &visible(&text)))
 }
 
+/// Erases a volume from its agent's trash. An orphan is first destroyed, which moves it there. Other states are refused.
 async fn purge(master: &Master, volume: &Volume) -> anyhow::Result<()> {
     volume.require_managed()?;
     let agent = master.agent(&volume.agent_id).await?;

@@ -44,6 +44,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
+    // `--direct` has no effect, so its value is only validated.
     flags.typed::<MoveFlags>().direct.get()?;
     let agent = agents::agent_of(matches)?;
     let (names, to) = with_session(flags, async |session| {
@@ -55,7 +56,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(print::result(as_json, &result, &visible(&format!("{}: now on {}", names.join(", "), to.name))))
 }
 
-async fn relocate(session: &Session<'_>, wanted: &str, to: &Host) -> anyhow::Result<Vec<String>> {
+/// Moves a volume with those that are tied to it, and returns their names. If a move of it is under way, this follows it,
+/// or cancels it if `to` is the volume's old agent.
+async fn relocate(session: &Session<'_>, target: &str, to: &Host) -> anyhow::Result<Vec<String>> {
     let listed = session.volumes().await?;
     // A failed move may have left a copy on the destination.
     let is_leftover = |volume: &Volume| {
@@ -64,7 +67,7 @@ async fn relocate(session: &Session<'_>, wanted: &str, to: &Host) -> anyhow::Res
             && listed.iter().any(|other| other.volume == volume.volume && other.agent_id != to.id)
     };
     let volumes: Vec<Volume> = listed.iter().filter(|volume| !is_leftover(volume)).cloned().collect();
-    let first = session.find(&volumes, wanted).await?;
+    let first = session.find(&volumes, target).await?;
     let group = group_of(&volumes, &first);
     let names = group.iter().map(|copy| copy.volume.clone()).collect();
     let mut running = Records::fetch(&session.master()).await?.list.operations.into_iter().flatten();

@@ -56,9 +56,9 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Seals the volumes that an app has left, so that a Marathon that is restored from an older backup can't use them. An
 /// older version of Marathon lists no such volumes.
 pub(super) async fn seal_replaced(master: &Master, marathon: &Marathon, app: &PathId) -> anyhow::Result<()> {
-    let known: ReplacedList = retry(|| marathon.get("/v2/volumes")).await?;
+    let listed: ReplacedList = retry(|| marathon.get("/v2/volumes")).await?;
     for volume in
-        known.apps.into_iter().filter(|entry| entry.id == app.as_str()).flat_map(|entry| entry.replaced)
+        listed.apps.into_iter().filter(|entry| entry.id == app.as_str()).flat_map(|entry| entry.replaced)
     {
         master.send(&json_request("/volumes", &json!({"seal": volume})), "seals").await?;
     }
@@ -166,6 +166,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(print::result(as_json, &json!({"restored": volume}), &visible(&text)))
 }
 
+/// Warns about copies of a restored named volume on other agents.
 /// A deployment after the deletion may have created an empty volume on another agent, where its workloads stay.
 fn note_other_copies(volumes: &[Volume], restored: &Volume) {
     let is_other = |volume: &&Volume| {
@@ -198,6 +199,7 @@ pub(super) fn parts(volume: &Volume) -> Option<(&str, &str)> {
     volume.volume.split_once('#')?.1.rsplit_once('#')
 }
 
+/// Tells the agent to give the data of a trash entry to the volume with this role and persistence id once it is created.
 async fn assign(agent: &AgentClient, entry: &Volume, role: &str, volume: &str) -> anyhow::Result<()> {
     let [id, role, volume] = [entry.id.as_str(), role, volume].map(encode);
     change_trash(agent, &format!("action=restore&id={id}&role={role}&volume={volume}")).await
@@ -211,6 +213,7 @@ pub(super) struct Restore<'a> {
 }
 
 impl Restore<'_> {
+    /// Gives the app the reservation of `volume`. For a trashed volume, a new reservation is created first.
     async fn run(&self, volumes: &[Volume], volume: &Volume) -> anyhow::Result<()> {
         let reservation = match &volume.reservation {
             Some(reservation) => reservation.clone(),
@@ -224,7 +227,7 @@ impl Restore<'_> {
     pub(super) async fn adopt(&self, reservation: &str, volume: &Volume) -> anyhow::Result<()> {
         let adopted =
             self.marathon.send(Method::PUT, "/v2/volumes", Some(&self.body(reservation, volume))).await;
-        // After a failure this seals the same volume again.
+        // Also runs after a failed adoption, to seal the replaced volume again.
         let sealed = Box::pin(seal_replaced(self.master, self.marathon, self.app)).await;
         adopted?;
         sealed.unwrap_or_else(|error| warn_unsealed(&error));
@@ -236,8 +239,8 @@ impl Restore<'_> {
     }
 
     async fn fetch_app(&self) -> anyhow::Result<AppVolumes> {
-        let known: Volumes = retry(|| self.marathon.get("/v2/volumes")).await?;
-        let found = known.apps.into_iter().find(|app| app.id == self.app.as_str());
+        let listed: Volumes = retry(|| self.marathon.get("/v2/volumes")).await?;
+        let found = listed.apps.into_iter().find(|app| app.id == self.app.as_str());
         found
             .with_context(|| format!("there is no app {} with persistent volumes; create it first", self.app))
     }
@@ -247,11 +250,11 @@ impl Restore<'_> {
         let app = self.fetch_app().await?;
         let names: Vec<&str> = app.names.iter().map(String::as_str).collect();
         let sibling = |name: &str| {
-            let wanted = Some((name, parts(volume)?.1));
+            let sibling_parts = Some((name, parts(volume)?.1));
             volumes.iter().find(|other| {
                 other.state == VolumeState::Trashed
                     && other.agent_id == volume.agent_id
-                    && parts(other) == wanted
+                    && parts(other) == sibling_parts
             })
         };
         let entries: BTreeMap<&str, &Volume> = match names[..] {
@@ -306,14 +309,14 @@ impl Restore<'_> {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let app = self.fetch_app().await?;
-            let new = app.volumes.iter().find(|row| row.persistence_id.ends_with(&suffix));
-            let new = new.context(
+            let new_volume = app.volumes.iter().find(|row| row.persistence_id.ends_with(&suffix));
+            let new_volume = new_volume.context(
                 "the agent has no free disk of the right type and size, or the leader has changed; the data is unchanged",
             )?;
             let trash = fetch_trash(agent).await?.volumes;
             let is_restored =
                 |entry: &&Volume| trash.iter().any(|trashed| trashed.id == entry.id && trashed.is_restored);
-            if new.state != VolumeState::BeingCreated && entries.values().all(is_restored) {
+            if new_volume.state != VolumeState::BeingCreated && entries.values().all(is_restored) {
                 return Ok(());
             }
         }

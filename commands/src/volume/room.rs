@@ -11,6 +11,7 @@ use super::Volume;
 /// Amounts have three decimals.
 const TOLERANCE: f64 = 0.0005;
 
+/// The specific host ports that an app needs: those of its port mappings, and with `requirePorts` the defined ones.
 fn fixed_ports(app: &WithJson<App>) -> Vec<u16> {
     let app = AppDefinition::from_json(&app.json);
     let required = if app.require_ports.get() == Some(&true) { app.port_definitions.items() } else { &[] };
@@ -22,6 +23,7 @@ fn fixed_ports(app: &WithJson<App>) -> Vec<u16> {
     fields.filter_map(|port| port.get().copied()).filter(|port| *port != 0).collect()
 }
 
+/// Fails unless the agent takes tasks, and has the resources and ports for the instances that follow the volumes.
 /// `moved` are the volumes that come from another agent, and `apps` their users.
 pub(super) fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) -> anyhow::Result<()> {
     let Some(first) = moved.first() else { return Ok(()) };
@@ -76,13 +78,13 @@ pub(super) fn check_quota(quotas: &RoleQuotas, old: &[Volume]) -> anyhow::Result
         let Some(limit) = role.quota.limit.scalar("disk") else { continue };
         let needed: f64 =
             old.iter().filter(|volume| volume.role == role.name).map(|volume| volume.size).sum();
-        let left = (limit - role.quota.consumed.amount("disk")).max(0.0);
+        let available = (limit - role.quota.consumed.amount("disk")).max(0.0);
         ensure!(
-            needed <= left + TOLERANCE,
+            needed <= available + TOLERANCE,
             "the new copy needs {}, but the quota of {} has {} left; delete replaced volumes, or ask an admin",
             amount_text("disk", needed),
             visible(&role.name),
-            amount_text("disk", left)
+            amount_text("disk", available)
         );
     }
     Ok(())

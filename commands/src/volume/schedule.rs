@@ -48,6 +48,7 @@ pub(super) fn describe(command: Command) -> Command {
         .after_help("A schedule covers the volumes at its path and below. The longest path counts.")
 }
 
+/// The body of the request that sets the schedule of a path, or with `None` removes it.
 pub(crate) fn change(path: &str, schedule: Option<Schedule>) -> Value {
     json!({"schedule": {"path": path, "schedule": schedule}})
 }
@@ -60,10 +61,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let keep = schedule_flags.keep.get()?;
     let keep_daily = schedule_flags.keep_daily.get()?;
     let removes = schedule_flags.remove.get()?;
-    let sets = every.or(max_pause).is_some() || keep.or(keep_daily).is_some();
+    let sets_schedule = every.or(max_pause).is_some() || keep.or(keep_daily).is_some();
     let path = text_of(matches, "path").filter(|path| !path.is_empty());
     let is_unneeded = schedule_flags.never.get()?;
-    let action_count = [sets, removes, is_unneeded].into_iter().filter(|is_chosen| *is_chosen).count();
+    let action_count =
+        [sets_schedule, removes, is_unneeded].into_iter().filter(|is_chosen| *is_chosen).count();
     // A path takes exactly one action, and listing takes none.
     if action_count != usize::from(path.is_some()) {
         return Err(usage(
@@ -96,7 +98,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             session.post(json!({"unneeded": path.as_str()})).await?;
             unneeded.insert(path.as_str().to_owned());
         } else {
-            session.post(change(path.as_str(), sets.then_some(new))).await?;
+            session.post(change(path.as_str(), sets_schedule.then_some(new))).await?;
         }
         let overview = Records::fetch(&session.master()).await?.list.backups.unwrap_or_default();
         if let Some(due) = overview.weakened.get(path.as_str()) {
@@ -105,7 +107,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 print::utc(*due)
             ));
         }
-        if sets {
+        if sets_schedule {
             schedules.insert(path.as_str().to_owned(), new);
             let volumes = session.volumes().await?;
             let mut places = volumes

@@ -59,6 +59,7 @@ pub(super) fn random() -> anyhow::Result<u64> {
     getrandom::u64().map_err(|error| anyhow!("failed to get random bytes: {error}"))
 }
 
+/// Builds the request for one step of an agent's job on a volume. `job` names the job; the request gets a random id.
 pub(super) fn transfer(agent: &str, volume: &VolumeRef, job: &str, step: Step) -> anyhow::Result<Transfer> {
     Ok(Transfer {
         agent_id: agent.to_owned(),
@@ -141,6 +142,7 @@ impl<'a> Session<'a> {
         self.leader.borrow().clone()
     }
 
+    /// Fails if the leading master is too old to carry out moves and restores.
     pub fn require_current_master(&self) -> anyhow::Result<()> {
         self.has_operations.then_some(()).context(OLDER_MASTER)
     }
@@ -226,7 +228,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Reads a chunk of an export, or writes one of an import. An empty one is the end.
+    /// Reads a chunk of an export, or writes `data` as one of an import. An empty chunk marks the end.
     pub async fn chunk(&self, job: &Transfer, run: &str, offset: u64, data: Bytes) -> anyhow::Result<Bytes> {
         let action = if job.step == Step::Export { "read" } else { "write" };
         let [role, volume, run] = [job.volume.role.as_str(), job.volume.name.as_str(), run].map(encode);

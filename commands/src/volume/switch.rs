@@ -33,6 +33,7 @@ pub(super) struct Switch<'a> {
     pub instance: Option<String>,
 }
 
+/// The error message for a copy whose agent doesn't respond.
 fn silence(copy: &Volume) -> String {
     format!(
         "{} doesn't respond, and may still write to {}; wait for it, or power it off and run `tepui agents \
@@ -76,6 +77,7 @@ impl<'a> Switch<'a> {
         Ok(switch)
     }
 
+    /// Checks the disk quota. If copies change their agent, also checks that the source responds and that their users fit.
     async fn check_destination(&self) -> anyhow::Result<()> {
         let master = self.session.master();
         if self.old.iter().any(|copy| copy.record.is_none()) {
@@ -119,10 +121,12 @@ impl<'a> Switch<'a> {
         )
     }
 
+    /// The old copies that exist on another agent than the destination.
     fn sources(&self) -> impl Iterator<Item = &Volume> {
         self.old.iter().filter(|copy| copy.agent_id != self.to.id && copy.state != VolumeState::Missing)
     }
 
+    /// The plan's part for one volume, with the old copy that it replaces, if the master must know that.
     fn part(&self, (volume, source): (VolumeRef, Source)) -> Part {
         let old =
             self.old.iter().find(|copy| copy.volume == volume.name).and_then(|copy| match &copy.record {
@@ -176,6 +180,7 @@ impl<'a> Switch<'a> {
         .await
     }
 
+    /// Waits until Marathon has given the new persistent volumes to their app. Returns at once without a handover.
     async fn await_adoption(&self, plan: &Plan) -> anyhow::Result<()> {
         let Some(app) = plan.handover.as_ref().map(|handover| PathId::new(&handover.app)) else {
             return Ok(());
@@ -200,7 +205,8 @@ impl<'a> Switch<'a> {
         }
     }
 
-    /// Only its framework can create a persistent volume, which then gets the data from the trash.
+    /// Puts the data of a persistent volume without an app into the trash, and always fails, with directions.
+    /// Only its framework can create such a volume, which then gets the data from the trash.
     async fn put_in_trash(&self, Part { volume, source, .. }: &Part) -> anyhow::Result<()> {
         let staged = match source.clone() {
             Source::Backup { from, id } => {

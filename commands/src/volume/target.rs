@@ -48,7 +48,7 @@ pub(super) fn describe(command: Command) -> Command {
         .after_help("`set` tests the target from every agent. Neither `set` nor `remove` deletes any backup.")
 }
 
-/// Errors don't quote the line, which may be a secret.
+/// Parses `NAME=VALUE` lines, with or without `export` and quotes. Errors don't quote the line, which may be a secret.
 fn parse_env(text: &str) -> anyhow::Result<BTreeMap<String, String>> {
     let mut env = BTreeMap::new();
     for (index, line) in text.lines().map(clean).enumerate() {
@@ -108,16 +108,20 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             session.require_current_master()?;
             change["target"]["cluster_passphrase"] = json!(passphrase);
         }
-        let lacks_keys = target.as_ref().is_some_and(|new| new.url.starts_with("s3:") && new.env.is_empty());
+        let lacks_keys = target
+            .as_ref()
+            .is_some_and(|new_target| new_target.url.starts_with("s3:") && new_target.env.is_empty());
         let hint = if lacks_keys { "\nNo --env_file with S3 credentials was given." } else { "" };
         session.post(change).await.map_err(|why| anyhow::anyhow!("{why:#}{hint}"))?;
-        let new = target.as_ref().map(Target::shown);
-        if let Some(old) = session.backups.target.as_ref().filter(|old| Some(*old) != new.as_ref()) {
+        let new_target = target.as_ref().map(Target::shown);
+        if let Some(old_target) =
+            session.backups.target.as_ref().filter(|old_target| Some(*old_target) != new_target.as_ref())
+        {
             print::note(visible(&format!(
-                "warning: earlier backups stay in {old}; to restore one, set that target again with its passphrase"
+                "warning: earlier backups stay in {old_target}; to restore one, set that target again with its passphrase"
             )));
         }
-        if new.is_some() {
+        if new_target.is_some() {
             match Box::pin(super::backups::scan(session)).await {
                 Ok(0) => {}
                 Ok(count) => print::note(format_args!(
@@ -128,7 +132,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 )),
             }
         }
-        Ok(new)
+        Ok(new_target)
     })?;
     let text = format!("backup target: {}", url.as_deref().unwrap_or("none"));
     finish(print::result(as_json, &json!({"target": url}), &visible(&text)))

@@ -56,6 +56,7 @@ pub(super) async fn retry<T, F: Future<Output = Result<T, Error>>>(
     let mut outage = Outage::default();
     loop {
         let result = Box::pin(request()).await;
+        // Client errors other than a rate limit are final.
         if matches!(&result, Err(Error::Refused { status, .. }) if status.is_client_error() && status.as_u16() != 429)
         {
             return Ok(result?);
@@ -68,6 +69,7 @@ pub(super) async fn retry<T, F: Future<Output = Result<T, Error>>>(
 }
 
 impl<'a> Users<'a> {
+    /// Finds the workloads of these volumes that are apps or pods.
     pub async fn of(marathon: &'a Marathon, volumes: &[Volume]) -> anyhow::Result<Users<'a>> {
         let mut ids = Vec::new();
         for path in volumes.iter().flat_map(workloads).collect::<BTreeSet<_>>() {

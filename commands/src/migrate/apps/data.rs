@@ -22,6 +22,7 @@ pub(super) async fn require_permission(master: &Master) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Looks up the directories of these volumes on tepui's agents, with their sizes and times of change.
 async fn measure(sets: &[VolumeSet], flags: &Flags) -> anyhow::Result<Vec<Directory>> {
     Box::pin(directories::measure(flags, &Vec::from_iter(sets.iter().flat_map(|set| &set.ids)))).await
 }
@@ -47,9 +48,9 @@ fn print_commands(app: &PathId, sets: &[VolumeSet]) {
 }
 
 /// Why the directories can't be attached. `is_vouched` says that the user has checked them.
-fn objection(record: &Record, found: &[Directory], is_vouched: bool) -> Option<String> {
+fn objection(record: &Record, directories: &[Directory], is_vouched: bool) -> Option<String> {
     record.volumes.iter().flat_map(|set| &set.ids).find_map(|id| {
-        let Some(directory) = found.iter().find(|directory| directory.id == *id) else {
+        let Some(directory) = directories.iter().find(|directory| directory.id == *id) else {
             return Some(format!("no agent has {id}; copy it"));
         };
         if is_vouched {
@@ -71,12 +72,12 @@ fn objection(record: &Record, found: &[Directory], is_vouched: bool) -> Option<S
 
 /// Attaches nothing unless all directories are there and current.
 pub(super) async fn attach(app: &PathId, record: &Record, options: Options<'_>) -> anyhow::Result<()> {
-    let found = measure(&record.volumes, options.flags).await?;
-    if let Some(why) = objection(record, &found, options.is_copied) {
+    let copies = measure(&record.volumes, options.flags).await?;
+    if let Some(why) = objection(record, &copies, options.is_copied) {
         print_commands(app, &record.volumes);
         bail!("it stays stopped: {}. `tepui migrate back` starts it on the old cluster", visible(&why));
     }
-    for Directory { id, host, content } in &found {
+    for Directory { id, host, content } in &copies {
         let size = print::bytes(content.bytes);
         print::note(visible(&format!("{app}: {id} on {host} has {} entries, {size}", content.entries)));
     }

@@ -81,6 +81,7 @@ impl AppPair<'_> {
         if self.is_pod { pod_path(self.id) } else { app_path(self.id) }
     }
 
+    /// The status of the app or pod on one cluster; `None` if it doesn't exist there.
     pub async fn find(&self, side: Side) -> anyhow::Result<Option<Status>> {
         let path = self.path() + if self.is_pod { "::status" } else { "" };
         let response = self.send(side, Method::GET, &path, None).await?;
@@ -119,6 +120,7 @@ impl AppPair<'_> {
         successful(self.send(side, Method::PUT, &path, Some(&body)).await?).map(drop)
     }
 
+    /// Stores the record in the app's label on tepui.
     async fn write_record(&self, record: &Record) -> anyhow::Result<()> {
         let mut definition = self.status(Side::New).await?.definition;
         definition.set_label(RECORD_LABEL, &json!(record).to_string());
@@ -201,6 +203,7 @@ impl AppPair<'_> {
         Ok(record)
     }
 
+    /// Returns the app to the old cluster. If it fails there, it is started on tepui again where that is safe.
     pub async fn move_back(&self, record: Record, pace: Pace) -> anyhow::Result<()> {
         let stop_first = record.stop_first || pace.stop_first;
         let handover =
@@ -222,12 +225,12 @@ impl AppPair<'_> {
         let failure = format!("it failed on {}: {why}", handover.to.name());
         print::note(format_args!("{}: {failure}", self.id));
         let source = handover.to.other().name();
-        // The failed deployment is still in progress.
-        let stopped = async {
+        // Scaling is forced, because the failed deployment is still in progress.
+        let reversal = async {
             self.scale(handover.to, self.status(handover.to).await?.definition, 0, true).await?;
             self.drive(handover.reversed(), pace).await
         };
-        match stopped.await {
+        match reversal.await {
             Ok(Outcome::Failed { why, .. }) => {
                 anyhow!("{failure}; and it isn't healthy on {source} either: {why}")
             }
@@ -236,6 +239,7 @@ impl AppPair<'_> {
         }
     }
 
+    /// Sets the number of instances on one cluster. On tepui the same request updates `is_started` in the record.
     async fn scale(
         &self,
         side: Side,
@@ -264,10 +268,10 @@ impl AppPair<'_> {
         let mut deadline = Instant::now() + pace.timeout;
         let mut had_source = false;
         loop {
-            let both = async {
+            let statuses = async {
                 anyhow::Ok((self.status(handover.to.other()).await?, self.status(handover.to).await?))
             };
-            let Some((source, target)) = outage.tolerate(both.await)? else {
+            let Some((source, target)) = outage.tolerate(statuses.await)? else {
                 sleep(POLL_INTERVAL).await;
                 continue;
             };
@@ -280,7 +284,7 @@ impl AppPair<'_> {
             match handover.next(source.state, target.state, has_settled) {
                 Step::Scale(side, count) => {
                     let definition = if side == handover.to { target.definition } else { source.definition };
-                    // Deployments on the old cluster may be other people's.
+                    // The old cluster is forced only on request, because its deployments may be other people's.
                     self.scale(side, definition, count, side == Side::New || pace.is_forced).await?;
                     deadline = Instant::now() + pace.timeout;
                     continue;
@@ -328,10 +332,10 @@ fn new_record(old: &Status, options: Options<'_>) -> anyhow::Result<Record> {
             !kinds.any(|keys| keys["type"] == "mount"),
             "a volume on a mount disk can't be attached; give --empty, and use `tepui volume import`"
         );
-        let found = volumes.len();
+        let listed_count = volumes.len();
         ensure!(
-            found >= instances as usize,
-            "the old Marathon lists volumes for only {found} of its {instances} instances; scale it down there, or give \
+            listed_count >= instances as usize,
+            "the old Marathon lists volumes for only {listed_count} of its {instances} instances; scale it down there, or give \
              --empty"
         );
         // The surplus volume sets belong to instances that were scaled down, and could be started in place of the current ones.
@@ -359,6 +363,7 @@ impl Watch {
         Watch { last_failure: target.last_failure.clone(), failures: 0, ready_since: None }
     }
 
+    /// Counts a new failure, and tracks since when the target has been ready without one.
     fn update(&mut self, target: &Status) {
         let has_failed = target.last_failure.is_some() && target.last_failure != self.last_failure;
         if has_failed {

@@ -63,6 +63,7 @@ impl Status {
     }
 }
 
+/// The state and last failure of an app that should have `count` instances.
 fn of_app(app: &App, counts: &AppCounts, count: u32, deployments: &[Deployment]) -> (State, Option<Failure>) {
     // A group's deployment that is working on another member doesn't count, because it may wait there forever.
     let is_elsewhere = |app_deployment: &client::IdOnly| {
@@ -90,6 +91,7 @@ fn of_app(app: &App, counts: &AppCounts, count: u32, deployments: &[Deployment])
     )
 }
 
+/// The state of a pod that should have `count` instances. Its latest termination counts as the last failure.
 fn of_pod(pod: PodStatus, count: u32) -> (State, Option<Failure>) {
     let stable = pod.instances.iter().filter(|instance| instance.status == "STABLE").count();
     let state = State {

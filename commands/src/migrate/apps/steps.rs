@@ -68,6 +68,7 @@ pub(super) struct Handover {
 }
 
 impl Record {
+    /// Reads the record from the app's label; `None` if the label is missing or invalid.
     pub fn of(definition: &Definition) -> Option<Record> {
         serde_json::from_str(definition.label(super::RECORD_LABEL)?).ok()
     }

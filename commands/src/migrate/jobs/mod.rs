@@ -50,6 +50,7 @@ pub(super) fn read_list(bytes: &[u8]) -> anyhow::Result<Vec<JobDefinition>> {
     Ok(jobs)
 }
 
+/// Converts a job from a response into a definition that can be sent.
 /// Chronos: responses have both `uris` and `fetch`, but a request may have only one.
 pub(super) fn of_response(mut job: Value) -> JobDefinition {
     if job["fetch"].as_array().is_some_and(|list| !list.is_empty())
@@ -77,6 +78,7 @@ pub(super) fn route(job: &JobDefinition) -> &'static str {
 }
 
 impl<'a> ChronosApi<'a> {
+    /// Detects the route prefix of the old Chronos, trying version 3 and then 2. A URL of a page gets the empty prefix.
     pub async fn old(server: &'a Server) -> anyhow::Result<ChronosApi<'a>> {
         if server.names_page() {
             return Ok(ChronosApi::Old(server, ""));
@@ -94,6 +96,7 @@ impl<'a> ChronosApi<'a> {
         matches!(self, ChronosApi::Old(_, CHRONOS_2))
     }
 
+    /// Sends a request and fails on an error status. With the empty prefix the URL names the page, and `path` is ignored.
     async fn send(&self, method: Method, path: &str, body: Option<&Value>) -> anyhow::Result<HttpResponse> {
         match self {
             ChronosApi::Old(server, "") => successful(server.send(method, "", body).await?),
@@ -116,7 +119,7 @@ impl<'a> ChronosApi<'a> {
 
     /// The jobs by their names, each with its state.
     async fn observe(&self) -> anyhow::Result<BTreeMap<String, (JobDefinition, State)>> {
-        // In this order, a run that starts in between counts as busy, or as about to run.
+        // The list is read before the graph, so a run that starts in between counts as busy, or as about to run.
         let jobs = self.list().await?;
         let graph = self.send(Method::GET, "/graph/csv", None).await?.body;
         let graph = String::from_utf8_lossy(&graph);
@@ -183,8 +186,8 @@ impl JobSides<'_> {
         let mut outage = Patience::default();
         let mut has_waited = false;
         loop {
-            let both = async { anyhow::Ok((target.observe().await?, source.observe().await?)) };
-            let Some((targets, sources)) = outage.tolerate(both.await)? else {
+            let observed = async { anyhow::Ok((target.observe().await?, source.observe().await?)) };
+            let Some((targets, sources)) = outage.tolerate(observed.await)? else {
                 sleep(POLL_INTERVAL).await;
                 continue;
             };
@@ -210,7 +213,7 @@ impl JobSides<'_> {
                 .map(|(_, source, target)| Pair { source: source.1, target: target.map(|(_, state)| *state) })
                 .collect();
             let note =
-                |index: usize, what: &str| print::note(format_args!("{}: {what}", visible(jobs[index].0)));
+                |index: usize, text: &str| print::note(format_args!("{}: {text}", visible(jobs[index].0)));
             match steps::next(&pairs) {
                 Step::Prepare { index, is_marked } => {
                     let (name, _, existing) = jobs[index];
@@ -244,7 +247,7 @@ impl JobSides<'_> {
                 }
                 Step::Enable(index) => {
                     let (_, (source_job, _), existing) = jobs[index];
-                    // The original Chronos always starts an overdue run, and ignores this parameter.
+                    // The original Chronos always starts an overdue run, and ignores `resume`.
                     target
                         .put(
                             &resumed(existing.map_or(source_job, |(job, _)| job), source_job),

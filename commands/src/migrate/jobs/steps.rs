@@ -71,7 +71,7 @@ pub(super) struct Interval {
 }
 
 impl Interval {
-    /// Chronos: `zone` replaces the offset of the start, and keeps its time of day.
+    /// Parses `R/START/PERIOD`. Chronos: `zone` replaces the offset of the start, and keeps its time of day.
     pub fn parse(schedule: &str, zone: &str) -> Option<Interval> {
         let [_, start, period] = schedule.trim().split('/').collect::<Vec<_>>()[..] else { return None };
         let exact = start.parse::<Timestamp>().ok();
@@ -87,6 +87,7 @@ impl Interval {
         let Ok(previous) = self.next.checked_sub(self.period) else { return false };
         let period = self.next.timestamp().duration_since(previous.timestamp());
         let margin = MARGIN.min(period / 4);
+        // If the schedule was advanced already, the imminent run is the one before `next`.
         let is_handed_out = schedules_ahead
             && period > HORIZON * 2
             && (-margin..HORIZON).contains(&previous.timestamp().duration_since(now));

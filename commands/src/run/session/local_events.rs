@@ -92,7 +92,8 @@ impl Run {
         self.killing.is_none() && since.elapsed() >= after
     }
 
-    /// Checks whether any agent is large enough; after `--wait` that is an error.
+    /// Tells the user why the task has no offer yet. Fails if it can never fit the quota, or if no agent is large enough
+    /// after `--wait`.
     async fn check_capacity(&mut self) -> Step {
         let Phase::WaitingForOffer(since) = self.phase else { return Ok(None) };
         let Some(master) = self.detector.leader().borrow().clone() else { return Ok(None) };
@@ -133,12 +134,12 @@ impl Run {
                 self.note_once(&format!("waiting for resources: {}", quota.text));
             }
             None if since.elapsed() > Duration::from_secs(5) => {
-                let wanted = &self.options.task.base.resources;
+                let requested = &self.options.task.base.resources;
                 let withheld = offers::explain_withheld_quota(
                     &agents,
                     &recovered_slaves,
                     &roles,
-                    wanted,
+                    requested,
                     &self.options.role,
                 );
                 let cause = match offers::explain_absence(&agents).or(withheld) {
@@ -156,6 +157,7 @@ impl Run {
         Ok(None)
     }
 
+    /// Prints only the first reason for waiting; all later calls are ignored, whatever their text.
     fn note_once(&mut self, text: &str) {
         if !std::mem::replace(&mut self.has_noted_wait, true) {
             self.note(text);
@@ -175,6 +177,7 @@ impl Run {
         }
     }
 
+    /// Kills the task, and records `code` as this command's exit code. Before the launch, it ends the run at once.
     async fn kill(&mut self, code: u8) -> Step {
         self.killing = Some((code, Instant::now()));
         self.kill_began.get_or_insert_with(Instant::now);
@@ -190,6 +193,7 @@ impl Run {
         }
     }
 
+    /// The first signal kills the task. Once a kill is under way, a signal exits without waiting. `code` is the exit code.
     pub(super) async fn on_signal(&mut self, code: u8) -> Step {
         self.interrupted.get_or_insert_with(Instant::now);
         match (self.killing, &self.outage) {
@@ -232,6 +236,7 @@ impl Run {
             return Ok(Some(self.without_master()));
         }
         let Phase::Launched(launched) = &mut self.phase else { return Ok(None) };
+        // Dropping `raw` restores the local terminal.
         if let Some(output) = &mut launched.output {
             output.raw = None;
         }

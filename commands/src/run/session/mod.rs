@@ -59,6 +59,7 @@ pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
     run.may_change_user =
         options.task.base.user.is_none() && options.task.base.image.is_some() && !options.is_service;
     let mut outcome = run.follow(&mut signals).await.map_err(failed)?;
+    // The first user was refused, so a new framework tries once more as another one.
     if let Some(user) = run.next_user.take() {
         run.leave().await;
         let cause = format!("the task can't run as {}, and failed as {user} too (see --user)", run.user);
@@ -79,6 +80,7 @@ pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
     Ok(if outcome.code == 0 && !is_complete { 1 } else { outcome.code })
 }
 
+/// The result of handling an event: `Some` ends the run with that outcome, and `None` continues it.
 type Step = anyhow::Result<Option<RunOutcome>>;
 
 struct Run {
@@ -172,6 +174,7 @@ impl Run {
         }
     }
 
+    /// Prints a progress message to standard error, above the pull's progress if that is shown. `--quiet` suppresses it.
     fn note(&self, text: &str) {
         if self.options.quiet {
             return;
@@ -238,6 +241,7 @@ impl Run {
         Ok(None)
     }
 
+    /// Starts the next attempt under a new task id, and asks the master for offers again.
     async fn wait_for_another_offer(&mut self) {
         self.tries += 1;
         self.options.set_attempt(self.tries);
@@ -264,7 +268,7 @@ impl Run {
 
     /// Leaves the task running, and prints how to find it.
     async fn print_detached(&mut self) -> Result<u8, CommandError> {
-        // The agent would repeat the status until it is acknowledged.
+        // Sends the pending acknowledgement, without which the agent would repeat the status.
         let _ = tokio::time::timeout(EXIT_TIMEOUT, self.scheduler.flush()).await;
         let Phase::Launched(launched) = &self.phase else { return Ok(1) };
         if !self.options.detach {

@@ -97,11 +97,11 @@ impl Run {
         let Some(outage) = &mut self.outage else { return Ok(None) };
         let since = outage.since;
         let note_due = outage.is_note_due(since.elapsed());
-        let until = match self.interrupted {
+        let deadline = match self.interrupted {
             Some(at) => at.max(since) + KILL_TIMEOUT.min(self.options.reconnect_timeout),
             None => since + self.options.reconnect_timeout,
         };
-        if Instant::now() >= until {
+        if Instant::now() >= deadline {
             return Ok(Some(self.without_master()));
         }
         if note_due {

@@ -10,6 +10,7 @@ use super::super::team::labeled_path;
 use super::Run;
 use crate::volume::named::Records;
 
+/// The task's path: that of its path label, or else the one that its role and principal imply.
 fn workload(options: &RunOptions) -> Path {
     labeled_path(&options.task)
         .unwrap_or_else(|| Path::of_role(options.role.as_str(), options.principal.as_deref()))
@@ -57,6 +58,7 @@ impl Run {
         map.demand(workload(&self.options).as_str(), self.options.role.as_str(), &volumes, Terms::single())
     }
 
+    /// The agents that the task's named volumes allow. There is no restriction while the records are unknown.
     pub(super) fn placement(&self) -> Result<Placement, Obstacle> {
         self.volumes.as_ref().map_or_else(|| Ok(Placement::default()), |map| map.place(&self.volume_demand()))
     }

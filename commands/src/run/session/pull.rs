@@ -45,6 +45,7 @@ impl Drop for PullProgress {
     }
 }
 
+/// Polls the agent until aborted. Shows a bar on a terminal, and otherwise prints lines at doubling intervals.
 async fn watch(agent: AgentClient, task: String, bar: Arc<OnceLock<ProgressBar>>) {
     let (began, mut next_line) = (Instant::now(), FIRST_LINE);
     loop {

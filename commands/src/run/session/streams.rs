@@ -41,12 +41,12 @@ impl Container {
     /// error.
     pub(super) async fn forward_input(self, mut ended: watch::Receiver<bool>) -> anyhow::Result<()> {
         // The input stays open as long as its sender is kept.
-        let (sender, empty) = mpsc::channel(1);
-        let (mut typed, _sender) =
-            if self.is_interactive { (read_stdin(self.is_terminal), None) } else { (empty, Some(sender)) };
+        let (sender, no_input) = mpsc::channel(1);
+        let (mut stdin_parts, _sender) =
+            if self.is_interactive { (read_stdin(self.is_terminal), None) } else { (no_input, Some(sender)) };
         loop {
             let fed = tokio::select! {
-                fed = self.client.send_input(&self.id, &mut typed, self.is_terminal) => fed,
+                fed = self.client.send_input(&self.id, &mut stdin_parts, self.is_terminal) => fed,
                 () = wait_until_ended(&mut ended) => return Ok(()),
             };
             match fed {
@@ -60,7 +60,7 @@ impl Container {
         }
     }
 
-    /// Prints the output of the task's terminal at once, and the rest of it after the task's end.
+    /// Streams the output of the task's terminal, reconnecting as needed, and then reads the rest from its `stdout` file.
     pub(super) async fn print_output(
         self,
         sandbox: Sandbox,

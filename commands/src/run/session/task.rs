@@ -112,6 +112,7 @@ impl Run {
             None
         };
         let accepted_id = chosen.as_ref().map(|(offer, ..)| offer.id.clone());
+        // Declined offers return soon only while the task still needs one.
         let refuse_for = if accepted_id.is_some() || !needs_offer {
             Duration::from_secs(3600)
         } else {
@@ -148,12 +149,13 @@ impl Run {
             });
         }
         let declined_ids: Vec<_> =
-            offers.into_iter().map(|o| o.id).filter(|id| Some(id) != accepted_id.as_ref()).collect();
+            offers.into_iter().map(|offer| offer.id).filter(|id| Some(id) != accepted_id.as_ref()).collect();
         if !declined_ids.is_empty() {
             self.scheduler.call(launch::decline(declined_ids, refuse_for)).await;
         }
     }
 
+    /// Acknowledges and handles a status update. Returns an outcome once the task has exited, or runs with `--detach`.
     pub(super) async fn update(&mut self, status: TaskStatus) -> Step {
         self.scheduler.acknowledge(&status).await;
         if status.task_id.value != self.options.task.base.id {
@@ -162,6 +164,7 @@ impl Run {
         let state = TaskState::from(status.state());
         let Phase::Launched(launched) = &mut self.phase else { return Ok(None) };
         let never_seen = !launched.seen;
+        // Only an update from the agent has a uuid.
         launched.seen |= status.uuid.is_some();
         if state.is_terminal() || state == TaskState::Running {
             launched.pull = None;
@@ -207,13 +210,14 @@ impl Run {
     /// Prints the host ports that were chosen at random.
     fn note_ports(&self) {
         let Phase::Launched(launched) = &self.phase else { return };
-        let ports = self.options.ports.iter().zip(&launched.ports).filter(|(wanted, _)| wanted.is_random());
+        let ports =
+            self.options.ports.iter().zip(&launched.ports).filter(|(published, _)| published.is_random());
         for (_, port) in ports {
             self.note(&format!("port {} is at {}:{}", port.container_port, launched.host(), port.host_port));
         }
     }
 
-    /// The outcome of a task whose end is known but not its exit status.
+    /// The outcome if the master has reported the task's end, and the agent's update hasn't followed in `UPDATE_TIMEOUT`.
     pub(super) fn unexplained(&mut self) -> Option<RunOutcome> {
         let Phase::Launched(LaunchedTask { answer: Some(answer), .. }) = &self.phase else { return None };
         let (status, since) = &**answer;
@@ -261,6 +265,7 @@ impl Run {
         launched.output = Some(Output { ended, copies, raw });
     }
 
+    /// The outcome for a terminal status. If this command killed the task, the code of that kill replaces the task's.
     fn ended(&mut self, status: &TaskStatus) -> RunOutcome {
         // The task may have written output even if no TASK_RUNNING arrived.
         if self.next_user.is_none() && matches!(&self.phase, Phase::Launched(launched) if launched.seen) {
@@ -310,6 +315,7 @@ fn is_lost_launch(state: TaskState, status: &TaskStatus) -> bool {
     is_lost && has_transient_reason && status.reason.is_some() && status.source() != Source::Executor
 }
 
+/// The address of the agent that made the offer.
 fn address(offer: &Offer) -> Option<HostPort> {
     let address = &offer.url.as_ref()?.address;
     let host =

@@ -157,6 +157,7 @@ impl<'a> Cluster<'a> {
         written.find_map(|path| deployed_host.or(self.hosts.last_host_of(path)))
     }
 
+    /// The host that a service is tied to: its deployed pin, else the host with its written data, else where it runs.
     fn host_of(self, object: &Object) -> Option<&'a str> {
         self.deployed_pin(object).or(self.host_with_data(object)).or(self
             .hosts
@@ -182,7 +183,8 @@ impl<'a> Cluster<'a> {
     }
 }
 
-/// Finds the agent of each placement set.
+/// Finds the agent of each placement set, pins the members that need it, and lists the volumes to create.
+/// A set that can't be placed adds an error to `findings`.
 pub(super) fn place(stack: &mut Stack, cluster: Cluster<'_>, force: bool, findings: &mut Findings) -> Placed {
     let Cluster { snapshot, agents, records, hosts } = cluster;
     let sets = stack.placement_sets.clone();
@@ -229,11 +231,12 @@ pub(super) fn place(stack: &mut Stack, cluster: Cluster<'_>, force: bool, findin
         let host = &state.agent.hostname;
         let written = demand.members.iter().flat_map(|member| member.definition.written_host_paths());
         placed.hosts.extend(written.map(|path| (path.to_owned(), host.clone())));
+        // `volumes` is `None` for an unreachable agent.
         if state.volumes.is_none() {
             let has_data = !set.volumes.is_empty()
                 || demand.members.iter().any(|member| member.definition.writes_to_host());
-            let what = if has_data { "has its data" } else { "is its host" };
-            findings.notes.push(set.location.problem(format!("{host}, which {what}, is unreachable")));
+            let relation = if has_data { "has its data" } else { "is its host" };
+            findings.notes.push(set.location.problem(format!("{host}, which {relation}, is unreachable")));
         } else {
             for volume in &set.volumes {
                 let replaces: Vec<_> =
@@ -250,11 +253,11 @@ pub(super) fn place(stack: &mut Stack, cluster: Cluster<'_>, force: bool, findin
             set.members.iter().map(|member| (*member, stack.objects[*member].definition.clone())).collect()
         };
         stack.pin(index, host);
-        for (member, constraints) in unpinned {
+        for (member, unpinned_definition) in unpinned {
             if cluster.deployed_pin(&stack.objects[member]) == Some(host) {
-                placed.needless_pins.push((member, constraints));
+                placed.needless_pins.push((member, unpinned_definition));
             } else {
-                stack.objects[member].definition = constraints;
+                stack.objects[member].definition = unpinned_definition;
             }
         }
     }
@@ -298,6 +301,7 @@ impl<'a> Placer<'a> {
         // A host that has registered again under a new id comes before its lost predecessor.
         let pinned_agent = self.agents.iter().find(|state| Some(state.agent.hostname.as_str()) == pinned);
         let unlisted = self.map.context.unlisted.as_deref();
+        // A pinned agent that is unreachable may have unlisted volumes of the set, so the set stays there.
         if let Some(pinned_agent) = pinned_agent.filter(|pinned_agent| {
             pinned_agent.volumes.is_none() && unlisted.is_some() && !set.volumes.is_empty()
         }) {
@@ -374,7 +378,7 @@ impl<'a> Placer<'a> {
     /// The agent with the existing volumes of a set; `None` if there are none.
     fn find_holder(&self, demand: &Demand<'_>) -> Result<Option<&'a AgentState>, PlacementError> {
         let set = demand.set;
-        let mut wanted = volumes::Demand {
+        let mut volume_demand = volumes::Demand {
             workload: demand
                 .members
                 .iter()
@@ -387,7 +391,7 @@ impl<'a> Placer<'a> {
         };
         // New shared volumes must be where the replicas have their own.
         for member in &demand.members {
-            wanted
+            volume_demand
                 .mounts
                 .extend(replica_volumes::in_use(member, &self.map).into_iter().map(|path| (path, false)));
             // They must also be where the member has changed project files.
@@ -395,7 +399,7 @@ impl<'a> Placer<'a> {
             let is_changed = |path: &String| {
                 self.map.copies(path).iter().any(|copy| copy.workloads.contains(&member_path))
             };
-            wanted.mounts.extend(
+            volume_demand.mounts.extend(
                 member
                     .definition
                     .provisional_volumes()
@@ -408,10 +412,10 @@ impl<'a> Placer<'a> {
             |copy: &VolumeRecord| self.agent(&copy.agent_id).is_none_or(|state| accepts(set, state));
         let is_pinned = |copy: &VolumeRecord| Some(copy.host.as_str()) == demand.pinned && is_accepted(copy);
         // Excludes the copies that the constraints rule out, and the other copies of a volume that the pinned host has.
-        self.map.exclude(&mut wanted, |copy| {
+        self.map.exclude(&mut volume_demand, |copy| {
             !is_accepted(copy) || (!is_pinned(copy) && self.map.copies(&copy.path).iter().any(is_pinned))
         });
-        let placement = self.map.place(&wanted).map_err(|obstacle| match obstacle {
+        let placement = self.map.place(&volume_demand).map_err(|obstacle| match obstacle {
             Obstacle::Scattered(places) => PlacementError::Scattered(places),
             other => PlacementError::Obstacle(other),
         })?;
@@ -419,7 +423,7 @@ impl<'a> Placer<'a> {
             [] => Ok(None),
             [only] if self.agent(only).is_some() => Ok(self.agent(only)),
             _ => Err(Obstacle::Ambiguous {
-                path: wanted.mounts.into_keys().next().unwrap_or_default(),
+                path: volume_demand.mounts.into_keys().next().unwrap_or_default(),
                 hosts: placement.to_string(),
             }
             .into()),
@@ -453,14 +457,15 @@ impl<'a> Placer<'a> {
             let mem = free("mem") - promised.iter().map(|other| other.mem).sum::<f64>();
             let is_taken =
                 |port: &u16| used.has_port(*port) || promised.iter().any(|other| other.ports.contains(port));
-            let (all_paths, together) = &self.at_home;
-            let needs = if demand.uses_host { *together } else { [set.cpus, set.mem] };
+            let (all_paths, home_needs) = &self.at_home;
+            let needs = if demand.uses_host { *home_needs } else { [set.cpus, set.mem] };
             let has_room = cpus >= needs[0] && mem >= needs[1] && !set.ports.iter().any(is_taken);
             let has_content = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Present);
             let is_empty_path = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Empty);
             let member_paths = || demand.members.iter().flat_map(|member| host_paths(member));
             let shared_paths = if demand.uses_host { all_paths.as_slice() } else { &[] };
             let shared = || shared_paths.iter().map(String::as_str);
+            // The criteria are compared in this order; free memory breaks ties.
             let order = [
                 member_paths().filter(has_content).count(),
                 usize::from(demand.uses_host && self.home == Some(state.agent.hostname.as_str())),
@@ -487,6 +492,7 @@ impl<'a> Placer<'a> {
     }
 }
 
+/// Whether the agent meets the set's placement constraints.
 fn accepts(set: &PlacementSet, state: &AgentState) -> bool {
     state.agent.meets_all(&set.constraints)
 }

@@ -60,10 +60,10 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
         if is_watched {
             return watch(&master, interval).await;
         }
-        let before = take_snapshot(&master).await?;
+        let first = take_snapshot(&master).await?;
         sleep(interval).await;
-        let now = take_snapshot(&master).await?;
-        let usages = now.usages(&before);
+        let second = take_snapshot(&master).await?;
+        let usages = second.usages(&first);
         if as_json {
             print::json(&usage::json(&usages))?;
         } else {
@@ -88,15 +88,16 @@ async fn watch(master: &Master, interval: Duration) -> anyhow::Result<u8> {
 
 /// Refreshes the screen until an error.
 async fn refresh(master: &Master, interval: Duration, screen: &Screen) -> anyhow::Result<u8> {
-    let mut before = Snapshot::default();
+    let mut previous = Snapshot::default();
     loop {
         let now = take_snapshot(master).await?;
-        screen.show(&now.summary(), &usage::table(&now.usages(&before)))?;
-        before = now;
+        screen.show(&now.summary(), &usage::table(&now.usages(&previous)))?;
+        previous = now;
         sleep(interval).await;
     }
 }
 
+/// Returns when the user presses one of the `QUIT` keys.
 async fn quit(keys: &mut mpsc::Receiver<StdinPart>) {
     while let Some(typed) = keys.recv().await {
         if let StdinPart::Bytes(bytes) = typed
@@ -115,9 +116,9 @@ async fn take_snapshot(master: &Master) -> anyhow::Result<Snapshot> {
     let agents = master.agents().await?;
     let busy: BTreeSet<&String> =
         tasks.iter().filter(|task| !task.is_terminal()).map(|task| &task.slave_id).collect();
-    let described = agents.iter().filter(|agent| busy.contains(&agent.id));
+    let busy_agents = agents.iter().filter(|agent| busy.contains(&agent.id));
     let (mut requests, mut statistics) = (JoinSet::new(), Vec::new());
-    for agent in described {
+    for agent in busy_agents {
         let Ok(agent) = master.client_for(agent) else { continue };
         if requests.len() >= MAX_REQUESTS {
             statistics.extend(next(&mut requests).await);
@@ -131,6 +132,7 @@ async fn take_snapshot(master: &Master) -> anyhow::Result<Snapshot> {
     Ok(Snapshot::new(&tasks, &agents, &statistics))
 }
 
+/// The statistics from the next request that finishes; empty if it has failed.
 async fn next(requests: &mut JoinSet<Option<Vec<ExecutorUsage>>>) -> Vec<ExecutorUsage> {
     requests.join_next().await.and_then(Result::ok).flatten().unwrap_or_default()
 }

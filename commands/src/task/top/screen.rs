@@ -24,7 +24,9 @@ impl Screen {
     /// Shows a line and as many rows of a table as fit.
     pub(super) fn show(&self, line: &str, table: &TextTable) -> io::Result<()> {
         let size = terminal::size();
-        let side = |length: Option<u32>, usual| length.and_then(|l| usize::try_from(l).ok()).unwrap_or(usual);
+        let side = |length: Option<u32>, default| {
+            length.and_then(|length| usize::try_from(length).ok()).unwrap_or(default)
+        };
         let columns = side(size.as_ref().map(|size| size.columns), 80);
         let rows = side(size.as_ref().map(|size| size.rows), 24);
         write(&frame(line, &table.text(columns), columns, rows))
@@ -55,6 +57,7 @@ fn frame(line: &str, table: &str, columns: usize, rows: usize) -> String {
         lines.extend(table.lines().take(shown).map(str::to_owned));
         lines.push(format!("and {} more", line_count - shown));
     }
+    // ANSI: `K` erases the rest of a line, `H` moves to the top left, and `J` erases the rest of the screen.
     let lines = lines.iter().map(|line| line.chars().take(columns).collect::<String>() + "\x1b[K");
     format!("\x1b[H{}\x1b[J", lines.collect::<Vec<_>>().join("\r\n"))
 }

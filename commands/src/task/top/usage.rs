@@ -81,12 +81,12 @@ impl Snapshot {
     }
 
     /// The usage of each task since an earlier snapshot, the busiest first.
-    pub(super) fn usages(&self, before: &Snapshot) -> Vec<Usage> {
+    pub(super) fn usages(&self, earlier: &Snapshot) -> Vec<Usage> {
         let usage = |(task, about): (&TaskName, &RunningTask)| {
             let now = self.samples.get(task)?;
-            let cpus = before.samples.get(task).and_then(|before| {
-                let time = now.at - before.at;
-                (time > 0.0).then(|| ((now.cpu - before.cpu) / time).max(0.0))
+            let cpus = earlier.samples.get(task).and_then(|earlier| {
+                let time = now.at - earlier.at;
+                (time > 0.0).then(|| ((now.cpu - earlier.cpu) / time).max(0.0))
             });
             let (memory, limit) = (now.memory, now.limit);
             Some(Usage { task: task.clone(), about: about.clone(), cpus, memory, limit })
