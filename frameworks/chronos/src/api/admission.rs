@@ -39,9 +39,9 @@ impl Admission<'_> {
     pub fn default_group(&self, name: &JobName) -> Option<String> {
         let may = |action, path: String| self.rights.may(action, &Object::at(Path::of(&path)));
         let name = &self.resolve(name);
-        if let Some(known) = self.view.jobs.get(name).filter(|job| may(Action::EditApp, job.spec.path(name)))
+        if let Some(stored) = self.view.jobs.get(name).filter(|job| may(Action::EditApp, job.spec.path(name)))
         {
-            return Some(known.spec.group.clone());
+            return Some(stored.spec.group.clone());
         }
         let paths = self.grants.default_paths(self.rights.subject(), &self.rights.roles());
         let [only] = paths.as_slice() else { return None };
@@ -55,7 +55,8 @@ impl Admission<'_> {
     pub fn team_role(&self, name: &JobName, spec: &Spec) -> Option<String> {
         let path = Path::of(&spec.path(name));
         let team = path.top_level();
-        let has_role = self.grants.restrictions_at(&path).is_some_and(|found| found.policy.role.is_some());
+        let has_role =
+            self.grants.restrictions_at(&path).is_some_and(|restrictions| restrictions.policy.role.is_some());
         let has_members = self.grants.rows.iter().any(|row| team.covers(&row.path));
         (!spec.group.is_empty() && has_members && !has_role).then(|| team.as_str()[1..].to_owned())
     }
@@ -65,13 +66,13 @@ impl Admission<'_> {
         let spec = &mut definition.spec;
         let path = Path::of(&spec.path(name));
         let restrictions = self.grants.restrictions_at(&path);
-        // A disabled job launches nothing, and is checked when it is enabled again.
-        if let Some(known) = self.view.jobs.get(name).map(|job| &job.spec)
+        // A stored job that breaks the policy may be disabled: it launches nothing, and is checked when it is enabled.
+        if let Some(stored) = self.view.jobs.get(name).map(|job| &job.spec)
             && definition.disabled
-            && known.group == spec.group
-            && self.check_policy(name, known).is_err()
+            && stored.group == spec.group
+            && self.check_policy(name, stored).is_err()
         {
-            spec.role.clone_from(&known.role);
+            spec.role.clone_from(&stored.role);
             return self.check_limits(name, spec);
         }
         if let Some(policy) = restrictions.map(|restrictions| restrictions.policy) {
@@ -81,7 +82,7 @@ impl Admission<'_> {
             let has_no_disk_request =
                 body["disk"].as_f64().map_or(body["disk"].is_null(), |disk| disk <= 0.0);
             if has_no_disk_request
-                && self.view.jobs.get(name).is_none_or(|known| known.spec.task.disk != spec.task.disk)
+                && self.view.jobs.get(name).is_none_or(|stored| stored.spec.task.disk != spec.task.disk)
             {
                 spec.task.disk = Default::default();
             }
@@ -110,6 +111,7 @@ impl Admission<'_> {
         Ok(())
     }
 
+    /// Refuses a job whose launch or role would break the workload policy of its path.
     fn check_policy(&self, name: &JobName, spec: &Spec) -> Result<(), Refusal> {
         if self.grants.policies.is_empty() {
             return Ok(());
@@ -137,25 +139,26 @@ impl Admission<'_> {
         by_team.iter().flat_map(|(team, usage)| usage.problems(team, "jobs")).collect()
     }
 
+    /// Refuses a team's job that has too many owners, or that takes the team over its limits on definitions.
     fn check_limits(&self, name: &JobName, spec: &Spec) -> Result<(), Refusal> {
         let Some(team) = limited_team(self.grants, self.rights, &Path::of(&spec.path(name))) else {
             return Ok(());
         };
-        let known = self.view.jobs.get(name).filter(|job| job.spec.group == spec.group);
+        let stored = self.view.jobs.get(name).filter(|job| job.spec.group == spec.group);
         if spec.about.owner.split(',').count() > MAX_OWNERS
-            && known.is_none_or(|job| job.spec.about != spec.about)
+            && stored.is_none_or(|job| job.spec.about != spec.about)
         {
             let why = format!("a job has at most {MAX_OWNERS} owners");
             return Err(Refusal::of_fields(vec![("owner".to_owned(), why)]));
         }
         let size = encode(spec).len();
         // A job that doesn't grow is accepted even if its team is over the limits.
-        if known.is_some_and(|job| size <= encode(&*job.spec).len()) {
+        if stored.is_some_and(|job| size <= encode(&*job.spec).len()) {
             return Ok(());
         }
         let mut usage = TeamUsage { definitions: 1, bytes: size, instances: 0 };
-        for (other, job) in self.view.jobs.iter().filter(|(other, _)| *other != name) {
-            if team.covers(&Path::of(&job.spec.path(other))) {
+        for (other_name, job) in self.view.jobs.iter().filter(|(other_name, _)| *other_name != name) {
+            if team.covers(&Path::of(&job.spec.path(other_name))) {
                 usage.definitions += 1;
                 usage.bytes += encode(&*job.spec).len();
             }

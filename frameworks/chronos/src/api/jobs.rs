@@ -27,8 +27,9 @@ fn no_method() -> Refusal {
 }
 
 impl Api {
+    /// Handles the requests that create, run, kill or delete jobs. Only creation has a dry run.
     pub(super) async fn change(&self, request: &ApiRequest, route: Route) -> Result<Response, Refusal> {
-        // True also without the parameter. Mixed values are refused below.
+        // `are_all_values` is also true without the parameter, so that means no dry run. Mixed values are refused below.
         let are_all_values =
             |word: &str| request.parameters.all("dryRun").all(|value| value.eq_ignore_ascii_case(word));
         let is_dry_run = !are_all_values("false");
@@ -99,9 +100,14 @@ impl Api {
         }
         admission.admit(&name, &mut definition, &body)?;
         let may_edit = |path: &str| stack_volumes::may_edit(&request.rights, path);
-        let wanted = view.volumes_beyond_reach(&name, &definition.spec, &may_edit);
+        let requested_volumes = view.volumes_beyond_reach(&name, &definition.spec, &may_edit);
         let deployed = view.jobs.get(&name).map(|job| view.volumes_beyond_reach(&name, &job.spec, &may_edit));
-        stack_volumes::require_unowned(&self.context.master, wanted, &deployed.unwrap_or_default()).await?;
+        stack_volumes::require_unowned(
+            &self.context.master,
+            requested_volumes,
+            &deployed.unwrap_or_default(),
+        )
+        .await?;
         let mut warnings = ignored(&body, &self.config.defaults, request.now);
         if name != requested_name && !is_dry_run && !view.jobs.contains(&name) {
             warnings.push(format!(
@@ -142,20 +148,22 @@ impl ApiRequest {
         Admission { view, grants: &self.grants, rights: &self.rights }
     }
 
+    /// The name under which a requested job is stored. An invalid name is refused like an unknown job.
     fn job_name(&self, name: &str) -> Result<JobName, Refusal> {
         let requested_name = JobName::new(name).map_err(|_| Refusal::unknown_job(name))?;
         Ok(self.admission(&self.leader.view()).resolve(&requested_name))
     }
 
+    /// The arguments of a requested run; `None` if there are none.
     /// `?arguments=a b`, or each by itself: `?argument=a&argument=b`. Chronos has only the first form, in which a
     /// semicolon would end the command. For a shell command they are appended to it.
     fn arguments(&self, has_shell_command: bool) -> Option<Vec<String>> {
-        let each = self.parameters.all("argument");
-        let each: Vec<String> = each
+        let separate = self.parameters.all("argument");
+        let separate: Vec<String> = separate
             .map(|argument| if has_shell_command { shell_word(argument) } else { argument.to_owned() })
             .collect();
-        if !each.is_empty() {
-            return Some(each);
+        if !separate.is_empty() {
+            return Some(separate);
         }
         let joined =
             self.parameters.get("arguments").filter(|text| !text.trim().is_empty())?.replace(';', "");
@@ -181,12 +189,13 @@ impl ApiRequest {
         Ok(text(format!("marked job {name} as successful: {is_done}")))
     }
 
+    /// Handles the read-only routes.
     pub(super) fn show(&self, route: &Route) -> Result<Response, Refusal> {
         let view = self.view();
         let show_job = |name: &str, show: fn(&View, &JobName, &JobState) -> Value| {
-            let known = self.job_name(name)?;
-            let job = view.jobs.get(&known).ok_or_else(|| Refusal::unknown_job(name))?;
-            Ok(ok(&show(&view, &known, job)))
+            let job_name = self.job_name(name)?;
+            let job = view.jobs.get(&job_name).ok_or_else(|| Refusal::unknown_job(name))?;
+            Ok(ok(&show(&view, &job_name, job)))
         };
         match route {
             Route::Jobs => Ok(ok(&list(&view, |_, _| true, 0, usize::MAX))),
@@ -247,6 +256,6 @@ impl ApiRequest {
 }
 
 fn list(view: &View, matches: impl Fn(&JobName, &JobState) -> bool, offset: usize, limit: usize) -> Value {
-    let found = view.jobs.iter().filter(|(name, job)| matches(name, job)).skip(offset).take(limit);
-    found.map(|(name, job)| view.job_json(name, job)).collect::<Vec<_>>().into()
+    let page = view.jobs.iter().filter(|(name, job)| matches(name, job)).skip(offset).take(limit);
+    page.map(|(name, job)| view.job_json(name, job)).collect::<Vec<_>>().into()
 }

@@ -6,6 +6,7 @@ use security::access::{Action, Object, Path};
 use super::admission::Admission;
 use crate::logic::{JobName, JobState, Spec, Trigger};
 
+/// `TEAM.NAME`, from the team's path without its leading slash. `None` if that is not a valid job name.
 fn qualified(team: &Path, name: &JobName) -> Option<JobName> {
     JobName::new(&format!("{}.{name}", &team.as_str()[1..])).ok()
 }
@@ -30,10 +31,10 @@ impl Admission<'_> {
         if self.view.jobs.get(name).is_some_and(|job| self.may(Action::EditApp, name, job)) {
             return name.clone();
         }
-        let found: Vec<JobName> =
+        let team_jobs: Vec<JobName> =
             self.grants.team_paths().iter().filter_map(|team| self.find_in(team, name)).collect();
         let find_unique = |action| {
-            let mut allowed = found.iter().filter(|stored| {
+            let mut allowed = team_jobs.iter().filter(|stored| {
                 self.view.jobs.get(*stored).is_some_and(|job| self.may(action, stored, job))
             });
             match (allowed.next(), allowed.next()) {
@@ -81,7 +82,7 @@ impl Admission<'_> {
             Some(job) => !self.may(Action::EditApp, name, job),
             None => self
                 .reserving_team(name)
-                .is_some_and(|other| other != *team && !self.rights.may(Action::EditApp, &Object::at(other))),
+                .is_some_and(|owner| owner != *team && !self.rights.may(Action::EditApp, &Object::at(owner))),
         };
         qualified(team, name)
             .filter(|stored| is_foreign && !self.view.jobs.contains(stored))

@@ -41,6 +41,7 @@ fn object(name: &JobName, spec: &Spec) -> Object {
 }
 
 impl ApiRequest {
+    /// Fails unless the client may edit the job. For a job without a group, the error suggests one that it may edit.
     fn require_edit(&self, name: &JobName, spec: &Spec) -> Result<(), Refusal> {
         let Err(denied) = self.rights.require(EditApp, &object(name, spec)) else { return Ok(()) };
         let mut refusal = ApiError::from(denied);
@@ -57,17 +58,19 @@ impl ApiRequest {
 
     /// Adds the job's path to the audit entry. A job that changes its group has both paths.
     fn summarize(&self, name: &JobName, request: &Request) {
-        let whole = self.leader.view();
-        let known = whole.jobs.get(name).map(|job| job.spec.path(name));
+        let unfiltered = self.leader.view();
+        let stored_path = unfiltered.jobs.get(name).map(|job| job.spec.path(name));
         let (verb, path) = match request {
             Request::Put(_, definition) => ("define the job", Some(definition.spec.path(name))),
-            Request::Delete(_) => ("delete the job", known.clone()),
-            Request::Run(..) => ("run the job", known.clone()),
-            Request::MarkSuccess(_) => ("record a success of the job", known.clone()),
-            Request::KillTasks(_) => ("kill the tasks of the job", known.clone()),
+            Request::Delete(_) => ("delete the job", stored_path.clone()),
+            Request::Run(..) => ("run the job", stored_path.clone()),
+            Request::MarkSuccess(_) => ("record a success of the job", stored_path.clone()),
+            Request::KillTasks(_) => ("kill the tasks of the job", stored_path.clone()),
         };
         let Some(path) = path else { return };
-        let former = known.filter(|known| *known != path).map(|known| format!(", instead of {known}"));
+        let former = stored_path
+            .filter(|stored_path| *stored_path != path)
+            .map(|stored_path| format!(", instead of {stored_path}"));
         serving::audit::set_summary(format!("{verb} {path}{}", former.unwrap_or_default()));
     }
 
@@ -83,23 +86,24 @@ impl ApiRequest {
         if self.rights.may_all(&[EditApp]) {
             return Ok(());
         }
-        let (whole, view) = (self.leader.view(), self.view());
+        let (unfiltered, view) = (self.leader.view(), self.view());
         let find = |name: &JobName| view.jobs.get(name).ok_or_else(|| RequestError::NoSuchJob(name.clone()));
         match request {
             Request::Put(name, definition) => {
                 self.require_edit(name, &definition.spec)?;
-                let known = view.jobs.get(name);
-                match known {
+                let stored = view.jobs.get(name);
+                match stored {
                     Some(job) => self.require_edit(name, &job.spec)?,
-                    None if whole.jobs.contains(name) => {
+                    None if unfiltered.jobs.contains(name) => {
                         let why =
                             format!("the name {name} is taken by a job of another group; choose another one");
                         return Err(Refusal::new(403, why));
                     }
                     None => {}
                 }
+                // Only parents that the request adds must be visible to the client.
                 let is_new =
-                    |parent: &&JobName| known.is_none_or(|job| job.spec.parents().all(|old| old != *parent));
+                    |parent: &&JobName| stored.is_none_or(|job| job.spec.parents().all(|old| old != *parent));
                 Ok(definition.spec.parents().filter(is_new).try_for_each(|parent| find(parent).map(drop))?)
             }
             Request::Delete(name)
@@ -111,12 +115,12 @@ impl ApiRequest {
 }
 
 /// The part of the state that a client may see.
-pub(super) fn visible(whole: Arc<View>, rights: &Rights) -> Arc<View> {
+pub(super) fn visible(unfiltered: Arc<View>, rights: &Rights) -> Arc<View> {
     if rights.may_all(&[ViewApp]) {
-        return whole;
+        return unfiltered;
     }
-    let mut view = View::clone(&whole);
-    view.jobs = filtered(&whole.jobs, |name, job| rights.may(ViewApp, &object(name, &job.spec)));
-    view.waiting = filtered(&whole.waiting, |name, _| view.jobs.contains(name));
+    let mut view = View::clone(&unfiltered);
+    view.jobs = filtered(&unfiltered.jobs, |name, job| rights.may(ViewApp, &object(name, &job.spec)));
+    view.waiting = filtered(&unfiltered.waiting, |name, _| view.jobs.contains(name));
     Arc::new(view)
 }

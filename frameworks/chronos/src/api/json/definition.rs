@@ -35,6 +35,7 @@ impl JobState {
 }
 
 impl View {
+    /// A job in Chronos' format: its definition, with the counters and times of its runs.
     pub fn job_json(&self, name: &JobName, job: &JobState) -> Value {
         let (record, spec) = (&job.record, &job.spec);
         let mut shown = json!({
@@ -113,6 +114,7 @@ impl View {
         field_changes(&shown(old.spec.clone(), old.record.disabled), &shown(spec.into(), disabled))
     }
 
+    /// The fields of a job's JSON that describe its task: command, resources, environment, files and container.
     fn task_json(&self, task: &TaskSpec) -> Value {
         let env = task.env.iter().map(|(name, value)| json!({"name": name, "value": value}));
         let fetch = task.fetch.iter().map(|file| {
@@ -154,7 +156,7 @@ impl View {
         }
         if let Some(container) = &task.container {
             let mut container = container.clone();
-            // The shown type would pass the command to the ENTRYPOINT when a client sends the job back.
+            // Adds an empty entrypoint: if a client sent the job back, its type would pass the command to the ENTRYPOINT.
             if task.is_docker_program() && !task.uses_entrypoint && !task.has_entrypoint_option() {
                 container.parameters.push(Parameter { key: "entrypoint".to_owned(), value: String::new() });
             }
@@ -164,7 +166,7 @@ impl View {
     }
 }
 
-/// Chronos shows ports as strings.
+/// A container in Chronos' format, which shows ports as strings.
 fn container_json(container: &Container) -> Value {
     let networks = container.networks.iter().map(|network| {
         let labels = network.labels.iter().map(|(key, value)| json!({"key": key, "value": value}));

@@ -11,6 +11,7 @@ use crate::logic::{JobName, JobState, View};
 impl JobState {
     /// Chronos' text for the result of the last run.
     fn status(&self) -> &'static str {
+        // `None` compares as less than any time, so an error without a success is a failure too.
         match (self.record.last_success, self.record.last_error) {
             (None, None) => "fresh",
             (success, error) if error > success => "failure",

@@ -64,6 +64,7 @@ impl View {
     }
 
     /// `GET /overview/jobs`
+    /// One page of the jobs that match the query, with counts over all jobs.
     pub fn overview(&self, now: Time, query: &ListQuery) -> Jobs {
         let has_state = |state: &str, name: &JobName, job: &JobState| match state {
             "" => true,
@@ -74,18 +75,18 @@ impl View {
             query.matches(|| format!("{name}\n{}\n{}", job.spec.task.command, self.condition(name, job)))
         };
         let count = |state: &str| self.jobs.iter().filter(|(name, job)| has_state(state, name, job)).count();
-        let found =
+        let matching =
             self.jobs.iter().filter(|(name, job)| has_state(&query.state, name, job) && has_words(name, job));
-        let found: Vec<_> = found.filter(|(_, job)| query.has_stack(job.stack())).collect();
+        let matching: Vec<_> = matching.filter(|(_, job)| query.has_stack(job.stack())).collect();
         let mut stacks = BTreeMap::<String, StackCounts>::new();
         if !query.stack.is_empty() {
-            for (name, job) in &found {
+            for (name, job) in &matching {
                 let counts = stacks.entry(job.stack().to_owned()).or_default();
                 counts.all += 1;
                 counts.attention += usize::from(self.needs_attention(now, name, job));
             }
         }
-        let (offset, shown) = query.page(&found);
+        let (offset, shown) = query.page(&matching);
         let next = self.jobs.iter().filter_map(|(name, job)| Some((job.next_due()?, name))).min();
         Jobs {
             framework_id: self.framework.as_ref().map(ToString::to_string),
@@ -96,7 +97,7 @@ impl View {
                 disabled: count("disabled"),
             },
             next: next.map(|(due, name)| NextJob { job: name.to_string(), due: seconds(due) }),
-            found: found.len(),
+            found: matching.len(),
             offset,
             jobs: shown.iter().map(|(name, job)| self.row(name, job)).collect(),
             stacks,
@@ -159,17 +160,19 @@ impl View {
         };
         let (mut family, mut to_visit) = (BTreeSet::from([first]), vec![first]);
         while let Some(name) = to_visit.pop() {
-            let new = children.get(&name).into_iter().flatten().filter(|child| family.insert(**child));
-            to_visit.extend(new.copied());
+            let unvisited = children.get(&name).into_iter().flatten().filter(|child| family.insert(**child));
+            to_visit.extend(unvisited.copied());
         }
         let (mut ends, mut rows): (BTreeMap<&JobName, Time>, Vec<ChainedJob>) = Default::default();
         while rows.len() < MAX_CHAIN {
             // The next job whose parents have ended. Parents outside of this list don't count.
+            // A job starts when its last parent ends, and the first one when it is due.
             let next = family.iter().filter(|name| !ends.contains_key(**name)).find_map(|name| {
                 let job = self.jobs.get(*name)?;
-                let before = job.spec.parents().filter(|parent| family.contains(parent));
-                let before: Option<Vec<Time>> = before.map(|parent| ends.get(parent).copied()).collect();
-                Some((*name, job, before?.into_iter().max().unwrap_or(due)))
+                let parent_ends = job.spec.parents().filter(|parent| family.contains(parent));
+                let parent_ends: Option<Vec<Time>> =
+                    parent_ends.map(|parent| ends.get(parent).copied()).collect();
+                Some((*name, job, parent_ends?.into_iter().max().unwrap_or(due)))
             });
             let Some((name, job, start)) = next else { break };
             let takes = job.usual_duration();

@@ -30,17 +30,18 @@ impl Figure {
 
     /// The value in milliseconds; 0 without any run.
     pub(super) fn of(self, sorted: &[Duration]) -> u64 {
-        let found = match self {
+        let duration = match self {
             Figure::Percentile(percent) => {
-                let place = (sorted.len() * percent as usize).div_ceil(100).saturating_sub(1);
-                sorted.get(place).copied().unwrap_or_default()
+                // The nearest-rank method.
+                let index = (sorted.len() * percent as usize).div_ceil(100).saturating_sub(1);
+                sorted.get(index).copied().unwrap_or_default()
             }
             Figure::Mean => {
                 let count = u32::try_from(sorted.len()).unwrap_or(u32::MAX);
                 sorted.iter().sum::<Duration>().checked_div(count).unwrap_or_default()
             }
         };
-        u64::try_from(found.as_millis()).unwrap_or(u64::MAX)
+        u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
     }
 }
 

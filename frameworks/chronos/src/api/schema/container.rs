@@ -42,7 +42,7 @@ pub(super) fn read(field: &Field<'_>) -> Option<Container> {
     Some(container)
 }
 
-/// Whether it only mounts volumes or joins networks, and otherwise uses the host's files.
+/// Whether a container may lack an image: it has the type MESOS, and volumes or networks. It then uses the host's files.
 fn needs_no_image(field: &Field<'_>) -> bool {
     let kind = field.get("type").loose_text().unwrap_or_default();
     let has = |list: &str| !field.get(list).items().is_empty();
@@ -90,6 +90,7 @@ fn network(item: &Field<'_>) -> OverlayNetwork {
     }
 }
 
+/// Reads one volume, and records its errors in `item`. `None` without a `containerPath`.
 fn volume(item: &Field<'_>) -> Option<Volume> {
     let container_path = item.get("containerPath").filled_text();
     if container_path.is_none() {

@@ -20,6 +20,7 @@ const MAX_GROUP: usize = 512;
 /// Limit for all durations: a thousand years. Longer ones couldn't be shown in a form that can be parsed again.
 const MAX_DURATION: Duration = Duration::from_secs(1000 * 365 * 86_400);
 
+/// Reads a job, and records its errors in `job`. `None` without a valid name or trigger; `Some` may still have errors.
 pub(super) fn read(job: &Field<'_>, defaults: &Defaults, now: Time) -> Option<(JobName, Definition)> {
     if !job.expect_object() {
         return None;
@@ -144,6 +145,7 @@ fn read_schedule(text: &str, zone: Option<Zone>, now: Time) -> Result<Schedule, 
     CronLine::new(text, zone.unwrap_or_else(Zone::utc)).map(Schedule::Cron)
 }
 
+/// Reads the fields that describe the job's task. Missing or zero resources get the `defaults`.
 fn task(job: &Field<'_>, defaults: &Defaults) -> TaskSpec {
     let amount = |name: &str, default: Milli| {
         let field = job.get(name);
@@ -238,10 +240,11 @@ fn fetch(job: &Field<'_>) -> Vec<Fetch> {
     files
 }
 
+/// Reads `[attribute, operator, value]` lists. One with an unknown operator is ignored; other mistakes are errors.
 fn constraints(field: &Field<'_>) -> Vec<Constraint> {
     let constraint = |item: &Field<'_>| {
         let items: Vec<String> = item.items().iter().filter_map(Field::loose_text).collect();
-        let read = match &items[..] {
+        let parsed = match &items[..] {
             // Chronos: other operators have no effect.
             [_, operator, ..] if !Constraint::has_operator(operator) => {
                 item.ignore(&format!(
@@ -253,7 +256,7 @@ fn constraints(field: &Field<'_>) -> Vec<Constraint> {
             [field, operator, value] => Constraint::new(field, operator, value),
             _ => Err("a constraint is [attribute, operator, value]".to_owned()),
         };
-        read.map_err(|why| item.refuse(&why)).ok()
+        parsed.map_err(|why| item.refuse(&why)).ok()
     };
     field.items().iter().filter_map(constraint).collect()
 }
