@@ -46,9 +46,9 @@ pub struct ContainerMetrics {
 }
 
 impl ContainerMetrics {
-    /// Records a pull that finished `at` this time after the start of the process.
-    pub fn record_pull(&mut self, at: Duration, took: Duration) {
-        self.pulls.add(model::Instant::ZERO + at, took);
+    /// Records the duration of a pull. `finished_at` counts from the start of the process.
+    pub fn record_pull(&mut self, finished_at: Duration, duration: Duration) {
+        self.pulls.add(model::Instant::ZERO + finished_at, duration);
     }
 }
 

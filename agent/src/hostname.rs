@@ -23,7 +23,7 @@ pub struct MesosNaming {
 }
 
 impl MesosNaming {
-    /// Reads the flags as the operator gave them.
+    /// Reads the address flags, ignoring the default of `--ip`. `is_preferred` is set on a Mesos configuration.
     pub fn from_flags(flags: &Flags, is_preferred: bool) -> Result<MesosNaming, BadFlag> {
         let listen_ip = if flags.ip.is_given() { Some(flags.ip.get()?) } else { None };
         let ip = flags.advertise_ip.get()?.or(listen_ip).filter(|ip| !ip.is_unspecified());
@@ -42,14 +42,15 @@ impl MesosNaming {
 /// Mesos: without an address in the flags, the first IPv4 address of the machine's name.
 fn address_of_machine() -> Option<IpAddr> {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
-    (name.trim(), 0).to_socket_addrs().ok()?.map(|found| found.ip()).find(IpAddr::is_ipv4)
+    // The resolver needs a port, whose value doesn't matter.
+    (name.trim(), 0).to_socket_addrs().ok()?.map(|address| address.ip()).find(IpAddr::is_ipv4)
 }
 
 fn is_loopback(name: &str) -> bool {
     name.split('.').next() == Some("localhost") || name.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// The agent's host name. `registered` is the one in its checkpoint.
+/// Chooses the agent's host name; `--hostname` always wins. `registered` is the name in its checkpoint.
 pub(crate) async fn choose(config: &Config, registered: Option<&str>) -> String {
     let ip = config.endpoint().ip();
     let default_name = match (&config.hostname, config.host_ip) {
@@ -63,8 +64,8 @@ pub(crate) async fn choose(config: &Config, registered: Option<&str>) -> String 
     let naming = config.mesos_naming;
     let registered = registered.map(str::to_owned);
     let fallback = default_name.clone();
-    let chosen = move || decide(default_name, registered, ip, naming.is_preferred, || naming.look_up());
-    background::spawn_blocking(chosen).await.unwrap_or(fallback)
+    let decide_name = move || decide(default_name, registered, ip, naming.is_preferred, || naming.look_up());
+    background::spawn_blocking(decide_name).await.unwrap_or(fallback)
 }
 
 /// Decides between tepui's default name, the registered name and that of Mesos, which is only looked up if it matters.
@@ -80,7 +81,7 @@ fn decide(
     };
     // A registered name is outdated if it merely stood for an address that the agent no longer has.
     let is_outdated = match registered.parse::<IpAddr>() {
-        Ok(former) => former != ip,
+        Ok(former_ip) => former_ip != ip,
         Err(_) => is_loopback(&registered) && !ip.is_loopback(),
     };
     // On a Mesos configuration the name also survives a DNS outage.

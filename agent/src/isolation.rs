@@ -39,7 +39,7 @@ pub(crate) struct Isolators {
     pub(crate) without_effect: Vec<&'static str>,
 }
 
-/// Parses the list.
+/// Parses the comma-separated value of `--isolation`, and checks that each isolator has those that it depends on.
 ///
 /// # Errors
 /// Mesos: a duplicate or unknown name stops the agent.
@@ -65,8 +65,8 @@ pub(crate) fn parse(text: &str) -> Result<Isolators, String> {
             "namespaces/user" => isolators.users = true,
             "network/cni" => isolators.cni = true,
             "gpu/cdi" | "gpu/nvidia" => isolators.gpus = true,
-            name => match ON_DEMAND.iter().find(|known| **known == name) {
-                Some(known) => isolators.without_effect.push(known),
+            name => match ON_DEMAND.iter().find(|on_demand| **on_demand == name) {
+                Some(on_demand) => isolators.without_effect.push(on_demand),
                 None => errors.extend(add(&mut isolators.runtime, name).err()),
             },
         }
@@ -109,6 +109,7 @@ fn nothing() -> Isolation {
     }
 }
 
+/// Turns on the runtime settings of one isolator. Fails if the name is unknown or unsupported.
 fn add(isolation: &mut Isolation, name: &str) -> Result<(), String> {
     match name {
         // More than Mesos' `cgroups`, which is cpu and memory only. Huge pages have to be named: nothing limits them

@@ -216,7 +216,7 @@ impl Drop for Running {
     }
 }
 
-/// Mesos: name of a command task's executor.
+/// The name of a command task's executor, as in Mesos: with the task's id and the start of its command line.
 pub(crate) fn executor_name(task: &v1::TaskInfo) -> String {
     let command_line = match &task.command {
         Some(command) if command.shell() => format!("sh -c '{}'", command.value()),

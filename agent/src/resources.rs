@@ -31,16 +31,16 @@ pub(crate) fn complete(configured: &ConfiguredResources, work_dir: &Path) -> Res
     resources
 }
 
-/// As [`complete`], for an agent that continues as `before`. Earlier versions didn't reserve the resources that they
+/// As [`complete`], for an agent with a `previous` registration. Earlier versions didn't reserve the resources that they
 /// detected; these stay unreserved, because tasks use them.
 pub(crate) fn complete_as(
-    before: Option<&v1::AgentInfo>,
+    previous: Option<&v1::AgentInfo>,
     configured: &ConfiguredResources,
     work_dir: &Path,
 ) -> Resources {
     let reserved = complete(configured, work_dir);
     let registered =
-        before.and_then(|before| Resources::from_wire(&before.resources).ok()).unwrap_or_default();
+        previous.and_then(|previous| Resources::from_wire(&previous.resources).ok()).unwrap_or_default();
     if configured.role.is_none() || reserved.contains(&registered) {
         return reserved;
     }
@@ -62,6 +62,7 @@ fn megabytes(total: Option<u64>, reserve: u64, fallback: u64) -> u64 {
     left >> 20
 }
 
+/// Total size in bytes of the filesystem that contains the work directory.
 fn disk(work_dir: &Path) -> Option<u64> {
     let stat = rustix::fs::statvfs(work_dir).ok()?;
     Some(stat.f_blocks.saturating_mul(stat.f_frsize))

@@ -29,7 +29,7 @@ pub(crate) const WITH_OFFSETS: Rotation = {
 /// Looks up a setting by the name of its flag.
 pub(crate) type Setting<'a> = &'a dyn Fn(&str) -> Option<&'a str>;
 
-/// Reads the four settings; missing ones are taken from `default`.
+/// Reads the maximum size and the logrotate options of stdout and stderr; missing ones are taken from `default`.
 pub(crate) fn read(
     default: Rotation,
     setting: Setting<'_>,
@@ -68,6 +68,7 @@ pub(crate) struct InvalidSetting {
     pub(crate) why: String,
 }
 
+/// Overrides one stream's rotation with the two named settings, where they are set.
 fn read_stream(
     mut rotation: RotateBy,
     setting: Setting<'_>,
@@ -78,8 +79,8 @@ fn read_stream(
     if let Some(text) = setting(size_flag) {
         let bytes = parse_bytes(text).filter(|bytes| *bytes >= MIN_BYTES);
         rotation.max_bytes = bytes.ok_or_else(|| {
-            let least = format_bytes(MIN_BYTES);
-            invalid(size_flag, text, format!("expected a size of at least {least}, such as 10MB"))
+            let minimum = format_bytes(MIN_BYTES);
+            invalid(size_flag, text, format!("expected a size of at least {minimum}, such as 10MB"))
         })?;
     }
     let mut ignored = IgnoredOptions::new();
@@ -124,7 +125,7 @@ const WITHOUT_EFFECT: &[&str] = &[
 /// Options that begin a script, which continues until `endscript`.
 const SCRIPTS: &[&str] = &["firstaction", "lastaction", "postrotate", "preremove", "prerotate"];
 
-/// Reads `rotate N` from logrotate's options, and collects unsupported ones.
+/// Returns the N of `rotate N` in logrotate's options, or 0 without it. Adds unsupported options to `ignored`.
 fn parse_options(options: &str, ignored: &mut IgnoredOptions) -> Result<u32, String> {
     let mut keep = 0;
     let mut lines = options.split(['\n', ';']).map(str::trim);
@@ -140,6 +141,7 @@ fn parse_options(options: &str, ignored: &mut IgnoredOptions) -> Result<u32, Str
         } else if !WITHOUT_EFFECT.contains(&option) {
             ignored.insert(option.chars().take(40).collect());
             if SCRIPTS.contains(&option) {
+                // Skip the script's body.
                 let _ = lines.find(|line| *line == "endscript");
             }
         }

@@ -52,13 +52,13 @@ pub(super) fn admit(
     if let Some((parent, restrictions)) = process.parent.zip(confinement.restrictions()) {
         let has_user_namespace = check_parent(view, parent, restrictions)?;
         if !process.is_session && view.nested_count(parent) >= MAX_NESTED {
-            let what = format_args!("The task would have more than {MAX_NESTED} nested containers");
-            restrictions.require(Rule::BeyondQuota, what).map_err(forbidden)?;
+            let violation = format_args!("The task would have more than {MAX_NESTED} nested containers");
+            restrictions.require(Rule::BeyondQuota, violation).map_err(forbidden)?;
         }
         // A default executor has an empty root filesystem only if it runs in a user namespace.
         if joined_default_executor.is_some() && !has_user_namespace {
-            let what = "a session in a default executor would expose the host's files";
-            restrictions.require(Rule::NoImage, what).map_err(forbidden)?;
+            let violation = "a session in a default executor would expose the host's files";
+            restrictions.require(Rule::NoImage, violation).map_err(forbidden)?;
         }
     }
     Ok(confinement)
@@ -110,10 +110,10 @@ fn check_parent(
         verdict = verdict
             .and_then(|()| restrictions.require(Rule::HostUsers, "the container uses the host's user ids"));
     }
-    let why = format!("Container {id} is older than its workload policy; restart its task.");
+    let advice = format!("Container {id} is older than its workload policy; restart its task.");
     verdict
         .map(|()| has_user_namespace)
-        .map_err(|violation| forbidden(format!("{why} Until then {violation}")))
+        .map_err(|violation| forbidden(format!("{advice} Until then {violation}")))
 }
 
 fn forbidden(why: impl ToString) -> ErrorResponse {

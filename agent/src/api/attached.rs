@@ -21,7 +21,7 @@ pub(super) async fn find(api: &Api, path: &str, caller: &Caller) -> Result<Attac
         return Ok(log(api).into_iter().collect());
     }
     let paths = &api.context.paths;
-    let path = |length: usize| format!("/{}", segments[..length].join("/"));
+    let path = |depth: usize| format!("/{}", segments[..depth].join("/"));
     let client_sandboxes = paths.client_sandboxes().to_string_lossy().into_owned();
     let client_segments = files::segments(&client_sandboxes);
     if let Some([name, ..]) = segments.strip_prefix(client_segments.as_slice())
@@ -31,21 +31,22 @@ pub(super) async fn find(api: &Api, path: &str, caller: &Caller) -> Result<Attac
         let sandbox = locate(paths, &SandboxName::of_run(RunId::of_client(container).into()));
         return Ok(AttachedPaths::from([(path(client_segments.len() + 1), sandbox)]));
     }
-    let (length, names) = run_names(&segments, paths).unwrap_or_default();
-    for name in names {
+    // A path that names no run has no candidates, so the result is empty.
+    let (depth, candidates) = run_names(&segments, paths).unwrap_or_default();
+    for name in candidates {
         let run = api.context.reader.find_sandbox(name).await.ok_or_else(containers::agent_ending)?;
         if let Some(run) = run {
             check_sandbox(api, caller, &run.container).await?;
-            let mut attached_paths = AttachedPaths::from([(path(length), paths.sandbox(&run).into())]);
-            if let [TASKS, name, ..] = segments[length..] {
+            let mut attached_paths = AttachedPaths::from([(path(depth), paths.sandbox(&run).into())]);
+            if let [TASKS, name, ..] = segments[depth..] {
                 let container = container_of_task(&*api.view(caller).await?, &run, name);
                 let sandbox = container.map(|container| paths.sandbox_of_group_task(&run, &container));
-                attached_paths.extend(sandbox.map(|sandbox| (path(length + 2), sandbox.into())));
+                attached_paths.extend(sandbox.map(|sandbox| (path(depth + 2), sandbox.into())));
             }
-            if let [CONTAINERS, _, ..] = segments[length..] {
-                let nested = client_within(&*api.view(caller).await?, &run, &segments[length..]);
+            if let [CONTAINERS, _, ..] = segments[depth..] {
+                let nested = client_within(&*api.view(caller).await?, &run, &segments[depth..]);
                 attached_paths.extend(
-                    nested.map(|(extra_length, name)| (path(length + extra_length), locate(paths, &name))),
+                    nested.map(|(extra_depth, name)| (path(depth + extra_depth), locate(paths, &name))),
                 );
             }
             return Ok(attached_paths);
@@ -84,16 +85,17 @@ fn all_executors(view: &View) -> impl Iterator<Item = &Executor> {
 /// that name it, and its sandbox. Earlier releases created such a sandbox outside the parent's sandbox.
 fn client_within(view: &View, run: &RunId, path: &[&str]) -> Option<(usize, SandboxName)> {
     let mut container = run.container.clone();
-    let mut found = None;
+    let mut innermost = None;
+    // Each level of nesting takes two segments, `containers/NAME`. The innermost match wins.
     for (depth, names) in path.chunks(2).enumerate() {
         let [CONTAINERS, name] = names else { break };
         container = view.resolve(&nested_id(&container, name));
         let Some(row) = view.containers.get(&container) else { break };
         if row.is_of_client() {
-            found = view.sandbox_of(&container).map(|sandbox| (2 * depth + 2, sandbox));
+            innermost = view.sandbox_of(&container).map(|sandbox| (2 * depth + 2, sandbox));
         }
     }
-    found
+    innermost
 }
 
 /// The possible names of the run in a path, and the number of segments that name it.
@@ -102,13 +104,13 @@ fn run_names(segments: &[&str], paths: &Paths) -> Option<(usize, Vec<RunName>)> 
         // The ids may be encoded as in the names of directories.
         let ids =
             [Some((framework.to_owned(), executor.to_owned())), decode(framework).zip(decode(executor))];
-        let newest = |(framework, executor): (String, String)| RunName {
+        let latest_run = |(framework, executor): (String, String)| RunName {
             agent: None,
             framework: FrameworkId::new(framework),
             executor: ExecutorId::new(executor),
             container: None,
         };
-        return Some((6, ids.into_iter().flatten().map(newest).collect()));
+        return Some((6, ids.into_iter().flatten().map(latest_run).collect()));
     }
     let sandboxes = paths.sandboxes().to_string_lossy().into_owned();
     let sandboxes = files::segments(&sandboxes);
@@ -137,11 +139,13 @@ pub(super) async fn all(api: &Api, caller: &Caller) -> Result<AttachedPaths, Err
     Ok(attached_paths)
 }
 
+/// The virtual path and the file of the agent's log, if an external log file is configured.
 fn log(api: &Api) -> Option<(String, AttachedPath)> {
     let file = api.about.config.external_log_file.as_ref()?;
     Some(("/slave/log".to_owned(), file.canonicalize().unwrap_or_else(|_| file.clone()).into()))
 }
 
+/// Adds a run's sandbox under its real path, under its `latest` link, and under `/frameworks/…` with plain and encoded ids.
 fn attach(attached_paths: &mut AttachedPaths, run: &RunId, paths: &Paths) {
     let sandbox = paths.sandbox(run);
     let Some(runs) = sandbox.parent() else { return };

@@ -127,7 +127,7 @@ fn command_user(call: &Call, kind: Type) -> Option<&str> {
     command.as_ref()?.user.as_deref().filter(|user| !user.is_empty())
 }
 
-/// What a call does to a container, for the audit log.
+/// The verb phrase that precedes the workload's path in the audit log, such as "attach to".
 fn verb_of(call: &Call, kind: Type) -> &'static str {
     let command = call.launch_nested_container_session.as_ref().and_then(|call| call.command.as_ref());
     match (kind, command.map(|command| command.arguments.as_slice())) {
@@ -155,6 +155,7 @@ pub(super) struct Permit {
 }
 
 impl Permit {
+    /// Checks all needs against the current policy. A denial names the object's path only if the client may view it.
     fn require(&mut self) -> Result<(), Denied> {
         let policy = self.policy.borrow_and_update().clone();
         self.needs.iter().try_for_each(|(action, object)| {
@@ -176,6 +177,7 @@ impl Permit {
                 return denied;
             }
         }
+        // The policy's sender is gone, so nothing can revoke the request anymore.
         std::future::pending().await
     }
 
@@ -287,6 +289,7 @@ impl Api {
     ) -> Result<Permit, ErrorResponse> {
         let view = self.view(caller).await?;
         let owner = view.owner_of(&view.resolve(id), &self.context.policy.now().grants);
+        // A container without an executor is checked as if it ran as root, at the root path.
         let objects = match &owner {
             ContainerOwner::Executor(objects) => objects.as_slice(),
             ContainerOwner::Standalone | ContainerOwner::Unknown => &[Object::user("root", Path::root())],
@@ -324,6 +327,7 @@ impl Api {
         self.permit(caller, vec![(action, Object::cluster())]).map(drop)
     }
 
+    /// Requires each action on its object now, and returns a permit that can watch for their revocation.
     pub(super) fn permit(
         &self,
         caller: &Caller,

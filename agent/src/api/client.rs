@@ -25,7 +25,7 @@ impl ClientView {
         ClientView { view, rights }
     }
 
-    /// The part of the view that the client may see, by one of the view's filters.
+    /// Narrows the view to what the client may see. The view stays as it is if `filter` returns `None`.
     pub(super) fn visible(self, filter: fn(&View, &Rights) -> Option<View>) -> ClientView {
         ClientView { view: filter(&self.view, &self.rights).map_or(self.view, Arc::new), ..self }
     }

@@ -22,6 +22,7 @@ struct Id {
 }
 
 impl Id {
+    /// Joins the ids from the root container down, as in `parent.child`.
     fn flattened(&self) -> ContainerId {
         match &self.parent {
             None => ContainerId::new(self.value.as_str()),
@@ -60,23 +61,23 @@ struct UpdateMemoryLimit {
     memory_limit: Scalar,
 }
 
-/// Handles a body; `None` if it is another call.
+/// Handles READ_LOG or UPDATE_CONTAINER_MEMORY_LIMIT. Returns `None` if the body holds any other call.
 pub(super) async fn handle(
     api: &Api,
-    form: ContentType,
+    content_type: ContentType,
     body: &[u8],
     caller: &Caller,
 ) -> Result<Option<Response<Body>>, ErrorResponse> {
-    if let Some(call) = parse(READ_LOG, form, body)? {
+    if let Some(call) = parse(READ_LOG, content_type, body)? {
         return log(api, call, caller).await.map(Some);
     }
-    match parse(UPDATE_MEMORY_LIMIT, form, body)? {
+    match parse(UPDATE_MEMORY_LIMIT, content_type, body)? {
         Some(call) => raise_memory_limit(api, call, caller).await.map(Some),
         None => Ok(None),
     }
 }
 
-/// Permissions are checked when the paths are looked up, as for `/files/read`.
+/// Handles READ_LOG. Permissions are checked when the paths are looked up, as for `/files/read`.
 async fn log(api: &Api, call: ReadLog, caller: &Caller) -> Result<Response<Body>, ErrorResponse> {
     let pages = ClientPages { api, caller };
     let read = |path: String, offset: u64| read_log(&pages, path, LogRange { offset, length: call.length });

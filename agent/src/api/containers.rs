@@ -87,16 +87,17 @@ pub(super) async fn kill(
     if !(0..=SIGRTMAX).contains(&signal) {
         return Err(signal_error("Invalid argument"));
     }
+    // An exec session gets its signal directly.
     if api.context.sessions.signal(&id, signal) {
         return Ok(empty(StatusCode::OK));
     }
-    let is_of_client = view.containers.get(&id).is_some_and(|container| container.is_of_client());
+    let is_api_launched = view.containers.get(&id).is_some_and(|container| container.is_of_client());
     let grace = match signal {
         SIGKILL => Some(Duration::ZERO),
         // Same as a KILL from its scheduler: SIGKILL follows after the task's own grace period.
-        SIGTERM if !is_of_client => None,
-        other => {
-            let sent = api.context.containers.signal(&id, other).await;
+        SIGTERM if !is_api_launched => None,
+        other_signal => {
+            let sent = api.context.containers.signal(&id, other_signal).await;
             return sent.map(|()| empty(StatusCode::OK)).map_err(|error| signal_error(&error.to_string()));
         }
     };
@@ -120,6 +121,7 @@ pub(super) async fn remove(
     if view.is_live(&id) {
         return internal_error("Nested container has not terminated yet");
     }
+    // A nested id has the form `root.child`.
     if let Some((root, _)) = id.as_str().split_once('.')
         && !view.containers.contains_key(root)
     {

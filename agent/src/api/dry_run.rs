@@ -10,6 +10,7 @@ use wire::media;
 use super::{Api, Body, ErrorResponse, bad_request, blocking, with_type};
 use crate::service::{Confinement, refusals};
 
+/// Responds with a list of refusals for each workload in the body, in the same order. Nothing is started.
 pub(super) async fn check(api: &Api, caller: &Caller, body: &[u8]) -> Result<Response<Body>, ErrorResponse> {
     serving::audit::set_is_change(false);
     let workloads: Vec<Needs> = serde_json::from_slice(body).map_err(bad_request)?;
@@ -17,15 +18,15 @@ pub(super) async fn check(api: &Api, caller: &Caller, body: &[u8]) -> Result<Res
         return Err(bad_request(format!("Expecting up to {MAX_WORKLOADS} workloads")));
     }
     // A client that may deploy at a path learns the same by trying.
-    let object = |needs: &Needs| (Action::EditApp, Object::named(&needs.path, Path::of(&needs.path)));
-    api.permit(caller, workloads.iter().map(object).collect())?;
+    let permission = |needs: &Needs| (Action::EditApp, Object::named(&needs.path, Path::of(&needs.path)));
+    api.permit(caller, workloads.iter().map(permission).collect())?;
     let policy = api.context.policy.now();
     let config = api.config.clone();
-    let check = move |needs: &Needs| {
+    let refusals_for = move |needs: &Needs| {
         let paths = [Path::of(&needs.path)];
         refusals(&config, &Confinement::new(policy.grants.clone(), policy.acls.clone(), &paths, None), needs)
     };
     let refusals_per_workload: Vec<Vec<Refusal>> =
-        blocking(move || workloads.iter().map(check).collect()).await?;
+        blocking(move || workloads.iter().map(refusals_for).collect()).await?;
     Ok(with_type(StatusCode::OK, media::JSON, json!(refusals_per_workload).to_string().into()))
 }

@@ -70,6 +70,7 @@ pub(super) async fn handle(
     let executor = ExecutorId::from(&call.executor_id);
     let call = parse(call, &framework, &executor)
         .map_err(|why| bad_request(format!("Failed to validate Executor::Call: {why}")))?;
+    // An unknown call goes to the event loop without an event, so that its sender is checked before the 501.
     let (event, stream) = match call {
         ParsedCall::Heartbeat => return Ok(empty(StatusCode::ACCEPTED)),
         ParsedCall::Unknown => (None, None),

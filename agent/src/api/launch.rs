@@ -31,6 +31,7 @@ pub(super) async fn launch(
     let id = id_of(&call.container_id);
     let view = api.view(&caller).await?;
     let container = view.resolve(&id);
+    // A nested id has the form `parent.child`.
     let parent = container.as_str().rsplit_once('.').map(|(parent, _)| ContainerId::new(parent));
     if parent.is_none() && call.container_id.parent.is_some() {
         // The id names a task of a group. If that task has just exited, a launch would create a standalone container.
@@ -58,6 +59,7 @@ pub(super) async fn launch(
     }
 }
 
+/// Describes the container of a call as a task, with the last part of the container's id as name and task id.
 fn describe(call: &LaunchContainer) -> v1::TaskInfo {
     let id = &call.container_id.value;
     v1::TaskInfo {

@@ -20,12 +20,12 @@ pub(super) async fn handle(
     query: &Query,
     caller: &Caller,
 ) -> Result<Response<Body>, ErrorResponse> {
-    let requested = Instant::now();
+    let requested_at = Instant::now();
     let search = LogSearch::parse(query).map_err(|why| FilesError::Bad(why.to_string()))?;
     let Some(path) = query.get("path").filter(|path| !path.is_empty()) else {
         return Err(FilesError::Bad("Expecting 'path=value' in query.\n".to_owned()).into());
     };
-    // The console follows logs with small searches, which are as free as reads.
+    // The console follows logs with small searches, which, like reads, are neither rate-limited nor queued.
     let is_large = search.bytes > SMALL_SCAN;
     if is_large {
         api.admit_restricted(caller)?;
@@ -35,7 +35,7 @@ pub(super) async fn handle(
     let json = blocking(move || {
         // The search goes on if the client disconnects, so its thread holds the permit.
         let _permit = permit;
-        file.search(&search, requested).map(|matches| json!(matches).to_string())
+        file.search(&search, requested_at).map(|matches| json!(matches).to_string())
     });
     Ok(jsonp::response(None, json.await??.into_bytes()))
 }

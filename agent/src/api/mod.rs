@@ -173,14 +173,14 @@ impl Api {
             return serving::responses::with_cors(empty(StatusCode::OK), cors);
         }
         let accepts_gzip = serving::gzip::is_accepted(request.headers());
-        let found = serving::routes::find(ROUTES, PROCESS, request.uri().path());
-        let route = found.as_ref().ok().map(|found| found.route);
+        let route_match = serving::routes::find(ROUTES, PROCESS, request.uri().path());
+        let route = route_match.as_ref().ok().map(|route_match| route_match.route);
         // Requests through the master carry no credentials: the master watches those for revocation itself.
         let revocation = serving::Revocation::of_credentials(self.guard.authenticator(), request.headers());
         let respond = |request: Request<RequestBody>| async {
             audit::set_is_change(route.is_some_and(|route| route.may_change(request.uri())));
             let response = match self.admit(&request, route, client, &connection) {
-                Ok(caller) => self.respond(found, request, caller, &connection).await,
+                Ok(caller) => self.respond(route_match, request, caller, &connection).await,
                 Err(error) => Err(error),
             };
             response.unwrap_or_else(Into::into)
@@ -190,25 +190,27 @@ impl Api {
         serving::responses::with_cors(finish(response, accepts_gzip, &self.budget, &connection).await, cors)
     }
 
+    /// Applies the rate limit of restricted users and the route's permission check, and dispatches to the route's handler.
     async fn respond(
         &self,
-        found: Result<Found<Route>, NoRoute>,
+        route_match: Result<Found<Route>, NoRoute>,
         request: Request<RequestBody>,
         caller: Caller,
         connection: &ConnectionHandle,
     ) -> Result<Response<Body>, ErrorResponse> {
         let query = Query::parse(request.uri().query().unwrap_or_default());
-        let found = found?;
+        let route_match = route_match?;
         // Following the logs of many tasks takes many reads. Operator calls and searches are counted when their
         // type or size is known.
-        let is_read = matches!(found.route, Route::Process(process_api::ProcessPage::Read) | Route::Search);
+        let is_read =
+            matches!(route_match.route, Route::Process(process_api::ProcessPage::Read) | Route::Search);
         let is_exempt =
-            matches!(found.route, Route::Operator | Route::Executor | Route::Health | Route::Images);
+            matches!(route_match.route, Route::Operator | Route::Executor | Route::Health | Route::Images);
         if !is_read && !is_exempt {
             self.admit_restricted(&caller)?;
         }
-        self.check_route(found.route, request.uri(), &caller)?;
-        match found.route {
+        self.check_route(route_match.route, request.uri(), &caller)?;
+        match route_match.route {
             Route::Operator => operator::handle(self, request, &query, caller, connection).await,
             Route::Executor => executor::handle(self, request, connection).await,
             Route::Audit => {
@@ -216,7 +218,7 @@ impl Api {
                 Box::pin(self.audit.page(&query, &policy.rights(caller.subject()), policy.grants)).await
             }
             Route::Health => Ok(empty(StatusCode::OK)),
-            Route::Images => images::handle(self, request.into_parts().0, &found.rest, &query).await,
+            Route::Images => images::handle(self, request.into_parts().0, &route_match.rest, &query).await,
             Route::Process(page) => {
                 let pages = ClientPages { api: self, caller: &caller };
                 process_api::page(&pages, page, query, connection.clone()).await
@@ -260,7 +262,7 @@ impl Api {
                 }
                 volumes::change(self, &query, &caller).await
             }
-            Route::Prometheus if found.rest.is_empty() => self.prometheus(&caller).await,
+            Route::Prometheus if route_match.rest.is_empty() => self.prometheus(&caller).await,
             Route::Prometheus | Route::Absent => Err(NoRoute::Unknown.into()),
         }
     }
@@ -274,6 +276,7 @@ impl Api {
         client: Option<ClientRights>,
         connection: &ConnectionHandle,
     ) -> Result<Caller, ErrorResponse> {
+        // Whether a path that a firewall rule lists disables this request's route.
         let disables_route = |listed: &str| {
             let listed = serving::routes::find(ROUTES, PROCESS, listed);
             listed.is_ok_and(|listed| route.is_some_and(|route| route.is_disabled_with(listed.route)))
@@ -341,7 +344,7 @@ impl Api {
                 self.statistics_rate.acquire().await;
                 usage::statistics(self, caller).await?
             }
-            // Shows only pulls: other steps have deadlines of seconds.
+            // The page shows only image pulls: other launch steps have deadlines of seconds.
             Page::Containerizer => {
                 let pulls = self.context.images.pulls();
                 json!({ "pending": pulls.iter().map(pending).collect::<Vec<_>>() }).to_string().into_bytes()
@@ -367,7 +370,7 @@ impl Api {
         Ok(with_type(StatusCode::OK, PROMETHEUS, text.into()))
     }
 
-    /// The whole present state, for an answer to this client. Lists are made from [`ClientView::visible`].
+    /// The current state, unfiltered, with the client's rights. Filter it with [`ClientView::visible`] before listing it.
     async fn view(&self, caller: &Caller) -> Result<ClientView, ErrorResponse> {
         self.need_recovered()?;
         let view = self.context.reader.view().await.ok_or_else(containers::agent_ending)?;

@@ -73,6 +73,7 @@ pub(super) async fn check_ports(api: &Api, query: &Query) -> Result<Response<Bod
     };
     let mut report = report
         .ok_or_else(|| ErrorResponse::new(StatusCode::NOT_FOUND, "The master has no published ports"))?;
+    // The report also tells the client what this agent supports. This version always keeps the files of data directories.
     report.keeps_files = true;
     report.platform = images::host_platform();
     Ok(with_type(StatusCode::OK, media::JSON, serde_json::json!(report).to_string().into_bytes().into()))
@@ -92,7 +93,7 @@ pub(super) fn find_target(api: &Api, view: &View, id: &str) -> Result<(Container
     if !view.is_live(&container) {
         return Err(containers::unknown(&container));
     }
-    let pid = view.containers.get(&container).and_then(|found| found.pid);
+    let pid = view.containers.get(&container).and_then(|row| row.pid);
     let target = Target {
         owner: network_owner(view, &container),
         pid: pid.ok_or_else(|| not_running(&container))?,
@@ -110,7 +111,7 @@ pub(super) fn not_running(container: &ContainerId) -> ErrorResponse {
 /// The container whose network a container uses: the outermost one around it, or itself.
 fn network_owner(view: &View, container: &ContainerId) -> ContainerId {
     let mut owner = container;
-    while let Some(parent) = view.containers.get(owner).and_then(|found| found.parent.as_ref()) {
+    while let Some(parent) = view.containers.get(owner).and_then(|row| row.parent.as_ref()) {
         owner = parent;
     }
     owner.clone()
@@ -132,13 +133,14 @@ async fn read_file(
         let Joined { ends, process: _process, .. } =
             containerizer.join(container, request).await.map_err(|error| error.to_string())?;
         let mut ends = ends.into_iter();
+        // Without a terminal, the ends are stdin, stdout and stderr, in this order.
         let output = ends.nth(1).ok_or("it can't be joined without a terminal")?;
-        let read = blocking(move || {
+        let receiving = blocking(move || {
             let mut text = Vec::new();
             copy::receive_content(&mut File::from(output).take(MAX_FILE_SIZE), &mut text).map(|()| text)
         });
         let text =
-            read.await.map_err(|_| "the agent is shutting down")?.map_err(|error| error.to_string())?;
+            receiving.await.map_err(|_| "the agent is shutting down")?.map_err(|error| error.to_string())?;
         Ok::<String, String>(String::from_utf8_lossy(&text).into_owned())
     };
     timeout(READ_TIMEOUT, reading).await.unwrap_or_else(|_| Err("the container is not responding".to_owned()))

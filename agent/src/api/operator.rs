@@ -34,18 +34,25 @@ pub(super) async fn handle(
     let headers = request.headers().clone();
     let format = media::agent_content_type(&headers)?;
     let accepted = media::agent_accept(&headers, true)?;
-    let form = match format {
-        BodyFormat::Message(form) => form,
-        BodyFormat::Records(form) => {
-            return Box::pin(process_io::attach_input(api, &caller, accepted, form, request.into_body()))
-                .await;
+    // Only ATTACH_CONTAINER_INPUT may stream its request.
+    let content_type = match format {
+        BodyFormat::Message(content_type) => content_type,
+        BodyFormat::Records(content_type) => {
+            return Box::pin(process_io::attach_input(
+                api,
+                &caller,
+                accepted,
+                content_type,
+                request.into_body(),
+            ))
+            .await;
         }
     };
     let body = api.bodies.read(request).await?;
-    if let Some(response) = Box::pin(clusterd::handle(api, form, &body, &caller)).await? {
+    if let Some(response) = Box::pin(clusterd::handle(api, content_type, &body, &caller)).await? {
         return Ok(response);
     }
-    let call: Call = media::decode_body(form, &body).map_err(bad_request)?;
+    let call: Call = media::decode_body(content_type, &body).map_err(bad_request)?;
     if call.r#type() == Type::AttachContainerInput {
         let why = "Expecting 'Content-Type' to be application/recordio for ATTACH_CONTAINER_INPUT call";
         return Err(ErrorResponse::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, why));
@@ -118,9 +125,9 @@ async fn respond(
         }
         Type::PruneImages => prune_images(api, call.prune_images).await,
         Type::GetContainers => {
-            let wanted = call.get_containers.unwrap_or_default();
+            let options = call.get_containers.unwrap_or_default();
             let mut message = empty_response(kind);
-            message.get_containers = Some(usage::get_containers(api, wanted, &caller).await?);
+            message.get_containers = Some(usage::get_containers(api, options, &caller).await?);
             Ok(encoded(media, &message))
         }
         kind => {
@@ -144,6 +151,7 @@ async fn target(api: &Api, call: &Call, caller: &Caller) -> Result<ContainerId, 
     containers::find(api, caller, &id).await
 }
 
+/// Whether a call changes something, and is therefore logged with its caller.
 fn is_change(kind: Type) -> bool {
     matches!(
         kind,
@@ -164,15 +172,15 @@ fn launch_of(call: Box<Call>, kind: Type) -> Option<call::LaunchContainer> {
     if kind == Type::LaunchContainer {
         return call.launch_container;
     }
-    call.launch_nested_container.map(|older| call::LaunchContainer {
-        container_id: older.container_id,
-        command: older.command,
-        container: older.container,
+    call.launch_nested_container.map(|nested| call::LaunchContainer {
+        container_id: nested.container_id,
+        command: nested.command,
+        container: nested.container,
         ..Default::default()
     })
 }
 
-/// An empty response to a call. Mesos: both types have the same name.
+/// A response with only its type set. Mesos: a response's type has the same name as its call's.
 fn empty_response(kind: Type) -> Message {
     let mut message = Message::default();
     message.set_type(response::Type::from_str_name(kind.as_str_name()).unwrap_or_default());

@@ -36,7 +36,7 @@ pub(super) fn json(measured: &Statistics) -> Option<Value> {
     (!by_resource.is_empty()).then_some(Value::Object(by_resource))
 }
 
-/// Shares of time in percent, as in the kernel's files, and times in seconds, as in Mesos' statistics.
+/// One PSI line as JSON: averages in percent, as in the kernel's files, and the total in seconds, as in Mesos.
 fn line(line: PressureLine) -> Value {
     let percent = |hundredths: u32| f64::from(hundredths) / 100.0;
     json!({
@@ -54,6 +54,7 @@ fn seconds(line: PressureLine) -> f64 {
 
 /// Adds a container's pressure to the metrics for Prometheus.
 pub(super) fn add(metrics: &mut Snapshot, labels: Labels<'_>, measured: &Statistics) {
+    // Each label is a pair of name and value.
     let [container, executor, framework] = labels;
     for (name, pressure) in reported(measured) {
         let full = pressure.full.map(|line| ("full", line));

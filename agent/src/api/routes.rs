@@ -61,7 +61,7 @@ pub(super) enum Page {
 }
 
 impl Route {
-    /// Whether a request may change something for a person or program. Executors only report about their own tasks.
+    /// Whether the audit log treats a request as a change by default. Executors only report about their own tasks.
     pub(super) fn may_change(self, uri: &http::Uri) -> bool {
         match self {
             Route::Operator

@@ -40,14 +40,15 @@ pub(super) fn fill_in(message: &mut Message, kind: Type, view: &ClientView) -> R
         Type::GetResourceProviders => {
             message.get_resource_providers = Some(response::GetResourceProviders::default());
         }
-        other => {
-            let what = format!("{} is not implemented", other.as_str_name());
-            return Err(ErrorResponse::new(StatusCode::NOT_IMPLEMENTED, &what));
+        unsupported => {
+            let why = format!("{} is not implemented", unsupported.as_str_name());
+            return Err(ErrorResponse::new(StatusCode::NOT_IMPLEMENTED, &why));
         }
     }
     Ok(())
 }
 
+/// Sorts the tasks into the lists of GET_TASKS. A launching task counts as queued until its first status update.
 fn tasks(view: &View) -> response::GetTasks {
     let mut lists = response::GetTasks::default();
     for task in view.tasks() {

@@ -12,7 +12,7 @@ use super::client::ClientView;
 use crate::logic::{Executor, Framework, Stage, Task, View};
 use crate::service::Paths;
 
-/// Builds the page.
+/// Encodes `/state` as JSON. `master` is the hostname of the leading master, if known.
 pub(super) fn json(about: &ServerInfo, view: &ClientView, paths: &Paths, master: Option<&str>) -> Vec<u8> {
     let settings = &view.settings;
     object(|o| {
@@ -67,7 +67,7 @@ fn framework(o: &mut Object<'_>, framework: &Framework, view: &View, paths: &Pat
     o.objects("completed_executors", &framework.completed, write);
 }
 
-/// Mesos: a command task runs in an executor that has the task's id.
+/// Writes an executor with its tasks. Mesos: a command task runs in an executor that has the task's id.
 fn executor(o: &mut Object<'_>, executor: &Executor, view: &View, paths: &Paths) {
     let run = &executor.run;
     let resources = view.resources_of(executor);
@@ -91,7 +91,7 @@ fn executor(o: &mut Object<'_>, executor: &Executor, view: &View, paths: &Paths)
     o.objects("completed_tasks", executor.completed.iter().chain(ended), |o, task| started(o, task));
 }
 
-/// Mesos: a command task that waits names no executor.
+/// Writes a queued task. `executor` is none for a command task, as in Mesos.
 fn queued(o: &mut Object<'_>, task: &Task, executor: Option<&str>) {
     let info = &task.info;
     o.text("id", task.run.task.as_str());
@@ -106,6 +106,7 @@ fn queued(o: &mut Object<'_>, task: &Task, executor: Option<&str>) {
     o.message_if("discovery", info.discovery.as_ref());
 }
 
+/// Writes a launched or completed task, with its status history.
 fn started(o: &mut Object<'_>, task: &Task) {
     let run = &task.run;
     let ids = (&run.task, &run.framework, &run.agent);

@@ -44,6 +44,7 @@ pub(super) async fn handle(
     let field = |name: &str| required(query.get(name), name).map(str::to_owned);
     let volume = VolumeRef { role: field("role")?, name: field("volume")? };
     api.permit(caller, vec![(Action::CreateVolume, Object::role(&volume.role))])?;
+    // Chunks of an authorized transfer are not audited one by one.
     serving::audit::set_is_change(false);
     let offset = field("offset")?.parse::<u64>().map_err(bad_request)?;
     let job = transfers.find(&volume, &field("run")?).map_err(refusal)?;

@@ -14,6 +14,7 @@ use crate::service::named_volumes::NamedVolumes;
 use crate::service::orphans::{self, Orphan};
 use crate::service::trash::{Assignment, Trash, TrashEntry};
 
+/// The trash entries of roles that the caller may view. Those of deleted teams need the right to edit the whole cluster.
 async fn visible_entries(api: &Api, caller: &Caller) -> Result<Vec<TrashEntry>, ErrorResponse> {
     let trash = Trash::new(&api.context.paths);
     let mut entries = blocking(move || trash.list()).await?;
@@ -101,6 +102,7 @@ pub(super) async fn change(
         }
         _ => return Err(bad_request("'action' must be purge or restore")),
     };
+    // `false` means that the entry has left the trash in the meantime.
     match outcome {
         Ok(true) => Ok(empty(StatusCode::OK)),
         Ok(false) => Err(missing()),

@@ -16,6 +16,7 @@ pub(super) fn validate(call: &Call) -> Result<Type, ErrorResponse> {
     check(call).map_err(|why| bad_request(format!("Failed to validate agent::Call: {why}")))
 }
 
+/// Returns the type of a valid call, or else its first problem.
 fn check(call: &Call) -> Result<Type, String> {
     // An unknown number counts as a missing type.
     let kind = call.r#type.and_then(|kind| Type::try_from(kind).ok());
@@ -86,6 +87,7 @@ pub(super) fn container_of(call: &Call, kind: Type) -> Option<&v1::ContainerId> 
     }
 }
 
+/// Checks a container id and the ids of all its ancestors.
 fn check_id(id: &v1::ContainerId) -> Result<(), String> {
     let value = &id.value;
     model::ids::check(value).map_err(|error| error.to_string())?;
@@ -110,6 +112,7 @@ fn check_container(call: &Call, kind: Type, id: &v1::ContainerId) -> Result<(), 
         Type::LaunchContainer => call.launch_container.as_ref().map(|launch| &launch.container),
         _ => None,
     };
+    // Only launches have more to check. Their `ContainerInfo` is optional, so `container` stays an `Option`.
     let Some(container) = container.map(Option::as_ref) else { return Ok(()) };
     let name = kind.as_str_name().to_ascii_lowercase();
     if container
@@ -146,6 +149,7 @@ fn check_container(call: &Call, kind: Type, id: &v1::ContainerId) -> Result<(), 
     Err(format!("'{name}' is invalid: {why}"))
 }
 
+/// Checks that a launch's resources are valid. A standalone container may use only plain, unreserved ones.
 fn check_resources(launch: &LaunchContainer) -> Result<(), String> {
     let resources =
         Resources::from_wire(&launch.resources).map_err(|why| format!("Invalid resources: {why}"))?;

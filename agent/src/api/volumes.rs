@@ -36,6 +36,7 @@ pub(super) fn refusal(error: &NamedVolumeError) -> ErrorResponse {
     ErrorResponse::new(status, &model::error_chain(error))
 }
 
+/// Lists the non-provisional volumes of roles that the caller may view, each with the number of containers that use it.
 pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, ErrorResponse> {
     NamedVolumes::request_scan();
     let store = NamedVolumes::new(&api.context.paths);
@@ -54,7 +55,7 @@ pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, E
 }
 
 /// `action=compare&volume=PATH` with a [`Listing`]. The response reveals volume data, so viewers are refused.
-/// `action=overwrite` also decides the conflicts for the project. `action=list` and `inspect` return the copied files.
+/// `action=overwrite` resolves conflicts in the project's favour. `action=list` and `inspect` return the copied files.
 pub(super) async fn compare(
     api: &Api,
     query: &Query,
@@ -74,17 +75,18 @@ pub(super) async fn compare(
         serving::audit::set_summary(format!("compare a project with the volume {path}"));
     }
     api.permit(caller, vec![(Action::CreateVolume, Object::role(path.role()))])?;
-    let wanted: Listing = serde_json::from_slice(body).map_err(bad_request)?;
+    let listing: Listing = serde_json::from_slice(body).map_err(bad_request)?;
     let store = NamedVolumes::new(&api.context.paths);
     if let Some(action @ ("list" | "inspect")) = query.get("action") {
         let inspects = action == "inspect";
-        let copied = blocking(move || store.list_copied(&path, &wanted.directory, inspects))
+        let copied = blocking(move || store.list_copied(&path, &listing.directory, inspects))
             .await?
             .map_err(|error| refusal(&error))?;
         return Ok(with_type(StatusCode::OK, media::JSON, json!(copied).to_string().into()));
     }
     let find = if overwrites { NamedVolumes::allow_overwrite } else { NamedVolumes::find_conflicts };
-    let conflicts = blocking(move || find(&store, &path, &wanted)).await?.map_err(|error| refusal(&error))?;
+    let conflicts =
+        blocking(move || find(&store, &path, &listing)).await?.map_err(|error| refusal(&error))?;
     Ok(with_type(StatusCode::OK, media::JSON, json!(conflicts).to_string().into()))
 }
 
@@ -99,16 +101,17 @@ pub(super) async fn locate(
     serving::audit::set_summary(format!("look for the host paths of the stack /{stack}"));
     let object = Object::role(stack);
     let policy = api.context.policy.now();
-    let dirs = host_paths::allowed(&api.config, policy.grants.restrictions_at(&object.path));
+    let allowed_dirs = host_paths::allowed(&api.config, policy.grants.restrictions_at(&object.path));
     api.permit(caller, vec![(Action::CreateVolume, object)])?;
     let paths: Vec<String> = serde_json::from_slice(body).map_err(bad_request)?;
     if paths.len() > MAX_LOCATED_PATHS {
         return Err(bad_request(format!("Expecting up to {MAX_LOCATED_PATHS} paths")));
     }
-    let describe = move |path: String| Some((path.clone(), host_paths::describe(path.as_ref(), &dirs)?));
-    let found: BTreeMap<String, HostPath> =
+    let describe =
+        move |path: String| Some((path.clone(), host_paths::describe(path.as_ref(), &allowed_dirs)?));
+    let host_paths_by_name: BTreeMap<String, HostPath> =
         blocking(move || paths.into_iter().filter_map(describe).collect()).await?;
-    Ok(with_type(StatusCode::OK, media::JSON, json!(found).to_string().into()))
+    Ok(with_type(StatusCode::OK, media::JSON, json!(host_paths_by_name).to_string().into()))
 }
 
 /// `action=create&volume=PATH`, or `action=delete&volume=PATH`, which moves the volume to the trash. If the disk
@@ -132,7 +135,7 @@ pub(super) async fn change(
         }
         "delete" => {
             let team = api.context.policy.now().grants.team_id(&object.path).cloned();
-            // The ACL file names the creator here, which a named volume doesn't record.
+            // For this action the ACL file matches on the volume's creator, which a named volume doesn't record.
             api.permit(caller, vec![(Action::DestroyVolume, Object { name: None, ..object })])?;
             let may_erase = query.get("erase") != Some("false");
             let deadline = Instant::now() + RELEASE_TIMEOUT;

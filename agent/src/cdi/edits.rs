@@ -71,12 +71,15 @@ impl Edits {
             return Err(io::Error::other("not a device node"));
         }
         // Every user gets the owner's permissions: /dev is the container's own, so no groups or id maps are needed.
+        // Multiplying by 0o111 copies the owner's read and write bits to group and others.
         let mode = (metadata.mode() & FILE_TYPE_BITS) | (((metadata.mode() >> 6) & 0o6) * 0o111);
         let node = Device { path: container.to_owned(), mode, number: metadata.rdev(), access };
         push_new(&mut self.devices.nodes, node, |node| &node.path);
         Ok(())
     }
 
+    /// Adds one set of edits: nodes, bind mounts, variables, and the built-in equivalents of its hooks.
+    /// Fails if a host path that the spec names is missing or unusable.
     fn add(&mut self, spec: &Spec, edits: &ContainerEdits) -> Result<(), DeviceError> {
         let stale = |path: &Path, error: io::Error| DeviceError::Stale {
             spec: spec.file.clone(),
@@ -126,6 +129,7 @@ fn is_device(metadata: &Metadata) -> bool {
     metadata.file_type().is_char_device() || metadata.file_type().is_block_device()
 }
 
+/// Describes a path that failed with this error, to complete "the path is …".
 fn state(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => "missing".to_owned(),
@@ -133,8 +137,9 @@ fn state(error: &io::Error) -> String {
     }
 }
 
-fn push_new<T>(list: &mut Vec<T>, item: T, path: fn(&T) -> &PathBuf) {
-    if list.iter().all(|other| path(other) != path(&item)) {
+/// Appends an item, unless the list already has one with the same path.
+fn push_new<T>(list: &mut Vec<T>, item: T, path_of: fn(&T) -> &PathBuf) {
+    if list.iter().all(|existing| path_of(existing) != path_of(&item)) {
         list.push(item);
     }
 }

@@ -49,13 +49,14 @@ pub(crate) struct Gpu<'a> {
 }
 
 impl CdiDevice<'_> {
+    /// The qualified name, `vendor/class=device`.
     fn name(&self) -> String {
         format!("{}={}", self.spec.kind, self.device.name)
     }
 }
 
 impl Gpu<'_> {
-    /// Whether this is one of its names, with or without the kind.
+    /// Whether `name` is one of the GPU's names, with or without the `vendor/class=` prefix.
     pub(crate) fn has_name(&self, name: &str) -> bool {
         self.names.iter().any(|qualified| {
             qualified == name || qualified.split_once('=').is_some_and(|(_, unqualified)| unqualified == name)
@@ -77,7 +78,7 @@ impl Registry {
                 }
             };
             files.retain(|file| {
-                file.extension().is_some_and(|end| end == "json" || end == "yaml") && file.is_file()
+                file.extension().is_some_and(|suffix| suffix == "json" || suffix == "yaml") && file.is_file()
             });
             files.sort();
             for file in files {
@@ -101,7 +102,7 @@ impl Registry {
         format!("--cdi_spec_dirs={}{}", dirs.join(","), problems.concat())
     }
 
-    /// All devices, each name once.
+    /// All devices. If several specs define a name, only the one with the highest precedence counts.
     fn devices(&self) -> impl Iterator<Item = CdiDevice<'_>> {
         let mut seen = BTreeSet::new();
         let devices = self
@@ -117,7 +118,7 @@ impl Registry {
         found.ok_or_else(|| DeviceError::Unknown { name: name.to_owned(), searched: self.searched() })
     }
 
-    /// The GPUs that have one of the `chosen` names, or all.
+    /// The GPUs that have one of the `chosen` names, or all. Devices with the same nodes are merged into one GPU.
     pub(crate) fn gpus(&self, chosen: Option<&[String]>) -> Vec<Gpu<'_>> {
         let mut gpus: Vec<Gpu<'_>> = Vec::new();
         for device in

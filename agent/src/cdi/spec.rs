@@ -83,6 +83,7 @@ impl Spec {
         if File::open(file)?.take(MAX_BYTES + 1).read_to_string(&mut text)? as u64 > MAX_BYTES {
             return Err(io::Error::other(format!("it is larger than {} MB", MAX_BYTES >> 20)));
         }
+        // Skip a byte order mark.
         let text = text.trim_start_matches('\u{feff}');
         let spec: Spec = if file.extension().is_some_and(|extension| extension == "json") {
             serde_json::from_str(text)?
@@ -123,6 +124,7 @@ impl Mount {
 }
 
 impl Hook {
+    /// Recognises NVIDIA's hooks by program and subcommand. Any other hook is skipped.
     pub(super) fn action(&self) -> HookAction<'_> {
         let name = match (self.path.rsplit('/').next(), &self.args[..]) {
             (Some("nvidia-cdi-hook"), [_, name, ..]) => name,
@@ -138,11 +140,15 @@ impl Hook {
         }
     }
 
-    /// The values of a repeatable option.
+    /// The values of a repeatable option, given as `--option VALUE` or `--option=VALUE`.
     fn values(&self, option: &str) -> Vec<&str> {
         let pairs = self.args.iter().zip(self.args.iter().skip(1));
-        let values = pairs.filter_map(|(before, word)| {
-            if before == option { Some(word.as_str()) } else { word.strip_prefix(option)?.strip_prefix('=') }
+        let values = pairs.filter_map(|(previous, word)| {
+            if previous == option {
+                Some(word.as_str())
+            } else {
+                word.strip_prefix(option)?.strip_prefix('=')
+            }
         });
         values.collect()
     }

@@ -10,6 +10,7 @@ use runtime::{Controller, HugetlbLimit, IdRange, IoMax, Limits};
 use crate::Flags;
 use crate::isolation::Isolators;
 
+/// Limits with nothing set, not even the default limit of processes.
 fn no_limits() -> Limits {
     Limits { pids_max: None, ..Limits::default() }
 }
@@ -25,6 +26,7 @@ pub(crate) struct FlagLimits {
 }
 
 impl FlagLimits {
+    /// Returns `None` if the flag was not given.
     fn new<T>(flag: &Setting<T>, limits: Limits, remedy: &'static str) -> Option<FlagLimits> {
         Some(FlagLimits { flag: flag.name(), value: flag.given()?.to_owned(), limits, remedy })
     }
@@ -102,6 +104,7 @@ pub(super) fn overhead(flags: &Flags) -> Result<Overhead, BadFlag> {
     }
 }
 
+/// Reads the limits for every container, and checks that they are valid and that `--isolation` has their controllers.
 pub(super) fn limits(flags: &Flags, isolators: &Isolators) -> Result<Limits, BadFlag> {
     let limits = Limits {
         cpuset_cpus: flags.container_cpuset_cpus.get()?,
@@ -123,6 +126,7 @@ pub(super) fn limits(flags: &Flags, isolators: &Isolators) -> Result<Limits, Bad
     Ok(limits)
 }
 
+/// Parses a flag whose value is a list. The list is empty if the flag is not set.
 fn read<T>(
     flag: &Setting<Option<String>>,
     separator: char,
@@ -133,6 +137,7 @@ fn read<T>(
     Ok(values.unwrap_or_default())
 }
 
+/// Parses the limits of one disk, such as `/dev/sda rbps=10MB wiops=100`.
 fn io_max(text: &str) -> Result<IoMax, String> {
     let mut words = text.split_whitespace();
     let (major, minor) = device(words.next().unwrap_or_default())?;
@@ -172,10 +177,12 @@ fn device(text: &str) -> Result<(u32, u32), String> {
     }
 }
 
+/// Parses `PAGE_SIZE=LIMIT`, such as `2MB=64MB`.
 fn hugetlb(text: &str) -> Result<HugetlbLimit, String> {
-    let sizes =
-        text.split_once('=').and_then(|(page, limit)| Some((parse_bytes(page)?, parse_bytes(limit)?)));
-    let usable = sizes.filter(|(page, _)| page.is_power_of_two() && *page >= 1 << 10);
+    let sizes = text
+        .split_once('=')
+        .and_then(|(page_size, limit)| Some((parse_bytes(page_size)?, parse_bytes(limit)?)));
+    let usable = sizes.filter(|(page_size, _)| page_size.is_power_of_two() && *page_size >= 1 << 10);
     let (page_bytes, limit_bytes) =
         usable.ok_or_else(|| format!("expected sizes such as 2MB=64MB, not '{text}'"))?;
     Ok(HugetlbLimit { page_bytes, limit_bytes })

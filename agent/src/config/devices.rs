@@ -20,6 +20,7 @@ pub struct Devices {
 }
 
 impl Devices {
+    /// Whether a device has an allowed CDI name or path, or lies below an allowed directory.
     pub(crate) fn allows(&self, device: &DeviceOption) -> bool {
         self.allowed.iter().any(|allowed| Path::new(device.source()).starts_with(allowed))
     }
@@ -35,6 +36,7 @@ pub(super) fn devices(flags: &Flags, offers_gpus: bool) -> Result<Devices, BadFl
         return Err(flags.nvidia_gpu_devices.invalid("it needs gpu/cdi in --isolation"));
     }
     let allowed = list(flags.task_devices.text().unwrap_or_default());
+    // Each entry must be a bare source, without a container path or permissions.
     if !allowed.iter().all(|text| DeviceOption::parse(text).is_some_and(|device| device.source() == text)) {
         let why = "expected devices such as /dev/fuse or vendor.com/fpga=0, separated by commas";
         return Err(flags.task_devices.invalid(why));

@@ -24,7 +24,7 @@ pub(super) fn host_volumes(flags: &Flags) -> Result<HostVolumes, BadFlag> {
     Ok(HostVolumes { dirs, created_in })
 }
 
-/// Reads a list of absolute paths.
+/// Reads a list of absolute paths without `..`, and normalises them. Returns `None` if the flag is not set.
 pub(super) fn dirs(flag: &Setting<Option<String>>, separator: char) -> Result<Option<Vec<PathBuf>>, BadFlag> {
     let Some(text) = flag.text() else { return Ok(None) };
     let dirs = text.split(separator).map(str::trim).filter(|dir| !dir.is_empty()).map(|dir| {

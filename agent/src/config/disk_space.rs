@@ -20,9 +20,10 @@ pub struct Logger {
     pub prefix: String,
 }
 
+/// Reads `--container_logger` and the flags of rotation. The logger `sandbox` doesn't rotate.
 pub(super) fn logger(flags: &Flags) -> Result<Logger, BadFlag> {
     let logger = flags.container_logger.text();
-    let default = match logger {
+    let default_rotation = match logger {
         "sandbox" => None,
         "rotate" => Some(rotation::WITH_OFFSETS),
         _ if LOGROTATE_NAMES.contains(&logger) => Some(rotation::DEFAULT),
@@ -40,7 +41,7 @@ pub(super) fn logger(flags: &Flags) -> Result<Logger, BadFlag> {
     ];
     let setting = |name: &str| flag_values.iter().find(|(flag, _)| *flag == name)?.1;
     // Validated even when rotation is off.
-    let (rotation, ignored) = rotation::read(default.unwrap_or(rotation::DEFAULT), &setting)
+    let (rotation, ignored) = rotation::read(default_rotation.unwrap_or(rotation::DEFAULT), &setting)
         .map_err(|InvalidSetting { name, value, why }| invalid_flag(name, &value, &why))?;
     for option in ignored {
         tracing::warn!(option, "ignoring an unsupported logrotate option");
@@ -49,7 +50,7 @@ pub(super) fn logger(flags: &Flags) -> Result<Logger, BadFlag> {
     if prefix.is_empty() || prefix.contains(['=', '\0']) {
         return Err(flags.environment_variable_prefix.invalid("expected an environment variable prefix"));
     }
-    Ok(Logger { rotation: default.and(Some(rotation)), prefix: prefix.to_owned() })
+    Ok(Logger { rotation: default_rotation.and(Some(rotation)), prefix: prefix.to_owned() })
 }
 
 /// Measuring and enforcement of the tasks' disk usage. Mesos: the isolator `disk/du`.
@@ -81,7 +82,7 @@ impl MinFreeDisk {
         self.percent == Some(0.0) || self.bytes == Some(0)
     }
 
-    /// The limit for a disk of `total` bytes.
+    /// The bytes that must stay free on a disk of `total` bytes: the lower of the two limits.
     pub fn of_bytes(self, total: u64) -> u64 {
         let share = self.percent.map(|percent| share(percent, total));
         share.into_iter().chain(self.bytes).min().unwrap_or(0)
@@ -98,36 +99,39 @@ fn share(percent: f64, total: u64) -> u64 {
     (total as f64 * percent / 100.0) as u64
 }
 
+/// Reads `--min_free_disk`: a size, a percentage, or one of each.
 pub(super) fn min_free_disk(flags: &Flags) -> Result<MinFreeDisk, BadFlag> {
     let text = flags.min_free_disk.text();
-    let bad = || {
+    let invalid = || {
         let why = "expected a size such as 500MB, a percentage such as 5%, or both with a comma between; 0 turns the check off";
         flags.min_free_disk.invalid(why)
     };
     let mut limit = MinFreeDisk { percent: None, bytes: None };
     for part in text.split(',').map(str::trim) {
+        // `replace` returns the earlier value, so a second percentage or size is refused.
         let is_accepted = if let Some(percent) = part.strip_suffix('%') {
-            let percent: f64 = percent.trim_end().parse().map_err(|_| bad())?;
+            let percent: f64 = percent.trim_end().parse().map_err(|_| invalid())?;
             (0.0..=100.0).contains(&percent) && limit.percent.replace(percent).is_none()
         } else {
             let bytes = if part == "0" { Some(0) } else { parse_bytes(part) };
-            limit.bytes.replace(bytes.ok_or_else(bad)?).is_none()
+            limit.bytes.replace(bytes.ok_or_else(invalid)?).is_none()
         };
         if !is_accepted {
-            return Err(bad());
+            return Err(invalid());
         }
     }
     Ok(limit)
 }
 
-pub(super) fn disk_quota(flags: &Flags, isolated: bool) -> Result<DiskQuota, BadFlag> {
+/// Reads the flags of disk quotas. `has_isolator` says whether `--isolation` has `disk/du`.
+pub(super) fn disk_quota(flags: &Flags, has_isolator: bool) -> Result<DiskQuota, BadFlag> {
     let enforced = flags.enforce_container_disk_quota.get()?;
     let interval = flags.container_disk_watch_interval.get()?;
     if interval.is_zero() {
         return Err(flags.container_disk_watch_interval.invalid_value("0", "expected a time such as 15secs"));
     }
     // Mesos enforces nothing when the isolator isn't named; here the flag alone turns the limit on.
-    Ok(DiskQuota { measured: isolated || enforced, enforced, interval })
+    Ok(DiskQuota { measured: has_isolator || enforced, enforced, interval })
 }
 
 #[cfg(test)]

@@ -84,7 +84,8 @@ pub(super) fn images(flags: &Flags) -> Result<Images, BadFlag> {
     })
 }
 
-/// Mesos takes a URL or a directory of saved images; here directories have their own flag.
+/// Parses `--docker_registry` into an address without a scheme. An `http://` registry is also added to `insecure`.
+/// Mesos also takes a directory of saved images; here directories have their own flag.
 fn registry(flags: &Flags, text: &str, insecure: &mut Vec<String>) -> Result<String, BadFlag> {
     let http_address = text.strip_prefix("http://");
     let address = http_address.or(text.strip_prefix("https://")).unwrap_or(text).trim_end_matches('/');
@@ -122,14 +123,14 @@ fn mirrors(flags: &Flags) -> Result<Mirrors, BadFlag> {
 
 fn token_services(flags: &Flags) -> Result<Vec<(String, String)>, BadFlag> {
     let Some(text) = flags.registry_token_services.text() else { return Ok(Vec::new()) };
-    let pair = |part: &str| {
+    let parse_pair = |part: &str| {
         let (registry, host) = part.split_once('=')?;
         let registry = registry.trim();
         let host = host.trim();
         (!registry.is_empty() && !host.is_empty()).then(|| (registry.to_owned(), host.to_owned()))
     };
     let parts = text.split(',').filter(|part| !part.trim().is_empty());
-    let pairs: Option<Vec<(String, String)>> = parts.map(pair).collect();
+    let pairs: Option<Vec<(String, String)>> = parts.map(parse_pair).collect();
     let why = "expected registry=host, such as r.example.com=gitlab.example.com";
     pairs.ok_or_else(|| flags.registry_token_services.invalid(why))
 }

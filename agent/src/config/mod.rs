@@ -195,6 +195,7 @@ pub struct Config {
 }
 
 impl Config {
+    /// The advertised address, which defaults to the one that the agent listens on.
     pub(crate) fn endpoint(&self) -> SocketAddr {
         SocketAddr::new(self.advertise_ip.unwrap_or(self.ip), self.advertise_port.unwrap_or(self.port))
     }
@@ -221,6 +222,7 @@ impl Config {
         }
         let tls = flags.tls.settings()?;
         let guard = guard(flags)?;
+        // Whether every client must authenticate, by certificate or in both realms.
         let is_guarded = tls.as_ref().is_some_and(TlsSettings::is_client_cert_required)
             || (guard.protects(READONLY) && guard.protects(READWRITE));
         let limits = container_limits::limits(flags, &isolators)?;
@@ -306,8 +308,8 @@ impl Config {
     }
 }
 
-fn warn_of_ignored(isolators: &[&str]) {
-    for name in isolators {
+fn warn_of_ignored(ignored_isolators: &[&str]) {
+    for name in ignored_isolators {
         tracing::warn!(
             "--isolation: {name} is ignored: tasks that need it are refused, and others are unaffected"
         );
@@ -332,6 +334,7 @@ fn displayed_flags(values: &FlagValues, flags: &Flags, cgroups_root: &str) -> Ve
     shown.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
+/// Reads the flags for authentication, firewall rules and CORS of the HTTP API.
 fn guard(flags: &Flags) -> Result<GuardSettings, BadFlag> {
     GuardSettings::from_flags(GuardFlags {
         ip: flags.ip.get()?,
@@ -347,13 +350,15 @@ fn guard(flags: &Flags) -> Result<GuardSettings, BadFlag> {
     .with_origins(&flags.http_cors_allowed_origins)
 }
 
+/// Parses `--master`. The error hides the credentials of a ZooKeeper URL.
 fn master(flags: &Flags) -> Result<Option<MasterLocator>, BadFlag> {
     let Some(text) = flags.master.text() else { return Ok(None) };
-    let refused =
+    let invalid =
         |why: MasterLocatorError| flags.master.invalid_value(&MasterLocator::hide_login(text), why.reason());
-    text.parse().map(Some).map_err(refused)
+    text.parse().map(Some).map_err(invalid)
 }
 
+/// Reads a required flag as a normalised absolute path that is safe in overlayfs mount options.
 fn absolute<T>(flag: &Setting<T>) -> Result<PathBuf, BadFlag> {
     let text = flag.required()?;
     let path = Path::new(text);
@@ -365,11 +370,11 @@ fn absolute<T>(flag: &Setting<T>) -> Result<PathBuf, BadFlag> {
     Ok(path.components().collect())
 }
 
-/// A directory that is mounted into containers. Below /dev, /proc or /sys every task with its own filesystem would
-/// fail.
+/// Reads the path of a directory that is mounted into containers. Refuses one below /dev, /proc or /sys, where every
+/// task with its own filesystem would fail.
 fn seen_by_tasks<T>(flag: &Setting<T>) -> Result<PathBuf, BadFlag> {
     let path = absolute(flag)?;
-    // Symbolic links may lead there, and the last directories may not exist yet.
+    // Symbolic links may lead into those mounts. The path may not exist yet, so resolve its deepest existing ancestor.
     let resolved = path.ancestors().find_map(|ancestor| ancestor.canonicalize().ok()).unwrap_or_default();
     let private_mounts = ["/dev", "/proc", "/sys"];
     if private_mounts.iter().any(|mount| path.starts_with(mount) || resolved.starts_with(mount)) {
@@ -387,6 +392,7 @@ fn default_cgroups_root() -> String {
     layout.and_then(|layout| layout.delegated_root()).unwrap_or("mesos").to_owned()
 }
 
+/// Reads `--cgroups_root` as a relative path without `.` or `..`.
 fn cgroups_root(flags: &Flags) -> Result<String, BadFlag> {
     let Some(text) = flags.cgroups_root.text() else { return Ok(default_cgroups_root()) };
     let text = text.trim_matches('/');
@@ -427,11 +433,11 @@ fn shm_bytes(text: &str) -> Result<u64, &'static str> {
 }
 
 fn headroom(flags: &Flags) -> Result<f64, BadFlag> {
-    let share = flags.gc_disk_headroom.parse(f64::parse)?;
-    if (0.0..=1.0).contains(&share) {
-        return Ok(share);
+    let fraction = flags.gc_disk_headroom.parse(f64::parse)?;
+    if (0.0..=1.0).contains(&fraction) {
+        return Ok(fraction);
     }
-    Err(flags.gc_disk_headroom.invalid_value(&share.to_string(), "expected a share from 0 to 1"))
+    Err(flags.gc_disk_headroom.invalid_value(&fraction.to_string(), "expected a share from 0 to 1"))
 }
 
 #[cfg(test)]

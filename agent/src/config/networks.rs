@@ -30,11 +30,11 @@ pub(super) fn networks(flags: &Flags) -> Result<NetworkSettings, BadFlag> {
     let servers = servers.split(',').map(str::trim).filter(|server| !server.is_empty());
     let dns = servers.map(|server| addresses(flags, server)).collect::<Result<Vec<_>, _>>()?.concat();
     let defaults = DefaultDns::read(flags)?;
-    let dns_of_mesos = defaults.find("mesos", |entry| {
+    let mesos_dns = defaults.find("mesos", |entry| {
         let name = entry["network_name"].as_str();
         entry["network_mode"] == "CNI" && name.is_none_or(|name| name == BUILT_IN_NETWORK)
     })?;
-    let dns_of_docker = defaults.find("docker", |entry| entry["network_mode"] == "BRIDGE")?;
+    let docker_dns = defaults.find("docker", |entry| entry["network_mode"] == "BRIDGE")?;
     Ok(NetworkSettings {
         ranges,
         mtu,
@@ -42,14 +42,15 @@ pub(super) fn networks(flags: &Flags) -> Result<NetworkSettings, BadFlag> {
         splits_dns: false,
         servers: network::ServerList::default(),
         internal_clients: internal_clients(flags)?,
-        dns_of_mesos,
-        dns_of_docker,
+        dns_of_mesos: mesos_dns,
+        dns_of_docker: docker_dns,
         dns_of_named: defaults.of_named()?,
         vxlan_port: vxlan_port(flags)?,
         cni: cni(flags)?,
     })
 }
 
+/// Reads `--internal_port_clients`: the ranges allowed in addition to the cluster's hosts, or `None` for any client.
 fn internal_clients(flags: &Flags) -> Result<Option<Vec<Subnet>>, BadFlag> {
     let flag = &flags.internal_port_clients;
     let text = flag.text().unwrap_or_default().trim().to_ascii_lowercase();
@@ -60,6 +61,7 @@ fn internal_clients(flags: &Flags) -> Result<Option<Vec<Subnet>>, BadFlag> {
         let (address, prefix) = word.split_once('/').unwrap_or((word, "32"));
         Some(Subnet::around(address.parse().ok()?, prefix.parse::<u8>().ok().filter(|prefix| *prefix <= 32)?))
     };
+    // The cluster's hosts are always allowed, so `cluster` adds no range.
     let words = text.split(',').map(str::trim).filter(|word| !["", "cluster"].contains(word));
     let ranges: Option<Vec<Subnet>> = words.map(parse).collect();
     ranges.map(Some).ok_or_else(|| flag.invalid("expected any, cluster, or IPv4 ranges such as 10.0.0.0/24"))
@@ -99,8 +101,8 @@ fn addresses(flags: &Flags, server: &str) -> Result<Vec<SocketAddr>, BadFlag> {
     if let Ok(ip) = server.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, 53)]);
     }
-    let found = server.to_socket_addrs().map(Iterator::collect);
-    found.map_err(|error| {
+    let resolved = server.to_socket_addrs().map(Iterator::collect);
+    resolved.map_err(|error| {
         let why = format!("expected a name server such as 127.0.0.1:8053 or 10.0.0.1: {error}");
         flags.dns.invalid_value(server, why)
     })
@@ -115,33 +117,34 @@ struct DefaultDns<'a> {
 impl DefaultDns<'_> {
     fn read(flags: &Flags) -> Result<DefaultDns<'_>, BadFlag> {
         let flag = &flags.default_container_dns;
-        let all = flag.parse(|text| match serde_json::from_str(text) {
-            Ok(all @ Value::Object(_)) => Ok(all),
+        let json = flag.parse(|text| match serde_json::from_str(text) {
+            Ok(json @ Value::Object(_)) => Ok(json),
             _ => Err(r#"expected {"mesos":[...],"docker":[...]}"#),
         })?;
-        Ok(DefaultDns { flag, all: all.unwrap_or_default() })
+        Ok(DefaultDns { flag, all: json.unwrap_or_default() })
     }
 
     fn refused(&self, why: &str) -> BadFlag {
         self.flag.invalid(why)
     }
 
-    /// The entries for containers of one type.
-    fn entries(&self, containers: &str) -> impl Iterator<Item = &Value> {
-        self.all[containers].as_array().into_iter().flatten()
+    /// The entries for one type of container, `mesos` or `docker`.
+    fn entries(&self, container_type: &str) -> impl Iterator<Item = &Value> {
+        self.all[container_type].as_array().into_iter().flatten()
     }
 
-    /// Finds the DNS settings of the network that `fits`, for containers of one type.
-    fn find(&self, containers: &str, fits: impl Fn(&Value) -> bool) -> Result<Option<Dns>, BadFlag> {
-        self.entries(containers).find(|entry| fits(entry)).map(|entry| self.dns(entry)).transpose()
+    /// The DNS settings of the first entry that `fits`, among those for `mesos` or `docker` containers.
+    fn find(&self, container_type: &str, fits: impl Fn(&Value) -> bool) -> Result<Option<Dns>, BadFlag> {
+        self.entries(container_type).find(|entry| fits(entry)).map(|entry| self.dns(entry)).transpose()
     }
 
-    /// The DNS settings of overlay and CNI networks. Mesos: those of the mode CNI, and USER for type DOCKER.
+    /// The DNS settings of overlay and CNI networks. Mesos: their mode is CNI under `mesos`, and USER under `docker`.
     fn of_named(&self) -> Result<Vec<NetworkDns>, BadFlag> {
-        let kinds = [("mesos", "CNI"), ("docker", "USER")].into_iter();
-        let entries = kinds.flat_map(|(containers, mode)| {
-            let mode_entries = self.entries(containers).filter(move |entry| entry["network_mode"] == mode);
-            mode_entries.map(move |entry| (containers == "docker", entry))
+        let modes = [("mesos", "CNI"), ("docker", "USER")].into_iter();
+        let entries = modes.flat_map(|(container_type, mode)| {
+            let mode_entries =
+                self.entries(container_type).filter(move |entry| entry["network_mode"] == mode);
+            mode_entries.map(move |entry| (container_type == "docker", entry))
         });
         let read = |(is_docker, entry): (bool, &Value)| {
             let network = entry["network_name"].as_str().map(str::to_owned);
@@ -150,17 +153,18 @@ impl DefaultDns<'_> {
         entries.map(read).collect()
     }
 
+    /// Parses the `dns` object of an entry. Missing lists are empty.
     fn dns(&self, entry: &Value) -> Result<Dns, BadFlag> {
         let texts = |name: &str| {
             let items = entry["dns"][name].as_array().into_iter().flatten();
             items.filter_map(|item| item.as_str().map(|text| text.trim().to_owned())).collect::<Vec<String>>()
         };
-        let address = |text: String| {
+        let parse_address = |text: String| {
             text.parse()
                 .map_err(|_| self.refused(&format!("'{text}' is not the IP address of a name server")))
         };
         Ok(Dns {
-            nameservers: texts("nameservers").into_iter().map(address).collect::<Result<_, _>>()?,
+            nameservers: texts("nameservers").into_iter().map(parse_address).collect::<Result<_, _>>()?,
             search: texts("search"),
             options: texts("options"),
         })

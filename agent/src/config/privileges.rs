@@ -24,7 +24,7 @@ pub(super) fn privileges(flags: &Flags, isolators: &Isolators) -> Result<Privile
     let default = capabilities(&flags.effective_capabilities, isolators)?;
     let bounding = capabilities(&flags.bounding_capabilities, isolators)?;
     if !isolators.runtime.capabilities {
-        // Root has all capabilities; the seccomp filter depends on those that the task requests.
+        // Without `linux/capabilities`, root has all capabilities; the seccomp filter depends on those that the task requests.
         return Ok(Privileges {
             default: Capability::defaults(),
             bounding: Capability::all(),
@@ -35,13 +35,14 @@ pub(super) fn privileges(flags: &Flags, isolators: &Isolators) -> Result<Privile
     let bounding = bounding.or_else(|| default.clone()).unwrap_or_else(Capability::defaults);
     let default =
         default.unwrap_or_else(|| Capability::defaults().intersection(&bounding).copied().collect());
-    if let Some(beyond) = default.difference(&bounding).next() {
-        let why = format!("{beyond} is not among --bounding_capabilities");
+    if let Some(excess) = default.difference(&bounding).next() {
+        let why = format!("{excess} is not among --bounding_capabilities");
         return Err(flags.effective_capabilities.invalid(why));
     }
     Ok(Privileges { default, bounding, allow_privileged })
 }
 
+/// Reads a flag that lists capabilities; `None` if it is not set. It needs the isolator `linux/capabilities`.
 fn capabilities(
     flag: &Setting<Option<Json>>,
     isolators: &Isolators,

@@ -18,6 +18,7 @@ pub struct ConfiguredResources {
     pub role: Option<Role>,
 }
 
+/// Reads `--resources`, as JSON or in Mesos' text format, and `--default_role`.
 pub(super) fn resources(flags: &Flags) -> Result<ConfiguredResources, BadFlag> {
     let role = flags.default_role.parse(Role::new)?;
     let reserved_role = Some(role.clone()).filter(|role| *role != Role::star());
@@ -48,6 +49,7 @@ fn one_line(text: &str) -> String {
             joined.push(';');
         }
         joined.push_str(&line);
+        // Whether a list is still open depends only on the line's last resource. A `;` closes any earlier list.
         let (continues_list, last_resource) = line
             .rsplit_once(';')
             .map_or((is_in_list, line.as_str()), |(_, last_resource)| (false, last_resource));
@@ -59,15 +61,16 @@ fn one_line(text: &str) -> String {
     joined
 }
 
-fn of_json(text: &str, role: &Role) -> Result<ConfiguredResources, String> {
+/// Parses a JSON array of resources. Those without a role or reservation get `default_role`.
+fn of_json(text: &str, default_role: &Role) -> Result<ConfiguredResources, String> {
     let list: Vec<serde_json::Value> =
         serde_json::from_str(text).map_err(|why| format!("not a valid JSON array of resources: {why}"))?;
     let mut configured = ConfiguredResources::default();
     for value in list {
         let mut message: v1::Resource =
             wire::json::from_slice(value.to_string().as_bytes()).map_err(|why| why.to_string())?;
-        if message.reservations.is_empty() && message.role.is_none() && *role != Role::star() {
-            message.role = Some(role.to_string());
+        if message.reservations.is_empty() && message.role.is_none() && *default_role != Role::star() {
+            message.role = Some(default_role.to_string());
         }
         refuse_dynamic(&message)?;
         configured.names.insert(message.name.clone());
@@ -89,12 +92,13 @@ fn refuse_dynamic(message: &v1::Resource) -> Result<(), String> {
         (message.provider_id.is_some(), "'provider_id'"),
         (message.allocation_info.is_some(), "'allocation_info'"),
     ];
-    match checks.iter().find(|(found, _)| *found) {
+    match checks.iter().find(|(is_present, _)| *is_present) {
         None => Ok(()),
-        Some((_, what)) => Err(format!("the resource '{}' has {what}", message.name)),
+        Some((_, feature)) => Err(format!("the resource '{}' has {feature}", message.name)),
     }
 }
 
+/// Reads `--attributes`, and warns about quotes that were probably meant for a shell.
 pub(super) fn attributes(flags: &Flags) -> Result<Vec<v1::Attribute>, BadFlag> {
     let text = flags.attributes.text().unwrap_or_default();
     let attributes =

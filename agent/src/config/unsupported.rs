@@ -6,7 +6,7 @@ use super::disk_space;
 use crate::flags::{Flags, UnsupportedFlags, UnsupportedSwitches};
 use crate::isolation;
 
-/// Names all unsupported flags and values at once.
+/// Fails if any unsupported flag, isolator or logger is set, with one error that names them all.
 pub fn refuse_unsupported(values: &FlagValues) -> Result<(), BadFlag> {
     let flags = &Flags::from(values);
     let table = [UnsupportedSwitches::table(), UnsupportedFlags::table()].concat();
@@ -17,6 +17,7 @@ pub fn refuse_unsupported(values: &FlagValues) -> Result<(), BadFlag> {
     refuse_all(errors)
 }
 
+/// What to do instead of setting an unsupported flag. Flags that aren't listed load modules.
 fn advice(name: &str, value: &str) -> &'static str {
     match name {
         _ if value.contains("LogrotateContainerLogger") => {

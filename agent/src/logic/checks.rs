@@ -29,7 +29,7 @@ impl State {
     /// Sends the latest results of a task's checks, unless they were sent. Unacknowledged results don't pile up: while
     /// many updates are queued, new results wait, and only the latest is sent afterwards.
     pub(super) fn queue_check_results(&mut self, key: &TaskKey) {
-        let is_behind = self.streams.get(key).is_some_and(UpdateStream::is_long);
+        let has_backlog = self.streams.get(key).is_some_and(UpdateStream::is_long);
         // Mesos: no more check results for a task that is being killed.
         let is_running = |task: &&Arc<Task>| {
             task.stage == Stage::Running && task.state == TaskState::Running && task.kill.is_none()
@@ -37,7 +37,8 @@ impl State {
         let Some(task) = self.task(key).filter(is_running) else { return };
         let container = task.container.as_ref().and_then(|container| self.containers.get(container));
         let results = container.and_then(|container| container.checked.clone());
-        let Some(results) = results.filter(|results| !is_behind || results.kills()) else { return };
+        // A result that kills the task doesn't wait for the queue.
+        let Some(results) = results.filter(|results| !has_backlog || results.kills()) else { return };
         if let Some(draft) = of_health(task, &results) {
             self.report_status(key, draft);
         }
@@ -52,7 +53,7 @@ impl State {
 
 /// The update for a task's health, if it has changed. Mesos: each failure counts as a change.
 fn of_health(task: &Task, results: &CheckResults) -> Option<StatusDraft> {
-    let last = task.statuses.last()?;
+    let last_status = task.statuses.last()?;
     let (healthy, message) = match results.health.as_ref()? {
         Health::Healthy => (true, None),
         Health::Unhealthy { failures: 1, why, .. } => {
@@ -62,25 +63,25 @@ fn of_health(task: &Task, results: &CheckResults) -> Option<StatusDraft> {
             (false, Some(format!("The health check failed {failures} times in a row: {why}")))
         }
     };
-    let is_reported = last.healthy == Some(healthy) && (healthy || last.message == message);
+    let is_reported = last_status.healthy == Some(healthy) && (healthy || last_status.message == message);
     (!is_reported).then(|| StatusDraft {
         healthy: Some(healthy),
         message,
         reason: Some(Reason::TaskHealthCheckStatusUpdated),
-        check_status: last.check_status,
+        check_status: last_status.check_status,
         ..StatusDraft::executor(TaskState::Running)
     })
 }
 
-/// The update for a task's other check, if its result has changed.
+/// The update for a task's general check (`TaskInfo.check`, not the health check), if its result has changed.
 fn of_check(task: &Task, finding: Option<Finding>) -> Option<StatusDraft> {
-    let last = task.statuses.last()?;
+    let last_status = task.statuses.last()?;
     let check_status = Some(status_info(task.info.check.as_ref()?, finding));
-    (last.check_status != check_status).then(|| StatusDraft {
+    (last_status.check_status != check_status).then(|| StatusDraft {
         check_status,
         reason: Some(Reason::TaskCheckStatusUpdated),
-        healthy: last.healthy,
-        message: last.message.clone(),
+        healthy: last_status.healthy,
+        message: last_status.message.clone(),
         ..StatusDraft::executor(TaskState::Running)
     })
 }

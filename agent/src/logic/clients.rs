@@ -64,7 +64,7 @@ impl Container {
 }
 
 impl State {
-    /// Checks whether a container can be launched now.
+    /// Checks that an API call may launch a container: its id is unused or that of a closed API container, and its parent runs.
     pub fn check_client_launch(&self, id: &ContainerId) -> Result<(), ClientLaunchError> {
         if self.containers.get(id).is_some_and(|container| !container.is_of_client() || !container.is_closed)
         {
@@ -135,7 +135,7 @@ impl State {
         }
     }
 
-    /// Records an exec session. If it has just exited, its exit event follows.
+    /// Records an exec session, unless its id is taken or its parent is unknown. If it has just exited, its exit event follows.
     pub(super) fn session_started(&mut self, id: &ContainerId, pid: u32) {
         let is_id_free =
             self.containers.get(id).is_none_or(|existing| existing.is_of_client() && existing.is_closed);
@@ -164,7 +164,7 @@ impl State {
             return;
         }
         let Some(oldest) = self.ended_clients.pop_front() else { return };
-        // The id may have been reused since.
+        // The id may have been reused since, by a container that still runs or that has a later entry in the queue.
         let has_ended = self
             .containers
             .get(&oldest)
@@ -201,9 +201,9 @@ impl State {
 
     /// Removes an API container's sandbox from the garbage collection queue; false if it isn't queued.
     fn take_from_garbage(&mut self, id: &ContainerId) -> bool {
-        let before = self.garbage.len();
+        let length_before = self.garbage.len();
         self.garbage.retain(|(_, run)| !run.is_of_client() || run.container != *id);
-        self.garbage.len() < before
+        self.garbage.len() < length_before
     }
 
     /// A client has received a container's exit status. Mesos: a standalone container's status can be read only once.
@@ -234,14 +234,15 @@ impl State {
         sandboxes.retain(|(_, run)| !run.is_of_client() || !self.containers.contains_key(&run.container));
     }
 
-    /// Restores all containers that API calls have launched in `outer` before a restart. Returns them, each after its
+    /// Restores all containers that API calls have launched in `ancestor` before a restart. Returns them, each after its
     /// parent.
     pub(super) fn recover_clients_in(
         &mut self,
-        outer: &ContainerId,
+        ancestor: &ContainerId,
         found_containers: &mut BTreeMap<ContainerId, ContainerState>,
     ) -> Vec<ContainerId> {
-        let prefix = format!("{outer}.");
+        // Ids with this prefix are adjacent in the sorted map, and each parent precedes its children.
+        let prefix = format!("{ancestor}.");
         let nested = found_containers.range(ContainerId::new(prefix.as_str())..).map(|(id, _)| id.clone());
         let mut nested: Vec<ContainerId> = nested.take_while(|id| id.as_str().starts_with(&prefix)).collect();
         nested.retain(|id| {
@@ -256,6 +257,7 @@ impl State {
         nested
     }
 
+    /// Restores the record of an API container, and reattaches to it if it still runs. Its task description is lost.
     fn recover_client_container(&mut self, id: &ContainerId, state: ContainerState) {
         let run = Arc::new(RunId::of_client(id.clone()));
         if state == ContainerState::Running {
@@ -270,6 +272,7 @@ impl State {
 
     /// Handles the exits that happened while the agent was down. All containers must be restored first.
     pub(super) fn settle_recovered(&mut self, containers: &[ContainerId]) {
+        // Parents precede their children in the list, so this settles children first.
         for id in containers.iter().rev() {
             if self.has_container_ended(id) {
                 self.settle_container(id);

@@ -100,6 +100,7 @@ pub(super) fn wire_id(
     containers: &BTreeMap<ContainerId, Arc<Container>>,
     id: &ContainerId,
 ) -> v1::ContainerId {
+    // An API container's id includes its parent's. For a task of a group, only its record names the parent.
     let (parent, value) = match id.as_str().rsplit_once('.') {
         Some((parent, value)) => (Some(ContainerId::new(parent)), value),
         None => (containers.get(id).and_then(|container| container.parent.clone()), id.as_str()),
@@ -179,6 +180,7 @@ pub enum Ending {
 }
 
 impl State {
+    /// Adds the record of a container that has not started yet, and links it to its parent.
     pub(super) fn add_container(&mut self, id: &ContainerId, parent: Option<&ContainerId>, owner: Owner) {
         let container = Container {
             id: id.clone(),
@@ -251,7 +253,7 @@ impl State {
     pub fn awaited_ending(&self, id: &ContainerId) -> Ending {
         match self.ending(id) {
             Ending::Unknown => Ending::Ended(self.forgotten.get(id).and_then(|container| container.exit())),
-            known => known,
+            ending => ending,
         }
     }
 
@@ -261,6 +263,7 @@ impl State {
         }
     }
 
+    /// Reports TASK_STARTING for the container's task, if that is still staging.
     pub(super) fn container_prepared(&mut self, id: &ContainerId) {
         let Some(key) = self.task_in(id) else { return };
         if self.task(&key).is_some_and(|t| t.stage == Stage::Launching && t.state == TaskState::Staging) {
@@ -268,7 +271,9 @@ impl State {
         }
     }
 
+    /// Records that a container's command runs, and reports TASK_RUNNING for its task, if it has one.
     pub(super) fn container_started(&mut self, id: &ContainerId, pid: u32) {
+        // `ContainerPrepared` may have been skipped, as after a reattach, and TASK_STARTING comes first.
         self.container_prepared(id);
         let Some(container) = self.container_mut(id).filter(|container| !container.has_ended()) else {
             return;
@@ -299,7 +304,7 @@ impl State {
         }
     }
 
-    /// Handles a container's exit.
+    /// Handles a container's exit: kills its children, and closes it if none are left.
     pub(super) fn settle_container(&mut self, id: &ContainerId) {
         let Some(container) = self.containers.get(id).cloned() else { return };
         self.kill_children(&container);
@@ -322,7 +327,8 @@ impl State {
         self.effects.extend(running.into_iter().map(kill));
     }
 
-    /// Terminates a container's task or executor, once nothing runs in the container.
+    /// Closes an exited container once all its children but sessions are closed, and terminates its task or executor.
+    /// Then tries to close its parent, which may have waited for it.
     fn close_container(&mut self, id: &ContainerId) {
         let is_open = |child: &ContainerId| {
             self.containers.get(child).is_some_and(|child| !child.is_closed && !child.is_session())

@@ -32,6 +32,7 @@ pub struct Counts {
 }
 
 impl Counts {
+    /// Counts a queued status update and, for a terminal state, the task's outcome.
     pub(super) fn count_update(&mut self, state: TaskState) {
         self.updates += 1;
         match state {

@@ -40,6 +40,7 @@ impl State {
             return;
         };
         executor.stage = ExecutorStage::Starting;
+        // A command task starts with its container. For other executors the delivery stays queued until they run.
         let launch = match delivery {
             Delivery::Tasks(tasks) if is_command => self.launch_of_command(run, &tasks),
             delivery => {
@@ -54,6 +55,7 @@ impl State {
         }
     }
 
+    /// Builds the launch of a command task, the first of `tasks`, and marks the task as launching.
     fn launch_of_command(&mut self, run: &RunId, tasks: &[LaunchKey]) -> Option<Launch> {
         let framework = self.frameworks.get_mut(&run.framework)?;
         let task = Arc::make_mut(framework.tasks.get_mut(tasks.first()?)?);
@@ -69,6 +71,7 @@ impl State {
         })
     }
 
+    /// Builds the launch of a custom or default executor, and records the resources that its container starts with.
     fn launch_of_executor(&mut self, run: &RunId) -> Option<Launch> {
         let epoch = self.epoch;
         let grace = self.settings.shutdown_grace;
@@ -120,7 +123,7 @@ impl State {
         }
     }
 
-    /// Hands out the queue. A custom executor has to be connected for that.
+    /// Delivers queued tasks and messages in order, until one has to wait. A custom executor must be connected.
     pub(super) fn deliver(&mut self, run: &RunId) {
         let is_ready = |executor: &Arc<Executor>| !executor.kind.is_custom() || executor.connection.is_some();
         while self.executor(run).is_some_and(is_ready) {
@@ -154,6 +157,7 @@ impl State {
         }
     }
 
+    /// Marks a task of a custom executor as running, and returns it.
     fn mark_delivered(&mut self, key: &TaskKey) -> Option<Arc<Task>> {
         self.task_mut(key)?.stage = Stage::Running;
         self.task(key).cloned()
@@ -178,6 +182,7 @@ impl State {
             grace: kill_policy(&task.info).unwrap_or(DEFAULT_GRACE),
             epoch: task.epoch,
         };
+        // The task's launch id is also the id of its container.
         self.add_container(&key.1.1, Some(&parent.container), Owner::Task(key.clone()));
         self.effects.push(Effect::Launch(Box::new(launch)));
         self.report_status(key, StatusDraft::executor(TaskState::Starting));
@@ -187,12 +192,12 @@ impl State {
     pub(super) fn needed_size(&self, run: &RunId) -> Option<ContainerSize> {
         let executor = self.executor(run)?;
         let tasks = self.frameworks.get(&run.framework).map(|framework| &framework.tasks)?;
-        let live = executor.tasks.iter().filter_map(|key| tasks.get(key)).map(|task| &**task);
-        let live: Vec<&Task> = live.filter(|task| task.stage != Stage::Ended).collect();
-        Some(size_of(executor, &live))
+        let live_tasks = executor.tasks.iter().filter_map(|key| tasks.get(key)).map(|task| &**task);
+        let live_tasks: Vec<&Task> = live_tasks.filter(|task| task.stage != Stage::Ended).collect();
+        Some(size_of(executor, &live_tasks))
     }
 
-    /// Gives the container of a custom executor what its tasks need.
+    /// Resizes the container of a launched custom executor, if its live tasks need another size than it has.
     pub(super) fn resize(&mut self, run: &RunId) {
         let has_size = |executor: &Arc<Executor>| executor.kind.is_custom() && executor.size.is_some();
         if !self.executor(run).is_some_and(has_size) {

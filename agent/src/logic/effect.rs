@@ -27,7 +27,7 @@ pub struct RunId {
 }
 
 impl RunId {
-    /// Identifies a container launched through the API.
+    /// Identifies a container launched through the API. Empty ids of agent, framework and executor mark it as such.
     pub fn of_client(container: ContainerId) -> RunId {
         RunId {
             agent: AgentId::new(""),
@@ -75,7 +75,7 @@ pub struct RunName {
 }
 
 impl RunName {
-    /// Whether this is a name of the run, or of a newer one of its executor.
+    /// Whether the run fits this name. A name without a container fits all runs of its executor.
     pub(super) fn matches(&self, run: &RunId) -> bool {
         run.executor == self.executor
             && run.framework == self.framework

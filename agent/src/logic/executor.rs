@@ -62,7 +62,7 @@ impl ExecutorKind {
 }
 
 impl Executor {
-    /// A run of which nothing was started yet.
+    /// A new run, whose container has not been launched yet.
     pub(super) fn new(run: Arc<RunId>, kind: ExecutorKind) -> Executor {
         Executor {
             run,
@@ -119,7 +119,7 @@ impl Executor {
     /// The `ExecutorInfo`, with secrets redacted. Mesos: a command executor has its task's command, resources and
     /// labels.
     pub fn to_wire(&self) -> v1::ExecutorInfo {
-        let mut shown = match &self.kind {
+        let mut redacted = match &self.kind {
             ExecutorKind::Command(task) => v1::ExecutorInfo {
                 executor_id: (&self.run.executor).into(),
                 framework_id: Some((&self.run.framework).into()),
@@ -133,9 +133,9 @@ impl Executor {
             },
             ExecutorKind::Custom(info) | ExecutorKind::Default(info) => (**info).clone(),
         };
-        shown.command.iter_mut().for_each(redact_command);
-        shown.container.iter_mut().for_each(redact_container);
-        shown
+        redacted.command.iter_mut().for_each(redact_command);
+        redacted.container.iter_mut().for_each(redact_container);
+        redacted
     }
 
     /// Whether its sandbox may have files. If files were to be fetched, it has them or the fetcher's log, even if the
@@ -145,11 +145,11 @@ impl Executor {
     }
 
     /// Time to exit after SHUTDOWN. Mesos: the executor's own grace period, else the agent's.
-    pub(super) fn shutdown_grace(&self, default: Duration) -> Duration {
+    pub(super) fn shutdown_grace(&self, agent_grace: Duration) -> Duration {
         let grace_period = self.kind.info().and_then(|info| info.shutdown_grace_period);
         grace_period
             .and_then(|period| u64::try_from(period.nanoseconds).ok())
-            .map_or(default, Duration::from_nanos)
+            .map_or(agent_grace, Duration::from_nanos)
     }
 }
 

@@ -36,6 +36,7 @@ impl ReceivedUpdates {
         parse_uuid(uuid).is_some_and(|uuid| self.known.contains(&uuid))
     }
 
+    /// Remembers a uuid, and forgets the oldest one beyond [`MAX_RECEIVED`]. Known and malformed uuids are ignored.
     pub(super) fn insert(&mut self, uuid: &[u8]) {
         let Some(uuid) = parse_uuid(uuid).filter(|uuid| self.known.insert(*uuid)) else { return };
         self.order.push_back(uuid);
@@ -53,6 +54,7 @@ fn parse_uuid(uuid: &[u8]) -> Option<u128> {
 }
 
 impl State {
+    /// Passes an update to the executor's current run. It is dropped unless that run has subscribed.
     pub(super) fn executor_update(
         &mut self,
         framework: &FrameworkId,
@@ -78,6 +80,7 @@ impl State {
         let uuid = status.uuid.clone().unwrap_or_default();
         let id = TaskId::from(&status.task_id);
         let Some(executor) = self.executor(run) else { return };
+        // All launches of this task id: keys sort by task id first, and the empty launch id is the lowest.
         let launches = executor.tasks.range((id.clone(), LaunchId::new(""))..);
         let launches = launches.take_while(|key| key.0 == id).map(|key| (run.framework.clone(), key.clone()));
         let launches: Vec<TaskKey> = launches.collect();
@@ -103,6 +106,7 @@ impl State {
             // The executor never got this task. Mesos: the scheduler gets the update, the executor no ACKNOWLEDGED.
             (None, None) if launches.is_empty() => {
                 self.remember_update(run, &uuid);
+                // There is no launch, so the update's stream gets an empty launch id.
                 let key: LaunchKey = (id, LaunchId::new(""));
                 let status = self.complete_status(run, status);
                 self.queue_update(&(run.framework.clone(), key), None, Arc::new(status));
@@ -142,6 +146,7 @@ impl State {
             task.stage = Stage::Ended;
             log_end(key, task, state, status.message.as_deref());
         }
+        // The update of a terminating framework is acknowledged here, and not forwarded.
         if is_terminating {
             self.acknowledge_to_executor(&run, &key.1.0, uuid);
             if state.is_terminal() {
@@ -154,14 +159,14 @@ impl State {
         self.queue_update(key, is_checkpointed.then_some(&run), Arc::new(status));
     }
 
-    /// Adds what the agent knows. Mesos: all other fields are passed on as they are.
+    /// Sets the agent id, and the timestamp if it is missing. Mesos: all other fields are passed on as they are.
     fn complete_status(&self, run: &RunId, mut status: v1::TaskStatus) -> v1::TaskStatus {
         status.agent_id = Some((&run.agent).into());
         status.timestamp.get_or_insert(self.now.wall.as_secs_f64());
         status
     }
 
-    /// The container of a custom executor. The executor's own report of its network is kept.
+    /// The status of a custom executor's container. Networks and cgroups that the executor `reported` take precedence.
     fn container_status_of_executor(
         &self,
         run: &RunId,
@@ -174,20 +179,20 @@ impl State {
         v1::ContainerStatus { network_infos, cgroup_info: reported.cgroup_info, ..agent_status }
     }
 
-    /// Writes an update that came after the termination of its task, which is final: the update isn't sent to the
-    /// scheduler. If the executor repeats it after a restart of the agent, its task id may be that of another task.
-    fn save_late_update(&mut self, task: &Arc<RunId>, status: v1::TaskStatus) {
+    /// Checkpoints and acknowledges an update of an already terminated task, without sending it to the scheduler. The
+    /// checkpoint lets a restarted agent recognise a repeat, when the task id may belong to another task.
+    fn save_late_update(&mut self, task_run: &Arc<RunId>, status: v1::TaskStatus) {
         let uuid = status.uuid.clone().unwrap_or_default();
-        if self.frameworks.get(&task.framework).is_some_and(Framework::checkpoints) {
-            let write = Write::LateUpdate { run: task.clone(), status: Arc::new(status) };
-            return self.checkpoint(AfterCheckpoint::LateUpdate(task.clone(), uuid), write);
+        if self.frameworks.get(&task_run.framework).is_some_and(Framework::checkpoints) {
+            let write = Write::LateUpdate { run: task_run.clone(), status: Arc::new(status) };
+            return self.checkpoint(AfterCheckpoint::LateUpdate(task_run.clone(), uuid), write);
         }
-        self.late_update_saved(task, uuid);
+        self.late_update_saved(task_run, uuid);
     }
 
-    pub(super) fn late_update_saved(&mut self, task: &RunId, uuid: Bytes) {
-        self.remember_update(task, &uuid);
-        self.acknowledge_to_executor(task, &task.task, uuid);
+    pub(super) fn late_update_saved(&mut self, task_run: &RunId, uuid: Bytes) {
+        self.remember_update(task_run, &uuid);
+        self.acknowledge_to_executor(task_run, &task_run.task, uuid);
     }
 
     /// Sends ACKNOWLEDGED if an update came from a custom executor. Called once the update is on disk, if it has to be.

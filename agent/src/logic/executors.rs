@@ -53,18 +53,19 @@ impl State {
         keys.filter(|key| self.task(key).is_some_and(|task| task.stage != Stage::Ended)).collect()
     }
 
-    /// The scheduler shuts an executor down.
+    /// Handles a scheduler's request to shut down an executor's current run. An unknown executor is ignored.
     pub(super) fn shutdown_executor(&mut self, message: &link::ShutdownExecutor) {
         let framework = FrameworkId::new(message.framework_id.as_str());
         let executor = ExecutorId::new(message.executor_id.as_str());
-        let by = self.scheduler_of(&framework);
+        let requester = self.scheduler_of(&framework);
         if let Some(run) = self.current_run(&framework, &executor).map(|executor| executor.run.clone()) {
-            self.shut_down_executor(&run, &by);
+            self.shut_down_executor(&run, &requester);
         }
     }
 
     /// Asks an executor to stop, with all of its tasks. A custom executor is killed after its grace period.
-    pub(super) fn shut_down_executor(&mut self, run: &RunId, by: &str) {
+    /// `requester` says who or what caused this, for logs.
+    pub(super) fn shut_down_executor(&mut self, run: &RunId, requester: &str) {
         let now = self.now;
         let grace = self.settings.shutdown_grace;
         let Some(executor) = self.executor_mut(run) else { return };
@@ -84,12 +85,12 @@ impl State {
         // Mesos: the executor gives its command one second less than the shutdown grace period.
         let grace = grace.saturating_sub(Duration::from_secs(1));
         for key in self.live_tasks(run) {
-            self.kill(&key, Some(grace), by.to_owned());
+            self.kill(&key, Some(grace), requester.to_owned());
         }
         self.finish_executor(run);
     }
 
-    /// Sets the time at which an executor is killed.
+    /// Sets or clears the time at which an executor is killed. An earlier deadline stays queued, and is ignored when due.
     pub(super) fn set_deadline(&mut self, run: &RunId, deadline: Option<Instant>) {
         let Some(executor) = self.executor_mut(run) else { return };
         executor.deadline = deadline;
@@ -101,6 +102,7 @@ impl State {
     pub(super) fn check_deadlines(&mut self) {
         while let Some((at, run)) = self.deadlines.first().cloned().filter(|(at, _)| *at <= self.now) {
             self.deadlines.pop_first();
+            // The entry is stale if the executor's deadline has changed since.
             if self.executor(&run).is_some_and(|executor| executor.deadline == Some(at)) {
                 self.kill_executor(&run);
             }
@@ -138,6 +140,7 @@ impl State {
         (executor.stage, executor.deadline) = (ExecutorStage::Ended, None);
         executor.queue.clear();
         let connection = executor.connection.take();
+        // The container's last resources and limits, for the message about its exit.
         let size = executor.size.take().unwrap_or_default();
         let container = if was_launched { container } else { None };
         let state = container.as_ref().map(|container| &container.state);
@@ -146,21 +149,22 @@ impl State {
         let is_command = executor.kind.is_command();
         let end_reason = executor.end_reason.clone();
         self.effects.extend(connection.map(|connection| Effect::CloseExecutor { connection }));
-        let live = self.live_tasks(run);
+        let live_tasks = self.live_tasks(run);
         if is_command && let Some(container) = &container {
-            live.iter().for_each(|key| self.task_exited(key, container));
+            live_tasks.iter().for_each(|key| self.task_exited(key, container));
         } else if let Some(container) = container {
             self.counts.executors_terminated += 1;
             let draft = end_reason.unwrap_or_else(|| {
                 status::of_executor_end(&container.state, container.over_quota.clone(), &size.0)
             });
             self.counts.launch_errors += u64::from(draft.reason == Some(Reason::ContainerLaunchFailed));
-            live.iter().for_each(|key| self.end_alone(key, draft.clone()));
+            live_tasks.iter().for_each(|key| self.end_alone(key, draft.clone()));
         }
         self.finish_executor(run);
     }
 
-    /// Advances an executor's termination, once none of its tasks needs it.
+    /// Resizes an executor's container. Once all its tasks have terminated and their updates are on disk, also takes the next
+    /// step of its termination: kills an idle default executor, or reports and completes one that has exited.
     pub(super) fn finish_executor(&mut self, run: &RunId) {
         self.resize(run);
         let Some(executor) = self.executor(run) else { return };
@@ -220,7 +224,7 @@ impl State {
         };
         match self.registered_link() {
             Some(link) => self.send_to_master(link, link::from_agent::Body::ExecutorEnded(message)),
-            // The registration message on this link may name it.
+            // The registration in progress may have listed this executor, so its exit is sent afterwards.
             None if self.link().is_some() => self.unsent_ends.push(message),
             None => {}
         }

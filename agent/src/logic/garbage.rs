@@ -10,21 +10,25 @@ use super::effect::Effect;
 use super::state::State;
 
 impl State {
+    /// How long a finished task's sandbox is kept, at the current disk usage.
     pub(super) fn garbage_age(&self) -> Duration {
         let free = (1.0 - self.settings.gc_disk_headroom - self.disk_used).clamp(0.0, 1.0);
         self.settings.gc_delay.mul_f64(free)
     }
 
+    /// When the oldest queued sandbox is to be deleted.
     pub(super) fn garbage_due(&self) -> Option<Instant> {
         self.garbage.front().map(|(finished, _)| *finished + self.garbage_age())
     }
 
+    /// Deletes all queued sandboxes that are due.
     pub(super) fn collect(&mut self) {
         while self.garbage_due().is_some_and(|due| due <= self.now) {
             self.collect_oldest();
         }
     }
 
+    /// Deletes the oldest queued sandbox, whether or not it is due.
     pub(super) fn collect_oldest(&mut self) {
         let Some((_, run)) = self.garbage.pop_front() else { return };
         if run.is_of_client() {

@@ -30,8 +30,9 @@ impl State {
     pub(super) fn hold_for_operations(&mut self, key: &TaskKey) {
         let operations = &self.operations;
         if !operations.queue.is_empty() {
-            let count = operations.dequeued + operations.queue.len() as u64;
-            self.held.after_operations.insert(key.clone(), count);
+            // The value that `dequeued` reaches when all operations that are queued now have left the queue.
+            let release_at = operations.dequeued + operations.queue.len() as u64;
+            self.held.after_operations.insert(key.clone(), release_at);
         }
     }
 
@@ -46,6 +47,7 @@ impl State {
         };
         let mut failed = Vec::new();
         for executor in self.executors() {
+            // If an executor that has not started needs such resources itself, all of its waiting tasks fail.
             let is_affected =
                 executor.stage == ExecutorStage::Saving && uses_produced(&executor.own_resources());
             let waiting = self.undelivered(executor).filter(|(key, _)| self.awaits_operations(key));
@@ -77,7 +79,7 @@ impl State {
     /// Starts the tasks that no longer have to wait, and drops those whose resources don't exist.
     pub(super) fn resume_held_tasks(&mut self) {
         let dequeued = self.operations.dequeued;
-        self.held.after_operations.retain(|_, count| *count > dequeued);
+        self.held.after_operations.retain(|_, release_at| *release_at > dequeued);
         for key in std::mem::take(&mut self.held.after_failure) {
             match self.task(&key).map(|task| task.stage) {
                 // The task can be dropped only after its checkpoint is written.
@@ -108,11 +110,12 @@ impl State {
     }
 
     /// Why a running custom executor can't get tasks: GPUs are assigned only when a container starts.
-    pub(super) fn missing_gpus(&self, executor: &Executor, added: Milli) -> Option<String> {
-        if !executor.kind.is_custom() || executor.stage == ExecutorStage::Saving || added == Milli::ZERO {
+    pub(super) fn missing_gpus(&self, executor: &Executor, added_gpus: Milli) -> Option<String> {
+        if !executor.kind.is_custom() || executor.stage == ExecutorStage::Saving || added_gpus == Milli::ZERO
+        {
             return None;
         }
-        let needed = self.needed_size(&executor.run)?.0.scalar("gpus") + added;
+        let needed = self.needed_size(&executor.run)?.0.scalar("gpus") + added_gpus;
         (needed > executor.gpus).then(|| {
             format!(
                 "Executor '{}' runs with gpus:{} and would need {needed}, but GPUs are assigned only when an executor \
@@ -122,8 +125,9 @@ impl State {
         })
     }
 
+    /// Whether operations that came before this task are still queued.
     fn awaits_operations(&self, key: &TaskKey) -> bool {
-        self.held.after_operations.get(key).is_some_and(|count| *count > self.operations.dequeued)
+        self.held.after_operations.get(key).is_some_and(|release_at| *release_at > self.operations.dequeued)
     }
 
     /// Whether a task needs the result of a failed operation, or resources that the agent doesn't have.
@@ -131,7 +135,7 @@ impl State {
         self.held.after_failure.contains(key) || !self.operations.total.contains(needed)
     }
 
-    /// The tasks of an executor that it has not got yet.
+    /// The tasks that have not been delivered to an executor yet.
     fn undelivered<'a>(&'a self, executor: &'a Executor) -> impl Iterator<Item = (TaskKey, &'a Task)> {
         let framework = self.frameworks.get(&executor.run.framework);
         executor.tasks.iter().filter_map(move |key| {
@@ -145,11 +149,11 @@ impl State {
     fn is_in_use(&self, needed: &Resources, claimant: &TaskKey) -> bool {
         let uses = |volume: &Resource, executor: &Executor| {
             let framework = self.frameworks.get(&executor.run.framework);
-            let others = executor
+            let other_keys = executor
                 .tasks
                 .iter()
                 .filter(|key| (&executor.run.framework, *key) != (&claimant.0, &claimant.1));
-            let mut tasks = others.filter_map(|key| framework?.tasks.get(key));
+            let mut tasks = other_keys.filter_map(|key| framework?.tasks.get(key));
             // A custom executor has the volumes of its first tasks before it gets the tasks.
             let holds_its_volumes = |task: &Task| {
                 task.stage.is_delivered()
@@ -178,6 +182,7 @@ fn needed(executor: &Executor, task: &Task) -> Resources {
     if executor.stage == ExecutorStage::Saving {
         needed.add(&executor.own_resources().filter(Resource::is_checkpointed));
     }
+    // Bring them into the form of the agent's total: without an allocation role, and each shared volume once.
     needed.allocated_to(None).without_copies()
 }
 

@@ -20,14 +20,15 @@ const RECENT: Duration = Duration::from_secs(60);
 pub(super) struct RecentlyCompleted(VecDeque<(Instant, Arc<Task>)>);
 
 impl RecentlyCompleted {
-    pub(super) fn add(&mut self, at: Instant, task: Arc<Task>) {
+    /// Inserts a task, and drops the oldest ones if there are too many or they are no longer [`RECENT`].
+    pub(super) fn add(&mut self, acknowledged_at: Instant, task: Arc<Task>) {
         // Inserted by time: after a restart they are added framework by framework, and clocks may be set back.
-        let place = self.0.partition_point(|(other, _)| *other <= at);
-        self.0.insert(place, (at, task));
+        let index = self.0.partition_point(|(time, _)| *time <= acknowledged_at);
+        self.0.insert(index, (acknowledged_at, task));
         let Some((newest, _)) = self.0.back() else { return };
         let newest = *newest;
         while self.0.len() > link::MAX_COMPLETED
-            || self.0.front().is_some_and(|(at, _)| *at + RECENT < newest)
+            || self.0.front().is_some_and(|(acknowledged_at, _)| *acknowledged_at + RECENT < newest)
         {
             self.0.pop_front();
         }
@@ -45,29 +46,30 @@ impl State {
         (tasks, launches)
     }
 
+    /// Sends the master the newest completed tasks of all frameworks, as many as fit into one message.
     pub(super) fn send_history(&mut self) {
         let (Some(link), Some(agent)) = (self.registered_link(), &self.agent) else { return };
         let frameworks = self.frameworks.values().chain(&self.completed_frameworks);
-        let mut ended: Vec<&Arc<Task>> = frameworks.flat_map(|f| f.completed_tasks()).collect();
-        let end = |task: &Task| task.statuses.last().and_then(|status| status.timestamp).unwrap_or(0.0);
-        ended.sort_by(|a, b| end(a).total_cmp(&end(b)));
+        let mut completed: Vec<&Arc<Task>> = frameworks.flat_map(|f| f.completed_tasks()).collect();
+        let end_time = |task: &Task| task.statuses.last().and_then(|status| status.timestamp).unwrap_or(0.0);
+        completed.sort_by(|a, b| end_time(a).total_cmp(&end_time(b)));
         let history = link::History {
             agent_id: agent.to_string(),
-            completed: newest_that_fit(ended.into_iter().rev()),
+            completed: newest_that_fit(completed.into_iter().rev()),
         };
         self.send_to_master(link, history);
     }
 }
 
 /// Takes as many tasks as fit into one message. The input is newest first, the result oldest first.
-fn newest_that_fit<'a>(newest: impl Iterator<Item = &'a Arc<Task>>) -> Vec<v1::Task> {
+fn newest_that_fit<'a>(newest_first: impl Iterator<Item = &'a Arc<Task>>) -> Vec<v1::Task> {
     let mut bytes = 0;
     let fits = |message: &v1::Task| {
         bytes += message.encoded_len();
         bytes <= link::MAX_COMPLETED_BYTES
     };
     let mut tasks: Vec<v1::Task> =
-        newest.take(link::MAX_COMPLETED).map(|task| task.to_wire()).take_while(fits).collect();
+        newest_first.take(link::MAX_COMPLETED).map(|task| task.to_wire()).take_while(fits).collect();
     tasks.reverse();
     tasks
 }

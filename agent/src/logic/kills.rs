@@ -17,6 +17,7 @@ use super::tasks::killed_before_delivery;
 pub const DEFAULT_GRACE: Duration = Duration::from_secs(3);
 
 impl State {
+    /// Handles the master's KILL. An unknown task is reported as dropped, unless updates for it are still queued.
     pub(super) fn kill_task(&mut self, message: &link::KillTask) {
         let key = self.launch_of(&message.framework_id, &message.task_id, &message.launch_id);
         let grace = message.grace_period_seconds.and_then(|s| Duration::try_from_secs_f64(s).ok());
@@ -51,6 +52,7 @@ impl State {
     /// overrides the running one.
     pub(super) fn kill(&mut self, key: &TaskKey, grace: Option<Duration>, by: String) {
         let Some(task) = self.task_mut(key).filter(|t| t.stage != Stage::Ended) else { return };
+        // A repeated kill replaces the grace period, but keeps the first requester.
         task.kill.get_or_insert(Kill { grace, by }).grace = grace;
         match task.stage {
             // The task is terminated once its checkpoint is written.
@@ -63,6 +65,7 @@ impl State {
         }
     }
 
+    /// Kills the container of a launched task. A task without its own container is killed through its custom executor.
     fn kill_delivered(&mut self, key: &TaskKey) {
         let Some(task) = self.task(key).cloned() else { return };
         let Some(container) = task.container.clone() else { return self.send_kill(key) };
@@ -76,9 +79,10 @@ impl State {
 
     /// Kills the rest of a group after one of its tasks has failed. Once a custom executor has the group, it decides
     /// that itself.
-    pub(super) fn kill_group(&mut self, ended: &TaskKey, group: &[LaunchKey]) {
-        for member in group.iter().filter(|member| **member != ended.1) {
-            let key = (ended.0.clone(), member.clone());
+    pub(super) fn kill_group(&mut self, failed_task: &TaskKey, group: &[LaunchKey]) {
+        // A `TaskKey` is the framework's id and a `LaunchKey`, which starts with the task's id.
+        for member in group.iter().filter(|member| **member != failed_task.1) {
+            let key = (failed_task.0.clone(), member.clone());
             let Some(task) = self.task(&key) else { continue };
             let is_queued = matches!(task.stage, Stage::Saving | Stage::Queued);
             // A task that has exited keeps its own status, and one whose executor has exited gets that reason.
@@ -87,7 +91,7 @@ impl State {
             let task_runs = task.stage.is_delivered() && own_container_runs && task.kill.is_none();
             let executor_runs = !self.has_container_ended(&task.run.container);
             if is_queued || (task_runs && executor_runs) {
-                self.kill(&key, None, format!("the exit of task '{}' of its group", ended.1.0));
+                self.kill(&key, None, format!("the exit of task '{}' of its group", failed_task.1.0));
             }
         }
     }
@@ -102,6 +106,7 @@ impl State {
         }
     }
 
+    /// Handles a framework's removal: drops the updates of its terminated tasks, completes these, and stops its executors.
     pub(super) fn shut_down_framework(&mut self, framework: &str) {
         let id = FrameworkId::new(framework);
         // Updates of tasks that never ran here are no longer needed either.

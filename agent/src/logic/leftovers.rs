@@ -23,9 +23,9 @@ pub(super) struct Leftovers {
 
 impl State {
     /// Destroys containers without a checkpoint: exited ones at once, running ones later.
-    pub(super) fn keep_leftovers(&mut self, found: BTreeMap<ContainerId, ContainerState>) {
+    pub(super) fn keep_leftovers(&mut self, orphans: BTreeMap<ContainerId, ContainerState>) {
         let mut containers = Vec::new();
-        for (container, state) in found {
+        for (container, state) in orphans {
             if state == ContainerState::Running {
                 containers.push(container);
             } else {
@@ -50,6 +50,7 @@ impl State {
         self.leftovers.is_some()
     }
 
+    /// Destroys the leftover containers if their timeout has expired.
     pub(super) fn check_leftovers(&mut self) {
         if self.leftovers.as_ref().is_some_and(|leftovers| leftovers.due <= self.now) {
             self.destroy_leftovers();

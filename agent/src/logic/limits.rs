@@ -70,8 +70,8 @@ impl State {
     }
 }
 
-/// The last update of a task that was killed for its disk usage. Mesos: the limitation contains the quota. Its usage is
-/// lost if the agent restarts before the update.
+/// The last update of a task that was killed for its disk usage. Mesos: the limitation contains the quota.
+/// `why` is the message with the usage, which is lost if the agent restarts before the update.
 pub(super) fn of_disk(why: Option<String>, resources: &Resources) -> StatusDraft {
     let quota = format_bytes(disk_quota(resources).unwrap_or(0));
     let why = why.unwrap_or_else(|| format!("Disk usage exceeds quota ({quota})"));

@@ -118,9 +118,10 @@ impl State {
             return;
         }
         self.now = now;
+        // Removed containers are kept for one step only, for the clients that wait for them.
         self.forgotten.clear();
         match event {
-            Event::Recovered(found) => self.recover(*found),
+            Event::Recovered(recovered) => self.recover(*recovered),
             Event::LinkUp { link } => self.link_up(link),
             Event::MasterMessage { link, epoch, body } => self.on_master_message(link, epoch, *body),
             Event::LinkLost { link } => self.link_lost(link),
@@ -212,7 +213,7 @@ impl State {
         self.epoch
     }
 
-    /// Containers without a checkpoint that still run or start: a restart can't recover them.
+    /// Live containers that a restart can't recover: those of frameworks without checkpointing, and leftovers.
     pub fn unsaved_containers(&self) -> Vec<model::ContainerId> {
         let unsaved = self.frameworks.values().filter(|f| !f.checkpoints());
         let executors = unsaved.flat_map(|framework| framework.executors.values());
@@ -225,13 +226,15 @@ impl State {
         unsaved_ids.chain(leftover_ids).collect()
     }
 
-    fn checkpoint(&mut self, waiting: AfterCheckpoint, write: Write) {
+    /// Requests a write to disk. `checkpointed` takes the `next_step` when the write has finished.
+    fn checkpoint(&mut self, next_step: AfterCheckpoint, write: Write) {
         let ticket = Ticket(self.next_ticket);
         self.next_ticket += 1;
-        self.tickets.insert(ticket, waiting);
+        self.tickets.insert(ticket, next_step);
         self.effects.push(Effect::Checkpoint { ticket, write });
     }
 
+    /// Takes the step that waited for a finished write, successful or not.
     fn checkpointed(&mut self, ticket: Ticket, outcome: Result<(), String>) {
         match self.tickets.remove(&ticket) {
             Some(AfterCheckpoint::Agent) => self.agent_checkpointed(outcome),
@@ -271,6 +274,7 @@ impl State {
         self.effects.push(Effect::ToMaster { link, body: Box::new(message.into()) });
     }
 
+    /// Logs a warning if a checkpoint write has failed.
     fn warn_of(&mut self, outcome: Result<(), String>) {
         if let Err(why) = outcome {
             self.warn(format!("Could not write a checkpoint: {why}"));

@@ -15,6 +15,7 @@ impl State {
 
     /// Passes assignments on, and keeps them for the next master, whose registry may be from a backup.
     pub(super) fn networks_assigned(&mut self, message: link::NetworkAssignments) {
+        // Only the answer to the latest needs is kept. A network without blocks or chosen addresses is no longer held.
         if let Some(needs) = self.network_needs.as_mut().filter(|needs| needs.sequence == message.sequence) {
             for assigned in message.networks.iter().filter(|assigned| !assigned.subnet.is_empty()) {
                 needs.held.retain(|held| held.network != assigned.network);

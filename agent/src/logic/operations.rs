@@ -96,22 +96,25 @@ impl State {
         self.operations.ended = operations.into();
     }
 
+    /// Queues an operation from the master. It is ignored if it is a repeat, or if the agent is not registered.
     pub(super) fn apply_operation(&mut self, message: link::ApplyOperation) {
         if !self.is_registered() {
             return;
         }
         let Some(operation) = message.operation else { return };
-        let mut known = self.operations.queue.iter().chain(self.operations.ended.iter());
-        if !known.any(|other| other.uuid == operation.uuid) {
+        let mut received = self.operations.queue.iter().chain(self.operations.ended.iter());
+        if !received.any(|earlier| earlier.uuid == operation.uuid) {
             self.operations.queue.push_back(operation);
             self.write_resources();
         }
     }
 
+    /// Forgets a terminal operation whose status was acknowledged, and removes it from the checkpoint.
     pub(super) fn acknowledge_operation(&mut self, message: &link::AcknowledgeOperation) {
         let ended = &mut self.operations.ended;
-        if let Some(at) = ended.iter().position(|operation| operation.uuid.value == message.operation_uuid) {
-            Arc::make_mut(ended).remove(at);
+        if let Some(index) = ended.iter().position(|operation| operation.uuid.value == message.operation_uuid)
+        {
+            Arc::make_mut(ended).remove(index);
             self.operations.is_outdated = true;
             self.write_resources();
         }
@@ -123,9 +126,9 @@ impl State {
         if self.operations.is_writing {
             return;
         }
-        let before = self.operations.total.clone();
+        let old_total = self.operations.total.clone();
         let (applied, volumes) = match self.operations.queue.front().cloned() {
-            Some(operation) => match convert(&before, &operation) {
+            Some(operation) => match convert(&old_total, &operation) {
                 Ok((total, volumes)) => {
                     let operation = self.with_status(operation, None);
                     (Some(Box::new(Applied { total, operation })), volumes)
@@ -135,7 +138,7 @@ impl State {
             None if self.operations.is_outdated => (None, Vec::new()),
             None => return,
         };
-        let total = applied.as_ref().map_or(&*before, |applied| &applied.total);
+        let total = applied.as_ref().map_or(&*old_total, |applied| &applied.total);
         let mut operations = (*self.operations.ended).clone();
         operations.extend(applied.as_ref().map(|applied| applied.operation.clone()));
         let saved =
@@ -144,6 +147,8 @@ impl State {
         self.checkpoint(AfterCheckpoint::Resources(applied), Write::Resources { saved, volumes });
     }
 
+    /// Commits or fails the operation whose result was being written, and starts the next write.
+    /// `applied` is none if the write only removed acknowledged operations.
     pub(super) fn resources_checkpointed(&mut self, applied: Option<Applied>, outcome: Result<(), String>) {
         self.operations.is_writing = false;
         match (applied, outcome) {
@@ -172,6 +177,7 @@ impl State {
     /// Fails the first operation of the queue, discards the others, and reconnects.
     fn fail_operation(&mut self, why: String) {
         let queue = std::mem::take(&mut self.operations.queue);
+        // Waiting tasks may count on the results of any queued operation, and none of them will be applied.
         let steps = queue.iter().filter_map(|operation| Conversion::of(&operation.info, None).ok()).flatten();
         let mut produced = Resources::none();
         steps.for_each(|step| produced.add(&step.given));
@@ -187,6 +193,7 @@ impl State {
         }
     }
 
+    /// Gives an operation its terminal status, with a new uuid: FAILED with this message, or else FINISHED.
     fn with_status(&mut self, operation: v1::Operation, failure: Option<String>) -> v1::Operation {
         let state = if failure.is_some() {
             OperationState::OperationFailed
@@ -206,16 +213,21 @@ impl State {
 }
 
 /// The total after an operation, and what it does to the files of volumes.
-fn convert(before: &Resources, operation: &v1::Operation) -> Result<(Resources, Vec<VolumeChange>), String> {
-    let after = before.converted(&Conversion::of(&operation.info, None)?)?;
-    let mut added: Vec<&Resource> = after.volumes().filter(|volume| !before.has_volume(volume)).collect();
+fn convert(
+    old_total: &Resources,
+    operation: &v1::Operation,
+) -> Result<(Resources, Vec<VolumeChange>), String> {
+    let new_total = old_total.converted(&Conversion::of(&operation.info, None)?)?;
+    let mut added: Vec<&Resource> =
+        new_total.volumes().filter(|volume| !old_total.has_volume(volume)).collect();
     let mut changes = Vec::new();
-    for from in before.volumes().filter(|volume| !after.has_volume(volume)).cloned() {
+    // A volume that disappears has moved if one with the same id appears.
+    for from in old_total.volumes().filter(|volume| !new_total.has_volume(volume)).cloned() {
         changes.push(match added.iter().position(|to| to.volume_id() == from.volume_id()) {
-            Some(at) => VolumeChange::Move { from, to: added.remove(at).clone() },
+            Some(index) => VolumeChange::Move { from, to: added.remove(index).clone() },
             None => VolumeChange::Destroy(from),
         });
     }
     changes.extend(added.into_iter().cloned().map(VolumeChange::Create));
-    Ok((after, changes))
+    Ok((new_total, changes))
 }

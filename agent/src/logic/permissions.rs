@@ -16,6 +16,7 @@ use super::state::{Executor, ExecutorKind, Framework, State, Task};
 use super::view::View;
 
 impl Task {
+    /// The task as an object of authorization: its user and its path.
     pub(super) fn object(&self, framework: &v1::FrameworkInfo) -> Object {
         let role = self.resources.allocated_role().map_or("*", Role::as_str);
         let path = Path::of_task(self.info.labels.as_ref(), role, framework.principal.as_deref());
@@ -24,6 +25,7 @@ impl Task {
 }
 
 impl Framework {
+    /// An executor's current and completed tasks.
     fn tasks_of<'a>(&'a self, executor: &'a Executor) -> impl Iterator<Item = &'a Arc<Task>> {
         executor.tasks.iter().filter_map(|key| self.tasks.get(key)).chain(&executor.completed)
     }
@@ -48,7 +50,8 @@ impl Framework {
         if paths.is_empty() { vec![Path::root()] } else { paths.into_iter().collect() }
     }
 
-    /// The framework with the executors that a client may see; none if it has no such executor.
+    /// A copy of the framework with only the executors and roles that a client may see. None if no executor is left,
+    /// unless the client may view the root path.
     fn visible_to(&self, rights: &Rights, action: Action) -> Option<Framework> {
         let is_shown = |executor: &Executor| {
             self.objects_of(executor, None).iter().all(|object| rights.may(action, object))
@@ -94,6 +97,7 @@ pub struct Workload {
 }
 
 impl View {
+    /// The executor whose own container this is; none for a nested or standalone container.
     fn executor_of(&self, container: &Container) -> Option<&Executor> {
         let Owner::Executor(run) = &container.owner else { return None };
         self.frameworks.get(&run.framework)?.executors.get(&run.key()).map(|executor| &**executor)
@@ -120,6 +124,7 @@ impl View {
         })
     }
 
+    /// The paths of the tasks in all current runs of an executor; empty if it is unknown.
     pub fn paths_of_executor(&self, framework: &FrameworkId, id: &ExecutorId) -> Vec<Path> {
         let Some(framework) = self.frameworks.get(framework) else { return Vec::new() };
         let runs = framework.executors.values().filter(|executor| executor.run.executor == *id);
@@ -146,6 +151,7 @@ impl View {
             Owner::Client(client) => client.task.as_ref(),
             Owner::Executor(_) | Owner::Session => None,
         };
+        // The outer `None` means that there is no task description to check; the inner one, that it has no `ContainerInfo`.
         let info = task.map(|task| task.container.as_ref());
         if let Some(parent) = &container.parent {
             info.map_or(Ok(()), |info| restrictions.check_nested(info, None))?;
@@ -160,6 +166,7 @@ impl View {
 
     /// The owner of a container, which may have exited. An unknown container has its parent's owner.
     pub fn owner_of(&self, container: &ContainerId, grants: &AccessRecord) -> ContainerOwner {
+        // For `a.b.c` the chain is `a.b.c`, `a.b`, `a`.
         let id_chain: Vec<ContainerId> = std::iter::successors(Some(container.clone()), outer_id).collect();
         let innermost_known = id_chain.iter().find_map(|id| self.containers.get(id));
         // A top-level API container is standalone. If no executor's root is known, the top of the id stands in for it.
@@ -205,12 +212,13 @@ impl View {
             rights.acls_allow(Action::ViewFramework, user.as_deref()).then_some(row)
         });
         let is_shown = |role: &str| role == "*" || rights.may(Action::ViewRole, &Object::role(role));
-        let shows_resource =
-            |resource: &Resource| resource.kind.reservations.iter().all(|by| is_shown(by.role.as_str()));
+        let shows_resource = |resource: &Resource| {
+            resource.kind.reservations.iter().all(|reservation| is_shown(reservation.role.as_str()))
+        };
         let shows_message = |resource: &v1::Resource| {
-            let reserved = resource.reservations.iter().map(|by| by.role());
+            let reserved = resource.reservations.iter().map(|reservation| reservation.role());
             reserved
-                .chain(resource.allocation_info.as_ref().map(|to| to.role()))
+                .chain(resource.allocation_info.as_ref().map(|allocation| allocation.role()))
                 .chain([resource.role()])
                 .all(is_shown)
         };
@@ -234,20 +242,21 @@ impl View {
             return None;
         }
         let mut view = self.with_frameworks(|framework| framework.visible_to(rights, Action::ViewContainer));
-        let shown: BTreeSet<ContainerId> =
+        let visible_roots: BTreeSet<ContainerId> =
             view.executors().map(|executor| executor.run.container.clone()).collect();
         let sees_standalone = rights.may(Action::ViewStandalone, &Object::cluster());
         view.containers.retain(|_, container| match root_of(&self.containers, container) {
             root if root.is_of_client() => sees_standalone,
-            root => shown.contains(&root.id),
+            root => visible_roots.contains(&root.id),
         });
         Some(view)
     }
 
-    fn with_frameworks(&self, shown: impl Fn(&Framework) -> Option<Framework>) -> View {
+    /// A copy of the view in which `filter` has replaced or removed each current and completed framework.
+    fn with_frameworks(&self, filter: impl Fn(&Framework) -> Option<Framework>) -> View {
         let frameworks =
-            self.frameworks.values().filter_map(&shown).map(|row| (row.id.clone(), row)).collect();
-        let completed_frameworks = self.completed_frameworks.iter().filter_map(&shown).collect();
+            self.frameworks.values().filter_map(&filter).map(|row| (row.id.clone(), row)).collect();
+        let completed_frameworks = self.completed_frameworks.iter().filter_map(&filter).collect();
         View { frameworks, completed_frameworks, ..self.clone() }
     }
 }

@@ -24,11 +24,12 @@ impl State {
             return;
         }
         let Some(link) = self.registered_link() else { return };
+        // The report is a pong that answers no ping, so its sequence number is 0.
         let pong = self.pong(0);
         self.send_to_master(link, pong);
     }
 
-    /// A pong, which always contains the problem.
+    /// Builds a pong with the current problem, and marks that problem as reported.
     pub(super) fn pong(&mut self, sequence: u64) -> link::Pong {
         self.reported_problem.clone_from(&self.problem);
         link::Pong { sequence, problem: self.problem.clone() }

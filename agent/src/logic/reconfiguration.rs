@@ -19,39 +19,41 @@ pub enum Reconfiguration {
 }
 
 impl Reconfiguration {
-    /// Whether an agent may continue as `before` with the info `now`.
-    pub(super) fn allow(self, before: &v1::AgentInfo, now: &v1::AgentInfo) -> Result<(), String> {
+    /// Checks that this policy allows the change from the `previous` to the `current` info. The error names the change.
+    pub(super) fn allow(self, previous: &v1::AgentInfo, current: &v1::AgentInfo) -> Result<(), String> {
         // An agent that was registered under the name of the loopback address had no real host name yet.
         let was_unnamed =
-            matches!(&*before.hostname, "localhost" | "::1") || before.hostname.starts_with("127.");
-        if before.hostname != now.hostname && !was_unnamed {
-            return Err(format!("its hostname changed from {} to {}", before.hostname, now.hostname));
+            matches!(&*previous.hostname, "localhost" | "::1") || previous.hostname.starts_with("127.");
+        if previous.hostname != current.hostname && !was_unnamed {
+            return Err(format!("its hostname changed from {} to {}", previous.hostname, current.hostname));
         }
-        if before.port() != now.port() {
-            return Err(format!("its port changed from {} to {}", before.port(), now.port()));
+        if previous.port() != current.port() {
+            return Err(format!("its port changed from {} to {}", previous.port(), current.port()));
         }
-        let before =
-            &v1::AgentInfo { attributes: before.attributes.iter().map(reparse).collect(), ..before.clone() };
-        let old = Resources::from_wire(&before.resources).unwrap_or_default();
-        let new = Resources::from_wire(&now.resources).unwrap_or_default();
+        let previous = &v1::AgentInfo {
+            attributes: previous.attributes.iter().map(reparse).collect(),
+            ..previous.clone()
+        };
+        let old = Resources::from_wire(&previous.resources).unwrap_or_default();
+        let new = Resources::from_wire(&current.resources).unwrap_or_default();
         match self {
             Reconfiguration::Equal => {
-                same(before.domain == now.domain, "its domain changed".to_owned())?;
+                same(previous.domain == current.domain, "its domain changed".to_owned())?;
                 // Resources are compared in any order.
                 let equal = old.contains(&new) && new.contains(&old);
                 same(equal, format!("its resources changed from {old} to {new}"))?;
                 // Mesos: attributes are also compared in any order, and their number must not change.
-                let old = &before.attributes;
-                let new = &now.attributes;
+                let old = &previous.attributes;
+                let new = &current.attributes;
                 let equal = old.len() == new.len() && all_of(old, new) && all_of(new, old);
-                same(equal, attributes(before, now))
+                same(equal, attributes(previous, current))
             }
             Reconfiguration::Additive => {
-                let kept = before.domain.is_none() || before.domain == now.domain;
+                let kept = previous.domain.is_none() || previous.domain == current.domain;
                 same(kept, "its domain changed".to_owned())?;
                 same(new.contains(&old), format!("its resources shrank from {old} to {new}"))?;
-                let kept = |old: &v1::Attribute| now.attributes.iter().any(|new| extends(new, old));
-                same(before.attributes.iter().all(kept), attributes(before, now))
+                let kept = |old: &v1::Attribute| current.attributes.iter().any(|new| extends(new, old));
+                same(previous.attributes.iter().all(kept), attributes(previous, current))
             }
         }
     }
@@ -69,11 +71,13 @@ fn reparse(old: &v1::Attribute) -> v1::Attribute {
 }
 
 /// Whether each attribute of one list is in the other; the order of a set's items doesn't matter.
-fn all_of(some: &[v1::Attribute], others: &[v1::Attribute]) -> bool {
-    some.iter()
+fn all_of(attributes: &[v1::Attribute], others: &[v1::Attribute]) -> bool {
+    attributes
+        .iter()
         .all(|attribute| others.iter().any(|other| extends(attribute, other) && extends(other, attribute)))
 }
 
+/// Fails with `error` unless the condition holds.
 fn same(condition: bool, error: String) -> Result<(), String> {
     if condition { Ok(()) } else { Err(error) }
 }
@@ -101,14 +105,16 @@ fn ranges(message: &v1::value::Ranges) -> Ranges {
     Ranges::from_pairs(message.range.iter().map(|range| (range.begin, range.end)).collect())
 }
 
-fn attributes(before: &v1::AgentInfo, now: &v1::AgentInfo) -> String {
+/// The error message for changed attributes.
+fn attributes(previous: &v1::AgentInfo, current: &v1::AgentInfo) -> String {
     let names = |info: &v1::AgentInfo| {
         let formatted: Vec<String> = info.attributes.iter().map(format_attribute).collect();
         formatted.join("; ")
     };
-    format!("its attributes changed from [{}] to [{}]", names(before), names(now))
+    format!("its attributes changed from [{}] to [{}]", names(previous), names(current))
 }
 
+/// Formats an attribute as in `--attributes`: `name:value`.
 fn format_attribute(attribute: &v1::Attribute) -> String {
     let value = match attribute {
         v1::Attribute { scalar: Some(scalar), .. } => scalar.value.to_string(),

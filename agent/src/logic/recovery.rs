@@ -26,18 +26,21 @@ use super::tasks::{NewTask, new_task};
 use super::updates::UpdateStream;
 
 impl State {
-    pub(super) fn recover(&mut self, found: Recovered) {
+    /// Rebuilds the state from what the earlier process left, and then connects to the master. Exits instead if the saved
+    /// resources or identity don't fit the current configuration.
+    pub(super) fn recover(&mut self, recovered: Recovered) {
         if self.recovered {
             return;
         }
-        self.counts.recovery_errors = found.errors;
-        if let Err(why) = self.recover_resources(&found.resources.checkpointed) {
+        self.counts.recovery_errors = recovered.errors;
+        if let Err(why) = self.recover_resources(&recovered.resources.checkpointed) {
             return self.exit(false, why);
         }
-        let mut containers = found.containers;
+        // Each step below removes the containers that it recovers. Those that remain are leftovers.
+        let mut containers = recovered.containers;
         let has_running_containers = containers.values().any(|state| *state == ContainerState::Running);
-        let identity = match found.id_without_info {
-            None => self.take_identity(found.agent, found.rebooted, has_running_containers),
+        let identity = match recovered.id_without_info {
+            None => self.take_identity(recovered.agent, recovered.rebooted, has_running_containers),
             // The earlier info is lost, so changes can't be checked. Recovering the tasks is more important.
             Some(id) => {
                 let info = v1::AgentInfo { id: Some((&id).into()), ..self.settings.info.clone() };
@@ -51,7 +54,7 @@ impl State {
                 self.warn(why);
                 self.effects.push(Effect::ForgetAgent);
                 // Only the sandboxes of the former id are kept, until they are garbage collected.
-                let runs = found.frameworks.into_values().flat_map(|framework| framework.runs);
+                let runs = recovered.frameworks.into_values().flat_map(|framework| framework.runs);
                 let now = self.now;
                 self.garbage.extend(runs.map(|run| (now.past_instant_of(run.touched), run.run)));
             }
@@ -59,24 +62,27 @@ impl State {
                 if let Identity::Changed(info) = identity {
                     self.checkpoint(AfterCheckpoint::Agent, Write::Agent(info));
                 }
-                for (id, framework) in found.frameworks {
+                for (id, framework) in recovered.frameworks {
                     for run in self.recover_framework(&id, framework) {
-                        self.recover_run(&run, &mut containers, found.rebooted);
+                        self.recover_run(&run, &mut containers, recovered.rebooted);
                     }
                 }
             }
         }
-        self.recover_operations(found.resources.operations);
+        self.recover_operations(recovered.resources.operations);
         self.recovered = true;
         for id in self.frameworks.keys().cloned().collect::<Vec<_>>() {
             self.complete_framework(&id);
         }
-        let strays = found.strays.into_iter().map(|(at, run)| (self.now.past_instant_of(at), run));
+        let strays = recovered
+            .strays
+            .into_iter()
+            .map(|(modified_at, run)| (self.now.past_instant_of(modified_at), run));
         let mut strays: Vec<_> = strays.collect();
         self.recover_standalone(&mut strays, &mut containers);
         self.keep_leftovers(containers);
         self.garbage.extend(strays);
-        self.garbage.make_contiguous().sort_by_key(|(at, _)| *at);
+        self.garbage.make_contiguous().sort_by_key(|(modified_at, _)| *modified_at);
         self.effects.push(Effect::Connect);
     }
 
@@ -100,10 +106,10 @@ impl State {
             }
             // A command task's id is reused only after its terminal update is acknowledged, so the older run is
             // complete.
-            let is_same = |other: &RecoveredRun| {
+            let has_same_task_id = |other: &RecoveredRun| {
                 is_command && other.executor.is_none() && other.run.task == run.run.task
             };
-            if let Some(older) = unfinished.iter().position(is_same) {
+            if let Some(older) = unfinished.iter().position(has_same_task_id) {
                 let older = unfinished.remove(older);
                 // Otherwise a restart after the later run would report this one's terminal state again.
                 self.checkpoint_completion(older.run.clone());
@@ -122,19 +128,19 @@ impl State {
     /// Resumes an unfinished run: reattaches to its containers, or reports their exits.
     fn recover_run(
         &mut self,
-        found: &RecoveredRun,
+        saved_run: &RecoveredRun,
         containers: &mut BTreeMap<ContainerId, ContainerState>,
         rebooted: bool,
     ) {
-        let run = &found.run;
-        let container_state = containers.remove(&found.run.container);
+        let run = &saved_run.run;
+        let container_state = containers.remove(&saved_run.run.container);
         let is_gone = container_state.is_none();
         let is_running = container_state == Some(ContainerState::Running);
-        let tasks = self.restore_run(found, container_state);
+        let tasks = self.restore_run(saved_run, container_state);
         // All containers are restored before the first exit is handled, and reattached before any is killed.
         tasks.iter().for_each(|key| self.recover_container(key, containers));
-        let live = self.live_tasks(run);
-        if found.executor.is_none() && live.is_empty() {
+        let live_tasks = self.live_tasks(run);
+        if saved_run.executor.is_none() && live_tasks.is_empty() {
             // Only the last updates of the command task have to be delivered.
             return self.executor_mut(run).into_iter().for_each(|e| e.stage = ExecutorStage::Ended);
         }
@@ -142,10 +148,11 @@ impl State {
             self.effects.push(Effect::Reattach { run: run.clone() });
         }
         let mut client_containers = self.recover_clients_in(&run.container, containers);
-        for (_, (_, launch)) in live.iter().filter(|(_, (_, launch))| *launch != run.container) {
+        // A group task's container has its launch id, and may hold API containers as well.
+        for (_, (_, launch)) in live_tasks.iter().filter(|(_, (_, launch))| *launch != run.container) {
             client_containers.extend(self.recover_clients_in(launch, containers));
         }
-        for key in &live {
+        for key in &live_tasks {
             let Some(task) = self.task(key) else { continue };
             let nested_container = task.container.as_ref().filter(|container| **container != run.container);
             let is_missing =
@@ -156,17 +163,18 @@ impl State {
             }
         }
         // A task that has terminated without finishing takes the rest of its group with it.
-        for task in found.tasks.iter().filter(|task| !task.group.is_empty()) {
+        for task in saved_run.tasks.iter().filter(|task| !task.group.is_empty()) {
             let key = (run.framework.clone(), (TaskId::from(&task.info.task_id), task.launch.clone()));
             let state = self.task(&key).map_or_else(|| task.state(), |task| task.state);
             if state.is_terminal() && state != TaskState::Finished {
                 self.kill_group(&key, &task.group);
             }
         }
+        // Repeat pending kills first, then handle the exits: of the tasks' containers, the executor's, and API containers.
         if self.executor(run).is_some_and(|executor| executor.kind.is_default()) {
-            live.iter().for_each(|key| self.recall_kill(key));
+            live_tasks.iter().for_each(|key| self.recall_kill(key));
         }
-        for (_, (_, launch)) in live.iter().filter(|(_, (_, launch))| *launch != run.container) {
+        for (_, (_, launch)) in live_tasks.iter().filter(|(_, (_, launch))| *launch != run.container) {
             if self.has_container_ended(launch) {
                 self.settle_container(launch);
             }
@@ -187,28 +195,33 @@ impl State {
     }
 
     /// Adds an unfinished run and its container. Returns the tasks whose last updates are not acknowledged.
-    fn restore_run(&mut self, found: &RecoveredRun, container_state: Option<ContainerState>) -> Vec<TaskKey> {
-        let Some(framework) = self.frameworks.get(&found.run.framework).map(|f| f.info.clone()) else {
+    fn restore_run(
+        &mut self,
+        saved_run: &RecoveredRun,
+        container_state: Option<ContainerState>,
+    ) -> Vec<TaskKey> {
+        let Some(framework) = self.frameworks.get(&saved_run.run.framework).map(|f| f.info.clone()) else {
             return Vec::new();
         };
-        let mut executor = restore_executor(found);
+        let mut executor = restore_executor(saved_run);
         let mut unfinished = Vec::new();
-        for task in &found.tasks {
-            let row = restore(found, task, &framework);
+        for task in &saved_run.tasks {
+            let restored_task = restore(saved_run, task, &framework);
             if task.is_over() {
-                let row = Arc::new(row);
-                self.recently_completed.add(self.now.past_instant_of(found.touched), row.clone());
-                executor.completed.push_back(row);
+                let restored_task = Arc::new(restored_task);
+                self.recently_completed
+                    .add(self.now.past_instant_of(saved_run.touched), restored_task.clone());
+                executor.completed.push_back(restored_task);
             } else {
-                unfinished.push((row, task));
+                unfinished.push((restored_task, task));
             }
         }
         let is_custom = executor.kind.is_custom();
         let is_default = executor.kind.is_default();
         let has_sent_updates = !executor.received.is_empty();
         self.add_executor(executor);
-        let updates = found.tasks.last().map(|task| &*task.updates).unwrap_or_default();
-        if let Some(container) = self.container_mut(&found.run.container) {
+        let updates = saved_run.tasks.last().map(|task| &*task.updates).unwrap_or_default();
+        if let Some(container) = self.container_mut(&saved_run.run.container) {
             // A running container reports its networks itself, and the host's address may have changed.
             if container_state != Some(ContainerState::Running) {
                 container.networks = last_networks(updates);
@@ -219,20 +232,23 @@ impl State {
         }
         if is_custom {
             // An executor that never sent an update may still be starting.
-            let limit = if has_sent_updates {
+            let timeout = if has_sent_updates {
                 self.settings.executor_reregistration_timeout
             } else {
                 self.settings.executor_registration_timeout
             };
-            self.set_deadline(&found.run, Some(self.now + limit));
+            self.set_deadline(&saved_run.run, Some(self.now + timeout));
         }
         let mut keys = Vec::new();
-        for (row, task) in unfinished {
-            let key = (row.run.framework.clone(), (row.run.task.clone(), row.launch.clone()));
-            if let Some(stream) = UpdateStream::recovered(&row.run, &task.updates) {
+        for (restored_task, task) in unfinished {
+            let key = (
+                restored_task.run.framework.clone(),
+                (restored_task.run.task.clone(), restored_task.launch.clone()),
+            );
+            if let Some(stream) = UpdateStream::recovered(&restored_task.run, &task.updates) {
                 self.streams.insert(key.clone(), stream);
             }
-            self.insert_task(&key.1, row);
+            self.insert_task(&key.1, restored_task);
             keys.push(key);
         }
         keys
@@ -242,7 +258,7 @@ impl State {
     fn recover_container(&mut self, key: &TaskKey, containers: &mut BTreeMap<ContainerId, ContainerState>) {
         let Some(task) = self.task(key).cloned() else { return };
         let Some(container) = task.container.clone() else { return };
-        let found = containers.remove(&container);
+        let found_state = containers.remove(&container);
         if task.stage == Stage::Ended {
             return self.effects.push(Effect::Destroy { container });
         }
@@ -250,7 +266,7 @@ impl State {
         if container == task.run.container {
             return;
         }
-        let Some(state) = found else { return };
+        let Some(state) = found_state else { return };
         self.add_container(&container, Some(&task.run.container), Owner::Task(key.clone()));
         if state == ContainerState::Running {
             self.effects.push(Effect::Reattach { run: task.container_run() });
@@ -267,7 +283,7 @@ fn pid_in(status: &v1::TaskStatus) -> Option<u32> {
     status.container_status.as_ref()?.executor_pid
 }
 
-/// The networks in the latest update.
+/// The networks with addresses in the latest update that has a container status.
 fn last_networks(updates: &[RecoveredUpdate]) -> Vec<v1::NetworkInfo> {
     let latest = updates.iter().rev().find_map(|update| update.status.container_status.as_ref());
     let networks = latest.into_iter().flat_map(|status| &status.network_infos);
@@ -276,7 +292,7 @@ fn last_networks(updates: &[RecoveredUpdate]) -> Vec<v1::NetworkInfo> {
 
 const GONE: &str = "The task's container is gone and left no exit record";
 
-/// The last update of a run without a container. A container's record is removed only after the termination of its task
+/// The last update of a task without a container. A container's record is removed only after the termination of its task
 /// is on disk. So without a record and without a reboot, the task never got a container.
 fn not_found(state: TaskState, rebooted: bool) -> StatusDraft {
     let restarted = "The agent was restarted before it could start the task";
@@ -303,38 +319,40 @@ impl RecoveredTask {
     }
 }
 
-/// The row of a run that is over.
-fn completed(found: &RecoveredRun, framework: &v1::FrameworkInfo) -> Executor {
-    let mut executor = restore_executor(found);
+/// Rebuilds the executor of a finished run, with all its tasks as completed.
+fn completed(saved_run: &RecoveredRun, framework: &v1::FrameworkInfo) -> Executor {
+    let mut executor = restore_executor(saved_run);
     executor.stage = ExecutorStage::Ended;
-    let ended = |task| Arc::new(Task { stage: Stage::Ended, ..restore(found, task, framework) });
-    executor.completed = found.tasks.iter().map(ended).collect();
+    let ended = |task| Arc::new(Task { stage: Stage::Ended, ..restore(saved_run, task, framework) });
+    executor.completed = saved_run.tasks.iter().map(ended).collect();
     executor
 }
 
-fn restore_executor(found: &RecoveredRun) -> Executor {
-    let task = found.tasks.first().map(|task| task.info.clone()).unwrap_or_default();
-    let kind = found.executor.clone().map_or(ExecutorKind::Command(task), ExecutorKind::of);
-    let mut executor = Executor::new(found.run.clone(), kind);
-    let updates = || found.tasks.iter().flat_map(|task| &task.updates);
+/// Rebuilds an executor without its tasks, in the stage `Starting`. A custom one also gets its mounted volumes, its GPUs
+/// and the uuids of the updates that it has sent.
+fn restore_executor(saved_run: &RecoveredRun) -> Executor {
+    let task = saved_run.tasks.first().map(|task| task.info.clone()).unwrap_or_default();
+    let kind = saved_run.executor.clone().map_or(ExecutorKind::Command(task), ExecutorKind::of);
+    let mut executor = Executor::new(saved_run.run.clone(), kind);
+    let updates = || saved_run.tasks.iter().flat_map(|task| &task.updates);
     executor.ran = updates().any(|update| state_of(&update.status) == TaskState::Running);
     (executor.stage, executor.recovered) = (ExecutorStage::Starting, true);
     if executor.kind.is_custom() {
         // The container's size is unknown until the next resize sets it.
         executor.size = Some(Default::default());
         let task_resources =
-            found.tasks.iter().filter_map(|task| Resources::from_wire(&task.info.resources).ok());
+            saved_run.tasks.iter().filter_map(|task| Resources::from_wire(&task.info.resources).ok());
         for resources in task_resources.chain([executor.own_resources()]) {
             executor.mounted.add(&resources.volumes().cloned().collect());
         }
         // The container may have more GPUs, but terminated tasks aren't counted: they may have used the same ones in turn.
-        let live = found
+        let live_tasks = saved_run
             .tasks
             .iter()
             .filter(|task| !task.updates.iter().any(|update| state_of(&update.status).is_terminal()));
-        executor.gpus = executor.own_resources().scalar("gpus") + gpus_of(live.map(|task| &*task.info));
-        let earlier = found.tasks.iter().flat_map(|task| &task.earlier);
-        earlier.for_each(|uuid| executor.received.insert(uuid));
+        executor.gpus = executor.own_resources().scalar("gpus") + gpus_of(live_tasks.map(|task| &*task.info));
+        let earlier_uuids = saved_run.tasks.iter().flat_map(|task| &task.earlier);
+        earlier_uuids.for_each(|uuid| executor.received.insert(uuid));
         let executor_updates = updates().filter(|update| update.status.source() == Source::Executor);
         executor_updates.for_each(|update| executor.received.insert(update.status.uuid()));
     }
@@ -342,26 +360,26 @@ fn restore_executor(found: &RecoveredRun) -> Executor {
 }
 
 /// Rebuilds a task from its checkpoint and its updates.
-fn restore(found: &RecoveredRun, task: &RecoveredTask, framework: &v1::FrameworkInfo) -> Task {
-    let run = match &found.executor {
-        None => found.run.clone(),
-        Some(_) => Arc::new(RunId { task: TaskId::from(&task.info.task_id), ..(*found.run).clone() }),
+fn restore(saved_run: &RecoveredRun, task: &RecoveredTask, framework: &v1::FrameworkInfo) -> Task {
+    let run = match &saved_run.executor {
+        None => saved_run.run.clone(),
+        Some(_) => Arc::new(RunId { task: TaskId::from(&task.info.task_id), ..(*saved_run.run).clone() }),
     };
-    let is_custom = found.executor.clone().is_some_and(|info| ExecutorKind::of(info).is_custom());
+    let is_custom = saved_run.executor.clone().is_some_and(|info| ExecutorKind::of(info).is_custom());
     let container = (!is_custom).then(|| task.launch.clone());
-    let new = NewTask { info: task.info.clone(), launch: task.launch.clone() };
-    let mut row = new_task(run, new, container, framework);
+    let new_launch = NewTask { info: task.info.clone(), launch: task.launch.clone() };
+    let mut restored = new_task(run, new_launch, container, framework);
     for update in &task.updates {
-        record_status(&mut row, update.status.clone());
+        record_status(&mut restored, update.status.clone());
     }
-    row.group = task.group.clone();
-    row.state = task.state();
+    restored.group = task.group.clone();
+    restored.state = task.state();
     // Validated before it was written.
-    row.resources = Resources::from_wire(&task.info.resources).unwrap_or_default();
-    row.stage = match row.state {
-        state if state.is_terminal() || found.done => Stage::Ended,
+    restored.resources = Resources::from_wire(&task.info.resources).unwrap_or_default();
+    restored.stage = match restored.state {
+        state if state.is_terminal() || saved_run.done => Stage::Ended,
         _ if is_custom => Stage::Running,
         _ => Stage::Launching,
     };
-    row
+    restored
 }

@@ -36,7 +36,7 @@ impl State {
         }
     }
 
-    /// Registers at once: the back-off before the first try was waited for before the connection was made.
+    /// Makes the first registration on a new link due at once. The service has already backed off before connecting.
     pub(super) fn link_up(&mut self, link: LinkId) {
         // The new registration message omits executors that have exited, so their exits need no report.
         self.unsent_ends.clear();
@@ -60,6 +60,7 @@ impl State {
         Backoff::new(self.settings.registration_backoff, MAX_BACKOFF).nth(tries).mul_f64(self.random.unit())
     }
 
+    /// Dispatches a message on the current link. A master with an older epoch is ignored, and causes a reconnect.
     pub(super) fn on_master_message(&mut self, link: LinkId, epoch: u64, body: Body) {
         if self.link() != Some(link) {
             return;
@@ -116,6 +117,7 @@ impl State {
         }
     }
 
+    /// Handles the master's confirmation: adopts the id on a first registration, and sends everything that waited for it.
     fn registered(&mut self, link: LinkId, message: &link::Registered) {
         if let Err(mismatch) = link::check_protocol(message.protocol) {
             // Retried with back-off: another master may be elected soon, or this one upgraded.
@@ -152,6 +154,7 @@ impl State {
         self.send_network_needs();
     }
 
+    /// Answers a ping, and restarts the ping timeout.
     fn ping(&mut self, link: LinkId, message: &link::Ping) {
         let pong = self.pong(message.sequence);
         self.send_to_master(link, pong);
@@ -187,6 +190,7 @@ impl State {
         }
     }
 
+    /// When `check_registration` next has work: the next registration attempt, or the ping timeout.
     pub(super) fn registration_due(&self) -> Option<Instant> {
         match self.registration {
             RegistrationState::Disconnected => None,
@@ -195,6 +199,7 @@ impl State {
         }
     }
 
+    /// Builds `Register`, or `Reregister` with all tasks if the agent has an id. Marks the current problem as reported.
     fn registration_message(&mut self) -> link::from_agent::Body {
         self.reported_problem.clone_from(&self.problem);
         let settings = &self.settings;
@@ -247,16 +252,18 @@ impl State {
         .into()
     }
 
+    /// A task for the re-registration, with the state and uuid of its oldest unacknowledged update.
     fn reported(&self, task: &super::Task) -> v1::Task {
         let mut message = task.to_wire();
         let key = (task.run.framework.clone(), (task.run.task.clone(), task.launch.clone()));
-        if let Some(head) = self.streams.get(&key).and_then(|s| s.head()) {
-            message.status_update_state = Some(head.state);
-            message.status_update_uuid = head.uuid.clone();
+        if let Some(oldest_update) = self.streams.get(&key).and_then(|s| s.head()) {
+            message.status_update_state = Some(oldest_update.state);
+            message.status_update_uuid = oldest_update.uuid.clone();
         }
         message
     }
 
+    /// Exits if the agent's id could not be written.
     pub(super) fn agent_checkpointed(&mut self, outcome: Result<(), String>) {
         if let Err(why) = outcome {
             self.exit(false, format!("The agent could not write its id to its work directory: {why}"));

@@ -20,8 +20,8 @@ impl Task {
         if !self.state.is_terminal() {
             return None;
         }
-        let last = self.statuses.last()?;
-        Some(end_reason(self, self.state, last.message.as_deref()))
+        let last_status = self.statuses.last()?;
+        Some(end_reason(self, self.state, last_status.message.as_deref()))
     }
 }
 
@@ -45,6 +45,7 @@ impl State {
         let container = task.container.clone();
         // Other executors are counted when they exit.
         let is_command = container.as_ref() == Some(&task.run.container);
+        // A terminating framework gets no updates, so the task is cleaned up at once.
         if terminating {
             log_end(key, task, draft.state, draft.message.as_deref());
             task.state = draft.state;
@@ -74,6 +75,7 @@ impl State {
         self.queue_status(key, draft, false);
     }
 
+    /// Completes a draft with ids, time and container status, applies it to the task and its history, and queues the update.
     fn queue_status(&mut self, key: &TaskKey, draft: StatusDraft, is_checkpointed: bool) {
         let uuid = Bytes::copy_from_slice(&self.random.uuid());
         let now = self.now.wall;
@@ -87,9 +89,9 @@ impl State {
         let run = task.run.clone();
         let mut status = to_status(now, key, &run.agent, uuid, draft);
         // Schedulers order a task's updates by their dates, so these stay in order if the clock is set back.
-        let last = task.statuses.last().and_then(|last| last.timestamp);
-        if task.container.is_some() && last > status.timestamp {
-            status.timestamp = last.map(|last| last + 0.001);
+        let previous = task.statuses.last().and_then(|previous| previous.timestamp);
+        if task.container.is_some() && previous > status.timestamp {
+            status.timestamp = previous.map(|previous| previous + 0.001);
         }
         if let (Source::Executor, Some(check)) = (status.source(), &task.info.check) {
             status.check_status.get_or_insert_with(|| checks::status_info(check, None));
@@ -127,7 +129,7 @@ impl State {
     }
 }
 
-/// Adds a status to the task's history.
+/// Adds a status to the task's history. It replaces the last entry if that has the same state.
 pub(super) fn record_status(task: &mut Task, status: Arc<v1::TaskStatus>) {
     if task.statuses.last().is_some_and(|last| last.state == status.state) {
         task.statuses.pop();
@@ -158,6 +160,7 @@ pub(super) fn state_of(status: &v1::TaskStatus) -> TaskState {
     status.state().into()
 }
 
+/// Builds a status from a draft, without an executor id or a container status.
 fn to_status(
     now: Timestamp,
     key: &TaskKey,
@@ -186,6 +189,7 @@ fn to_status(
     }
 }
 
+/// The status of a container: its id, pid and networks.
 /// Mesos: a container in the host's network has the agent's address; one in its own networks repeats its
 /// `NetworkInfo`s with the addresses that it got. A container within another shares its networks.
 pub(super) fn container_status(

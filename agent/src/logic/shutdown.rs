@@ -44,8 +44,8 @@ impl State {
     /// Whether this is a running container of an executor. API containers die with their parent, and standalone ones
     /// outlive the agent.
     fn is_running_executor(&self, container: &ContainerId) -> bool {
-        let found = self.containers.get(container);
-        found.is_some_and(|found| !found.is_of_client() && !found.has_ended())
+        let record = self.containers.get(container);
+        record.is_some_and(|record| !record.is_of_client() && !record.has_ended())
     }
 
     /// The status that replaces a task's terminal state because the agent leaves the cluster. Mesos: such tasks are LOST,
@@ -87,6 +87,7 @@ impl State {
         if !is_busy && awaits_acknowledgements {
             // Only acknowledgements are missing, and the wait for those has a shorter deadline.
             let acknowledgement_deadline = self.now + self.settings.last_acknowledgements;
+            // `ended` keeps the first such deadline, so later calls don't extend the wait.
             shutdown.deadline =
                 shutdown.deadline.min(*shutdown.ended.get_or_insert(acknowledgement_deadline));
         }

@@ -148,13 +148,19 @@ pub(super) fn of_executor_end(
     }
 }
 
-/// `limit` is the container's limit in bytes, which is above the task's if the agent adds an overhead.
-fn out_of_memory(end: &str, limit: Option<u64>, task: &v1::TaskInfo, resources: &Resources) -> StatusDraft {
+/// The status after an OOM kill. `limit` is the container's limit in bytes, which is above the task's if the agent adds an
+/// overhead.
+fn out_of_memory(
+    exit_message: &str,
+    limit: Option<u64>,
+    task: &v1::TaskInfo,
+    resources: &Resources,
+) -> StatusDraft {
     // Mesos: the task's limit, else its request.
     let task_limit = task.limits.get("mem").map_or_else(|| resources.mem().as_f64(), |limit| limit.value);
     let limit = limit.and_then(|bytes| u32::try_from(bytes >> 20).ok()).map_or(task_limit, f64::from);
     let message = format!(
-        "{end}: the container ran out of memory; its limit is {limit} MiB (ask for more 'mem', or set a higher limit)"
+        "{exit_message}: the container ran out of memory; its limit is {limit} MiB (ask for more 'mem', or set a higher limit)"
     );
     StatusDraft::limitation(Reason::ContainerLimitationMemory, message, "mem", limit)
 }
@@ -202,6 +208,7 @@ fn signal_name(signal: i32) -> String {
         "Power failure",
         "Bad system call",
     ];
+    // Signal numbers start at 1. In glibc, 34 to 64 are the real-time signals.
     let index = usize::try_from(signal).ok().and_then(|s| s.checked_sub(1));
     match index.and_then(|i| NAMES.get(i)) {
         Some(name) => (*name).to_owned(),

@@ -13,8 +13,8 @@ pub(crate) struct Stopwatch {
 }
 
 impl Stopwatch {
-    /// The stopwatch that was started at `date`: `running` if it is that one, and otherwise one that continues from the
-    /// stored age in seconds. Earlier versions stored only the date.
+    /// Returns `running` if it was started at `date`. Otherwise creates a stopwatch that continues from the stored `age`,
+    /// in seconds. Earlier versions stored no age; then the wall clock's time since `date` is used.
     pub(crate) fn resume(
         now: Moment,
         running: Option<Stopwatch>,

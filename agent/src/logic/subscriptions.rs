@@ -62,8 +62,8 @@ impl State {
             executor.kind.is_custom()
                 && container.is_none_or(|container| executor.run.container == *container)
         };
-        let found = self.current_run(framework, executor).filter(matches_caller);
-        match found.ok_or(ExecutorCallError::UnknownExecutor)? {
+        let current = self.current_run(framework, executor).filter(matches_caller);
+        match current.ok_or(ExecutorCallError::UnknownExecutor)? {
             executor if is_subscribe || executor.subscribed => Ok(()),
             executor if executor.recovered => Err(ExecutorCallError::Recovering),
             _ => Err(ExecutorCallError::NotSubscribed),
@@ -111,8 +111,8 @@ impl State {
         }
     }
 
-    /// The tasks that an executor has, by its SUBSCRIBE. An update that the agent knows may be of an earlier task with
-    /// the same id, so it doesn't show that the executor has the current one.
+    /// The tasks that an executor claims in its SUBSCRIBE, by listing them or by sending a new update. Updates that the agent
+    /// already knows don't count: they may belong to an earlier task with the same id.
     fn named_tasks(&self, run: &RunId, unacknowledged: &Subscribe) -> BTreeSet<TaskId> {
         let executor = self.executor(run);
         let is_known = |uuid: &[u8]| executor.is_some_and(|executor| executor.received.contains(uuid));
@@ -178,10 +178,10 @@ impl State {
         self.send_to_executor(&task.run, v1::executor::Event { kill, ..executor_event(EventType::Kill) });
     }
 
-    /// The event stream of an executor broke.
+    /// Forgets an executor's broken event stream. The executor keeps running, and may subscribe again.
     pub(super) fn executor_disconnected(&mut self, connection: ConnectionId) {
-        let lost = self.executors().filter(|executor| executor.connection == Some(connection));
-        for run in lost.map(|executor| executor.run.clone()).collect::<Vec<_>>() {
+        let disconnected = self.executors().filter(|executor| executor.connection == Some(connection));
+        for run in disconnected.map(|executor| executor.run.clone()).collect::<Vec<_>>() {
             if let Some(executor) = self.executor_mut(&run) {
                 executor.connection = None;
             }

@@ -15,6 +15,7 @@ use super::updates::FIRST_RETRY;
 const MAX_COMPLETED_TASKS: usize = 200;
 
 impl State {
+    /// Resends a framework's pending updates, and stores and checkpoints its info if that has changed.
     pub(super) fn update_framework(&mut self, info: v1::FrameworkInfo) {
         let Some(id) = info.id.as_ref().map(FrameworkId::from) else { return };
         // Mesos: its scheduler may have reconnected, and missed updates meanwhile.
@@ -88,6 +89,7 @@ impl State {
         self.complete_framework(&run.framework);
     }
 
+    /// Marks a run as complete on disk, so that recovery skips it.
     pub(super) fn checkpoint_completion(&mut self, run: Arc<RunId>) {
         self.checkpoint(AfterCheckpoint::Done(run.clone()), Write::Done { run });
     }
@@ -106,6 +108,7 @@ impl State {
         }
     }
 
+    /// Retries the oldest failed write of a run's completion, if that is due.
     pub(super) fn retry_completions(&mut self) {
         if self.completion_retry_due.is_some_and(|due| due <= self.now) {
             self.completion_retry_due = None;
@@ -119,13 +122,13 @@ impl State {
     pub(super) fn add_framework(&mut self, id: &FrameworkId, info: &Arc<v1::FrameworkInfo>) {
         let former = self.completed_frameworks.iter().position(|f| f.id == *id);
         let framework = self.frameworks.entry(id.clone()).or_insert_with(|| {
-            let former = former.and_then(|at| self.completed_frameworks.remove(at));
+            let former = former.and_then(|index| self.completed_frameworks.remove(index));
             former.unwrap_or_else(|| Framework::new(id.clone(), info.clone()))
         });
         framework.info = info.clone();
     }
 
-    /// A framework without executors becomes a completed one.
+    /// Moves a framework to the completed ones, unless it still has executors.
     pub(super) fn complete_framework(&mut self, id: &FrameworkId) {
         // During the recovery, further executors may follow.
         if !self.recovered || self.frameworks.get(id).is_none_or(|f| !f.executors.is_empty()) {
@@ -150,7 +153,7 @@ impl State {
         }
     }
 
-    /// Finds a run of an executor that is not over, or of a completed one.
+    /// Finds the newest run that fits a name, among both current and completed executors.
     pub fn find_run(&self, name: &RunName) -> Option<&Arc<RunId>> {
         let completed = || self.completed_frameworks.iter().rev().find(|f| f.id == name.framework);
         let framework = self.frameworks.get(&name.framework).or_else(completed)?;
@@ -161,7 +164,7 @@ impl State {
         newest_first.map(|executor| &executor.run).find(|run| name.matches(run))
     }
 
-    /// The run whose sandbox has a name. It may be of a former id of this agent, until garbage collection.
+    /// Like [`State::find_run`], but also finds the runs of this agent's former ids whose sandboxes await garbage collection.
     pub fn find_sandbox(&self, name: &RunName) -> Option<&Arc<RunId>> {
         let is_former = |run: &&Arc<RunId>| self.agent.as_ref() != Some(&run.agent) && name.matches(run);
         self.find_run(name).or_else(|| self.garbage.iter().rev().map(|(_, run)| run).find(is_former))
@@ -186,19 +189,20 @@ impl State {
         if !launch.is_empty() {
             return (framework, requested_key);
         }
+        // The empty launch id sorts first, so the ranges below start at this task's first launch.
         let tasks =
             self.frameworks.get(&framework).into_iter().flat_map(|f| f.tasks.range(requested_key.clone()..));
-        let mut ended = None;
+        let mut ended_launch = None;
         for (key, row) in tasks.take_while(|(key, _)| key.0 == requested_key.0) {
             if row.stage != Stage::Ended {
                 return (framework, key.clone());
             }
-            ended = Some(key);
+            ended_launch = Some(key);
         }
         let lower_bound = (framework, requested_key);
-        let stream = self.streams.range(lower_bound.clone()..).next().map(|(key, _)| key);
-        let stream = stream.filter(|key| key.0 == lower_bound.0 && key.1.0 == lower_bound.1.0);
-        match (ended, stream) {
+        let stream_key = self.streams.range(lower_bound.clone()..).next().map(|(key, _)| key);
+        let stream_key = stream_key.filter(|key| key.0 == lower_bound.0 && key.1.0 == lower_bound.1.0);
+        match (ended_launch, stream_key) {
             (Some(key), _) => (lower_bound.0, key.clone()),
             (None, Some(key)) => key.clone(),
             (None, None) => lower_bound,
@@ -233,6 +237,7 @@ impl State {
 impl Framework {
     /// The runs of an executor that are not over.
     fn runs_of(&self, executor: &ExecutorId) -> impl Iterator<Item = &Arc<Executor>> {
+        // Keys sort by executor id first, and the empty container id is the lowest.
         let first = (executor.clone(), ContainerId::new(""));
         let runs = self.executors.range(first..).map(|(_, run)| run);
         runs.take_while(move |run| run.run.executor == *executor)
@@ -247,9 +252,9 @@ impl Executor {
             return None;
         }
         let oldest = self.completed.pop_front()?.run.clone();
-        let is_used = self.tasks.iter().any(|key| key.0 == oldest.task)
+        let is_id_reused = self.tasks.iter().any(|key| key.0 == oldest.task)
             || self.completed.iter().any(|task| task.run.task == oldest.task);
-        (!is_used).then_some(oldest)
+        (!is_id_reused).then_some(oldest)
     }
 }
 
@@ -258,7 +263,7 @@ impl Task {
     pub fn to_wire(&self) -> v1::Task {
         let info = &self.info;
         let is_command = self.container.as_ref() == Some(&self.run.container);
-        let mut shown = v1::Task {
+        let mut message = v1::Task {
             name: info.name.clone(),
             task_id: info.task_id.clone(),
             framework_id: (&self.run.framework).into(),
@@ -278,7 +283,7 @@ impl Task {
             user: self.user.clone(),
             limits: info.limits.clone(),
         };
-        model::secrets::redact_task(&mut shown);
-        shown
+        model::secrets::redact_task(&mut message);
+        message
     }
 }

@@ -89,6 +89,7 @@ impl State {
             for task in &tasks {
                 self.drop_task(&(framework.clone(), key_of(task)), why.clone());
             }
+            // The executor is never started, so the master has to free its resources.
             if message.new_executor && current.is_none() {
                 self.send_executor_end(&framework, &id, None);
             }
@@ -126,26 +127,28 @@ impl State {
         }
     }
 
+    /// Reports a refused task as dropped, without adding it to the state.
     fn drop_task(&mut self, key: &TaskKey, why: String) {
         let draft = StatusDraft::agent(TaskState::Dropped, Reason::ExecutorTerminated, why);
         self.report_unknown_task(key, draft);
     }
 
     /// Appends tasks to the queue of their executor, and writes them to disk if their framework has checkpointing.
+    /// If any of them is invalid or unauthorized, all of them get TASK_ERROR with the first error.
     fn add_tasks(&mut self, run: &Arc<RunId>, tasks: Vec<NewTask>, is_group: bool) {
         let Some(framework) = self.frameworks.get(&run.framework).map(|f| f.info.clone()) else { return };
         let keys: Vec<LaunchKey> = tasks.iter().map(key_of).collect();
         let group: Arc<[LaunchKey]> = if is_group { keys.as_slice().into() } else { Arc::default() };
         let has_containers = self.executor(run).is_some_and(|executor| !executor.kind.is_custom());
         let mut first_error = None;
-        for (new, key) in tasks.into_iter().zip(&keys) {
+        for (incoming, key) in tasks.into_iter().zip(&keys) {
             let run = if run.task == key.0 {
                 run.clone()
             } else {
                 Arc::new(RunId { task: key.0.clone(), ..(**run).clone() })
             };
-            let container = has_containers.then(|| new.launch.clone());
-            let mut task = new_task(run, new, container, &framework);
+            let container = has_containers.then(|| incoming.launch.clone());
+            let mut task = new_task(run, incoming, container, &framework);
             (task.group, task.epoch) = (group.clone(), self.epoch);
             if let Err(why) = validate(&mut task) {
                 let reason = if is_group { Reason::TaskGroupInvalid } else { Reason::TaskInvalid };
@@ -175,6 +178,7 @@ impl State {
         self.advance(run);
     }
 
+    /// Starts the checkpoint write of a new task. Without checkpointing, the task is queued at once.
     fn save_task(&mut self, run: &RunId, key: &TaskKey, framework: Arc<v1::FrameworkInfo>) {
         let executor = self.executor(run).and_then(|executor| executor.kind.info().cloned());
         let Some(task) = self.task_mut(key) else { return };
@@ -193,7 +197,7 @@ impl State {
         self.checkpoint(AfterCheckpoint::Task(key.clone()), write);
     }
 
-    /// The task's checkpoint was written (or failed); nothing was done for the task before.
+    /// Queues a task once its checkpoint is written, or terminates it if the write failed or it was killed meanwhile.
     pub(super) fn task_checkpointed(&mut self, key: &TaskKey, outcome: Result<(), String>) {
         let Some(task) = self.task_mut(key).filter(|task| task.stage == Stage::Saving) else { return };
         let run = task.run.clone();
@@ -232,6 +236,7 @@ impl State {
         let task = self.task(key)?;
         let was_killed = task.kill.is_some();
         let parent = container.parent.as_ref().and_then(|id| self.containers.get(id));
+        // Set if the task's default executor exited first, and nobody had asked to kill the task.
         let ended_executor = parent.filter(|parent| parent.has_ended() && !was_killed);
         Some(match &container.state {
             ContainerState::Running => return None,
@@ -270,6 +275,7 @@ impl State {
     /// Reports tasks that the master expects here and that never arrived.
     pub(super) fn reconcile(&mut self, message: &link::ReconcileTasks) {
         for (index, task) in message.task_ids.iter().enumerate() {
+            // Older masters send no launch ids; with an empty one, `launch_of` searches by task id.
             let launch = message.launch_ids.get(index).map_or("", String::as_str);
             let key = self.launch_of(&message.framework_id, task, launch);
             if !self.knows_task(&key) {
@@ -313,14 +319,15 @@ pub(super) fn new_task(
 fn validate(task: &mut Task) -> Result<(), String> {
     let run = &task.run;
     let ids = [run.framework.as_str(), run.task.as_str(), run.executor.as_str()];
-    for (what, id) in ["framework", "task", "executor"].into_iter().zip(ids) {
-        model::ids::check(id).map_err(|error| format!("Invalid {what} id: {error}"))?;
+    for (id_kind, id) in ["framework", "task", "executor"].into_iter().zip(ids) {
+        model::ids::check(id).map_err(|error| format!("Invalid {id_kind} id: {error}"))?;
         if !model::file_names::fits(id) {
             return Err(format!(
-                "The {what} id is too long: as a file name it may have 255 bytes, and each %, / or \\ in it takes three"
+                "The {id_kind} id is too long: as a file name it may have 255 bytes, and each %, / or \\ in it takes three"
             ));
         }
     }
+    // Only a command task shares its executor's container.
     let is_command = task.container.as_ref() == Some(&run.container);
     if is_command && (task.info.executor.is_some() || task.info.command.is_none()) {
         // Same message as in Mesos.

@@ -77,6 +77,7 @@ impl UpdateStream {
         self.retry = None;
     }
 
+    /// When the update in flight is sent again.
     pub(super) fn due(&self) -> Option<Instant> {
         self.retry.map(|(at, _)| at)
     }
@@ -111,8 +112,8 @@ impl State {
         match stream.run.clone() {
             None => self.saved_update(key, &status),
             Some(run) => {
-                let waiting = AfterCheckpoint::Update(key.clone(), status.uuid.clone().unwrap_or_default());
-                self.checkpoint(waiting, Write::Update { run, status });
+                let next_step = AfterCheckpoint::Update(key.clone(), status.uuid.clone().unwrap_or_default());
+                self.checkpoint(next_step, Write::Update { run, status });
             }
         }
     }
@@ -153,7 +154,8 @@ impl State {
         self.send(key, FIRST_RETRY);
     }
 
-    fn send(&mut self, key: &TaskKey, wait: Duration) {
+    /// Like [`State::send_head`], with the time until the next retry.
+    fn send(&mut self, key: &TaskKey, retry_after: Duration) {
         let Some(link) = self.registered_link() else { return };
         // Mesos: no updates of a framework that is being shut down. A new master doesn't learn of its tasks either,
         // because the registration leaves them out.
@@ -164,17 +166,17 @@ impl State {
         }
         let end_reason = self.task(key).and_then(|task| task.end_reason());
         let Some(stream) = self.streams.get_mut(key) else { return };
-        let latest = stream.latest();
+        let latest_state = stream.latest();
         let is_idle = stream.retry.is_none() && !stream.acknowledging;
         let Some(head) = stream.queue.front().filter(|head| head.saved && is_idle) else { return };
         let message = link::Status {
             framework_id: key.0.as_str().to_owned(),
             status: Some((*head.status).clone()),
-            latest_state: v1::TaskState::from(latest).into(),
+            latest_state: v1::TaskState::from(latest_state).into(),
             end_reason,
             launch_id: key.1.1.as_str().to_owned(),
         };
-        stream.retry = Some((self.now + wait, wait));
+        stream.retry = Some((self.now + retry_after, retry_after));
         self.send_to_master(link, message);
     }
 
@@ -239,7 +241,8 @@ impl State {
         }
     }
 
-    /// An acknowledgement was written to disk. If the write failed, a restart sends the update once more.
+    /// Removes an acknowledged update from its queue, then completes the task or sends the next update. This also happens if
+    /// the acknowledgement could not be written; a restart then sends the update once more.
     pub(super) fn acknowledged(&mut self, key: &TaskKey, uuid: &[u8]) {
         let Some(stream) = self.streams.get_mut(key).filter(|s| s.is_head(uuid)) else { return };
         stream.acknowledging = false;

@@ -112,10 +112,11 @@ impl View {
 
     /// The running containers of an executor: its own, then its tasks'.
     pub fn containers_of(&self, executor: &Executor) -> impl Iterator<Item = &Arc<Container>> {
-        let inner = executor.tasks.iter().filter_map(move |(_, launch)| self.containers.get(launch));
-        let inner = inner.filter(|container| container.parent.is_some());
+        let nested = executor.tasks.iter().filter_map(move |(_, launch)| self.containers.get(launch));
+        // A command task's launch id names the executor's own container, which must not be listed twice.
+        let nested = nested.filter(|container| container.parent.is_some());
         let executor_container = self.containers.get(&executor.run.container);
-        executor_container.into_iter().chain(inner).filter(|container| container.is_running())
+        executor_container.into_iter().chain(nested).filter(|container| container.is_running())
     }
 
     /// Resources of an executor and its non-terminal tasks. Mesos: a command executor has its task's resources, even
@@ -153,7 +154,7 @@ impl View {
     pub fn resolve(&self, id: &ContainerId) -> ContainerId {
         let Some((parent, rest)) = id.as_str().split_once('.') else { return id.clone() };
         let child = rest.split('.').next().unwrap_or(rest);
-        let actual_parent = self.containers.get(child).and_then(|found| found.parent.as_ref());
+        let actual_parent = self.containers.get(child).and_then(|row| row.parent.as_ref());
         if actual_parent.is_some_and(|actual_parent| actual_parent.as_str() == parent) {
             ContainerId::new(rest)
         } else {
@@ -178,7 +179,7 @@ impl View {
 
     /// Running API containers, each with whether its root is a standalone container.
     pub fn client_containers(&self) -> impl Iterator<Item = (&Arc<Container>, bool)> {
-        let running = self.containers.values().filter(|found| found.is_of_client() && found.is_running());
+        let running = self.containers.values().filter(|row| row.is_of_client() && row.is_running());
         running.map(move |container| (container, root_of(&self.containers, container).is_of_client()))
     }
 

@@ -15,6 +15,7 @@ struct Servers {
     tls: Option<TlsSettings>,
 }
 
+/// The registry of `tepui dev`, over plain HTTP, or else the cluster's servers over TLS. `None` if the agent has neither.
 pub(super) fn servers(config: &Config) -> Option<Arc<dyn ClusterServers>> {
     Some(Arc::new(match config.local_registry {
         Some(address) => Servers { list: network::ServerList::new(vec![address]), tls: None },
@@ -27,7 +28,7 @@ impl ClusterServers for Servers {
         self.list.get()
     }
 
-    /// Reads the files for each pull, since certificates are renewed.
+    /// Reads the TLS files again for each pull, since certificates are renewed. `None` means plain HTTP.
     fn tls(&self) -> io::Result<Option<Arc<rustls::ClientConfig>>> {
         let tls = self.tls.clone().map(ClientTls::for_any_server).transpose();
         Ok(tls.map_err(|error| io::Error::other(model::error_chain(&error)))?.map(|tls| tls.config()))

@@ -26,7 +26,7 @@ pub(super) struct Collector {
 }
 
 impl Collector {
-    /// Deletes up to `count` of the oldest sandboxes, but not the `kept` newest, and waits for that. Returns their number.
+    /// Deletes up to `count` of the oldest sandboxes, but not the `kept` newest, and waits for that. Returns how many it tried.
     pub(super) async fn delete_oldest(&self, count: usize, kept: usize) -> usize {
         let Some(view) = self.reader.view().await else { return 0 };
         let count = count.min(view.garbage.saturating_sub(kept));

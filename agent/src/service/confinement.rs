@@ -28,6 +28,7 @@ impl Confinement {
         paths: &[Path],
         principal: Option<&str>,
     ) -> Confinement {
+        // The first path with a workload policy stands for the whole executor.
         let restricted = paths.iter().find(|path| grants.restrictions_at(path).is_some());
         let path = restricted.or(paths.first()).cloned().unwrap_or_else(Path::root);
         let acls = acls.into_iter().filter(|acls| check(acls, principal, "root").is_err()).collect();
@@ -39,11 +40,11 @@ impl Confinement {
         self.grants.restrictions_at(&self.path)
     }
 
-    /// Whether someone may edit the workload, but not this path above it.
-    pub(crate) fn has_editor_without(&self, above: &str) -> bool {
+    /// Whether any grant allows editing the workload, but not the path `ancestor`.
+    pub(crate) fn has_editor_without(&self, ancestor: &str) -> bool {
         let grants: &Grants = (*self.grants).as_ref();
-        let above = Path::of(above);
-        grants.rows.iter().any(|row| row.edits_without(&self.path, &above))
+        let ancestor = Path::of(ancestor);
+        grants.rows.iter().any(|row| row.edits_without(&self.path, &ancestor))
     }
 
     /// When a team with this top-level path was last deleted; 0 if never.
@@ -59,7 +60,7 @@ impl Confinement {
                 .is_none_or(|policy| policy.allows(Rule::NoImage) && policy.allows(Rule::HostUsers))
     }
 
-    /// Checks a user by its name.
+    /// Checks by name that the ACL files let the workload run processes as a user.
     pub(crate) fn check_user(&self, user: &str) -> Result<(), String> {
         self.acls.iter().try_for_each(|acls| check(acls, self.principal.as_deref(), user))
     }
@@ -69,20 +70,21 @@ impl Confinement {
         if self.acls.is_empty() {
             return Vec::new();
         }
-        let uids = |is_allowed: bool| -> BTreeSet<u32> {
+        let host_uids = |is_allowed: bool| -> BTreeSet<u32> {
             let names = self.acls.iter().flat_map(|acls| acls.task_users());
             let names = names.filter(|name| self.check_user(name).is_ok() == is_allowed);
             names.filter_map(HostUser::find).map(|user| user.uid).collect()
         };
         // A uid stays usable if one of its names is allowed.
-        let denied_uids = uids(false);
-        let allowed_uids = uids(true);
+        let denied_uids = host_uids(false);
+        let allowed_uids = host_uids(true);
         let mut forbidden = &denied_uids - &allowed_uids;
         forbidden.insert(0);
         forbidden.into_iter().collect()
     }
 }
 
+/// Checks that one ACL file lets the principal run tasks as `user`.
 fn check(acls: &Arc<Acls>, principal: Option<&str>, user: &str) -> Result<(), String> {
     let subject = Subject { claimed: principal.map(str::to_owned), ..Subject::default() };
     let policy = AccessPolicy { acls: Some(acls.clone()), ..AccessPolicy::default() };

@@ -79,10 +79,12 @@ impl Handle {
         self.request(Input::View).await
     }
 
+    /// See [`State::find_run`]. The outer `None` means that the agent has stopped, the inner one that there is no such run.
     pub(crate) async fn find_run(&self, name: RunName) -> Option<Option<Arc<RunId>>> {
         self.request(|response| Input::FindRun(name, response)).await
     }
 
+    /// See [`State::find_sandbox`]. The outer `None` means that the agent has stopped, the inner one that nothing matches.
     pub(crate) async fn find_sandbox(&self, name: RunName) -> Option<Option<Arc<RunId>>> {
         self.request(|response| Input::FindSandbox(name, response)).await
     }
@@ -198,7 +200,7 @@ impl EventLoop {
         self.end(end).await
     }
 
-    /// Answers a request, and returns the event in an input. Sending an answer fails if the requester is gone.
+    /// Answers a request, and returns the event that it causes, if any. Sending an answer fails if the requester is gone.
     fn receive(&mut self, input: Input) -> Option<Event> {
         match input {
             Input::Event(event) => return Some(event),
@@ -245,6 +247,7 @@ impl EventLoop {
         }
     }
 
+    /// Publishes the agent's id and whether it is registered, if these have changed.
     fn publish(&self) {
         let id = self.state.agent_id();
         if self.agent_id.borrow().as_ref() != id {
@@ -328,7 +331,7 @@ impl EventLoop {
         }
     }
 
-    /// Waits until everything in progress is done.
+    /// Shuts down in order: the link, pending container removals, and the checkpoint thread. Returns the agent's result.
     async fn end(self, end: End) -> Result<(), AgentError> {
         if let End::Stop = end {
             // The next start can't recover these containers, and would destroy them.
@@ -363,6 +366,7 @@ impl EventLoop {
     }
 }
 
+/// Sleeps until the given time, or forever without one.
 async fn sleep_until(when: Option<model::Instant>) {
     match when {
         Some(when) => tokio::time::sleep(clock::until(when)).await,

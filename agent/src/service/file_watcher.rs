@@ -18,6 +18,7 @@ impl FileWatcher {
     }
 
     /// Watches the file that has the name now, from its next change on.
+    /// A symbolic link is not followed.
     pub fn watch(&self, path: &Path, events: WatchFlags) {
         // The file may not exist yet.
         let _ = inotify::add_watch(self.0.get_ref(), path, events | WatchFlags::DONT_FOLLOW);

@@ -14,6 +14,8 @@ use crate::config::{Config, ConfiguredResources, Devices};
 const SPEC_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Adds the GPUs of the CDI specs to the configured resources, unless GPUs are off or set to 0. Fails if `--resources`
+/// has GPUs that the agent can't provide.
 pub(super) async fn discover(config: &mut Config) -> Result<(), AgentError> {
     let configured =
         config.resources.names.contains("gpus").then(|| config.resources.resources.scalar("gpus"));
@@ -31,6 +33,7 @@ pub(super) async fn discover(config: &mut Config) -> Result<(), AgentError> {
     Ok(())
 }
 
+/// Reads the CDI specs repeatedly until they have a GPU, for at most [`SPEC_TIMEOUT`].
 async fn wait_for_specs(devices: &Devices) -> Result<Registry, AgentError> {
     let deadline = Instant::now() + SPEC_TIMEOUT;
     let mut has_warned = false;
@@ -70,8 +73,8 @@ fn add_gpus(
     let is_unset = configured.names.insert("gpus".to_owned());
     if is_unset {
         let role = configured.role.clone().unwrap_or_else(Role::star);
-        let found = model::resources::parse(&format!("gpus:{}", gpus.len()), &role);
-        configured.resources.add(&found.map_err(|error| AgentError::Gpus(error.to_string()))?);
+        let detected = model::resources::parse(&format!("gpus:{}", gpus.len()), &role);
+        configured.resources.add(&detected.map_err(|error| AgentError::Gpus(error.to_string()))?);
         return Ok(());
     }
     let amount = configured.resources.scalar("gpus");
@@ -84,7 +87,7 @@ fn add_gpus(
     }
 }
 
-/// A stale spec doesn't stop the agent, which may have running tasks.
+/// Reports invalid and stale specs and skipped hooks. None of these stops the agent, which may have running tasks.
 fn warn_of_specs(registry: &Registry, devices: &Devices) {
     let remedy = "regenerate or remove the CDI spec, and restart the agent";
     let unusable = |why| Problem::warning(ProblemKind::DeviceSpecUnusable, Subject::this_host(), why, remedy);

@@ -147,11 +147,12 @@ impl AgentPolicy {
     }
 }
 
-/// The text is empty if the master has no ACL file.
+/// Parses the master's rules. `None` for invalid text, including the empty text of a master without an ACL file.
 fn parse_acls(json: &str) -> Option<Arc<Acls>> {
     Acls::parse(json).ok().map(|(acls, _)| acls.into())
 }
 
+/// A record that gives no client any role, for when the real grants can't be read.
 fn no_grants() -> AccessRecord {
     AccessRecord::without_policies(Grants { rows: Vec::new(), ..Grants::default() })
 }

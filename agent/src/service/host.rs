@@ -49,7 +49,7 @@ pub(super) fn lock_work_dir(work_dir: &Path) -> Result<File, AgentError> {
 /// Warns if the work directory is on an overlay filesystem, where tasks with an image fail.
 pub(super) fn warn_of_overlay(work_dir: &Path) {
     // OVERLAYFS_SUPER_MAGIC
-    if statfs(work_dir).is_ok_and(|found| found.f_type == 0x794c_7630) {
+    if statfs(work_dir).is_ok_and(|stat| stat.f_type == 0x794c_7630) {
         tracing::warn!(
             "tasks with images will fail: --work_dir={} is on an overlay, such as the root filesystem of a container; choose a \
              directory on ext4, xfs or btrfs",
@@ -71,6 +71,7 @@ pub fn lock_runtime_dir(runtime_dir: &Path) -> Result<File, AgentError> {
 /// moment: on a busy host for more than a second.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Takes an exclusive `flock` on the file, retrying until [`LOCK_TIMEOUT`]. `directory` and `flag` are for the error.
 fn take(file: File, directory: &Path, flag: &'static str) -> Result<File, AgentError> {
     let start = Instant::now();
     loop {
@@ -113,9 +114,9 @@ pub(super) fn own_runtime_dir(
 
 /// The parent cgroups that the containers of a runtime directory may have.
 pub fn cgroups_roots(runtime_dir: &Path) -> Vec<String> {
-    let known = fs::read_to_string(runtime_dir.join(CGROUPS_ROOTS_FILE));
+    let recorded = fs::read_to_string(runtime_dir.join(CGROUPS_ROOTS_FILE));
     // Earlier versions wrote no file, and nearly all used the default.
-    known.as_deref().unwrap_or("mesos").lines().map(str::to_owned).collect()
+    recorded.as_deref().unwrap_or("mesos").lines().map(str::to_owned).collect()
 }
 
 /// Adds `current` to the recorded parent cgroups, and returns the others: after a change of `--cgroups_root`,

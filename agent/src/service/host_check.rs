@@ -70,20 +70,23 @@ impl HostCheck {
         })
     }
 
-    /// Starts the checks. Returns the reason to refuse tasks, which is that of `disk` or of a check.
-    pub(super) fn start(self, mut disk: watch::Receiver<Refusal>) -> (watch::Receiver<Refusal>, Background) {
-        let (combined, receiver) = watch::channel(disk.borrow().clone());
+    /// Starts the checks. The returned receiver holds the reason to refuse tasks: `disk_refusal`, or else that of a check.
+    pub(super) fn start(
+        self,
+        mut disk_refusal: watch::Receiver<Refusal>,
+    ) -> (watch::Receiver<Refusal>, Background) {
+        let (combined, receiver) = watch::channel(disk_refusal.borrow().clone());
         let (sender, mut check_refusal) = watch::channel(None);
-        let checks = self.repeat(sender, disk.clone());
+        let checks = self.repeat(sender, disk_refusal.clone());
         let combine = async move {
             loop {
                 tokio::select! {
-                    Ok(()) = disk.changed() => {}
+                    Ok(()) = disk_refusal.changed() => {}
                     Ok(()) = check_refusal.changed() => {}
                     else => return,
                 }
-                let found = disk.borrow().clone().or_else(|| check_refusal.borrow().clone());
-                combined.send_if_modified(|known| std::mem::replace(known, found) != *known);
+                let refusal = disk_refusal.borrow().clone().or_else(|| check_refusal.borrow().clone());
+                combined.send_if_modified(|current| std::mem::replace(current, refusal) != *current);
             }
         };
         let task = Background::spawn(async move {
@@ -92,16 +95,17 @@ impl HostCheck {
         (receiver, task)
     }
 
+    /// Runs the checks every [`CHECK_INTERVAL`] on a blocking thread, until the agent stops.
     fn repeat(
         self,
         refusal: watch::Sender<Refusal>,
-        disk: watch::Receiver<Refusal>,
+        disk_refusal: watch::Receiver<Refusal>,
     ) -> impl Future<Output = ()> {
         let mut check = Box::new(self);
         async move {
             loop {
                 let refusal = refusal.clone();
-                let has_space = disk.borrow().is_none();
+                let has_space = disk_refusal.borrow().is_none();
                 let checked = spawn_blocking(move || {
                     check.run(&refusal, has_space);
                     check
@@ -157,7 +161,8 @@ impl HostCheck {
         let limit = spec.isolation.controllers.contains(&Controller::Memory).then_some(MEMORY_LIMIT);
         spec.limits.memory_limit_bytes = limit;
         let started = self.runtime.launch(&spec).and_then(|mut keeper| keeper.wait_started());
-        let applied = self.runtime.statistics(&id).ok().and_then(|read| read.memory_limit_bytes);
+        let applied_limit =
+            self.runtime.statistics(&id).ok().and_then(|statistics| statistics.memory_limit_bytes);
         if let Err(error) = self.runtime.destroy(&id) {
             tracing::warn!("can't clean up after the host check: {}", error_chain(&error));
         }
@@ -166,7 +171,7 @@ impl HostCheck {
             Err(LaunchError::Failed { failure, .. }) if failure.stage == runtime::Stage::Exec => Ok(()),
             Err(LaunchError::Failed { failure, .. }) => Err(failure.message),
             Err(error) => Err(error_chain(&error)),
-            Ok(_) if limit.is_some() && applied != limit => {
+            Ok(_) if limit.is_some() && applied_limit != limit => {
                 Err("its memory limit was not applied; check the host's memory cgroup".to_owned())
             }
             Ok(_) => Ok(()),
@@ -174,7 +179,7 @@ impl HostCheck {
     }
 }
 
-/// The range from which tasks usually get their ports.
+/// The range from which tasks usually get their ports: Mesos' default if its first port is offered, else the largest one.
 fn task_ports(config: &Config) -> Option<(u16, u16)> {
     let ports = crate::resources::complete(&config.resources, &config.work_dir).ports();
     if ports.numbers().any(|port| port == u64::from(TASK_PORTS.0)) {

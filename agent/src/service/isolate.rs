@@ -13,6 +13,8 @@ use crate::config::Config;
 /// The id of the containers with which the agent tries its host.
 pub(super) const TRIAL_ID: &str = "tepui-trial";
 
+/// Probes the host and creates the runtime. Missing isolation is only a warning, unless `--isolation_strict` is set or
+/// tasks couldn't run without it.
 pub(super) fn runtime(config: &Config) -> Result<Runtime, AgentError> {
     let mut runtime = RuntimeConfig::new(&config.runtime_dir);
     runtime.cgroups_root.clone_from(&config.cgroups_root);
@@ -118,6 +120,7 @@ pub(super) fn try_image(config: &Config, runtime: &Runtime, paths: &Paths) -> Re
     tried
 }
 
+/// Applies the limits of each flag to a trial, so that an error can name the flag that the host doesn't support.
 fn try_limits(config: &Config, runtime: &Runtime) -> Result<(), AgentError> {
     for setting in &config.limits_by_flag {
         let tried = runtime.try_limits(&setting.limits, &config.isolation);

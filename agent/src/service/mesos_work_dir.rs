@@ -17,6 +17,7 @@ pub const OWN_STATE_DIR: &str = "tepui-state";
 /// count as tepui's.
 pub(super) fn has_mesos_checkpoints(work_dir: &Path) -> bool {
     let meta = work_dir.join("meta");
+    // Only tepui writes this file and, further down, `lock`.
     if meta.join("resources/reservations.info").exists() {
         return false;
     }

@@ -59,6 +59,7 @@ pub(crate) fn linked(paths: &Paths, run: &RunId) -> Option<AttachedPath> {
     if !run.is_of_client() {
         return None;
     }
+    // The link's target is `..` followed by the sandbox's path relative to the work directory.
     let target = fs::read_link(paths.sandbox(run)).ok()?;
     let path = paths.work_dir().join(target.strip_prefix("..").ok()?);
     let top = paths.outermost_sandbox(&path)?;
@@ -67,13 +68,16 @@ pub(crate) fn linked(paths: &Paths, run: &RunId) -> Option<AttachedPath> {
 
 /// Creates the sandbox of a nested container. Whatever else has its name in the parent's sandbox is kept, and is an error.
 pub(crate) fn create(paths: &Paths, run: &RunId, parent: &SandboxName) -> io::Result<NestedSandbox> {
-    let outer = locate(paths, parent);
+    let parent_sandbox = locate(paths, parent);
     let name = encode(run.container.as_str().rsplit('.').next().unwrap_or_default());
-    let location = AttachedPath { top: outer.top.clone(), inner: outer.inner.join(CONTAINERS).join(&name) };
+    let location = AttachedPath {
+        top: parent_sandbox.top.clone(),
+        inner: parent_sandbox.inner.join(CONTAINERS).join(&name),
+    };
     let make = || {
-        let outer = outer.open()?;
-        let containers = match make_dir(&outer, CONTAINERS, CONTAINERS_MODE) {
-            Err(Errno::EXIST) => open_dir(&outer, CONTAINERS),
+        let parent_sandbox = parent_sandbox.open()?;
+        let containers = match make_dir(&parent_sandbox, CONTAINERS, CONTAINERS_MODE) {
+            Err(Errno::EXIST) => open_dir(&parent_sandbox, CONTAINERS),
             made => made,
         };
         make_dir(&containers?, &name, SANDBOX_MODE)
@@ -91,6 +95,7 @@ pub(crate) fn create(paths: &Paths, run: &RunId, parent: &SandboxName) -> io::Re
     Ok(NestedSandbox { location, inode: Inode::of(&directory)?, directory })
 }
 
+/// Creates and opens a directory. Fails with `EEXIST` if the name is taken, or the opened directory isn't the agent's.
 fn make_dir(parent: &OwnedFd, name: &str, mode: u32) -> Result<OwnedFd, Errno> {
     let mode = Mode::from_raw_mode(mode);
     mkdirat(parent, name, mode)?;
@@ -123,7 +128,7 @@ pub(crate) fn remove(paths: &Paths, run: &RunId) -> io::Result<()> {
     images::remove_tree(&paths.sandbox(run))
 }
 
-/// A file named `containers` has no sandbox in it.
+/// Ignores `ENOTDIR`: if `containers` is a file, it has no sandbox to remove.
 fn ignore_file(error: io::Error) -> io::Result<()> {
     if error.kind() == io::ErrorKind::NotADirectory { Ok(()) } else { Err(error) }
 }

@@ -53,6 +53,7 @@ impl Orphan {
             return;
         }
         let mut content = Content::default();
+        // The trailing `.` follows a symlink at the top, which `symlink_metadata` otherwise wouldn't.
         let mut pending = vec![self.path.join(".")];
         while let Some(path) = pending.pop() {
             let Ok(metadata) = path.symlink_metadata() else { continue };
@@ -60,9 +61,9 @@ impl Orphan {
                 metadata.ctime().saturating_mul(1_000_000_000).saturating_add(metadata.ctime_nsec());
             content.changed = content.changed.max(changed);
             if metadata.is_dir() {
-                let known = pending.len();
+                let count_before = pending.len();
                 pending.extend(fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path()));
-                content.entries += (pending.len() - known) as u64;
+                content.entries += (pending.len() - count_before) as u64;
             } else {
                 content.bytes += metadata.len();
             }
@@ -73,7 +74,7 @@ impl Orphan {
 
 /// The orphaned directories of an agent with these resources.
 pub(crate) fn list(paths: &Paths, total: &Resources) -> Vec<Orphan> {
-    let known: BTreeSet<PathBuf> =
+    let volume_dirs: BTreeSet<PathBuf> =
         total.volumes().filter_map(|volume| Some(VolumeDir::of(paths, volume).ok()?.path)).collect();
     let disks = total.iter().filter(|disk| !disk.is_on_mount_disk());
     let roots: BTreeMap<PathBuf, Option<&str>> =
@@ -83,7 +84,7 @@ pub(crate) fn list(paths: &Paths, total: &Resources) -> Vec<Orphan> {
         for (role, directory) in subdirectories(&root.join(ROLES)) {
             // Mesos: a `/` in the role becomes a space.
             let role = role.replace(' ', "/");
-            for (name, path) in subdirectories(&directory).filter(|(_, path)| !known.contains(path)) {
+            for (name, path) in subdirectories(&directory).filter(|(_, path)| !volume_dirs.contains(path)) {
                 let volume = VolumeRef { role: role.clone(), name };
                 if volume.is_valid() {
                     let disk = disk.map(str::to_owned);
@@ -117,7 +118,7 @@ pub(super) fn note_presence(paths: &Paths, total: &Resources) {
     ARE_PRESENT.store(!list(paths, total).is_empty(), Ordering::Relaxed);
 }
 
-/// Whether there were any at the last check. In a large cluster, clients ask only the agents that report some.
+/// Whether the last check found orphaned directories. In a large cluster, clients ask only the agents that report some.
 pub(super) fn are_present() -> bool {
     ARE_PRESENT.load(Ordering::Relaxed)
 }

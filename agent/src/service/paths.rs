@@ -189,6 +189,7 @@ impl Paths {
     }
 }
 
+/// The path of a run relative to `slaves`, which is the same for its sandbox and its checkpoints.
 fn below_slaves(run: &RunId) -> PathBuf {
     let parts = [
         encode(run.agent.as_str()),

@@ -26,7 +26,7 @@ impl PersistentSeal {
         self.link.is_symlink()
     }
 
-    /// Returns a token that stays the same until the seal is removed.
+    /// Seals the volume unless it is sealed already. Returns a token that stays the same until the seal is removed.
     pub(crate) fn set(&self) -> Result<String, CheckpointError> {
         if let Ok(token) = fs::read_link(&self.link) {
             return Ok(token.display().to_string());

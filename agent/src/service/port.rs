@@ -32,6 +32,7 @@ pub(super) struct HttpServer {
 }
 
 impl HttpServer {
+    /// Signals the server to stop, by dropping the sender, and waits for its task.
     pub(super) async fn stop(mut self) {
         drop(self.stop);
         let _ = (&mut self.task.0).await;
@@ -65,6 +66,7 @@ pub(super) fn listen(config: &mut Config) -> Result<(TcpListener, SocketAddr), A
     Ok((listener, bound))
 }
 
+/// Loads credentials and TLS, creates the API, and starts serving it with its background tasks.
 pub(super) fn open_api(
     config: &Config,
     listener: TcpListener,
@@ -131,11 +133,14 @@ fn link_options(config: &Config) -> Result<ConnectOptions, AgentError> {
 /// Reloads certificates and credentials when their files change.
 fn watch_files(
     guard: &RequestGuard,
-    port: Option<&ServerTls>,
+    server_tls: Option<&ServerTls>,
     link_options: &ConnectOptions,
 ) -> Vec<Background> {
-    let port = port.map(|tls| Background::spawn(tls.watch_files()));
+    let server_tls = server_tls.map(|tls| Background::spawn(tls.watch_files()));
     let link = link_options.tls.as_ref().map(|tls| Background::spawn(tls.watch_files()));
     let credentials = link_options.auth_header.as_ref().map(|header| Background::spawn(header.watch_files()));
-    [Some(Background::spawn(guard.watch_files())), port, link, credentials].into_iter().flatten().collect()
+    [Some(Background::spawn(guard.watch_files())), server_tls, link, credentials]
+        .into_iter()
+        .flatten()
+        .collect()
 }

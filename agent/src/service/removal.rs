@@ -12,7 +12,7 @@ use crate::config::Config;
 
 const GRACE_MS: u64 = 10_000;
 
-/// Returns whether nothing runs any more. The agent must have stopped. Blocks.
+/// Kills and destroys all containers, and returns whether all of them are gone. The agent must have stopped. Blocks.
 pub fn stop_containers(config: &Config) -> Result<bool, AgentError> {
     let _lock = host::lock_runtime_dir(&config.runtime_dir)?;
     let runtime = isolate::runtime(config)?;

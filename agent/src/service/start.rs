@@ -145,6 +145,7 @@ pub async fn start_with(
 }
 
 /// Starts the tasks that measure the disk usage of teams and of single tasks, and look for missing volumes.
+/// Also returns a receiver with the failure of a volume's disk, if any. Tests have no `prepuller`, and get fewer tasks.
 fn watch_disk_usage(
     config: &Config,
     prepuller: Option<&Prepuller>,
@@ -163,12 +164,14 @@ fn sweep_trash(config: &Config, paths: &Paths) -> Background {
     Background::spawn(Trash::new(paths).run(config.volume_trash_retention, config.min_free_disk))
 }
 
+/// Serves the API, recovers the earlier state, and spawns the event loop with its background tasks.
+/// `kept_alive` holds locks and tasks that are dropped only after the agent has stopped.
 async fn begin(
     config: Config,
     detector: Arc<dyn LeaderDetector>,
     parts: Parts,
     frontend: Frontend,
-    held: Box<dyn Send>,
+    kept_alive: Box<dyn Send>,
 ) -> Result<Running, AgentError> {
     let Frontend { listener, address: bound, tokens, policy, prepuller, image_sharing, host_check } =
         frontend;
@@ -204,7 +207,7 @@ async fn begin(
     let OpenedApi { server, link_options, helpers } = open_api(&config, listener, about, context.clone())?;
     let (parts, recovered) = recover(parts, paths.clone()).await?;
     if config.recover == Recover::Cleanup {
-        return Ok(cleanup(parts, recovered, bound, Box::new((server, helpers, held))));
+        return Ok(cleanup(parts, recovered, bound, Box::new((server, helpers, kept_alive))));
     }
     if let Some(network) = network {
         let sink = reports.clone();
@@ -259,23 +262,24 @@ async fn begin(
         stop: stop_out,
     };
     tracing::info!(address = %bound, "the agent is listening");
-    let held = Box::new((space_watch, host_check, image_sharing, trash, volume_watch, helpers, held));
-    let task = background::spawn(live(driver, recovered, event_sources, server, held));
+    let kept_alive =
+        Box::new((space_watch, host_check, image_sharing, trash, volume_watch, helpers, kept_alive));
+    let task = background::spawn(live(driver, recovered, event_sources, server, kept_alive));
     let stop = Some(stop);
     Ok(Running { address: bound, agent_id: agent_id_out, registered: registered_out, shut_down, stop, task })
 }
 
-/// Runs the event loop and the API until the loop exits. `held` is dropped last.
+/// Runs the event loop and the API until the loop exits. `kept_alive` is dropped last.
 async fn live(
     driver: EventLoop,
     recovered: Recovered,
     event_sources: EventSources,
     server: HttpServer,
-    held: Box<dyn Send>,
+    kept_alive: Box<dyn Send>,
 ) -> Result<(), AgentError> {
     let outcome = driver.run(recovered, event_sources).await;
     server.stop().await;
-    drop(held);
+    drop(kept_alive);
     outcome
 }
 
@@ -301,23 +305,24 @@ async fn recover(parts: Parts, paths: Paths) -> Result<(Parts, Recovered), Agent
     Ok((Parts { store, ..parts }, recovered))
 }
 
+/// Starts the checkpoint thread, which reports each write to the event loop.
 fn start_checkpoints(
     store: Box<dyn CheckpointStore>,
     inputs: mpsc::Sender<Input>,
 ) -> Result<Writer, AgentError> {
-    let done = move |ticket, outcome| {
+    let on_written = move |ticket, outcome| {
         // Fails only after the event loop has exited.
         let _ = inputs.blocking_send(Input::Event(Event::Checkpointed { ticket, outcome }));
     };
-    checkpoint::start(store, done)
+    checkpoint::start(store, on_written)
         .map_err(|error| AgentError::Ended(format!("can't start the checkpoint thread: {error}")))
 }
 
 /// `--recover=cleanup`: destroys all earlier containers, removes the agent's id, and exits.
-fn cleanup(parts: Parts, recovered: Recovered, bound: SocketAddr, held: Box<dyn Send>) -> Running {
+fn cleanup(parts: Parts, recovered: Recovered, bound: SocketAddr, kept_alive: Box<dyn Send>) -> Running {
     let (shut_down, _) = mpsc::channel(1);
     let task = background::spawn(async move {
-        let _held = held;
+        let _kept_alive = kept_alive;
         for container in recovered.containers.keys() {
             parts.containers.destroy(container);
         }
@@ -336,27 +341,28 @@ fn cleanup(parts: Parts, recovered: Recovered, bound: SocketAddr, held: Box<dyn 
     }
 }
 
+/// Opens the image store with the configured registries, credentials and policy.
 async fn images(config: &Config) -> Result<ImageStore, AgentError> {
     if rustls::crypto::CryptoProvider::get_default().is_none() {
         // Fails if another thread has installed the same provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
     }
     let root = config.image_dir();
-    let mut store = StoreConfig::at(&root);
-    store.limits.reserve = pull_reserve(config);
-    store.docker_config = docker_config(config.images.credentials.as_deref())?;
-    store.insecure_registries.clone_from(&config.images.insecure_registries);
-    store.registry_ca_file.clone_from(&config.images.registry_ca_file);
-    store.mirrors.clone_from(&config.images.mirrors);
-    store.cluster = super::cluster_registry::servers(config);
-    store.token_services.clone_from(&config.images.token_services);
-    store.local_dirs.clone_from(&config.images.local_dirs);
+    let mut store_config = StoreConfig::at(&root);
+    store_config.limits.reserve = pull_reserve(config);
+    store_config.docker_config = docker_config(config.images.credentials.as_deref())?;
+    store_config.insecure_registries.clone_from(&config.images.insecure_registries);
+    store_config.registry_ca_file.clone_from(&config.images.registry_ca_file);
+    store_config.mirrors.clone_from(&config.images.mirrors);
+    store_config.cluster = super::cluster_registry::servers(config);
+    store_config.token_services.clone_from(&config.images.token_services);
+    store_config.local_dirs.clone_from(&config.images.local_dirs);
     let policy = config.images.policy.as_deref().map(ImagePolicy::load);
-    store.policy = policy.transpose().map_err(AgentError::ImagePolicy)?;
+    store_config.policy = policy.transpose().map_err(AgentError::ImagePolicy)?;
     if let Some(registry) = &config.images.registry {
-        store.default_registry.clone_from(registry);
+        store_config.default_registry.clone_from(registry);
     }
-    ImageStore::open(store).await.map_err(|source| AgentError::Images { path: root, source })
+    ImageStore::open(store_config).await.map_err(|source| AgentError::Images { path: root, source })
 }
 
 /// `--docker_config`: JSON or the path of a file. Without the flag, `~/.docker/config.json` is used as soon as it
@@ -378,12 +384,13 @@ fn docker_config(flag: Option<&str>) -> Result<Option<DockerConfig>, AgentError>
     read.map(Some).map_err(AgentError::Credentials)
 }
 
+/// Builds the logic's settings. Host name and detected resources depend on the previous registration, if there was one.
 async fn settings(config: &Config, recovered: &Recovered) -> Settings {
     let hostname = hostname::choose(config, recovered.agent.as_ref().map(|info| &*info.hostname)).await;
     // After a reboot of the host no earlier task runs.
-    let before = if recovered.rebooted { None } else { recovered.agent.as_ref() };
+    let previous = if recovered.rebooted { None } else { recovered.agent.as_ref() };
     let endpoint = config.endpoint();
-    let total = crate::resources::complete_as(before, &config.resources, &config.work_dir);
+    let total = crate::resources::complete_as(previous, &config.resources, &config.work_dir);
     let info = v1::AgentInfo {
         hostname,
         port: Some(endpoint.port().into()),

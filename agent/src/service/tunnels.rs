@@ -70,7 +70,8 @@ impl Tunnels {
         Tunnels { api, free, refusals }
     }
 
-    /// Applies the grants that the master has sent, before any later tunnel is opened. Returns the answer, if one is due.
+    /// Applies the grants that the master has sent, before any later tunnel is opened. Returns the agent's copy
+    /// if that is newer, to be sent back.
     pub(crate) fn set_grants(&self, grants: &wire::link::Grants) -> Option<wire::link::Grants> {
         self.api.policy().set_master_acls(&grants.acls);
         let newer = self.api.policy().set_grants(&grants.json)?;
@@ -84,6 +85,7 @@ impl Tunnels {
         connection: &mut TunnelConnection,
         connecting: impl Future<Output = Result<Channel, Error>> + Send + 'static,
     ) {
+        // Above the limit, a few more tunnels are opened without an API, only to tell their clients why they are refused.
         let (api, permit) = match self.free.clone().try_acquire_owned() {
             Ok(permit) => (Some(self.api.clone()), permit),
             Err(_) => {
@@ -111,7 +113,7 @@ impl Tunnels {
     }
 }
 
-/// Serves the requests of a client until the master closes the tunnel. Without an API the response is an error.
+/// Serves the requests of a client until the master closes the tunnel. Without `api`, each gets a 503.
 async fn serve_tunnel(api: Option<Arc<Api>>, request: OpenTunnel, channel: Channel) {
     let principal = Some(request.principal).filter(|principal| !principal.is_empty());
     let rights = ClientRights {
@@ -132,8 +134,8 @@ async fn serve_tunnel(api: Option<Arc<Api>>, request: OpenTunnel, channel: Chann
         Ok(response) => response.into_inner(),
         Err(status) => return tracing::debug!(%status, "the master cancelled the tunnel request"),
     };
-    let (near, far) = tokio::io::duplex(MAX_PIECE);
-    let (from_api, to_api) = tokio::io::split(far);
+    let (server_end, tunnel_end) = tokio::io::duplex(MAX_PIECE);
+    let (from_api, to_api) = tokio::io::split(tunnel_end);
     let handler = move |request, connection| {
         let api = api.clone();
         let rights = rights.clone();
@@ -145,7 +147,10 @@ async fn serve_tunnel(api: Option<Arc<Api>>, request: OpenTunnel, channel: Chann
         }
     };
     let responding = async {
-        tokio::join!(serving::server::serve_stream(near, UNKNOWN_PEER, handler), send(from_api, pieces));
+        tokio::join!(
+            serving::server::serve_stream(server_end, UNKNOWN_PEER, handler),
+            send(from_api, pieces)
+        );
     };
     let receiving = async {
         receive(incoming, to_api).await;

@@ -39,8 +39,8 @@ impl VolumeDir {
         let root = disk_root(paths, volume);
         let refuse = |why: String| Err(failed("store a volume in", &root, io::Error::other(why)));
         let id = volume.volume_id().unwrap_or_default();
-        if let Err(bad) = model::ids::check(id) {
-            return refuse(bad.to_string());
+        if let Err(error) = model::ids::check(id) {
+            return refuse(error.to_string());
         }
         if !volume.is_on_mount_disk() {
             let role = volume.reserved_for().as_str().replace('/', " ");
@@ -71,12 +71,12 @@ impl VolumeDir {
         }
         let mut directories = Directories::default();
         directories.make(&self.path)?;
-        let opened = fs::set_permissions(&self.path, Permissions::from_mode(VOLUME_MODE));
-        opened.map_err(|error| failed("set the mode of", &self.path, error))?;
+        let mode_set = fs::set_permissions(&self.path, Permissions::from_mode(VOLUME_MODE));
+        mode_set.map_err(|error| failed("set the mode of", &self.path, error))?;
         directories.sync()
     }
 
-    /// Checks that another volume can move here.
+    /// Removes an empty directory at this path, so that another volume can move here. Fails if it has files.
     pub(crate) fn make_room(&self) -> Result<(), CheckpointError> {
         match fs::remove_dir(&self.path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -118,11 +118,12 @@ pub(super) fn source_root(disk: &Resource) -> Option<&str> {
     }
 }
 
-/// Mesos: a relative root is in the work directory.
+/// The root of a resource's disk, by default the work directory. Mesos: a relative root is in the work directory.
 pub(super) fn disk_root(paths: &Paths, disk: &Resource) -> PathBuf {
     source_root(disk).map_or_else(|| paths.work_dir().to_owned(), |root| paths.work_dir().join(root))
 }
 
+/// Whether a file system is mounted at a path: then opening it from its parent with `RESOLVE_NO_XDEV` fails.
 fn is_mount_point(path: &Path) -> bool {
     let (Some(Ok(parent)), Some(name)) = (path.parent().map(File::open), path.file_name()) else {
         return false;
@@ -136,14 +137,15 @@ pub(super) fn rename(from: &Path, to: &Path) -> Result<(), CheckpointError> {
     if !from.exists() {
         return Ok(());
     }
-    let (Some(old), Some(new)) = (from.parent(), to.parent()) else { return Ok(()) };
+    let (Some(old_parent), Some(new_parent)) = (from.parent(), to.parent()) else { return Ok(()) };
     let mut directories = Directories::default();
-    directories.make(new)?;
+    directories.make(new_parent)?;
     fs::rename(from, to).map_err(|error| failed("move", from, error))?;
-    directories.changed.extend([old.to_owned(), new.to_owned()]);
+    directories.changed.extend([old_parent.to_owned(), new_parent.to_owned()]);
     directories.sync()
 }
 
+/// Deletes everything in the top directory of a MOUNT disk, and syncs the disk.
 fn empty_filesystem(root: &Path) -> Result<(), CheckpointError> {
     let empty = || {
         for entry in fs::read_dir(root)? {

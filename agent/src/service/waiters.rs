@@ -24,13 +24,13 @@ impl Waiters {
         self.starts.insert(container, response);
     }
 
-    /// Adds a request. Responds at once if the container has exited or doesn't exist.
+    /// Adds a request that waits for a container's exit. Responds at once if the container has exited or doesn't exist.
     pub(crate) fn add(&mut self, state: &State, container: ContainerId, response: oneshot::Sender<Ending>) {
         match state.ending(&container) {
             Ending::Pending => self.ends.entry(container).or_default().push(response),
-            known => {
+            ending => {
                 // Fails if the requester is gone.
-                let _ = response.send(known);
+                let _ = response.send(ending);
             }
         }
     }

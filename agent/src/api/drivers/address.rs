@@ -31,16 +31,19 @@ pub(super) struct DriverAddress {
 }
 
 impl DriverAddress {
+    /// Chooses the agent address that this driver can reach. `port` is set if it called from its container's own network.
     pub(super) fn new(peer: Peer, port: Option<NetworkPort>, about: &ServerInfo) -> DriverAddress {
-        let bound = &about.config;
-        let address = match &port {
+        let config = &about.config;
+        let agent_address = match &port {
             Some(NetworkPort(_, port)) => Some(SocketAddr::from((Ipv4Addr::LOCALHOST, *port))),
-            None if bound.ip.is_loopback() && !is_own(peer.source) => {
-                source_for(peer.source).map(|gateway| SocketAddr::new(gateway, bound.port))
+            // A driver with a foreign address can't reach the host's loopback, so it gets the host's address on its route.
+            None if config.ip.is_loopback() && !is_own(peer.source) => {
+                source_for(peer.source).map(|gateway| SocketAddr::new(gateway, config.port))
             }
             None => None,
         };
-        let agent = address.map_or_else(|| about.pid.clone(), |address| format!("{PROCESS}@{address}"));
+        let agent = agent_address
+            .map_or_else(|| about.pid.clone(), |agent_address| format!("{PROCESS}@{agent_address}"));
         DriverAddress { peer, network: port.map(|port| port.0), agent }
     }
 

@@ -23,7 +23,7 @@ pub(super) async fn forward(
     let warn = |problem: String| {
         api.drivers.warnings.warn(&driver.peer, format!("executor '{}' {problem}", run.executor));
     };
-    let mut messages = ToExecutor::new(is_reregistration);
+    let mut translator = ToExecutor::new(is_reregistration);
     let mut link = Some(link);
     let sending = async {
         while let Some(event) = next_event(&mut events, &mut link).await {
@@ -39,7 +39,7 @@ pub(super) async fn forward(
             if event.launch_group.is_some() {
                 warn("can't get a task group: the driver doesn't support them".to_owned());
             }
-            if let Some(message) = messages.message(*event)
+            if let Some(message) = translator.message(*event)
                 && let Err(why) = send(api, driver, &mut link, &message).await
             {
                 warn(format!("has missed {}: {why}", message.name));
@@ -57,28 +57,28 @@ pub(super) async fn forward(
 
 /// Waits for the next event, and meanwhile drops the link if it closes.
 async fn next_event(events: &mut ExecutorEvents, link: &mut Option<Link>) -> Option<Box<Event>> {
-    if let Some(open) = link {
+    if let Some(open_link) = link {
         tokio::select! {
             biased;
-            () = open.ended() => *link = None,
+            () = open_link.ended() => *link = None,
             event = events.next() => return event,
         }
     }
     events.next().await
 }
 
-/// Mesos: a message is sent once, on a new connection if the link has closed.
+/// Sends a message, reconnecting first if the link has closed. A failure drops the link. Mesos: there is no retry.
 async fn send(
     api: &Api,
     driver: &DriverAddress,
     link: &mut Option<Link>,
     message: &Message,
 ) -> Result<(), String> {
-    let mut open = match link.take() {
-        Some(open) => open,
+    let mut open_link = match link.take() {
+        Some(open_link) => open_link,
         None => driver.connect(api).await?,
     };
-    open.send(message).await.map_err(|why| why.to_string())?;
-    *link = Some(open);
+    open_link.send(message).await.map_err(|why| why.to_string())?;
+    *link = Some(open_link);
     Ok(())
 }

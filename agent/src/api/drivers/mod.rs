@@ -86,7 +86,7 @@ impl Api {
         }
     }
 
-    /// Asks the drivers of recovered executors to register again. Then it reloads changed certificates, forever.
+    /// Asks the drivers of recovered executors to register again. Then reloads changed certificates, and never returns.
     pub(crate) async fn reconnect_drivers(self: Arc<Self>) {
         let is_recovered = self.about.recovery.clone().wait_for(Option::is_some).await.is_ok();
         let view =
@@ -151,6 +151,7 @@ async fn handle(
     Ok(empty(StatusCode::ACCEPTED))
 }
 
+/// Decodes and applies a driver's message. `new_call` builds a call without an event; the error says why it was dropped.
 async fn on_message(
     api: &Arc<Api>,
     driver: &DriverAddress,
@@ -193,6 +194,8 @@ async fn find_run(api: &Api, call: &ExecutorCall) -> Result<Option<Arc<RunId>>, 
     api.context.reader.find_run(name).await.ok_or_else(|| "the agent is shutting down".to_owned())
 }
 
+/// Connects back to a driver, subscribes it as the executor of `run`, and spawns the task that forwards its events.
+/// A repeated re-registration of the same driver succeeds without any effect.
 async fn register(
     api: &Arc<Api>,
     driver: &DriverAddress,
@@ -212,7 +215,7 @@ async fn register(
     {
         let mut registered = lock(&api.drivers.registered);
         match registered.get(&run) {
-            Some(known) if known == driver && is_reregistration => return Ok(()),
+            Some(existing) if existing == driver && is_reregistration => return Ok(()),
             Some(_) => return Err(format!("executor '{}' is registered already", call.executor)),
             None => registered.insert(run.clone(), driver.clone()),
         };
@@ -230,6 +233,7 @@ async fn register(
     Ok(())
 }
 
+/// Passes an executor's call to the event loop, without addresses that it may not report, and waits for the verdict.
 async fn apply(api: &Api, call: ExecutorCall) -> Result<(), String> {
     let call = super::admission::without_foreign_addresses(api, call).await;
     api.context.reader.call(call).await.ok_or("the agent is shutting down")?.map_err(

@@ -21,8 +21,8 @@ pub(super) fn snapshot(about: &ServerInfo, view: &View, context: &AgentContext) 
     }
     let containers = &context.containers.metrics();
     metrics.gauge("slave/uptime_secs", about.since.elapsed().as_secs_f64());
-    if let Some(took) = *about.recovery.borrow() {
-        metrics.gauge("slave/recovery_time_secs", took.as_secs_f64());
+    if let Some(duration) = *about.recovery.borrow() {
+        metrics.gauge("slave/recovery_time_secs", duration.as_secs_f64());
     }
     metrics.gauge_count("slave/registered", usize::from(view.registered));
     metrics.gauge_count("tepui/agent/has_problem", usize::from(view.problem.is_some()));
@@ -49,6 +49,7 @@ pub(super) fn snapshot(about: &ServerInfo, view: &View, context: &AgentContext) 
     metrics
 }
 
+/// Adds the gauges of tasks by state, executors by stage, and containers with their own root filesystem.
 fn tasks(metrics: &mut Snapshot, view: &View) {
     for (key, state) in [
         ("slave/tasks_staging", "TASK_STAGING"),
@@ -62,7 +63,7 @@ fn tasks(metrics: &mut Snapshot, view: &View) {
     let mut running = 0;
     let mut terminating = 0;
     for executor in view.executors() {
-        // A command executor stays in the running stage while its task is being killed.
+        // A command executor, which has no `ExecutorInfo`, stays in the running stage while its task is being killed.
         let is_killed = executor.kind.info().is_none() && view.tasks_of(executor).any(|t| t.kill.is_some());
         match executor.stage {
             ExecutorStage::Saving | ExecutorStage::Starting => registering += 1,

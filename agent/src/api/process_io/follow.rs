@@ -54,6 +54,7 @@ struct FollowedFile {
 }
 
 impl TaskOutput {
+    /// Opens both files at the requested offsets. A file that doesn't exist yet is opened by a later read.
     pub(super) fn open(sandbox: AttachedPath, Offsets(offsets): Offsets) -> TaskOutput {
         let open = |name: &str, is_error, from: Option<u64>| {
             let attached = AttachedPaths::from([("/sandbox".to_owned(), sandbox.clone())]);
@@ -61,6 +62,7 @@ impl TaskOutput {
             let mut followed =
                 FollowedFile { attached, path, is_error, file: None, offset: 0, has_gap: false };
             followed.file = followed.open();
+            // For a rotated log, a read of zero bytes resolves the start offset.
             if let Some(Ok(chunk)) = followed.rotated().map(|path| path.next_chunk(from, Some(0))) {
                 followed.offset = chunk.offset;
                 return followed;
@@ -90,7 +92,7 @@ impl TaskOutput {
 }
 
 fn size(file: &File) -> u64 {
-    file.metadata().map_or(0, |about| about.len())
+    file.metadata().map_or(0, |metadata| metadata.len())
 }
 
 impl FollowedFile {
@@ -111,6 +113,7 @@ impl FollowedFile {
         self.resolve().filter(ResolvedPath::is_rotated)
     }
 
+    /// Reads the next chunk of a rotated log. Returns nothing and sets `has_gap` if the data at the offset is gone.
     fn read_rotated(&mut self, path: &ResolvedPath) -> Vec<u8> {
         self.file = None;
         let Ok(chunk) = path.next_chunk(Some(self.offset), None) else { return Vec::new() };
@@ -141,20 +144,22 @@ impl FollowedFile {
         }
     }
 
+    /// Reads the next chunk of the file that is already open. The result is empty at its end, and on errors.
     fn read_open(&mut self) -> Vec<u8> {
         let Some(file) = &self.file else { return Vec::new() };
         if size(file) < self.offset {
             // The file was truncated.
             self.offset = 0;
         }
-        let mut part = vec![0; CHUNK_SIZE];
-        let length = file.read_at(&mut part, self.offset).unwrap_or(0);
-        part.truncate(length);
-        self.offset += part.len() as u64;
-        part
+        let mut chunk = vec![0; CHUNK_SIZE];
+        let length = file.read_at(&mut chunk, self.offset).unwrap_or(0);
+        chunk.truncate(length);
+        self.offset += chunk.len() as u64;
+        chunk
     }
 }
 
+/// Waits until the files may have changed: for an inotify event, or for the poll interval if there is no watcher.
 async fn next_change(watcher: Option<&FileWatcher>) {
     let Some(watcher) = watcher else { return tokio::time::sleep(POLL_INTERVAL).await };
     let _ = tokio::time::timeout(MAX_INOTIFY_WAIT, watcher.next()).await;
@@ -173,6 +178,7 @@ pub(super) async fn follow(
     let watcher = FileWatcher::new();
     let mut has_task_ended = false;
     loop {
+        // Watch the paths in each round, since rotation may have replaced the files.
         for followed in &output.0 {
             if let Some(watcher) = &watcher {
                 watcher.watch(&followed.path, WatchFlags::MODIFY | WatchFlags::MOVE_SELF);
@@ -186,8 +192,8 @@ pub(super) async fn follow(
         let Ok((returned_output, pieces)) = reading.await else { return };
         output = returned_output;
         let is_idle = pieces.is_empty();
-        for part in pieces {
-            if client.send(part).await.is_err() {
+        for piece in pieces {
+            if client.send(piece).await.is_err() {
                 return;
             }
         }
@@ -195,6 +201,7 @@ pub(super) async fn follow(
             close_connection();
             return client.closed().await;
         }
+        // This read began after the task's exit, so no output is left.
         if is_idle && has_task_ended {
             return;
         }

@@ -43,6 +43,7 @@ pub(in crate::api) async fn forward(
 ) -> Result<Response<Body>, ErrorResponse> {
     let id = required(query.get("container_id"), "container_id")?;
     audit::set_target(Some(ContainerId::new(id)));
+    // A refusal is returned only below, so that its audit entry has a summary, too.
     let permit = api.check_container(caller, &ContainerId::new(id), FORWARD_ACTIONS, None).await;
     let view = api.view(caller).await?;
     if let Some(path) =
@@ -60,6 +61,7 @@ pub(in crate::api) async fn forward(
     let port: u16 = port.parse().map_err(|_| bad_request("Expecting a port number in 'port'"))?;
     let network = api.context.containers.network().ok_or_else(|| not_running(&container))?;
     let connected = network.connect_to_port(target, port).await;
+    // The outer error is a failure to make the attempt. The inner one is the result of connecting.
     let connected = connected
         .map_err(|error| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &error_chain(&error)))?;
     let (from_server, to_server) =
@@ -76,6 +78,7 @@ pub(in crate::api) async fn forward(
     Ok(respond(api, BodyFormat::Message(ContentType::Protobuf), output, connection))
 }
 
+/// Registers a connected socket with the Tokio runtime, and disables Nagle's algorithm.
 fn register(stream: std::net::TcpStream) -> io::Result<TcpStream> {
     stream.set_nonblocking(true)?;
     stream.set_nodelay(true)?;
@@ -105,7 +108,7 @@ async fn download(mut from_server: OwnedReadHalf, client: &mpsc::Sender<Output>)
     }
 }
 
-/// Sends the client's data to the server, as long as that reads. Dropping `to_server` closes this direction.
+/// Sends the client's data to the server, until the body ends or a write fails. Dropping `to_server` closes this direction.
 async fn upload(mut body: RequestBody, mut to_server: OwnedWriteHalf) -> Result<(), ClientGone> {
     while let Some(frame) = poll_fn(|cx| Pin::new(&mut body).poll_frame(cx)).await {
         if let Ok(data) = frame.map_err(|_| ClientGone)?.into_data()

@@ -81,7 +81,7 @@ impl CallReader {
     }
 }
 
-/// Handles a streaming request; may respond before its end.
+/// Handles ATTACH_CONTAINER_INPUT. The response may precede the end of the request, whose rest is then discarded.
 pub(in crate::api) async fn attach_input(
     api: &Api,
     caller: &Caller,
@@ -90,9 +90,9 @@ pub(in crate::api) async fn attach_input(
     body: RequestBody,
 ) -> Result<Response<Body>, ErrorResponse> {
     let mut calls = CallReader { body, form, records: Decoder::new(MAX_BODY) };
-    let answer = write(api, caller, accepted, &mut calls).await;
+    let result = write(api, caller, accepted, &mut calls).await;
     background::spawn(calls.linger());
-    answer.map(|()| empty(StatusCode::OK))
+    result.map(|()| empty(StatusCode::OK))
 }
 
 /// Writes to the container that the first record names. Mesos: no other call may be a stream.
@@ -207,8 +207,8 @@ fn read_control(control: Control) -> Result<InputRecord, String> {
     }
 }
 
-fn present<T>(part: Option<T>, name: &str) -> Result<T, String> {
-    part.ok_or_else(|| format!("Expecting '{name}' to be present"))
+fn present<T>(field: Option<T>, name: &str) -> Result<T, String> {
+    field.ok_or_else(|| format!("Expecting '{name}' to be present"))
 }
 
 #[cfg(test)]

@@ -71,8 +71,8 @@ pub(in crate::api) async fn attach_output(
     let id = containers::find(api, caller, &id).await?;
     let format = media::agent_accept(headers, true)?;
     let (client, output) = mpsc::channel(1);
-    if let Some(watched) = api.context.sessions.watch(&id) {
-        background::spawn(watch(watched, client, connection.clone()));
+    if let Some(session_output) = api.context.sessions.watch(&id) {
+        background::spawn(watch(session_output, client, connection.clone()));
         return Ok(respond(api, format, output, connection));
     }
     let offsets = Offsets::read(query).map_err(bad_request)?;
@@ -85,11 +85,12 @@ pub(in crate::api) async fn attach_output(
     let files = blocking(move || TaskOutput::open(sandbox, offsets)).await?;
     let offsets = files.offsets();
     let reader = api.context.reader.clone();
+    // Resolves when the container exits or the agent stops.
     let ended = async move { reader.ending(id).await.map_or((), drop) };
     let connection_handle = connection.clone();
     background::spawn(follow(files, ended, client, move || connection_handle.force_close()));
     let mut response = respond(api, format, output, connection);
-    response.headers_mut().extend(HeaderValue::try_from(offsets).map(|begin| (OUTPUT_OFFSETS, begin)));
+    response.headers_mut().extend(HeaderValue::try_from(offsets).map(|value| (OUTPUT_OFFSETS, value)));
     Ok(response)
 }
 
@@ -100,13 +101,13 @@ async fn has_terminal(api: &Api, id: &ContainerId) -> bool {
 
 /// Streams the output of a session to an additional client.
 async fn watch(
-    mut watched: broadcast::Receiver<Output>,
+    mut session_output: broadcast::Receiver<Output>,
     client: mpsc::Sender<Output>,
     connection: ConnectionHandle,
 ) {
     loop {
         let output = tokio::select! {
-            output = watched.recv() => output,
+            output = session_output.recv() => output,
             () = client.closed() => return,
         };
         match output {

@@ -48,10 +48,10 @@ struct Series(VecDeque<Sample>);
 impl Series {
     /// Appends a sample. It replaces the newest one if that is less than a step after its predecessor.
     fn add(&mut self, sample: Sample) {
-        let mut times_newest_first = self.0.iter().rev().map(|known| known.at);
+        let mut times_newest_first = self.0.iter().rev().map(|earlier| earlier.at);
         match (times_newest_first.next(), times_newest_first.next()) {
             (Some(last), _) if sample.at - last < MIN_INTERVAL => return,
-            (Some(last), Some(before)) if last - before < STEP => drop(self.0.pop_back()),
+            (Some(last), Some(previous)) if last - previous < STEP => drop(self.0.pop_back()),
             _ => {}
         }
         if self.0.len() > HISTORY_POINTS as usize + 1 {
@@ -66,10 +66,11 @@ impl Series {
         let point = |age: u32| {
             // A running executor's newest sample may be slightly older than `now`.
             let at = now - f64::from(age) - if age == 0 { 2.0 * MIN_INTERVAL } else { 0.0 };
-            let after = self.0.partition_point(|sample| sample.at < at);
-            let after = if age == 0 && after < self.0.len() { self.0.len() - 1 } else { after };
-            let end = self.0.get(after)?;
-            let start = self.0.get(after.checked_sub(1)?)?;
+            let end_index = self.0.partition_point(|sample| sample.at < at);
+            // The point for the present uses the two newest samples, unless the series has stopped.
+            let end_index = if age == 0 && end_index < self.0.len() { self.0.len() - 1 } else { end_index };
+            let end = self.0.get(end_index)?;
+            let start = self.0.get(end_index.checked_sub(1)?)?;
             // The CPU time of a pod shrinks when one of its containers exits.
             let cpus = (end.cpu_seconds - start.cpu_seconds).max(0.0) / (end.at - start.at);
             Some(UsagePoint { age, cpus: rounded(cpus), mem: rounded(end.mem) })
@@ -95,7 +96,7 @@ fn runs(view: &View) -> impl Iterator<Item = &RunId> {
     executors.map(|executor| &*executor.run)
 }
 
-/// Adds a sample of each wanted executor, and returns its time.
+/// Adds a sample of each wanted executor to the history. Returns the time of sampling, in seconds since the agent started.
 async fn sample(api: &Api, view: &View, is_wanted: impl Fn(&RunId) -> bool) -> f64 {
     let measurements = measure(api, view, is_wanted).await;
     let now = api.about.since.elapsed().as_secs_f64();

@@ -26,28 +26,29 @@ pub(super) struct Measured {
 }
 
 impl Measured {
-    /// The usage of all containers together.
+    /// The usage of all containers together; `None` if none of them could be measured.
     pub(super) fn total(&self) -> Option<Statistics> {
-        let mut known = self.containers.iter().filter_map(|(_, statistics)| statistics.as_ref());
-        let mut total = known.next()?.clone();
-        known.for_each(|inner| add(&mut total, inner));
+        let mut usages = self.containers.iter().filter_map(|(_, statistics)| statistics.as_ref());
+        let mut total = usages.next()?.clone();
+        usages.for_each(|nested| add(&mut total, nested));
         Some(total)
     }
 }
 
 /// Measures the containers of all running executors that are wanted. The results are in the order of the executors.
 pub(super) async fn measure(api: &Api, view: &View, is_wanted: impl Fn(&RunId) -> bool) -> Vec<Measured> {
+    // All containers are measured in one batch. Each executor's container count then splits the results again.
     let mut executors = Vec::new();
     let mut containers = Vec::new();
     for executor in view.running_executors().filter(|executor| is_wanted(&executor.run)) {
-        let before = containers.len();
+        let first_index = containers.len();
         containers.extend(view.containers_of(executor).cloned());
-        executors.push((executor.clone(), containers.len() - before));
+        executors.push((executor.clone(), containers.len() - first_index));
     }
     let mut results = measure_all(api, containers).await.into_iter();
-    let measured =
+    let take_results =
         |(executor, count)| Measured { executor, containers: results.by_ref().take(count).collect() };
-    executors.into_iter().map(measured).collect()
+    executors.into_iter().map(take_results).collect()
 }
 
 /// A container, and its usage if that is known.
@@ -55,15 +56,16 @@ type MeasuredContainer = (Arc<Container>, Option<Statistics>);
 
 /// Measures containers concurrently. The results are in the same order.
 pub(super) async fn measure_all(api: &Api, containers: Vec<Arc<Container>>) -> Vec<MeasuredContainer> {
-    let mut waiting: Vec<(usize, ContainerId)> =
+    let mut pending: Vec<(usize, ContainerId)> =
         containers.iter().map(|container| container.id.clone()).enumerate().collect();
-    waiting.reverse();
+    // `pop` then takes the containers in their original order.
+    pending.reverse();
     let mut results: Vec<MeasuredContainer> =
         containers.into_iter().map(|container| (container, None)).collect();
     let mut measurements = JoinSet::new();
     loop {
         while measurements.len() < MAX_CONCURRENT
-            && let Some((index, container)) = waiting.pop()
+            && let Some((index, container)) = pending.pop()
         {
             let containers = api.context.containers.clone();
             measurements.spawn(async move { (index, containers.statistics(&container).await) });
@@ -82,10 +84,10 @@ pub(super) async fn measure_all(api: &Api, containers: Vec<Arc<Container>>) -> V
 pub(in crate::api) struct RecentUsage(tokio::sync::Mutex<Option<(Instant, Vec<Measured>)>>);
 
 impl RecentUsage {
-    /// Adds the usage of every running container.
+    /// Adds the usage of every running container. Measures again only if the last measurement is older than [`MAX_AGE`].
     pub(in crate::api) async fn add_to(&self, api: &Api, view: &View, metrics: &mut Snapshot) {
         let mut recent = self.0.lock().await;
-        let measured = match recent.take().filter(|(at, _)| at.elapsed() < MAX_AGE) {
+        let measured = match recent.take().filter(|(measured_at, _)| measured_at.elapsed() < MAX_AGE) {
             Some(recent) => recent,
             None => (Instant::now(), measure(api, view, |_| true).await),
         };
@@ -124,6 +126,7 @@ fn add_usage(metrics: &mut Snapshot, labels: pressure::Labels<'_>, measured: &St
         ("memory_limit_bytes", Gauge, bytes(measured.memory_limit_bytes)),
     ] {
         if let Some(value) = value {
+            // The first label's value is the container's id.
             let key = format!("containers/{}/{name}", labels[0].1);
             metrics.labelled(key, (kind, value), &format!("container/{name}"), &labels);
         }

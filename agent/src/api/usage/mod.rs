@@ -76,12 +76,12 @@ pub(super) async fn statistics(api: &Api, caller: &Caller) -> Result<Vec<u8>, Er
 /// GET_CONTAINERS. Mesos: shows containers within others and standalone ones only on request.
 pub(super) async fn get_containers(
     api: &Api,
-    wanted: call::GetContainers,
+    options: call::GetContainers,
     caller: &Caller,
 ) -> Result<response::GetContainers, ErrorResponse> {
     let view = api.view(caller).await?.visible(View::containers_visible_to);
     let measured = measure(api, &view, |_| true).await;
-    let outer = measured.iter().map(|measured| {
+    let executor_containers = measured.iter().map(|measured| {
         let executor = &measured.executor;
         response::get_containers::Container {
             framework_id: Some((&executor.run.framework).into()),
@@ -90,12 +90,13 @@ pub(super) async fn get_containers(
             ..shown(&view, &executor.run.container, usage_of(api, &view, measured))
         }
     });
-    let mut answer = response::GetContainers { containers: outer.collect() };
-    if wanted.show_nested() {
+    // The list has the executors' containers, then those of their tasks, then those that API calls launched.
+    let mut answer = response::GetContainers { containers: executor_containers.collect() };
+    if options.show_nested() {
         answer.containers.extend(measured.iter().flat_map(|measured| tasks_in(api, &view, measured)));
     }
     let is_wanted = |(container, is_standalone): &(&Arc<Container>, bool)| {
-        (wanted.show_nested() || container.parent.is_none()) && (wanted.show_standalone() || !is_standalone)
+        (options.show_nested() || container.parent.is_none()) && (options.show_standalone() || !is_standalone)
     };
     let client_containers =
         view.client_containers().filter(is_wanted).map(|(container, _)| container.clone());
@@ -126,12 +127,13 @@ fn tasks_in(api: &Api, view: &View, measured: &Measured) -> Vec<response::get_co
     let tasks = measured.containers.iter().filter(|(container, _)| container.id != executor.run.container);
     let tasks = tasks.map(|(container, statistics)| {
         let task = view.tasks_of(executor).find(|task| task.container.as_ref() == Some(&container.id));
-        let size = task.map(|task| (task.resources.clone(), task.info.limits.clone()));
-        shown(view, &container.id, Usage::new(api, statistics.clone(), None, size.as_ref()))
+        let allocation = task.map(|task| (task.resources.clone(), task.info.limits.clone()));
+        shown(view, &container.id, Usage::new(api, statistics.clone(), None, allocation.as_ref()))
     });
     tasks.collect()
 }
 
+/// Writes the fields that identify an executor.
 fn describe(o: &mut Object<'_>, executor: &Executor) {
     o.text("framework_id", executor.run.framework.as_str());
     o.text("executor_id", executor.run.executor.as_str());
@@ -145,34 +147,35 @@ struct Usage {
     pressure: Option<Value>,
 }
 
+/// The total usage of an executor and its tasks, with their allocation; `None` if nothing was measured.
 fn usage_of(api: &Api, view: &View, measured: &Measured) -> Option<Usage> {
     let executor = &measured.executor;
     let disk = api.context.disk.of(&executor.run.container);
-    let size = (view.resources_of(executor), view.limits_of(executor));
-    Usage::new(api, measured.total(), disk, Some(&size))
+    let allocation = (view.resources_of(executor), view.limits_of(executor));
+    Usage::new(api, measured.total(), disk, Some(&allocation))
 }
 
 impl Usage {
-    /// The usage of a container with these resources and limits above them, if they are known; none if nothing was
-    /// measured.
+    /// Combines a container's cgroup statistics and used disk bytes with its `allocation`: its requested resources and
+    /// their limits, if known. Returns `None` if neither cgroups nor disk were measured.
     fn new(
         api: &Api,
         measured: Option<Statistics>,
-        disk: Option<u64>,
-        size: Option<&(Resources, BTreeMap<String, v1::value::Scalar>)>,
+        disk_bytes: Option<u64>,
+        allocation: Option<&(Resources, BTreeMap<String, v1::value::Scalar>)>,
     ) -> Option<Usage> {
-        if measured.is_none() && disk.is_none() {
+        if measured.is_none() && disk_bytes.is_none() {
             return None;
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let measured = measured.unwrap_or_default();
         let mut report = of_cgroups(&measured, api.about.config.counts_processes);
         report.timestamp = now.as_secs_f64();
-        report.disk_used_bytes = disk;
-        match size {
+        report.disk_used_bytes = disk_bytes;
+        match allocation {
             Some((resources, limits)) => {
                 // Mesos: the isolator that measures the disk also reports the limit.
-                report.disk_limit_bytes = disk.and_then(|_| disk_quota(resources));
+                report.disk_limit_bytes = disk_bytes.and_then(|_| disk_quota(resources));
                 add_allocation(&mut report, resources, limits);
             }
             None => report.mem_limit_bytes = measured.memory_limit_bytes,
@@ -194,6 +197,7 @@ fn add_allocation(
     resources: &Resources,
     limits: &BTreeMap<String, v1::value::Scalar>,
 ) {
+    // Without a limit, the request is the hard limit. An infinite limit is left out.
     let limit = |name: &str| limits.get(name).map(|limit| limit.value);
     let cpus = resources.cpus().as_f64();
     report.cpus_soft_limit = Some(cpus);

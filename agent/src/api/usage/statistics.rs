@@ -5,24 +5,24 @@ use wire::v1;
 use wire::v1::cgroup_info::blkio::{self, Operation, throttling};
 
 /// Adds a nested container's usage to its executor's, except for I/O and pressure. Mesos: they share a cgroup.
-pub(super) fn add(total: &mut Statistics, inner: &Statistics) {
+pub(super) fn add(total: &mut Statistics, nested: &Statistics) {
     for (sum, addend) in [
-        (&mut total.cpu_user_us, inner.cpu_user_us),
-        (&mut total.cpu_system_us, inner.cpu_system_us),
-        (&mut total.cpu_periods, inner.cpu_periods),
-        (&mut total.cpu_throttled_periods, inner.cpu_throttled_periods),
-        (&mut total.cpu_throttled_us, inner.cpu_throttled_us),
-        (&mut total.memory_current_bytes, inner.memory_current_bytes),
-        (&mut total.memory_and_swap_bytes, inner.memory_and_swap_bytes),
-        (&mut total.memory_anon_bytes, inner.memory_anon_bytes),
-        (&mut total.memory_file_bytes, inner.memory_file_bytes),
-        (&mut total.memory_mapped_bytes, inner.memory_mapped_bytes),
-        (&mut total.memory_kernel_bytes, inner.memory_kernel_bytes),
-        (&mut total.memory_sock_bytes, inner.memory_sock_bytes),
-        (&mut total.memory_unevictable_bytes, inner.memory_unevictable_bytes),
-        (&mut total.swap_bytes, inner.swap_bytes),
-        (&mut total.processes, inner.processes),
-        (&mut total.threads, inner.threads),
+        (&mut total.cpu_user_us, nested.cpu_user_us),
+        (&mut total.cpu_system_us, nested.cpu_system_us),
+        (&mut total.cpu_periods, nested.cpu_periods),
+        (&mut total.cpu_throttled_periods, nested.cpu_throttled_periods),
+        (&mut total.cpu_throttled_us, nested.cpu_throttled_us),
+        (&mut total.memory_current_bytes, nested.memory_current_bytes),
+        (&mut total.memory_and_swap_bytes, nested.memory_and_swap_bytes),
+        (&mut total.memory_anon_bytes, nested.memory_anon_bytes),
+        (&mut total.memory_file_bytes, nested.memory_file_bytes),
+        (&mut total.memory_mapped_bytes, nested.memory_mapped_bytes),
+        (&mut total.memory_kernel_bytes, nested.memory_kernel_bytes),
+        (&mut total.memory_sock_bytes, nested.memory_sock_bytes),
+        (&mut total.memory_unevictable_bytes, nested.memory_unevictable_bytes),
+        (&mut total.swap_bytes, nested.swap_bytes),
+        (&mut total.processes, nested.processes),
+        (&mut total.threads, nested.threads),
     ] {
         if let Some(addend) = addend {
             *sum = Some(sum.unwrap_or(0) + addend);
@@ -35,10 +35,12 @@ pub(super) fn seconds(microseconds: Option<u64>) -> Option<f64> {
     microseconds.map(|us| us as f64 / 1e6)
 }
 
+/// Narrows a count to the `u32` of Mesos' message, saturating.
 fn small(count: Option<u64>) -> Option<u32> {
     count.map(|count| u32::try_from(count).unwrap_or(u32::MAX))
 }
 
+/// Converts the cgroups' statistics to Mesos' message.
 /// Mesos: numbers of processes and threads are reported only with `--cgroups_cpu_enable_pids_and_tids_count`.
 pub(super) fn of_cgroups(measured: &Statistics, counts_processes: bool) -> v1::ResourceStatistics {
     v1::ResourceStatistics {
@@ -68,7 +70,8 @@ pub(super) fn of_cgroups(measured: &Statistics, counts_processes: bool) -> v1::R
     }
 }
 
-/// Mesos reports statistics of CFQ, which was removed from Linux, and of throttling, which counts all I/O of a device.
+/// Reports block I/O as Mesos' throttling statistics, which count all I/O of a device. Mesos' CFQ statistics stay
+/// empty, since CFQ was removed from Linux.
 fn blkio(devices: &[runtime::DeviceIo]) -> blkio::Statistics {
     let throttling = devices.iter().map(|device| throttling::Statistics {
         device: Some(v1::device::Number {
@@ -81,6 +84,7 @@ fn blkio(devices: &[runtime::DeviceIo]) -> blkio::Statistics {
     blkio::Statistics { throttling: throttling.collect(), ..blkio::Statistics::default() }
 }
 
+/// One value for each type of operation that has a count.
 fn values(counts: &runtime::IoCounts) -> Vec<blkio::Value> {
     let by_operation = [
         (Operation::Read, counts.read),
@@ -90,8 +94,8 @@ fn values(counts: &runtime::IoCounts) -> Vec<blkio::Value> {
         (Operation::Discard, counts.discard),
         (Operation::Total, counts.total),
     ];
-    let known = by_operation.into_iter().filter(|(_, value)| value.is_some());
-    known.map(|(op, value)| blkio::Value { op: Some(op.into()), value }).collect()
+    let counted = by_operation.into_iter().filter(|(_, value)| value.is_some());
+    counted.map(|(op, value)| blkio::Value { op: Some(op.into()), value }).collect()
 }
 
 #[cfg(test)]

@@ -62,7 +62,9 @@ impl Directories {
     /// Syncs the changed directories, the innermost first.
     pub(crate) fn sync(self) -> Result<(), CheckpointError> {
         self.changed.iter().rev().try_for_each(|directory| {
-            File::open(directory).and_then(|open| open.sync_all()).map_err(|e| failed("write", directory, e))
+            File::open(directory)
+                .and_then(|handle| handle.sync_all())
+                .map_err(|e| failed("write", directory, e))
         })
     }
 }
@@ -81,10 +83,10 @@ pub(crate) fn remove_run(directory: &Path) -> Result<(), CheckpointError> {
     remove_tree(directory)?;
     let (Some(runs), Some(name)) = (directory.parent(), directory.file_name()) else { return Ok(()) };
     let latest = runs.join(LATEST);
-    if fs::read_link(&latest).is_ok_and(|to| to.file_name() == Some(name)) {
+    if fs::read_link(&latest).is_ok_and(|target| target.file_name() == Some(name)) {
         let _ = fs::remove_file(&latest);
     }
-    // Below `executors/<ex>` only `executor.info` is left of an executor without runs.
+    // `remove_dir` succeeds only on an empty directory, so each level goes, with its info file, only after its last child.
     if let Some(executor) = runs.parent()
         && fs::remove_dir(runs).is_ok()
     {
@@ -105,7 +107,7 @@ pub(crate) fn remove_run(directory: &Path) -> Result<(), CheckpointError> {
 pub(super) fn file_names(directory: &Path) -> Result<Vec<String>, CheckpointError> {
     let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        other => other.map_err(|e| failed("list", directory, e))?,
+        result => result.map_err(|e| failed("list", directory, e))?,
     };
     let mut file_names = Vec::new();
     for entry in entries {
@@ -116,12 +118,14 @@ pub(super) fn file_names(directory: &Path) -> Result<Vec<String>, CheckpointErro
     Ok(file_names)
 }
 
+/// The modification time of a path, without following a symbolic link.
 pub(super) fn touched(path: &Path) -> Option<Timestamp> {
     let modified = fs::symlink_metadata(path).ok()?.modified().ok()?;
-    let since = modified.duration_since(std::time::UNIX_EPOCH).ok()?;
-    Some(Timestamp::ZERO + since)
+    let since_epoch = modified.duration_since(std::time::UNIX_EPOCH).ok()?;
+    Some(Timestamp::ZERO + since_epoch)
 }
 
+/// Reads a file, but no more than [`MAX_RECORD`] bytes of it.
 pub(super) fn read_bytes(file: &Path) -> Result<Vec<u8>, CheckpointError> {
     let handle = File::open(file).map_err(|e| failed("open", file, e))?;
     let mut bytes = Vec::new();
@@ -130,10 +134,12 @@ pub(super) fn read_bytes(file: &Path) -> Result<Vec<u8>, CheckpointError> {
     Ok(bytes)
 }
 
+/// Reads a file that holds one framed protobuf message.
 pub(super) fn read_file<M: Message + Default>(file: &Path) -> Result<M, CheckpointError> {
     record::read_one(&read_bytes(file)?).map_err(|why| damaged(file, &why))
 }
 
+/// Like [`replace_bytes`], with one framed protobuf message as the content.
 pub(super) fn replace(file: &Path, message: &impl Message) -> Result<(), CheckpointError> {
     replace_bytes(file, &record::frame(message))
 }
@@ -145,11 +151,11 @@ pub(crate) fn replace_bytes(file: &Path, bytes: &[u8]) -> Result<(), CheckpointE
     atomic.durability(Durability::Content).write(bytes).map_err(|error| failed("write", file, error))
 }
 
-/// Creates or replaces a link.
-pub(super) fn replace_link(link: &Path, to: &str) -> Result<(), CheckpointError> {
+/// Creates or atomically replaces a symbolic link.
+pub(super) fn replace_link(link: &Path, target: &str) -> Result<(), CheckpointError> {
     let temporary = link.with_extension("tmp");
     let _ = fs::remove_file(&temporary);
-    std::os::unix::fs::symlink(to, &temporary)
+    std::os::unix::fs::symlink(target, &temporary)
         .and_then(|()| fs::rename(&temporary, link))
         .map_err(|e| failed("create the link", link, e))
 }

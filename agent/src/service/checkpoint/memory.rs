@@ -41,15 +41,16 @@ impl MemoryStore {
                 }
             }
             Write::Task { run, framework, executor, task, launch, group } => {
-                let new = || RecoveredFramework { info: framework.clone(), runs: Vec::new() };
-                let found = frameworks.entry(run.framework.clone()).or_insert_with(new);
-                found.info = framework.clone();
-                if found.runs.iter().all(|found| found.run.container != run.container) {
-                    found.runs.push(new_run(run, executor.clone()));
+                let new_framework = || RecoveredFramework { info: framework.clone(), runs: Vec::new() };
+                let stored = frameworks.entry(run.framework.clone()).or_insert_with(new_framework);
+                stored.info = framework.clone();
+                if stored.runs.iter().all(|stored| stored.run.container != run.container) {
+                    stored.runs.push(new_run(run, executor.clone()));
                 }
-                let earlier: Option<Vec<_>> = task_mut(frameworks, now, run).map(|before| {
-                    let uuids = before.updates.iter().filter_map(|update| update.status.uuid.clone());
-                    before.earlier.iter().cloned().chain(uuids).collect()
+                // A new launch replaces one with the same task id, and inherits the uuids of its updates.
+                let earlier: Option<Vec<_>> = task_mut(frameworks, now, run).map(|previous| {
+                    let uuids = previous.updates.iter().filter_map(|update| update.status.uuid.clone());
+                    previous.earlier.iter().cloned().chain(uuids).collect()
                 });
                 let task = RecoveredTask {
                     launch: launch.clone(),
@@ -58,9 +59,9 @@ impl MemoryStore {
                     updates: Vec::new(),
                     earlier: earlier.unwrap_or_default(),
                 };
-                if let Some(found) = run_mut(frameworks, now, run) {
-                    found.tasks.retain(|before| !is_named(before, run));
-                    found.tasks.push(task);
+                if let Some(stored) = run_mut(frameworks, now, run) {
+                    stored.tasks.retain(|previous| !is_named(previous, run));
+                    stored.tasks.push(task);
                 }
             }
             Write::Update { run, status } => {
@@ -79,13 +80,13 @@ impl MemoryStore {
                 matching.for_each(|update| update.acknowledged = true);
             }
             Write::Forget { run } => {
-                if let Some(found) = run_mut(frameworks, now, run) {
-                    found.tasks.retain(|task| !is_named(task, run));
+                if let Some(stored) = run_mut(frameworks, now, run) {
+                    stored.tasks.retain(|task| !is_named(task, run));
                 }
             }
             Write::Done { run } => {
-                if let Some(found) = run_mut(frameworks, now, run) {
-                    found.done = true;
+                if let Some(stored) = run_mut(frameworks, now, run) {
+                    stored.done = true;
                 }
             }
         }
@@ -137,16 +138,18 @@ impl CheckpointStore for MemoryStore {
 
 type Frameworks = BTreeMap<FrameworkId, RecoveredFramework>;
 
-fn new_run(task: &RunId, executor: Option<Arc<v1::ExecutorInfo>>) -> RecoveredRun {
-    let run = Arc::new(RunId { task: TaskId::new(task.executor.as_str()), ..task.clone() });
+/// An empty record for the executor run that a task belongs to.
+fn new_run(task_run: &RunId, executor: Option<Arc<v1::ExecutorInfo>>) -> RecoveredRun {
+    let run = Arc::new(RunId { task: TaskId::new(task_run.executor.as_str()), ..task_run.clone() });
     RecoveredRun { run, executor, tasks: Vec::new(), done: false, touched: Timestamp::ZERO }
 }
 
+/// Finds a run for a change, and sets its modification time to `now`.
 fn run_mut<'a>(frameworks: &'a mut Frameworks, now: Timestamp, run: &RunId) -> Option<&'a mut RecoveredRun> {
     let runs = &mut frameworks.get_mut(&run.framework)?.runs;
-    let found = runs.iter_mut().find(|found| found.run.container == run.container)?;
-    found.touched = now;
-    Some(found)
+    let stored = runs.iter_mut().find(|stored| stored.run.container == run.container)?;
+    stored.touched = now;
+    Some(stored)
 }
 
 fn task_mut<'a>(
@@ -157,6 +160,7 @@ fn task_mut<'a>(
     run_mut(frameworks, now, run)?.tasks.iter_mut().find(|task| is_named(task, run))
 }
 
+/// Whether `run` names this task by its id.
 fn is_named(task: &RecoveredTask, run: &RunId) -> bool {
     task.info.task_id.value == run.task.as_str()
 }

@@ -27,8 +27,8 @@ pub trait CheckpointStore: Send {
     /// The disk can't be read, or a checkpoint is damaged and must not be skipped.
     fn load(&mut self, warn: &mut dyn FnMut(String)) -> Result<Recovered, CheckpointError>;
 
-    /// Records that the effects of a reboot are on disk: another start during this boot of the host is not one after a
-    /// reboot.
+    /// Saves the host's boot id once the effects of a reboot are on disk, so that later starts during this boot don't
+    /// detect the reboot again.
     ///
     /// # Errors
     /// The write failed. Later writes try it again first.
@@ -79,11 +79,11 @@ pub(crate) enum CheckpointCommand {
 
 pub(crate) type Writer = (mpsc::Sender<CheckpointCommand>, std::thread::JoinHandle<()>);
 
-/// Starts the checkpoint thread, which exits when the sender is dropped and all commands are done. `done` is called
+/// Starts the checkpoint thread, which exits when the sender is dropped and all commands are done. `on_written` is called
 /// with the result of each write.
 pub(crate) fn start(
     mut store: Box<dyn CheckpointStore>,
-    done: impl Fn(Ticket, Result<(), String>) + Send + 'static,
+    on_written: impl Fn(Ticket, Result<(), String>) + Send + 'static,
 ) -> std::io::Result<Writer> {
     let (sender, commands) = mpsc::channel();
     let body = move || {
@@ -91,7 +91,7 @@ pub(crate) fn start(
         while let Some(command) = next_command(&commands, &mut retries, &mut *store) {
             match command {
                 CheckpointCommand::Write(ticket, write) => {
-                    done(ticket, retries.write(&mut *store, &write).map_err(|e| e.chain()));
+                    on_written(ticket, retries.write(&mut *store, &write).map_err(|e| e.chain()));
                 }
                 CheckpointCommand::SaveBootId => warn(store.save_boot_id()),
                 CheckpointCommand::Collect(run) => {

@@ -79,8 +79,8 @@ pub(super) struct Records<M> {
 pub(super) fn read<M: Message + Default>(bytes: &[u8]) -> Result<Records<M>, String> {
     let mut messages = Vec::new();
     let mut complete_length = 0;
-    while let Some(head) = bytes[complete_length..].first_chunk::<4>() {
-        let length = usize::try_from(u32::from_le_bytes(*head)).unwrap_or(usize::MAX);
+    while let Some(length_prefix) = bytes[complete_length..].first_chunk::<4>() {
+        let length = usize::try_from(u32::from_le_bytes(*length_prefix)).unwrap_or(usize::MAX);
         // Reserved space that was never written reads as zeros, and none of our records is empty.
         if length == 0 || length > MAX_RECORD {
             break;

@@ -29,16 +29,16 @@ impl RetryQueue {
         self.next.map(|next| next.saturating_duration_since(Instant::now()))
     }
 
-    /// Writes after the failed writes of the same task, or keeps the write for a retry if that fails. A new task is not
-    /// kept, since it is not launched before its checkpoint is written.
+    /// Retries the failed writes of the same task, and then makes this one. On failure it is queued for a retry, except
+    /// for a new task, which is not launched unless its checkpoint is written.
     pub(super) fn write(
         &mut self,
         store: &mut dyn CheckpointStore,
         write: &Write,
     ) -> Result<(), CheckpointError> {
         let run = run_of(write);
-        let earlier = run.map_or(Ok(()), |run| self.catch_up(store, run));
-        let written = earlier.and_then(|()| store.write(write));
+        let caught_up = run.map_or(Ok(()), |run| self.catch_up(store, run));
+        let written = caught_up.and_then(|()| store.write(write));
         if written.is_err()
             && !matches!(write, Write::Task { .. })
             && let Some(run) = run
@@ -71,6 +71,7 @@ impl RetryQueue {
         self.count = self.waiting.values().map(VecDeque::len).sum();
     }
 
+    /// Retries the failed writes of one task or run in order, and stops at the first that fails again.
     fn catch_up(&mut self, store: &mut dyn CheckpointStore, run: &Arc<RunId>) -> Result<(), CheckpointError> {
         let Some(queue) = self.waiting.get_mut(run) else { return Ok(()) };
         while let Some(write) = queue.front() {
@@ -82,6 +83,7 @@ impl RetryQueue {
         Ok(())
     }
 
+    /// Queues a failed write for a retry. If the queue is full, the write is lost.
     fn keep(&mut self, run: &Arc<RunId>, write: &Write) {
         if self.count == MAX_WRITES {
             tracing::error!(

@@ -37,16 +37,17 @@ impl NewTask<'_> {
         let mut info = self.task.clone();
         model::secrets::redact_task_info(&mut info);
         let run = paths.meta_run(self.run);
-        let directory = paths.meta_task(self.run);
-        directories.make(&directory)?;
+        let task_dir = paths.meta_task(self.run);
+        directories.make(&task_dir)?;
         let executor = self.executor_info(&info);
-        if let Some(parent) = run.ancestors().nth(2) {
-            let file = parent.join(EXECUTOR_INFO);
+        // The run's directory is `EXECUTOR/runs/CONTAINER`.
+        if let Some(executor_dir) = run.ancestors().nth(2) {
+            let file = executor_dir.join(EXECUTOR_INFO);
             // Only informative: the agent doesn't read it.
             fs::write(&file, record::frame(&executor)).map_err(|e| failed("write", &file, e))?;
-            replace_link(&parent.join("runs").join(LATEST), self.run.container.as_str())?;
+            replace_link(&executor_dir.join("runs").join(LATEST), self.run.container.as_str())?;
         }
-        let updates = directory.join(TASK_UPDATES);
+        let updates = task_dir.join(TASK_UPDATES);
         reserve(&updates)?;
         if self.executor.is_some() {
             let file = run.join(EXECUTOR_INFO);
@@ -58,8 +59,8 @@ impl NewTask<'_> {
             updates::append(&updates, &UpdateRecord { launch, ..UpdateRecord::default() })?;
         }
         // Written last: a task without this file was never launched.
-        replace(&directory.join(TASK_INFO), &info)?;
-        directories.changed.insert(directory);
+        replace(&task_dir.join(TASK_INFO), &info)?;
+        directories.changed.insert(task_dir);
         Ok(())
     }
 
@@ -70,6 +71,7 @@ impl NewTask<'_> {
         if file_names(&run.join("tasks"))?.is_empty() { remove_run(&run) } else { Ok(()) }
     }
 
+    /// The executor's info without secrets. For a command task it is derived from `task`, which is already redacted.
     fn executor_info(&self, task: &v1::TaskInfo) -> v1::ExecutorInfo {
         let Some(executor) = self.executor else {
             return v1::ExecutorInfo {
@@ -110,8 +112,8 @@ pub(super) fn load(directory: &Path, run: Arc<RunId>) -> Result<Option<Recovered
         tasks.extend(load_task(&directory.join("tasks").join(name), &run.container)?);
     }
     // Oldest first.
-    tasks.sort_by_key(|(at, _)| *at);
-    let Some(touched) = tasks.last().map(|(at, _)| *at) else { return Ok(None) };
+    tasks.sort_by_key(|(modified_at, _)| *modified_at);
+    let Some(touched) = tasks.last().map(|(modified_at, _)| *modified_at) else { return Ok(None) };
     Ok(Some(RecoveredRun {
         run,
         executor: executor.map(Arc::new),
@@ -137,7 +139,7 @@ fn load_task(
     let launch = stored.launch.unwrap_or_default();
     let member = |member: GroupMember| (TaskId::new(member.task), LaunchId::new(member.launch));
     let task = RecoveredTask {
-        // A command task has the id of its container.
+        // A command task has no launch record; its launch id is its container's id.
         launch: if launch.id.is_empty() { container.clone() } else { LaunchId::new(launch.id) },
         group: launch.group.into_iter().map(member).collect(),
         info: Arc::new(info),

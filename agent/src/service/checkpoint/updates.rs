@@ -29,6 +29,7 @@ pub(super) struct StoredUpdates {
     pub(super) earlier: Vec<Bytes>,
 }
 
+/// Appends a record and syncs it, unless it is only an acknowledgement. Compacts the file once it is large.
 pub(super) fn append(file: &Path, entry: &UpdateRecord) -> Result<(), CheckpointError> {
     let mut handle = OpenOptions::new().append(true).open(file).map_err(|e| failed("open", file, e))?;
     let old_length = handle.metadata().map_err(|e| failed("stat", file, e))?.len();
@@ -51,18 +52,19 @@ pub(super) fn append(file: &Path, entry: &UpdateRecord) -> Result<(), Checkpoint
     Ok(())
 }
 
+/// Reads and replays the file, and truncates an incomplete last record. A missing file has no updates.
 pub(super) fn load(file: &Path) -> Result<StoredUpdates, CheckpointError> {
     let bytes = match read_bytes(file) {
         Err(CheckpointError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
             return Ok(StoredUpdates::default());
         }
-        other => other?,
+        result => result?,
     };
     let read = record::read::<UpdateRecord>(&bytes).map_err(|why| damaged(file, &why))?;
     if read.complete_length < bytes.len() {
-        let open = OpenOptions::new().write(true).open(file).map_err(|e| failed("open", file, e))?;
+        let handle = OpenOptions::new().write(true).open(file).map_err(|e| failed("open", file, e))?;
         let length = u64::try_from(read.complete_length).unwrap_or(u64::MAX);
-        open.set_len(length).and_then(|()| open.sync_all()).map_err(|e| failed("truncate", file, e))?;
+        handle.set_len(length).and_then(|()| handle.sync_all()).map_err(|e| failed("truncate", file, e))?;
     }
     let mut stored = StoredUpdates::default();
     read.messages.into_iter().for_each(|entry| stored.add(entry));
@@ -73,8 +75,8 @@ impl StoredUpdates {
     /// Replays one record of the file. A launch record starts over, and keeps only the uuids of the updates before it.
     fn add(&mut self, entry: UpdateRecord) {
         if let Some(mut launch) = entry.launch {
-            let before = self.updates.drain(..).filter_map(|update| update.status.uuid.clone());
-            self.earlier.extend(before.chain(std::mem::take(&mut launch.earlier)));
+            let old_uuids = self.updates.drain(..).filter_map(|update| update.status.uuid.clone());
+            self.earlier.extend(old_uuids.chain(std::mem::take(&mut launch.earlier)));
             self.launch = Some(launch);
         }
         if let Some(status) = entry.update {
@@ -106,6 +108,7 @@ impl StoredUpdates {
     }
 }
 
+/// Atomically rewrites the file without obsolete updates, and reserves space for new ones again.
 fn shorten(file: &Path) -> Result<(), CheckpointError> {
     let mut stored = load(file)?;
     stored.remove_obsolete();
@@ -124,7 +127,7 @@ fn shorten(file: &Path) -> Result<(), CheckpointError> {
 fn remove_obsolete(mut updates: Vec<RecoveredUpdate>) -> Vec<RecoveredUpdate> {
     let acknowledged_count =
         updates.iter().rposition(|update| update.acknowledged).map_or(0, |last| last + 1);
-    let waiting = updates.split_off(acknowledged_count);
+    let unacknowledged = updates.split_off(acknowledged_count);
     // `dedup_by` keeps the first of equal neighbours, so the swap makes it keep the last.
     updates.dedup_by(|later, earlier| {
         let is_same = later.status.state == earlier.status.state;
@@ -133,6 +136,6 @@ fn remove_obsolete(mut updates: Vec<RecoveredUpdate>) -> Vec<RecoveredUpdate> {
         }
         is_same
     });
-    updates.extend(waiting);
+    updates.extend(unacknowledged);
     updates
 }

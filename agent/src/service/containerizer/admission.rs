@@ -11,6 +11,7 @@ use crate::service::Confinement;
 
 /// Why a launch of the workload would fail. Blocks.
 pub(crate) fn refusals(config: &Config, confinement: &Confinement, needs: &Needs) -> Vec<Refusal> {
+    // An empty `flag` means that no agent flag would lift the refusal.
     let final_refusal = |text: String| Refusal { text, flag: String::new() };
     let task = task_of(needs);
     if let Some(policy) = confinement.restrictions()
@@ -38,21 +39,24 @@ fn refused_privileges(config: &Config, task: &v1::TaskInfo) -> Vec<Refusal> {
     let mut config = config.clone();
     let mut refusals = Vec::new();
     while let Err(text) = check_privileges(&config, task) {
+        // An access lifts this refusal if the error changes or disappears once it is allowed.
         let lift = |access: HostAccess| {
-            let mut wider = config.clone();
-            access.allow(&mut wider);
-            (check_privileges(&wider, task).err().as_ref() != Some(&text)).then_some((access, wider))
+            let mut wider_config = config.clone();
+            access.allow(&mut wider_config);
+            (check_privileges(&wider_config, task).err().as_ref() != Some(&text))
+                .then_some((access, wider_config))
         };
-        let Some((access, wider)) = HostAccess::ALL.into_iter().find_map(lift) else {
+        let Some((access, wider_config)) = HostAccess::ALL.into_iter().find_map(lift) else {
             refusals.push(Refusal { text, flag: String::new() });
             break;
         };
         refusals.push(Refusal { text, flag: access.flag().to_owned() });
-        config = wider;
+        config = wider_config;
     }
     refusals
 }
 
+/// Runs a launch's checks of devices, namespaces and capabilities on a throwaway spec, and returns the first refusal.
 fn check_privileges(config: &Config, task: &v1::TaskInfo) -> Result<(), String> {
     let task = &parameters::apply(task)?;
     devices::check_named(&config.devices, task)?;

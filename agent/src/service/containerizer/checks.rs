@@ -12,14 +12,14 @@ use super::process::join_request;
 
 /// The health check of a task, if it has one.
 pub(super) fn health_check(task: &v1::TaskInfo) -> Result<Option<HealthCheck>, String> {
-    let read = task.health_check.as_ref().map(read_health_check).transpose();
-    read.map_err(|why| format!("The task's health_check can't be used: {why}"))
+    let parsed = task.health_check.as_ref().map(read_health_check).transpose();
+    parsed.map_err(|why| format!("The task's health_check can't be used: {why}"))
 }
 
-/// The other check of a task, if it has one.
+/// The general check of a task (`TaskInfo.check`), if it has one.
 pub(super) fn check(task: &v1::TaskInfo) -> Result<Option<Check>, String> {
-    let read = task.check.as_ref().map(read_check).transpose();
-    read.map_err(|why| format!("The task's check can't be used: {why}"))
+    let parsed = task.check.as_ref().map(read_check).transpose();
+    parsed.map_err(|why| format!("The task's check can't be used: {why}"))
 }
 
 fn read_health_check(info: &v1::HealthCheck) -> Result<HealthCheck, String> {
@@ -62,7 +62,7 @@ fn read_check(info: &v1::CheckInfo) -> Result<Check, String> {
 const INCOMPLETE: &str =
     "set its type to COMMAND, HTTP or TCP, and the field of that name (command, http or tcp)";
 
-/// Mesos: always runs as the task's own user, and fetches no files.
+/// A probe that runs a command. Mesos: it always runs as the task's own user, and fetches no files.
 fn command_probe(command: &v1::CommandInfo) -> Result<Probe, String> {
     let command = v1::CommandInfo { uris: Vec::new(), user: None, ..command.clone() };
     join_request(&command, None).map(Probe::Command)
@@ -75,7 +75,7 @@ fn http_probe(address: SocketAddr, tls: bool, path: &str) -> Result<Probe, Strin
     Ok(Probe::Http { address, tls, path: path.to_owned() })
 }
 
-/// Mesos: the loopback address in the container's network.
+/// The address that a probe connects to. Mesos: the loopback address in the container's network.
 fn address(port: u32, protocol: Protocol) -> Result<SocketAddr, String> {
     let port = u16::try_from(port).ok().filter(|port| *port > 0);
     let port = port.ok_or("its port must be 1 to 65535")?;
@@ -85,6 +85,7 @@ fn address(port: u32, protocol: Protocol) -> Result<SocketAddr, String> {
     })
 }
 
+/// Combines a probe with its schedule, whose values are in seconds.
 fn timed(probe: Probe, delay: f64, interval: f64, timeout: f64) -> Result<Check, String> {
     let timeout = seconds("timeout_seconds", timeout)?;
     Ok(Check {

@@ -86,6 +86,7 @@ pub(super) fn set_entrypoint(
     image: Option<&ImageConfig>,
     entrypoint: String,
 ) -> ImageConfig {
+    // An empty entrypoint only clears the image's, and leaves the command as it is.
     let entrypoint: Vec<String> =
         Some(entrypoint).into_iter().filter(|program| !program.is_empty()).collect();
     if !entrypoint.is_empty() {
@@ -104,6 +105,7 @@ pub(super) fn set_entrypoint(
     ImageConfig { entrypoint, cmd: Vec::new(), ..image.cloned().unwrap_or_default() }
 }
 
+/// Mesos: `value` is the program, and `arguments` are the whole argv, including `argv[0]`.
 fn of_value(value: &str, arguments: &[String]) -> Command {
     match arguments.first() {
         None => Command { program: None, argv: vec![value.to_owned()] },
@@ -125,6 +127,7 @@ pub(crate) fn environment(command: &v1::CommandInfo) -> Result<Vec<(String, Stri
     command.environment.iter().flat_map(|environment| &environment.variables).map(pair).collect()
 }
 
+/// The text of a secret variable. Fails if the secret is only a reference.
 fn secret(variable: &v1::environment::Variable) -> Result<String, String> {
     let name = &variable.name;
     let value = variable.secret.as_ref().and_then(|secret| secret.value.as_ref()).ok_or(format!(

@@ -40,6 +40,7 @@ impl Container {
         &self.id
     }
 
+    /// Publishes a kill request to the receivers of `kill_requests`, replacing any earlier one.
     pub(super) fn kill(&self, request: KillRequest) {
         self.kill.send_replace(Some(request));
     }
@@ -54,8 +55,8 @@ impl Container {
         KeeperConnection::new(stream).ok()
     }
 
-    /// Connects for a single request, and blocks further ones: a keeper closes the oldest of more than eight
-    /// connections, which is the one that follows the task.
+    /// Connects for a single request; others wait until the guard is dropped. With more than eight connections a keeper
+    /// closes the oldest, which is the one that follows the task.
     pub(super) async fn connect_locked(&self) -> Option<(KeeperConnection, MutexGuard<'_, ()>)> {
         let guard = self.request_lock.lock().await;
         Some((self.connect().await?, guard))

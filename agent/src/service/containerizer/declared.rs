@@ -37,6 +37,7 @@ pub(super) fn first_user(
         Some(image) if as_docker && !config.images.ignore_runtime => image.user.as_deref(),
         _ => None,
     };
+    // The first non-empty name wins: the task's, the image's, the framework's.
     let user = of_task(task_user, of_task(image_user, &launch.framework.user));
     if user.is_empty() {
         return Err("No user to run the task as: set user in its CommandInfo or in FrameworkInfo".to_owned());
@@ -45,8 +46,8 @@ pub(super) fn first_user(
     Ok((user != "root").then(|| user.to_owned()))
 }
 
-/// The user whose permissions apply while the image's USER is unknown: as in Mesos that of the command or framework, if
-/// the workload may run as that one.
+/// The user whose permissions apply while the image's USER is unknown. As in Mesos, that is the command's or framework's
+/// user (`None` for root), if the workload may run as it; otherwise `nobody`.
 pub(super) fn user_before_pull(config: &Config, start: &Start) -> Option<String> {
     let is_allowed = |user: &Option<String>| {
         !config.switch_user || start.confinement.check_user(user.as_deref().unwrap_or("root")).is_ok()
@@ -68,13 +69,14 @@ pub(super) fn apply(
         return Ok(());
     }
     let options = parameters::options(task)?;
-    let declared = volumes(config, task, image);
+    let declared_volumes = volumes(config, task, image);
     let image = if is_honoured(config, task) { image } else { None };
     let shell_line = task.command.as_ref().filter(|command| command.shell()).map(v1::CommandInfo::value);
     let ends_in_init = options.entrypoint.as_deref().is_none_or(str::is_empty)
         && shell_line.and_then(init::exec_last).is_some();
     let has_init = image.is_some() && (ends_in_init || spec.program().is_some_and(init::is_init));
     let needs_builtin_init = options.init.unwrap_or(!has_init);
+    // With `own_init`, the command itself is PID 1.
     spec.own_init = spec.isolation.pid && !needs_builtin_init;
     spec.volumes.extend(options.anonymous_volumes.iter().map(|path| writable(path.into())));
     let Some(image) = image else { return Ok(()) };
@@ -82,12 +84,15 @@ pub(super) fn apply(
     spec.stop_signal = spec.stop_signal.or_else(|| signal(image.stop_signal.as_deref()?.trim()));
     // The shell that Mesos puts around a command passes no signal on.
     spec.stops_main_process = shell_line.is_none() || ends_in_init;
-    for target in declared {
-        let enclosing = spec.volumes.iter().filter(|other| target.starts_with(&other.target));
-        let needs_mount = match enclosing.max_by_key(|other| other.target.components().count()) {
+    for target in declared_volumes {
+        // The innermost volume around the path decides. Without one, only a read-only root needs a writable mount.
+        let enclosing = spec.volumes.iter().filter(|volume| target.starts_with(&volume.target));
+        let needs_mount = match enclosing.max_by_key(|volume| volume.target.components().count()) {
             // A writable tmpfs on a parent directory would hide the declared volume.
-            Some(other) => {
-                other.target != target && !other.read_only && matches!(other.source, VolumeSource::Memory(_))
+            Some(volume) => {
+                volume.target != target
+                    && !volume.read_only
+                    && matches!(volume.source, VolumeSource::Memory(_))
             }
             None => spec.read_only_rootfs,
         };
@@ -107,6 +112,7 @@ pub(super) fn apply(
     Ok(())
 }
 
+/// Whether the image's declarations apply to a task: it is of type DOCKER, and `--docker_ignore_runtime` is off.
 fn is_honoured(config: &Config, task: &v1::TaskInfo) -> bool {
     is_docker(task.container.as_ref()) && !config.images.ignore_runtime
 }
@@ -120,6 +126,7 @@ pub(super) fn volumes(config: &Config, task: &v1::TaskInfo, image: Option<&Image
     image.volumes.iter().filter_map(|path| mount_point(path)).map(PathBuf::from).collect()
 }
 
+/// A writable volume that is backed by the container's root filesystem.
 fn writable(target: PathBuf) -> Volume {
     Volume { target, source: VolumeSource::Rootfs, read_only: false }
 }

@@ -93,6 +93,7 @@ impl DeviceManager {
     /// Returns the edits for all devices of a container. It holds its GPUs until [`GpuRecords::release`].
     pub(super) async fn assign(self: &Arc<Self>, start: &Start) -> Result<Edits, LaunchFailure> {
         let launch = &start.launch;
+        // A nested API container shares the GPUs of its outermost ancestor, whose id precedes the first dot.
         let parent = match &launch.program {
             Program::Client { parent: Some(parent), .. } if self.config.offers_gpus => {
                 Some(parent.container())
@@ -124,6 +125,7 @@ impl DeviceManager {
         }
     }
 
+    /// Resolves the named devices, and picks and records free GPUs. Fails with `Busy` if too few are free now. Blocks.
     fn try_assign(&self, request: &Request) -> Result<Edits, AssignError> {
         let registry = Registry::read(&self.config.spec_dirs);
         let mut edits = Edits::default();
@@ -151,7 +153,7 @@ impl DeviceManager {
     }
 }
 
-/// Picks free GPUs whose files exist.
+/// Picks `wanted` free GPUs whose files exist. If there are too few, a stale spec is the preferred explanation.
 fn pick<'a>(
     registry: &Registry,
     gpus: &'a [Gpu<'a>],
@@ -165,6 +167,7 @@ fn pick<'a>(
         if picked.len() == wanted {
             break;
         }
+        // The edits are discarded: this only tests that the GPU's files exist.
         match Edits::default().add_device(gpu.device) {
             Ok(()) => picked.push(gpu),
             Err(error) => stale_error = Some(error),

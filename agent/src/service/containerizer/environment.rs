@@ -15,16 +15,16 @@ use crate::logic::{Launch, Program};
 
 type Variables = Vec<(&'static str, String)>;
 
-/// The variables of a container. `inside` is the path of the sandbox there.
+/// The `MESOS_*` and libprocess variables of a container. `sandbox_inside` is the sandbox's path in the container.
 pub(super) fn variables(
     config: &Config,
     launch: &Launch,
     prepared: &Prepared<'_>,
-    inside: &Path,
+    sandbox_inside: &Path,
 ) -> Vec<(String, String)> {
     let variables = match &launch.program {
         Program::Task(task) => {
-            let mut variables = run(launch, prepared.sandbox, inside, config.endpoint().to_string());
+            let mut variables = run(launch, prepared.sandbox, sandbox_inside, config.endpoint().to_string());
             variables.extend([
                 ("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", format_duration(config.shutdown_grace)),
                 ("MESOS_TASK_ID", launch.run.task.to_string()),
@@ -35,7 +35,8 @@ pub(super) fn variables(
             variables
         }
         Program::Executor(executor) | Program::Shared(executor) => {
-            let mut variables = run(launch, prepared.sandbox, inside, agent_endpoint(config, prepared));
+            let mut variables =
+                run(launch, prepared.sandbox, sandbox_inside, agent_endpoint(config, prepared));
             variables.extend(of_executor(config, executor, prepared));
             variables
         }
@@ -44,18 +45,18 @@ pub(super) fn variables(
             let address = prepared.address.unwrap_or(config.endpoint().ip());
             let mut variables = vec![
                 ("MESOS_CONTAINER_IP", address.to_string()),
-                ("MESOS_SANDBOX", inside.to_string_lossy().into_owned()),
+                ("MESOS_SANDBOX", sandbox_inside.to_string_lossy().into_owned()),
             ];
             variables.extend(role(task));
             variables
         }
-        Program::Client { .. } => vec![("MESOS_SANDBOX", inside.to_string_lossy().into_owned())],
+        Program::Client { .. } => vec![("MESOS_SANDBOX", sandbox_inside.to_string_lossy().into_owned())],
     };
     variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 /// The variables of all executors, including command executors.
-fn run(launch: &Launch, sandbox: &Path, inside: &Path, endpoint: String) -> Variables {
+fn run(launch: &Launch, sandbox: &Path, sandbox_inside: &Path, endpoint: String) -> Variables {
     let text = |path: &Path| path.to_string_lossy().into_owned();
     let run = &launch.run;
     let checkpoints = launch.framework.checkpoint();
@@ -63,7 +64,7 @@ fn run(launch: &Launch, sandbox: &Path, inside: &Path, endpoint: String) -> Vari
         ("MESOS_FRAMEWORK_ID", run.framework.to_string()),
         ("MESOS_EXECUTOR_ID", run.executor.to_string()),
         ("MESOS_DIRECTORY", text(sandbox)),
-        ("MESOS_SANDBOX", text(inside)),
+        ("MESOS_SANDBOX", text(sandbox_inside)),
         ("MESOS_SLAVE_ID", run.agent.to_string()),
         ("MESOS_SLAVE_PID", format!("slave(1)@{endpoint}")),
         ("MESOS_AGENT_ENDPOINT", endpoint),
@@ -80,21 +81,23 @@ fn run(launch: &Launch, sandbox: &Path, inside: &Path, endpoint: String) -> Vari
 
 /// The additional variables of custom and default executors.
 fn of_executor(config: &Config, executor: &v1::ExecutorInfo, prepared: &Prepared<'_>) -> Variables {
-    let own_grace = executor.shutdown_grace_period.and_then(|grace| u64::try_from(grace.nanoseconds).ok());
-    let grace = own_grace.map_or(config.shutdown_grace, Duration::from_nanos);
+    let executor_grace =
+        executor.shutdown_grace_period.and_then(|grace| u64::try_from(grace.nanoseconds).ok());
+    let grace = executor_grace.map_or(config.shutdown_grace, Duration::from_nanos);
     // Mesos: programs with libprocess listen on this address. In its own network a container has only one.
-    let listening = match prepared.network {
+    let listen_ip = match prepared.network {
         Network::Host => config.ip,
         _ => Ipv4Addr::UNSPECIFIED.into(),
     };
     let mut variables = vec![
         ("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD", format_duration(grace)),
-        ("LIBPROCESS_IP", listening.to_string()),
+        ("LIBPROCESS_IP", listen_ip.to_string()),
     ];
     variables.extend(prepared.token.clone().map(|token| ("MESOS_EXECUTOR_AUTHENTICATION_TOKEN", token)));
     variables
 }
 
+/// `MESOS_ALLOCATION_ROLE`, if the task's resources name a role.
 fn role(task: &v1::TaskInfo) -> Option<(&'static str, String)> {
     let role = task.resources.iter().find_map(|resource| resource.allocation_info.as_ref()?.role.clone());
     role.map(|role| ("MESOS_ALLOCATION_ROLE", role))

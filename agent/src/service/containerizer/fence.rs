@@ -14,7 +14,7 @@ use crate::service::Confinement;
 /// The gateway's default port.
 const GATEWAY_PORT: u16 = 8000;
 
-/// The fence of a container's transfers; none if they may reach everything.
+/// Builds the filter of the addresses that a container's fetches and pulls may connect to; none if all are allowed.
 pub(super) async fn of(
     network: &NetworkManager,
     confinement: &Confinement,
@@ -25,30 +25,30 @@ pub(super) async fn of(
     if enforced_rules.is_empty() {
         return Ok(None);
     }
-    let mut isolation = None;
+    let mut egress_filter = None;
     if enforced_rules.contains(&Rule::ClusterAccess) {
         let lookup = network.egress_filter(confinement.path.clone()).await;
         let lookup = lookup.map_err(|error| model::error_chain(&error));
-        isolation =
+        egress_filter =
             Some(lookup.map_err(|why| failed(format!("Can't find the addresses of the cluster: {why}")))?);
     }
     let name = format!("{} {} {enforced_rules:?}", restrictions.path, confinement.path.top_level());
     let confinement = confinement.clone();
     Ok(Some(Fence::new(name, move |server| {
-        let is_blocked = isolation.as_ref().is_some_and(|filter| filter.blocks(server));
+        let is_blocked = egress_filter.as_ref().is_some_and(|filter| filter.blocks(server));
         let checked = confinement.restrictions().map(|restrictions| check(restrictions, server, is_blocked));
         checked.unwrap_or(Ok(())).map_err(|violation| Fenced(violation.to_string()))
     })))
 }
 
-/// `is_blocked`: network isolation keeps the container from the server.
+/// Checks a download's server against the policy. `is_blocked`: network isolation keeps the container from that server.
 fn check(restrictions: Restrictions<'_>, server: SocketAddr, is_blocked: bool) -> Result<(), Violation> {
     if is_host_address(server.ip()) {
-        let what = format_args!(
+        let violation = format_args!(
             "the download connects to {}, a loopback, link-local or own address of the agent",
             server.ip()
         );
-        return restrictions.require(Rule::AgentLoopback, what);
+        return restrictions.require(Rule::AgentLoopback, violation);
     }
     if !is_blocked {
         return Ok(());

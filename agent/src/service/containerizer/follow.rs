@@ -25,7 +25,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(60);
 struct ReconnectLimit(u32);
 
 impl ReconnectLimit {
-    /// Whether to reconnect after a connection that lasted this long.
+    /// Counts a broken connection that lasted this long, and returns whether to reconnect. A stable one restarts the count.
     fn allow(&mut self, lasted: Duration) -> bool {
         self.0 = if lasted < STABLE_AFTER { self.0 + 1 } else { 1 };
         self.0 <= MAX_RECONNECTS
@@ -42,14 +42,14 @@ pub(super) async fn follow(
     let mut reconnects = ReconnectLimit::default();
     let outcome = loop {
         let Some(keeper) = connection.take() else { break container.outcome().await };
-        let began = Instant::now();
+        let connected_at = Instant::now();
         match forward(container, keeper, reports).await {
             Ok(outcome) => break Some(outcome),
             Err(error) => {
                 tracing::debug!(container = %container.id(), "lost the connection to the keeper: {error}");
             }
         }
-        if reconnects.allow(began.elapsed()) {
+        if reconnects.allow(connected_at.elapsed()) {
             connection = container.connect().await;
         }
     };

@@ -23,10 +23,12 @@ pub(super) struct HeldGpu {
 }
 
 impl HeldGpu {
+    /// Records a GPU by its longest name, which is its UUID if it has one, and by its device nodes.
     pub(super) fn of(gpu: &Gpu<'_>) -> HeldGpu {
         HeldGpu { name: gpu.names[0].clone(), nodes: gpu.nodes.clone() }
     }
 
+    /// Whether this record means the GPU, by name or by device nodes.
     pub(super) fn is(&self, gpu: &Gpu<'_>) -> bool {
         let has_same_nodes = !self.nodes.is_empty() && self.nodes == gpu.nodes;
         gpu.has_name(&self.name) || has_same_nodes
@@ -74,6 +76,7 @@ impl LockedRecords<'_> {
         self.0.join(encode(container.as_str()))
     }
 
+    /// The GPUs of every container that has a record.
     pub(super) fn read(&self) -> io::Result<Holders> {
         let read = |container: ContainerId| -> io::Result<_> {
             let held = serde_json::from_slice(&fs::read(self.path(&container))?)?;

@@ -19,15 +19,16 @@ pub(super) enum HostPathError {
     Failed(io::Error),
 }
 
-/// Finds a file or directory without opening it, and follows links.
-pub(super) fn find(path: &Path, dirs: &[PathBuf]) -> Result<OwnedFd, HostPathError> {
-    let climbs = path.components().any(|part| part == Component::ParentDir);
-    let is_named_below = !climbs && dirs.iter().any(|dir| path.starts_with(dir));
-    let found = open_path(path).map_err(|error| {
+/// Resolves a path, following links, to an `O_PATH` descriptor. The result must be below one of `allowed_dirs`.
+pub(super) fn find(path: &Path, allowed_dirs: &[PathBuf]) -> Result<OwnedFd, HostPathError> {
+    // An error would reveal whether a path exists, so it is passed on only for a path that is literally in an allowed directory.
+    let has_parent_dir = path.components().any(|part| part == Component::ParentDir);
+    let is_named_below = !has_parent_dir && allowed_dirs.iter().any(|dir| path.starts_with(dir));
+    let path_fd = open_path(path).map_err(|error| {
         if is_named_below { HostPathError::Failed(error) } else { HostPathError::Forbidden }
     })?;
-    match is_below(&found, Some(dirs)) {
-        Ok(true) => Ok(found),
+    match is_below(&path_fd, Some(allowed_dirs)) {
+        Ok(true) => Ok(path_fd),
         Ok(false) => Err(HostPathError::Forbidden),
         Err(error) => Err(HostPathError::Failed(error)),
     }
@@ -36,6 +37,7 @@ pub(super) fn find(path: &Path, dirs: &[PathBuf]) -> Result<OwnedFd, HostPathErr
 /// The directories of the host that tasks under this policy may mount.
 pub(crate) fn allowed(config: &Config, policy: Option<Restrictions<'_>>) -> Vec<PathBuf> {
     let mut config = config.clone();
+    // `--host_access` applies only without a workload policy and without a user namespace.
     match policy {
         None if config.user_namespace.is_none() => {
             config.host_access.clone().iter().for_each(|access| access.allow(&mut config));
@@ -47,10 +49,11 @@ pub(crate) fn allowed(config: &Config, policy: Option<Restrictions<'_>>) -> Vec<
 }
 
 /// What is at a path; `None` if tasks may not mount it.
-pub(crate) fn describe(path: &Path, dirs: &[PathBuf]) -> Option<HostPath> {
-    match find(path, dirs) {
-        Ok(found) => {
-            let entries = std::fs::read_dir(format!("/proc/self/fd/{}", found.as_raw_fd()));
+pub(crate) fn describe(path: &Path, allowed_dirs: &[PathBuf]) -> Option<HostPath> {
+    match find(path, allowed_dirs) {
+        Ok(path_fd) => {
+            // Lists the resolved directory through its descriptor. For a file this fails, which counts as present.
+            let entries = std::fs::read_dir(format!("/proc/self/fd/{}", path_fd.as_raw_fd()));
             Some(if entries.is_ok_and(|mut listing| listing.next().is_none()) {
                 HostPath::Empty
             } else {

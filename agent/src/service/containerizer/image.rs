@@ -34,6 +34,7 @@ pub(super) struct WantedImages {
 }
 
 impl WantedImages {
+    /// Collects a task's root image and image volumes. A volume without registry credentials uses those of the root image.
     pub(super) fn of(task: &v1::TaskInfo) -> Result<WantedImages, String> {
         let root = wanted_image(task)?;
         let mut volumes = Vec::new();
@@ -50,6 +51,7 @@ impl WantedImages {
         Ok(WantedImages { root, volumes })
     }
 
+    /// Gives all images the registry credentials that were found among the task's fetched files.
     pub(super) fn set_fetched(&mut self, credentials: Option<&String>) {
         for image in self.volumes.iter_mut().map(|volume| &mut volume.image).chain(&mut self.root) {
             image.fetched = credentials.cloned();
@@ -87,6 +89,7 @@ pub(crate) fn wanted_image(task: &v1::TaskInfo) -> Result<Option<WantedImage>, S
     }
 }
 
+/// Converts Mesos' `Image`, of which only the type DOCKER is supported.
 fn of_message(image: &v1::Image) -> Result<WantedImage, String> {
     if image.r#type() != ImageType::Docker {
         return Err("Images of type APPC are not supported; use DOCKER".to_owned());

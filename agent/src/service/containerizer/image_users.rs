@@ -44,7 +44,7 @@ impl Workload {
         images: Vec<String>,
         paths: &Paths,
     ) -> Option<Workload> {
-        // Marathon and Chronos follow all volumes, and `tepui run` only its own.
+        // The label that watches all volumes (`*`) identifies Marathon and Chronos; `tepui run` watches only its own.
         let labels = &framework.labels.as_ref()?.labels;
         if images.is_empty() || !labels.iter().any(|label| label.key == WATCH_LABEL && label.value() == "*") {
             return None;
@@ -93,25 +93,27 @@ impl ImageUsers {
         if workloads.contains(&workload) {
             return;
         }
-        workloads.retain(|known| known.name != workload.name);
+        workloads.retain(|recorded| recorded.name != workload.name);
         if workloads.len() >= MAX_WORKLOADS {
-            let oldest = workloads.iter().position(|known| known.volumes.is_empty());
+            let oldest = workloads.iter().position(|recorded| recorded.volumes.is_empty());
             workloads.remove(oldest.unwrap_or(0));
         }
         workloads.push(workload);
         self.save();
     }
 
+    /// Whether a workload with this name is recorded, whatever its images.
     pub(super) fn has_workload(&self, workload: &Workload) -> bool {
-        lock(&self.record).workloads.iter().any(|known| known.name == workload.name)
+        lock(&self.record).workloads.iter().any(|recorded| recorded.name == workload.name)
     }
 
     /// Records that a team, or someone outside of teams, has used an image.
     pub(super) fn note_owner(self: &Arc<Self>, image: String, team: Option<&Path>) {
         let owners = &mut lock(&self.record).owners;
+        // The owner `/` means that the image is not a single team's: a second user, or one outside of teams, makes it so.
         let user = team.map_or("/", Path::as_str);
         let owner = match owners.get(&image) {
-            Some(known) if known == user || known == "/" => return,
+            Some(recorded) if recorded == user || recorded == "/" => return,
             Some(_) => "/",
             None => user,
         };
@@ -123,7 +125,7 @@ impl ImageUsers {
         self.save();
     }
 
-    /// Forgets images that have left the store.
+    /// Forgets images that have left the store, and the workloads that used no others.
     pub(super) fn forget(self: &Arc<Self>, images: &[String]) {
         let mut record = lock(&self.record);
         record.owners.retain(|image, _| !images.contains(image));

@@ -18,12 +18,14 @@ pub(super) fn is_init(program: &str) -> bool {
 pub(super) fn exec_last(line: &str) -> Option<String> {
     let line = line.trim_end_matches([';', ' ', '\t', '\n']);
     let mut rest = line[start_of_last_command(line)?..].trim_start();
+    // Skip leading `NAME=value` words: `exec` has to follow them.
     let is_assignment = |word: &str| word.split_once('=').is_some_and(|(name, _)| !name.contains('/'));
     while let Some((_, after)) = rest.split_once(char::is_whitespace).filter(|(word, _)| is_assignment(word))
     {
         rest = after.trim_start();
     }
     let mut words = rest.split_whitespace().map(|word| word.trim_matches(['"', '\'']));
+    // A command that already starts with `exec` stays as it is.
     match words.next()? {
         "exec" => is_init(words.next()?).then(|| line.to_owned()),
         program => is_init(program).then(|| format!("{}exec {rest}", &line[..line.len() - rest.len()])),
@@ -37,18 +39,18 @@ fn start_of_last_command(line: &str) -> Option<usize> {
     let mut depth = 0;
     let mut previous = ' ';
     let mut chars = line.char_indices();
-    while let Some((at, char)) = chars.next() {
+    while let Some((offset, char)) = chars.next() {
         match (char, quote) {
             ('\\', None | Some('"' | '`')) => drop(chars.next()),
-            (_, Some(open)) => quote = (char != open).then_some(open),
+            (_, Some(open_quote)) => quote = (char != open_quote).then_some(open_quote),
             ('"' | '\'' | '`', _) => quote = Some(char),
             ('(', _) => depth += 1,
             (')', _) => depth -= 1,
             // Nothing separates commands inside parentheses, or in a redirection such as `2>&1`.
             _ if depth > 0 || matches!(previous, '<' | '>') => {}
             // `||` starts a new command, and a single `|` a pipeline.
-            ('|', _) => start = (previous == '|').then_some(at + 1),
-            (';' | '&' | '\n', _) => start = Some(at + 1),
+            ('|', _) => start = (previous == '|').then_some(offset + 1),
+            (';' | '&' | '\n', _) => start = Some(offset + 1),
             _ => {}
         }
         previous = char;

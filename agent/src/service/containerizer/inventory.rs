@@ -62,6 +62,7 @@ impl Inventory {
         self.changed.notify_one();
     }
 
+    /// Protects an image from garbage collection for [`LEASE_TIME`]. Replaces its earlier leases, and the oldest if too many.
     pub(super) fn lease(&self, image: Image) {
         self.release(&image.name);
         let mut leases = lock(&self.leases);

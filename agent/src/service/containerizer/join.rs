@@ -90,7 +90,7 @@ pub(super) async fn raise_memory_limit(container: &Container, bytes: u64) -> Res
     }
 }
 
-/// Sends a command on a new connection.
+/// Connects to the keeper, checks its version, and sends a command. Returns the connection, for the response.
 async fn request(container: &Container, command: &Command) -> Result<KeeperConnection, JoinError> {
     let frame = protocol::encode(command).map_err(|_| too_long())?;
     let (mut keeper, _guard) = container.connect_locked().await.ok_or(JoinError::NotRunning)?;

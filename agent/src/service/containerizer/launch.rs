@@ -21,6 +21,8 @@ use crate::logic::{Event, LaunchFailure};
 /// The sandbox's path in a container with a volume around the usual one.
 const OTHER_SANDBOX: &str = "/.sandbox";
 
+/// Builds the container's spec from the results of the earlier steps, applies the workload policy, and starts the keeper.
+/// Reports `ContainerPrepared` just before the start.
 pub(super) async fn launch(
     runtime: Arc<Runtime>,
     config: &Config,
@@ -37,6 +39,7 @@ pub(super) async fn launch(
     for (name, value) in edits.env {
         config.to_mut().environment.entry(name).or_insert(value);
     }
+    // A service here is a Docker container of a Compose stack, which gets Docker's behaviour in several places below.
     let mut labels = start.task.labels.iter().flat_map(|list| &list.labels);
     let is_service =
         process::is_docker(start.task.container.as_ref()) && labels.any(|label| label.key == STACK_LABEL);
@@ -92,9 +95,10 @@ pub(super) async fn launch(
 
 /// Whether the sandbox's path is in a volume, as at `/mnt`, that must not get its mount point: others who use the volume
 /// would trip over it, or remove it. Mesos mounts the sandbox there anyway, so tasks that it could run keep the path.
-async fn must_move_sandbox(path: &Path, mounts: &Mounts, is_service: bool, sandbox: &Path) -> bool {
+async fn must_move_sandbox(target: &Path, mounts: &Mounts, is_service: bool, host_sandbox: &Path) -> bool {
     let enclosing =
-        mounts.volumes.iter().filter_map(|volume| Some((path.strip_prefix(&volume.target).ok()?, volume)));
+        mounts.volumes.iter().filter_map(|volume| Some((target.strip_prefix(&volume.target).ok()?, volume)));
+    // The innermost enclosing volume is the one with the shortest remaining path.
     let Some((rest, volume)) = enclosing.min_by_key(|(rest, _)| rest.components().count()) else {
         return false;
     };
@@ -102,16 +106,18 @@ async fn must_move_sandbox(path: &Path, mounts: &Mounts, is_service: bool, sandb
         return true;
     }
     match &volume.source {
-        // A read-only volume must already have the mount point. A host source is absolute, so `join` ignores `sandbox`.
+        // A read-only volume must already have the mount point. A host source is absolute, so `join` ignores `host_sandbox`.
         VolumeSource::Host(source) | VolumeSource::Sandbox(source) if volume.read_only => {
-            !tokio::fs::metadata(sandbox.join(source).join(rest)).await.is_ok_and(|found| found.is_dir())
+            !tokio::fs::metadata(host_sandbox.join(source).join(rest))
+                .await
+                .is_ok_and(|metadata| metadata.is_dir())
         }
         _ => false,
     }
 }
 
-/// A read-only directory of a Compose project is a tmpfs with secret files in it. Its mode marks it, since earlier
-/// versions refuse the option `ro`.
+/// Makes a tmpfs with mode 0555 a read-only mount. That mode marks a read-only directory of a Compose project, which
+/// holds secret files, since earlier versions refuse the option `ro`.
 fn seal_project_directory(volume: &mut Volume) {
     if let VolumeSource::Memory(directory) = &mut volume.source
         && directory.mode == 0o555

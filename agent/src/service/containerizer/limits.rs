@@ -33,21 +33,22 @@ pub(super) fn limits(
         None => config.cgroups_enable_cfs.then_some(whole(cpus).max(MIN_CPU_MILLI)),
     };
     let mem = add_if_requested(resources.mem(), overhead.mem);
-    let requested = (mem > Milli::ZERO).then(|| to_bytes(mem).max(MIN_MEMORY));
+    let memory_request = (mem > Milli::ZERO).then(|| to_bytes(mem).max(MIN_MEMORY));
     let memory_limit = match limit("mem") {
         Some(value) if value.is_infinite() => None,
         Some(value) => Some(to_bytes(milli("mem", value)? + overhead.mem).max(MIN_MEMORY)),
-        None => requested,
+        None => memory_request,
     };
     Ok(Limits {
         cpu_request_milli: (cpus > Milli::ZERO).then(|| whole(cpus)),
         cpu_limit_milli: cpu_limit,
-        memory_request_bytes: requested,
+        memory_request_bytes: memory_request,
         memory_limit_bytes: memory_limit,
         ..config.limits.clone()
     })
 }
 
+/// Converts the limit of the resource `name`. A negative one becomes zero.
 fn milli(name: &str, value: f64) -> Result<Milli, String> {
     let milli = Milli::from_f64(value).ok_or(format!("The limit of {name} is out of range: {value}"))?;
     Ok(milli.max(Milli::ZERO))
@@ -58,7 +59,7 @@ fn whole(amount: Milli) -> u64 {
     u64::try_from(amount.millis()).unwrap_or(0)
 }
 
-/// Mesos: a task sets both or none of soft and hard; none means unlimited.
+/// The rlimits that a task requests. Mesos: it sets both or neither of soft and hard; neither means unlimited.
 pub(super) fn rlimits(task: &v1::TaskInfo) -> Result<Vec<Rlimit>, String> {
     let info = task.container.as_ref().and_then(|c| c.rlimit_info.as_ref());
     let mut rlimits = Vec::new();

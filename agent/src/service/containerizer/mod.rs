@@ -162,6 +162,7 @@ impl RuntimeContainerizer {
         }
     }
 
+    /// Creates the handle of a container, and makes it available to kills and other requests.
     fn register(&self, id: &ContainerId) -> Arc<Container> {
         let container = Arc::new(Container::new(id.clone(), self.steps.runtime.clone()));
         lock(&self.containers).insert(id.clone(), container.clone());
@@ -234,8 +235,8 @@ impl RuntimeContainerizer {
 impl Containerizer for RuntimeContainerizer {
     fn recover(&self) -> Pending<'_, Result<BTreeMap<ContainerId, ContainerState>, String>> {
         let steps = self.steps.clone();
-        let found = spawn_blocking(move || {
-            let found = steps.runtime.recover().into_iter().filter_map(|container| {
+        let recovered = spawn_blocking(move || {
+            let recovered = steps.runtime.recover().into_iter().filter_map(|container| {
                 // The containers of networks and of the host check belong to no task.
                 let id = ContainerId::new(container.id.as_str());
                 if is_overlay_container(&id) || id.as_str() == super::isolate::TRIAL_ID {
@@ -243,17 +244,18 @@ impl Containerizer for RuntimeContainerizer {
                 }
                 Some((id, state_of(&container.state)?))
             });
-            let found: BTreeMap<_, _> = found.collect();
-            steps.undo_unfinished(|container| found.contains_key(container));
+            let recovered: BTreeMap<_, _> = recovered.collect();
+            steps.undo_unfinished(|container| recovered.contains_key(container));
             steps.network.recover();
-            found
+            recovered
         });
-        Box::pin(async { found.await.map_err(|error| error.to_string()) })
+        Box::pin(async { recovered.await.map_err(|error| error.to_string()) })
     }
 
     fn launch(&self, launch: Launch, reports: EventSink) {
         let containerizer = self.clone();
         let container = self.register(&launch.run.container);
+        // The id may be reused, so the launch waits for the removals that were requested before it.
         let removals_before = self.removals.next_number();
         self.supervise(container.id().clone(), reports.clone(), async move {
             containerizer.removals.wait_for_earlier(removals_before, container.id()).await;
@@ -366,6 +368,7 @@ impl Containerizer for RuntimeContainerizer {
             let mut statistics = statistics
                 .inspect_err(|error| tracing::debug!(%container, "{}", model::error_chain(error)))
                 .ok()?;
+            // On a hybrid cgroup host, only the keeper has the memory pressure counters.
             if statistics.pressure_low.is_none()
                 && let Ok(container) = self.find(container)
                 && let Some(from_keeper) = follow::keeper_statistics(&container).await

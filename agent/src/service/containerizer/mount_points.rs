@@ -16,11 +16,12 @@ const FILES: [&str; 3] = ["etc/hostname", "etc/hosts", "etc/resolv.conf"];
 /// Larger images get no further layer, which might exceed the kernel's limit.
 const MAX_LAYERS: usize = 128;
 
-/// Adds the layer to a container's overlay, and creates it in `parent` at first. The runtime creates what is still
+/// Adds the layer to a container's overlay, and creates it in `parent` on first use. The runtime creates what is still
 /// missing, so a failure does no harm. Blocks.
 pub(super) fn add_layer(parent: &Path, spec: &mut ContainerSpec) {
     let (Rootfs::Overlay { lower, .. }, Some(sandbox)) = (&mut spec.rootfs, &spec.sandbox) else { return };
     let Ok(sandbox) = sandbox.target.strip_prefix("/") else { return };
+    // The layer contains the sandbox's mount point, so there is one layer for each sandbox path.
     let layer = parent.join(encode(&sandbox.to_string_lossy()));
     if lower.len() < MAX_LAYERS && create(&layer, sandbox).is_ok() {
         lower.push(layer);
@@ -30,7 +31,7 @@ pub(super) fn add_layer(parent: &Path, spec: &mut ContainerSpec) {
 /// Creates the layer in one step, since it must not change once it is mounted.
 fn create(layer: &Path, sandbox: &Path) -> io::Result<()> {
     static CREATING: Mutex<()> = Mutex::new(());
-    let _only = lock(&CREATING);
+    let _guard = lock(&CREATING);
     if layer.exists() {
         return Ok(());
     }

@@ -38,6 +38,7 @@ pub(super) fn manager(
         .map_err(|error| AgentError::Cni(error_chain(&error)))
 }
 
+/// Describes a starting container to the network manager, including whether its executor needs a socket to the agent.
 pub(super) fn request<'a>(config: &Config, start: &'a Start) -> Request<'a> {
     let restrictions = start.confinement.restrictions();
     let has_executor = matches!(start.launch.program, Program::Executor(_));

@@ -41,7 +41,7 @@ pub(super) fn failure_of(failure: &runtime::Failure) -> LaunchFailure {
     LaunchFailure { kind, message: format!("Can't start the container: {}", failure.message) }
 }
 
-/// None if the container's start had not begun: the logic then reports that its task never ran.
+/// Converts the state of a recovered container. None if its start had not begun: the logic then reports that its task never ran.
 pub(super) fn state_of(state: &runtime::ContainerState) -> Option<ContainerState> {
     use runtime::ContainerState as Found;
     Some(match state {
@@ -63,9 +63,10 @@ fn shortage_of(record: &runtime::ExitRecord) -> Option<Shortage> {
     }
 }
 
+/// Converts a keeper's exit record, and logs whatever its cleanup left behind.
 pub(super) fn exit_of(record: &runtime::ExitRecord) -> ContainerExit {
-    for left in &record.left_behind {
-        tracing::warn!("cleanup after a container was incomplete: {left}");
+    for leftover in &record.left_behind {
+        tracing::warn!("cleanup after a container was incomplete: {leftover}");
     }
     ContainerExit {
         status: record.status,

@@ -13,6 +13,7 @@ use super::start::Prepared;
 use crate::config::Config;
 use crate::logic::Program;
 
+/// Parses a task's `docker.parameters`.
 pub(super) fn options(task: &v1::TaskInfo) -> Result<Parameters, String> {
     Parameters::of(task.container.as_ref()).map_err(refusal)
 }
@@ -72,10 +73,13 @@ pub(super) fn add_to_spec(
     tighten_limits(options.limits, &mut spec.limits)
 }
 
-/// Parameters never raise a limit: only resources count against offers and quota.
+/// Lowers a container's limits to those in its parameters. These never raise one: only resources count against offers
+/// and quota.
 fn tighten_limits(options: LimitOptions, limits: &mut Limits) -> Result<(), String> {
-    let lower =
-        |limit: &mut Option<u64>, wanted: Option<u64>| *limit = limit.iter().copied().chain(wanted).min();
+    // Takes the smaller of two optional limits, where `None` means unlimited.
+    let lower = |limit: &mut Option<u64>, requested: Option<u64>| {
+        *limit = limit.iter().copied().chain(requested).min();
+    };
     lower(&mut limits.memory_limit_bytes, options.memory_bytes.map(|bytes| bytes.max(MIN_MEMORY)));
     lower(&mut limits.cpu_limit_milli, options.cpu_milli().map(|milli| milli.max(MIN_CPU_MILLI)));
     lower(&mut limits.pids_max, options.pids);
@@ -83,13 +87,13 @@ fn tighten_limits(options: LimitOptions, limits: &mut Limits) -> Result<(), Stri
         ("cpus", options.cpuset_cpus, &mut limits.cpuset_cpus),
         ("mems", options.cpuset_mems, &mut limits.cpuset_mems),
     ];
-    for (kind, wanted, limit) in cpusets {
-        if wanted.is_some() && limit.is_some() {
+    for (kind, requested, limit) in cpusets {
+        if requested.is_some() && limit.is_some() {
             return Err(refusal(format_args!(
                 "'cpuset-{kind}' conflicts with this agent's --container_cpuset_{kind}"
             )));
         }
-        *limit = wanted.or(limit.take());
+        *limit = requested.or(limit.take());
     }
     Ok(())
 }
@@ -105,16 +109,16 @@ pub(super) fn apply(task: &v1::TaskInfo) -> Result<v1::TaskInfo, String> {
     if command.user().is_empty() {
         command.user = options.run.user.or(command.user.take());
     }
-    let parameters = options.run.env.into_iter().map(|(name, value)| v1::environment::Variable {
+    let variables = options.run.env.into_iter().map(|(name, value)| v1::environment::Variable {
         name,
         r#type: Some(variable::Type::Value.into()),
         value: Some(value),
         secret: None,
     });
-    let parameters: Vec<_> = parameters.collect();
-    if !parameters.is_empty() {
+    let variables: Vec<_> = variables.collect();
+    if !variables.is_empty() {
         // Variables that the task sets itself come later and override these.
-        drop(command.environment.get_or_insert_default().variables.splice(0..0, parameters));
+        drop(command.environment.get_or_insert_default().variables.splice(0..0, variables));
     }
     Ok(task)
 }

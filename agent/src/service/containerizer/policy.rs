@@ -16,7 +16,7 @@ pub(super) fn refusal(violation: &Violation) -> String {
     format!("The container is refused: {violation}")
 }
 
-/// Checks what a container asks for.
+/// Checks what a container asks for against the workload policy, by the rules for its kind of program.
 pub(super) fn check_launch(restrictions: Restrictions<'_>, program: &Program) -> Result<(), Violation> {
     match program {
         Program::Executor(executor) | Program::Shared(executor) => restrictions.check_group(executor, &[]),
@@ -77,7 +77,8 @@ pub(super) fn check_isolators(
     }
 }
 
-/// The agent's configuration as it applies to a container. Flags can narrow a policy, but never widen it.
+/// The agent's configuration as it applies to a container: widened by `--host_access` if the workload may be root on the
+/// host anyway, and then narrowed by its workload policy. Flags can narrow a policy, but never widen it.
 pub(super) fn config_for<'a>(config: &'a Config, confinement: &Confinement) -> Cow<'a, Config> {
     let mut widened = Cow::Borrowed(config);
     if confinement.may_be_host_root() && config.user_namespace.is_none() {
@@ -89,9 +90,9 @@ pub(super) fn config_for<'a>(config: &'a Config, confinement: &Confinement) -> C
         config.user_namespace = Some(config.user_ids);
     }
     if !restrictions.allows(Rule::Capabilities) {
-        let usual = Capability::defaults();
-        config.privileges.default.retain(|capability| usual.contains(capability));
-        config.privileges.bounding.retain(|capability| usual.contains(capability));
+        let defaults = Capability::defaults();
+        config.privileges.default.retain(|capability| defaults.contains(capability));
+        config.privileges.bounding.retain(|capability| defaults.contains(capability));
     }
     if !restrictions.allows(Rule::HostPaths) {
         config.host_volumes.dirs.clear();
@@ -108,6 +109,7 @@ pub(super) fn confine(spec: &mut ContainerSpec, confinement: &Confinement) -> Re
         confinement.check_user(spec.user.as_deref().unwrap_or("root"))?;
         spec.forbidden_users = confinement.forbidden_users();
     }
+    // Whenever any user is forbidden, root is among them.
     if spec.forbidden_users.is_empty() { Ok(()) } else { keep_from_root(spec) }
 }
 
@@ -116,7 +118,7 @@ fn keep_from_root(spec: &mut ContainerSpec) -> Result<(), String> {
     // An image can bring its own set-uid programs.
     spec.isolation.no_new_privileges |= spec.rootfs.is_image();
     // Any task may request the usual capabilities for its user. Others are allowed by the operator.
-    let usual = Capability::defaults();
+    let defaults = Capability::defaults();
     let is_harmless = |capability: &Capability| {
         matches!(capability.to_string().as_str(), "CAP_NET_BIND_SERVICE" | "CAP_AUDIT_WRITE")
     };
@@ -124,14 +126,14 @@ fn keep_from_root(spec: &mut ContainerSpec) -> Result<(), String> {
         .effective
         .iter()
         .flatten()
-        .find(|capability| usual.contains(capability) && !is_harmless(capability));
-    let what = match root_equivalent {
+        .find(|capability| defaults.contains(capability) && !is_harmless(capability));
+    let privilege = match root_equivalent {
         Some(capability) => format!("{capability} in linux_info.effective_capabilities"),
         None if spec.exposes_host => "docker.privileged".to_owned(),
         None => return Ok(()),
     };
     Err(format!(
-        "The task asks for {what}, which is equivalent to root, and run_tasks in the ACL file forbids \
+        "The task asks for {privilege}, which is equivalent to root, and run_tasks in the ACL file forbids \
          root; leave it out"
     ))
 }

@@ -73,7 +73,7 @@ impl Prepuller {
             };
             let present = pulled.is_ok();
             let resolution =
-                pulled.as_ref().ok().and_then(|found| serde_json::to_string(found.as_ref()?).ok());
+                pulled.as_ref().ok().and_then(|resolved| serde_json::to_string(resolved.as_ref()?).ok());
             let is_unauthorized =
                 pulled.as_ref().is_err_and(|error| error.kind == LaunchFailureKind::Unauthorized);
             let failure = pulled.err().map(|failure| failure.message);
@@ -87,7 +87,7 @@ impl Prepuller {
     }
 }
 
-/// Pulls and leases an image, or only resolves its name.
+/// Pulls and leases an image, and returns `None`. With `resolve_only` it only resolves the name, and returns the result.
 async fn pull(
     steps: Arc<Steps>,
     policy: AgentPolicy,
@@ -99,20 +99,21 @@ async fn pull(
     let secret = config.map(|value| String::from_utf8(value.data.to_vec())).transpose();
     let secret = secret.map_err(|_| invalid("The image's config is not valid UTF-8"))?;
     let fence = fence::of(&steps.network, &confinement).await?;
-    let wanted = WantedImage { name: name.clone(), force, secret, fetched: None };
+    let wanted_image = WantedImage { name: name.clone(), force, secret, fetched: None };
     if resolve_only {
-        return steps.provisioner.resolve(&confinement, &wanted, fence, prefer_stored).await.map(Some);
+        return steps.provisioner.resolve(&confinement, &wanted_image, fence, prefer_stored).await.map(Some);
     }
     let team = bounded_team(&confinement.path, confinement.restrictions());
     if let Some(team) = &team {
         steps.team_disks.track(team.clone(), None);
     }
-    let image = steps.provisioner.pull_image(&confinement, wanted, fence, progress).await?;
+    let image = steps.provisioner.pull_image(&confinement, wanted_image, fence, progress).await?;
     let image = blocking(move || check_cpu(&name, &image).map(|()| image)).await??;
     let Some(team) = team else {
         steps.provisioner.inventory.lease(image);
         return Ok(None);
     };
+    // An image that doesn't fit into the team's disk quota gets no lease, so garbage collection may remove it.
     if !steps.provisioner.inventory.lease_for_team(image, steps.team_disks.room(&team), team) {
         steps.provisioner.collect().await;
     }
@@ -121,13 +122,13 @@ async fn pull(
 
 /// Reports each change of the progress; never returns.
 async fn report_progress(id: u64, progress: &PullProgress, outbox: &mpsc::WeakSender<FromAgent>) {
-    let mut last = status(id, progress);
+    let mut reported = status(id, progress);
     loop {
         tokio::time::sleep(REPORT_INTERVAL).await;
         let current = status(id, progress);
-        if current != last {
+        if current != reported {
             try_send(outbox, current.clone());
-            last = current;
+            reported = current;
         }
     }
 }

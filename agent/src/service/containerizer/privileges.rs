@@ -37,7 +37,8 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
     spec.isolation.socketcall = options.socketcall;
     spec.isolation.seccomp &= !options.unconfined;
     spec.isolation.no_new_privileges |= options.no_new_privileges;
-    let parse_all = |all: Vec<Wire>| all.into_iter().map(parse).collect::<Result<BTreeSet<Capability>, _>>();
+    let parse_all =
+        |list: Vec<Wire>| list.into_iter().map(parse).collect::<Result<BTreeSet<Capability>, _>>();
     let added = parse_all(options.run.capabilities)?;
     let dropped = if options.drops_all_capabilities {
         Capability::all()
@@ -55,6 +56,7 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
     spec.capabilities =
         add_and_drop(bounding.or_else(|| effective.clone()).unwrap_or_else(|| allowed.default.clone()));
     spec.effective = effective.map(add_and_drop);
+    // The names of the capabilities in `set` that aren't permitted, for a message; `None` if there are none.
     let outside = |set: &BTreeSet<Capability>, permitted: &BTreeSet<Capability>| {
         let names: Vec<String> =
             set.difference(permitted).map(|capability| short_name(*capability)).collect();
@@ -62,11 +64,12 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
     };
     if let Some(names) = outside(&spec.capabilities, &allowed.bounding) {
         // The message suggests the complete value of the flag, including what is allowed already.
-        let all: Vec<String> = (&allowed.bounding | &spec.capabilities).into_iter().map(short_name).collect();
+        let list: Vec<String> =
+            (&allowed.bounding | &spec.capabilities).into_iter().map(short_name).collect();
         return Err(format!(
             "The task asks for capabilities that this agent forbids: {names}; start the agent with \
              --bounding_capabilities={} to allow them",
-            all.join(",")
+            list.join(",")
         ));
     }
     // Mesos: effective capabilities must be among the bounding ones.
@@ -90,7 +93,8 @@ fn requested_capabilities(linux: Option<&v1::LinuxInfo>) -> Result<RequestedCapa
     let Some(linux) = linux else { return Ok(RequestedCapabilities::default()) };
     // An unknown capability is an error, not ignored.
     let number = |number: &i32| parse(Wire::try_from(*number).unwrap_or(Wire::Unknown));
-    let set = |info: &v1::CapabilityInfo| info.capabilities.iter().map(number).collect::<Result<_, String>>();
+    let parse_set =
+        |info: &v1::CapabilityInfo| info.capabilities.iter().map(number).collect::<Result<_, String>>();
     // Mesos: `capability_info` is the older name.
     let effective = match (&linux.effective_capabilities, &linux.capability_info) {
         (Some(_), Some(_)) => {
@@ -101,8 +105,8 @@ fn requested_capabilities(linux: Option<&v1::LinuxInfo>) -> Result<RequestedCapa
         (new, old) => new.as_ref().or(old.as_ref()),
     };
     Ok(RequestedCapabilities {
-        effective: effective.map(set).transpose()?,
-        bounding: linux.bounding_capabilities.as_ref().map(set).transpose()?,
+        effective: effective.map(parse_set).transpose()?,
+        bounding: linux.bounding_capabilities.as_ref().map(parse_set).transpose()?,
     })
 }
 

@@ -16,8 +16,8 @@ use super::command::{self, Command};
 use crate::config::Config;
 use crate::logic::Program;
 
-/// The process of a command that runs in this container. `image` has the defaults for it, and `cwd` is its own working
-/// directory.
+/// Describes the process for a command: argv, variables, user and terminal. `image` supplies the default command, and
+/// `cwd` is an explicitly requested working directory.
 pub(super) fn process(
     command: &v1::CommandInfo,
     container: Option<&v1::ContainerInfo>,
@@ -56,6 +56,7 @@ pub(super) fn first_command(
         command.shell = Some(false);
     }
     if let Err(why) = command::merge(&command, image, is_docker(task.container.as_ref())) {
+        // The reason is passed as `$0`, so it needs no quoting.
         let script = r#"echo "$0" >&2; exit 1"#;
         command.arguments = ["/bin/sh", "-c", script, why.as_str()].map(str::to_owned).to_vec();
         (command.value, command.shell) = (Some("/bin/sh".to_owned()), Some(false));
@@ -93,7 +94,7 @@ pub(crate) fn join_request(
     })
 }
 
-/// The request as this agent may fulfil it. Mesos: `--no-switch_user` holds for all processes.
+/// Drops a request's user if the agent doesn't switch users. Mesos: `--no-switch_user` holds for all processes.
 pub(super) fn permitted(config: &Config, request: JoinRequest) -> JoinRequest {
     if config.switch_user { request } else { JoinRequest { user: None, ..request } }
 }
@@ -124,12 +125,12 @@ fn shares_all(container: &v1::ContainerInfo) -> bool {
         ..linux
     });
     let docker = container.docker.clone().map(|docker| {
-        let others = docker
+        let unsupported = docker
             .parameters
             .iter()
             .filter(|parameter| ![WORKDIR, DETACH].contains(&parameter.key.as_str()))
             .cloned();
-        DockerInfo { parameters: others.collect(), ..docker }
+        DockerInfo { parameters: unsupported.collect(), ..docker }
     });
     let rest = v1::ContainerInfo {
         docker: docker.filter(|docker| *docker != DockerInfo::default()),

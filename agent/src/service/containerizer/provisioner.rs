@@ -121,6 +121,7 @@ impl Provisioner {
         let provisioner = self.clone();
         let container = start.container().clone();
         blocking(move || {
+            // The images are in the order of `wanted_images`: those of the volumes, then the root image.
             let mut images = pulled.into_values();
             let mut provisioned = Provisioned::default();
             for (number, (volume, image)) in wanted.volumes.into_iter().zip(&mut images).enumerate() {
@@ -130,6 +131,7 @@ impl Provisioner {
                 let has_file = |layer: &PathBuf| {
                     layer.join(SINGLE_FILE).symlink_metadata().is_ok_and(|metadata| metadata.is_file())
                 };
+                // An image with the file `SINGLE_FILE` is mounted as that file, not as a directory.
                 let source = if super::volumes::layers_of(&files).iter().any(has_file) {
                     VolumeSource::ImageFile(files, SINGLE_FILE.into())
                 } else {
@@ -148,15 +150,16 @@ impl Provisioner {
         .await?
     }
 
+    /// Pulls an image for a launch. The pull is listed while it runs, and stops if the container is killed.
     async fn pull(
         &self,
         start: &Start,
         wanted: WantedImage,
         fence: Option<Fence>,
     ) -> Result<Image, LaunchFailure> {
-        let listed = self.pulls.begin(&start.launch.run, &wanted.name);
+        let listed_pull = self.pulls.begin(&start.launch.run, &wanted.name);
         tokio::select! {
-            pulled = self.pull_image(&start.confinement, wanted, fence, listed.progress.clone()) => pulled,
+            pulled = self.pull_image(&start.confinement, wanted, fence, listed_pull.progress.clone()) => pulled,
             killed = start.killed() => Err(killed),
         }
     }
@@ -170,9 +173,9 @@ impl Provisioner {
         progress: Arc<PullProgress>,
     ) -> Result<Image, LaunchFailure> {
         let (name, options) = self.pull_options(confinement, &wanted, fence)?;
-        let began = Instant::now();
+        let started_at = Instant::now();
         let image = self.pull_or_make_room(&name, options, progress).await;
-        lock(&self.metrics).record_pull(self.created.elapsed(), began.elapsed());
+        lock(&self.metrics).record_pull(self.created.elapsed(), started_at.elapsed());
         if image.is_ok() {
             self.inventory.note_use(&name);
             let team = bounded_team(&confinement.path, confinement.restrictions());
@@ -201,6 +204,7 @@ impl Provisioner {
         Ok(resolution::of(&wanted.name, self.store.resolve(name, options, prefer_stored).await))
     }
 
+    /// Parses an image's name, checks that the workload may use it, and builds the options of its pull with the credentials.
     fn pull_options(
         &self,
         confinement: &Confinement,
@@ -208,6 +212,7 @@ impl Provisioner {
         fence: Option<Fence>,
     ) -> Result<(ImageName, PullOptions), LaunchFailure> {
         let name = self.store.name(&wanted.name).map_err(|error| invalid(error_chain(&error)))?;
+        // For the cluster's registry, `owner` is when a team with this name was last deleted; otherwise it stays 0.
         let mut owner = 0;
         // The agent's certificate and its store give access to all images of the servers, so access is checked here.
         if let ImageName::Registry(reference) = &name
@@ -263,6 +268,7 @@ impl Provisioner {
         })?;
         // From now on the container keeps the image in the store.
         self.inventory.release(&image.name);
+        // A name that is pinned to a digest may have been leased under its tag.
         if let Ok(tag) = self.store.name(model::image_pull::unpinned(name)) {
             self.inventory.release(&tag);
         }
@@ -287,18 +293,20 @@ impl Provisioner {
         };
         // Checks the real path, without links. A missing file can't be read from another place either. If the file is
         // replaced afterwards, the store notices when it checks the opened file again.
-        let real = std::fs::canonicalize(path).unwrap_or_else(|_| path.clone());
+        let real_path = std::fs::canonicalize(path).unwrap_or_else(|_| path.clone());
         let contains_image =
-            |dir: &PathBuf| std::fs::canonicalize(dir).is_ok_and(|dir| real.starts_with(dir));
+            |dir: &PathBuf| std::fs::canonicalize(dir).is_ok_and(|dir| real_path.starts_with(dir));
         let shown = path.display();
         match (&self.settings.local_dirs, confinement.restrictions()) {
             (Some(dirs), _) if !dirs.iter().any(contains_image) => {
                 return Err(format!("The image {shown} is outside the directories in --local_image_dirs"));
             }
             (None, Some(restrictions)) => {
-                let what =
+                let violation_text =
                     format!("The image {shown} is a local file, but this agent has no --local_image_dirs");
-                restrictions.require(Rule::HostPaths, what).map_err(|violation| violation.to_string())?;
+                restrictions
+                    .require(Rule::HostPaths, violation_text)
+                    .map_err(|violation| violation.to_string())?;
             }
             _ => {}
         }
@@ -324,6 +332,7 @@ impl Provisioner {
         let _ = self.reclaimer.set(reclaimer);
     }
 
+    /// The record of the app or job that a task belongs to, with its canonical image names. `None` for other tasks.
     fn workload(&self, framework: &v1::FrameworkInfo, task: &v1::TaskInfo) -> Option<Workload> {
         let wanted = WantedImages::of(task).ok()?;
         let images = wanted.volumes.iter().map(|volume| &volume.image).chain(&wanted.root);
@@ -344,14 +353,20 @@ impl Provisioner {
         }
     }
 
-    /// Removes the least recently used images until `bytes` are freed, except for one that is being pulled. Returns
+    /// Removes the least recently used images until `bytes` are freed, except for `being_pulled`. Returns
     /// whether that has made progress.
-    pub(crate) async fn evict(&self, eviction: Eviction<'_>, bytes: u64, pulled: Option<&ImageName>) -> bool {
+    pub(crate) async fn evict(
+        &self,
+        eviction: Eviction<'_>,
+        bytes: u64,
+        being_pulled: Option<&ImageName>,
+    ) -> bool {
         let mut policy = PrunePolicy { bytes, ..self.eviction_policy(eviction).await };
+        // The eviction is limited to a team that has no images of its own.
         if policy.only.as_ref().is_some_and(Vec::is_empty) {
             return false;
         }
-        policy.keep.extend(pulled.cloned());
+        policy.keep.extend(being_pulled.cloned());
         let pruned = self.prune_with(&[], policy).await;
         pruned
             .inspect_err(|why| tracing::warn!("failed to remove unused images: {why}"))
@@ -365,6 +380,7 @@ impl Provisioner {
         self.store.prune(policy).await.map_or(0, |report| report.bytes)
     }
 
+    /// Translates an eviction to the images that a prune must keep and, for a team, the only ones that it may remove.
     async fn eviction_policy(&self, eviction: Eviction<'_>) -> PrunePolicy {
         let parse = |names: Vec<String>| -> Vec<ImageName> {
             names.iter().filter_map(|name| self.store.name(name).ok()).collect()

@@ -25,7 +25,7 @@ impl Pulls {
     pub(super) fn begin(&self, run: &Arc<RunId>, image: &str) -> Arc<Pull> {
         let pull = Arc::new(Pull { run: run.clone(), image: image.to_owned(), progress: Arc::default() });
         let mut pulls = lock(&self.0);
-        pulls.retain(|other| other.strong_count() > 0);
+        pulls.retain(|earlier| earlier.strong_count() > 0);
         pulls.push(Arc::downgrade(&pull));
         pull
     }

@@ -37,6 +37,7 @@ impl Removals {
         });
     }
 
+    /// Queues a removal under the next number. It leaves the queue when the result is dropped.
     fn begin(&self, container: &ContainerId) -> Removal {
         let mut number = 0;
         self.0.send_modify(|queue| {
@@ -49,7 +50,8 @@ impl Removals {
 
     /// Waits for the removals of a container that have lower numbers than this.
     pub(super) async fn wait_for_earlier(&self, number: u64, container: &ContainerId) {
-        let is_earlier = |(other, id): &(u64, ContainerId)| *other < number && id == container;
+        let is_earlier =
+            |(queued_number, id): &(u64, ContainerId)| *queued_number < number && id == container;
         self.wait(|queue| !queue.removals.iter().any(is_earlier)).await;
     }
 

@@ -7,6 +7,8 @@ use model::error_chain;
 use model::image_pull::{ImageInfo, Resolution, is_local};
 use serde_json::json;
 
+/// Converts the store's result to the master's message, which may have both an image and a failure. A local image has
+/// an empty digest, and an image whose metadata is too large is replaced by an error message.
 pub(super) fn of(name: &str, outcome: Result<Resolved, PullError>) -> Resolution {
     let (image, failure) = match outcome {
         Err(error) => (None, Some(error)),

@@ -48,6 +48,7 @@ impl Sandbox {
     }
 }
 
+/// Creates a launch's sandbox. For an API container, first checks that its user exists. Blocks.
 pub(super) fn create(config: &Config, paths: &Paths, launch: &Launch) -> Result<Sandbox, LaunchFailure> {
     if let Program::Client { .. } = launch.program {
         find_user(config, launch)?;
@@ -97,14 +98,14 @@ fn make_for(paths: &Paths, launch: &Launch) -> Result<Sandbox, CheckpointError> 
 }
 
 /// Creates a sandbox, and its parent directory with this mode.
-fn make_inner(sandbox: &Path, outer_mode: u32) -> io::Result<()> {
-    sandbox.parent().map_or(Ok(()), |containers| make_way(containers, outer_mode))?;
+fn make_inner(sandbox: &Path, parent_mode: u32) -> io::Result<()> {
+    sandbox.parent().map_or(Ok(()), |parent| make_way(parent, parent_mode))?;
     DirBuilder::new().mode(SANDBOX_MODE).create(sandbox)?;
     // Independent of the umask.
     fs::set_permissions(sandbox, Permissions::from_mode(SANDBOX_MODE))
 }
 
-/// Mesos: users find the sandbox of a task in a group by the task's id, too. The id can be used again after the task's
+/// Links the id of a task in a group to its sandbox, as Mesos does. The id can be used again after the task's
 /// termination; then the link leads to the new sandbox.
 fn link_task(link: &Path, sandbox: &Path) -> io::Result<()> {
     link.parent().map_or(Ok(()), |tasks| make_way(tasks, PARENT_MODE))?;
@@ -146,6 +147,7 @@ fn make_dir(runs: &Path, sandbox: &Path) -> Result<(), CheckpointError> {
     }
 }
 
+/// Atomically points the link `latest` in `runs` to a sandbox.
 fn link_latest(runs: &Path, sandbox: &Path) -> io::Result<()> {
     let link = runs.join("latest");
     let temporary = runs.join("latest.tmp");
@@ -159,7 +161,7 @@ fn link_latest(runs: &Path, sandbox: &Path) -> io::Result<()> {
 /// open to local users.
 fn make_way(directory: &Path, mode: u32) -> io::Result<()> {
     if let Some(metadata) = fs::metadata(directory).ok().filter(fs::Metadata::is_dir) {
-        // An existing parent directory keeps its mode.
+        // `PARENT_MODE` marks a mere parent directory, which keeps the mode that it has.
         let keeps_mode = mode == PARENT_MODE || metadata.permissions().mode() & 0o7777 == mode;
         return if keeps_mode {
             Ok(())
@@ -186,13 +188,13 @@ pub(crate) fn close_earlier_sandboxes(paths: &Paths, recovered: &Recovered) {
         return;
     }
     let runs = recovered.frameworks.values().flat_map(|framework| &framework.runs);
-    let needed = runs
+    let keep_open = runs
         .filter(|run| run.tasks.iter().any(|task| matches!(wanted_image(&task.info), Ok(None))))
         .filter(|run| matches!(recovered.containers.get(&run.run.container), Some(ContainerState::Running)))
         .filter_map(|run| Some(paths.sandbox(&run.run).parent()?.to_owned()))
         .collect();
     for executor in below(&paths.sandboxes()) {
-        close(&executor.join("runs"), &needed);
+        close(&executor.join("runs"), &keep_open);
     }
 }
 
@@ -216,6 +218,7 @@ fn below(sandboxes: &Path) -> Vec<PathBuf> {
         let entries = directories.iter().filter_map(|directory| fs::read_dir(directory.join(name)).ok());
         entries.flat_map(|entries| entries.flatten().map(|entry| entry.path())).collect()
     };
+    // The empty name lists `sandboxes` itself.
     let agents = entries_in(vec![sandboxes.to_owned()], "");
     entries_in(entries_in(agents, "frameworks"), "executors")
 }

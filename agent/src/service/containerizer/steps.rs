@@ -84,6 +84,7 @@ impl Steps {
             if start.is_killed() {
                 return Err(killed());
             }
+            // The fetch may begin before earlier steps, so the furthest step counts, not the latest.
             last_begun = last_begun.max(Some(step));
             Ok(())
         };
@@ -119,6 +120,7 @@ impl Steps {
         spec::check(program, &start.task).map_err(invalid)
     }
 
+    /// Runs the steps, without any undo. `begin` is called before each one, and fails if the container was killed.
     async fn run_in_order(
         self: &Arc<Self>,
         start: &Arc<Start>,
@@ -133,21 +135,22 @@ impl Steps {
         let request = network::request(&self.config, start);
         self.network.register(&request, start.killed()).await.map_err(network::failure)?;
 
-        let mut wanted = WantedImages::of(&start.task).map_err(invalid)?;
+        let mut wanted_images = WantedImages::of(&start.task).map_err(invalid)?;
         let fetches_first = fetch::precedes_pull(start);
         if fetches_first {
             begin(Step::Fetch)?;
             let user = declared::user_before_pull(&self.config, start);
             let fence = fence::of(&self.network, &start.confinement).await?;
-            wanted.set_fetched(Box::pin(self.fetcher.fetch(start, &sandbox, user, fence)).await?.as_ref());
+            wanted_images
+                .set_fetched(Box::pin(self.fetcher.fetch(start, &sandbox, user, fence)).await?.as_ref());
         }
 
         begin(Step::Image)?;
-        let Provisioned { root: image, volumes: image_volumes } = if wanted.is_empty() {
+        let Provisioned { root: image, volumes: image_volumes } = if wanted_images.is_empty() {
             Provisioned::default()
         } else {
             self.provisioner
-                .provision(start, wanted, fence::of(&self.network, &start.confinement).await?)
+                .provision(start, wanted_images, fence::of(&self.network, &start.confinement).await?)
                 .await?
         };
 

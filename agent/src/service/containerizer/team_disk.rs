@@ -31,6 +31,7 @@ pub(super) fn admit(disks: &TeamDisks, paths: &Paths, start: &Start) -> Result<(
     Ok(())
 }
 
+/// Whether a container may write data at all: a hard `RLIMIT_FSIZE` of 0 prevents that.
 fn can_grow_files(start: &Start) -> bool {
     let limits = rlimits(&start.task).unwrap_or_default();
     !limits.iter().any(|limit| limit.name == "RLIMIT_FSIZE" && limit.hard == 0)

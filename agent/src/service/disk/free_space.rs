@@ -40,8 +40,8 @@ struct SpaceCheck {
     was_short: Vec<bool>,
 }
 
-/// Starts the monitor. The receiver contains the result of the first check: a message if there is too little space.
-/// It also passes on the `failure` of a disk.
+/// Starts the monitor. The returned receiver holds a message while there is too little space, from the first check on.
+/// A disk failure reported by `failure` takes precedence over that.
 pub(crate) fn watch_free_space(
     config: &Config,
     failure: watch::Receiver<Option<String>>,
@@ -66,18 +66,20 @@ pub(crate) fn watch_free_space(
             let checked = spawn_blocking(move || {
                 let shortages = check.find_shortages();
                 check.report_usage(failure.is_some());
-                let found = failure.or(shortages);
-                (check, found)
+                let latest = failure.or(shortages);
+                (check, latest)
             });
-            let Ok((returned_check, found)) = checked.await else { return };
+            let Ok((returned_check, latest)) = checked.await else { return };
             check = returned_check;
-            problem.send_if_modified(|current| std::mem::replace(current, found) != *current);
+            // Stores the result, and notifies the receivers only if it has changed.
+            problem.send_if_modified(|current| std::mem::replace(current, latest) != *current);
         }
     });
     (receiver, task)
 }
 
 impl SpaceCheck {
+    /// Describes all file systems that are below the limit, or returns `None`. Updates `was_short` for the hysteresis.
     fn find_shortages(&mut self) -> Option<String> {
         if self.limit.is_off() {
             return None;
@@ -96,7 +98,7 @@ impl SpaceCheck {
             }
             seen_devices.push(device);
             shortages
-                .extend(shortage.map(|what| format!("the disk with {} (--{flag}) {what}", path.display())));
+                .extend(shortage.map(|text| format!("the disk with {} (--{flag}) {text}", path.display())));
         }
         (!shortages.is_empty()).then(|| shortages.join("; "))
     }
@@ -125,6 +127,7 @@ impl SpaceCheck {
     }
 }
 
+/// Whether a task could start on this file system. A total of 0 inodes means that it has no inode limit.
 fn has_room(space: &StatVfs) -> bool {
     !space.f_flag.contains(StatVfsMountFlags::RDONLY)
         && space.f_bavail.saturating_mul(space.f_frsize) >= ROOM_FOR_A_TASK.bytes
@@ -162,6 +165,7 @@ pub(crate) fn pull_reserve(config: &Config) -> Option<DiskReserve> {
         return None;
     }
     let (_, space) = file_system(&config.image_dir()).ok()?;
+    // A tenth is the hysteresis. The pull's margin is added to that, but never exceeds the limit itself.
     let with_margin = |minimum: u64, margin: u64| minimum.saturating_add(minimum / 10 + margin.min(minimum));
     Some(DiskReserve {
         bytes: with_margin(limit.of_bytes(space.f_blocks.saturating_mul(space.f_frsize)), PULL_MARGIN.bytes),
@@ -171,12 +175,12 @@ pub(crate) fn pull_reserve(config: &Config) -> Option<DiskReserve> {
 
 /// The device and free space of the file system that contains a directory, which may not exist yet.
 pub(super) fn file_system(path: &Path) -> io::Result<(u64, StatVfs)> {
-    let missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
+    let is_missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
     match std::fs::metadata(path) {
-        Err(error) if missing(&error) && path.parent().is_some() => {
+        Err(error) if is_missing(&error) && path.parent().is_some() => {
             file_system(path.parent().unwrap_or(Path::new("/")))
         }
-        found => Ok((found?.dev(), rustix::fs::statvfs(path)?)),
+        metadata => Ok((metadata?.dev(), rustix::fs::statvfs(path)?)),
     }
 }
 
@@ -202,7 +206,7 @@ fn shortage(limit: MinFreeDisk, space: &StatVfs, was_short: bool) -> Option<Stri
         .then(|| format!("is full: fewer than {minimum} inodes are free"))
 }
 
-/// Rounds to whole MB, or KB below one MB.
+/// Rounds down to whole MB, or KB below one MB.
 pub(super) fn rounded(bytes: u64) -> u64 {
     let shift = if bytes >> 20 > 0 { 20 } else { 10 };
     bytes >> shift << shift

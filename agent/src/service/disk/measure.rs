@@ -39,8 +39,8 @@ pub(crate) fn measure(directory: &Path) -> Result<u64, MeasureError> {
     measure_up_to(directory, MAX_DEPTH, MAX_ENTRIES)
 }
 
-fn measure_up_to(directory: &Path, depth: usize, entries: usize) -> Result<u64, MeasureError> {
-    sum_blocks(directory, depth, entries, 0)
+fn measure_up_to(directory: &Path, max_depth: usize, max_entries: usize) -> Result<u64, MeasureError> {
+    sum_blocks(directory, max_depth, max_entries, 0)
 }
 
 /// Like [`measure`], for any number of files, each of which counts as at least [`INODE_BYTES`].
@@ -48,10 +48,17 @@ pub(crate) fn measure_with_inodes(directory: &Path) -> Result<u64, MeasureError>
     sum_blocks(directory, MAX_DEPTH, usize::MAX, INODE_BYTES / 512)
 }
 
-fn sum_blocks(directory: &Path, depth: usize, entries: usize, min_blocks: u64) -> Result<u64, MeasureError> {
+/// Walks a tree and returns its size in bytes. Each entry counts as at least `min_blocks` blocks of 512 bytes.
+fn sum_blocks(
+    directory: &Path,
+    max_depth: usize,
+    max_entries: usize,
+    min_blocks: u64,
+) -> Result<u64, MeasureError> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let root = rustix::fs::open(directory, flags, Mode::empty()).map_err(open_error)?;
-    let mut walk = Walk { blocks: 0, min_blocks, entries, linked: BTreeSet::new(), open: Vec::new() };
+    let mut walk =
+        Walk { blocks: 0, min_blocks, entries: max_entries, linked: BTreeSet::new(), open: Vec::new() };
     let stat = rustix::fs::fstat(&root).map_err(MeasureError::Io)?;
     walk.count(&stat)?;
     walk.enter(root)?;
@@ -75,7 +82,7 @@ fn sum_blocks(directory: &Path, depth: usize, entries: usize, min_blocks: u64) -
         // Mount points are skipped, since the task can't create them.
         let Some(inner) = inner(parent, name)? else { continue };
         walk.count(&stat)?;
-        if walk.open.len() >= depth {
+        if walk.open.len() >= max_depth {
             return Err(MeasureError::TooDeep);
         }
         walk.enter(inner)?;
@@ -121,6 +128,7 @@ impl Walk {
         Ok(())
     }
 
+    /// Adds the blocks of one entry. Fails once there are too many entries.
     fn count(&mut self, stat: &Stat) -> Result<(), MeasureError> {
         self.entries = self.entries.checked_sub(1).ok_or(MeasureError::TooMany)?;
         let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;

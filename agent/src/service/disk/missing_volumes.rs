@@ -15,7 +15,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// Leaves room for the host's other problems.
 const MAX_REPORTED: usize = 20;
 
-/// Runs until the agent stops.
+/// Reports each volume that is missing in two consecutive checks. Runs until the agent stops.
 pub(crate) async fn watch_persistent_volumes(context: AgentContext) {
     let mut previous_problems = Vec::new();
     loop {
@@ -36,6 +36,7 @@ pub(crate) async fn watch_persistent_volumes(context: AgentContext) {
     }
 }
 
+/// The problem to report if a volume's directory can't be found.
 fn check_volume(paths: &Paths, volume: &Resource) -> Option<Problem> {
     let error = VolumeDir::of(paths, volume).ok()?.find().err()?;
     let subject = Subject::new("volume", volume.volume_id()?);

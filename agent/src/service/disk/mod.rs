@@ -69,6 +69,7 @@ impl DiskWatch {
         }
     }
 
+    /// Measures a sandbox with its containers' writable layers, records the result, and reports an exceeded quota.
     async fn measure_sandbox(&self, UsedSandbox { run, resources, directories, containers }: &UsedSandbox) {
         let mut directories = directories.clone();
         directories
@@ -82,6 +83,7 @@ impl DiskWatch {
         }
     }
 
+    /// Reports each of a run's persistent volumes that exceeds its own quota.
     async fn measure_volumes(&self, UsedSandbox { run, resources, .. }: &UsedSandbox) {
         for volume in resources.volumes() {
             let Some(quota) = volume_quota(volume) else { continue };
@@ -95,6 +97,7 @@ impl DiskWatch {
         }
     }
 
+    /// Has the container killed if quotas are enforced, and otherwise only logs a warning.
     async fn report_excess(&self, run: &RunId, why: String) {
         if self.quota.enforced {
             let container = run.container.clone();
@@ -121,6 +124,7 @@ fn used_sandboxes(view: &View, paths: &Paths) -> Vec<UsedSandbox> {
             view.within(&run.container).into_iter().map(|container| container.id.clone()).collect();
         let names = containers.iter().filter_map(|container| view.sandbox_of(container));
         let sandboxes = names.map(|name| super::nested_sandboxes::locate(paths, &name));
+        // A sandbox inside another one is measured with that one.
         let outermost = sandboxes.filter(|sandbox| sandbox.inner.as_os_str().is_empty());
         let directories = outermost.map(|sandbox| sandbox.top).collect();
         UsedSandbox { run: run.clone(), resources, directories, containers }
@@ -128,6 +132,7 @@ fn used_sandboxes(view: &View, paths: &Paths) -> Vec<UsedSandbox> {
     used.collect()
 }
 
+/// The total size of these directories. Those that are gone count as empty.
 fn measure_all(directories: &[PathBuf]) -> Result<u64, MeasureError> {
     directories
         .iter()

@@ -104,50 +104,52 @@ impl Reclaimer {
 
     /// Brings the disks of sandboxes and images back below their marks, as far as history allows.
     async fn relieve(&self, images: &Provisioner) {
-        let Some(store) = self.measure(&self.image_dir).await else { return };
-        let is_paused = lock(&self.failed_search).is_some_and(|(at, was_below_minimum)| {
-            at.elapsed() < IMAGE_PAUSE && was_below_minimum == store.is_below_minimum
+        let Some(image_disk) = self.measure(&self.image_dir).await else { return };
+        // After a search that found too few images, searches pause, unless the disk has crossed the minimum since.
+        let is_paused = lock(&self.failed_search).is_some_and(|(failed_at, was_below_minimum)| {
+            failed_at.elapsed() < IMAGE_PAUSE && was_below_minimum == image_disk.is_below_minimum
         });
         let unneeded = |disk: Measurement| disk.usage.shortfall(self.image_headroom);
         if !is_paused && !self.evict_images(images, Eviction::Unneeded, &unneeded).await {
-            *lock(&self.failed_search) = Some((Instant::now(), store.is_below_minimum));
+            *lock(&self.failed_search) = Some((Instant::now(), image_disk.is_below_minimum));
         }
         self.delete_sandboxes(RECENT_SANDBOXES, &|disk| {
             disk.usage.shortfall(self.sandbox_headroom).is_some()
         })
         .await;
-        if !is_paused && store.is_below_minimum {
+        // A shortfall of one byte evicts as little as possible in each round.
+        if !is_paused && image_disk.is_below_minimum {
             self.evict_images(images, Eviction::LastResort, &|disk| disk.is_below_minimum.then_some(1)).await;
         }
         self.delete_sandboxes(0, &|disk| disk.is_below_minimum).await;
     }
 
-    /// Frees about `bytes` for a pull that has run out of space, whose download has `download_bytes`. Returns whether
+    /// Frees about `bytes_to_free` for a pull that has run out of space, whose download has `download_bytes`. Returns whether
     /// another attempt is worthwhile.
     pub(in crate::service) async fn make_room_for_pull(
         &self,
         images: &Provisioner,
         name: &ImageName,
         download_bytes: u64,
-        bytes: u64,
+        bytes_to_free: u64,
     ) -> bool {
-        if images.evict(Eviction::Unneeded, bytes, Some(name)).await {
+        if images.evict(Eviction::Unneeded, bytes_to_free, Some(name)).await {
             return true;
         }
-        let Some(store) = self.measure(&self.image_dir).await else { return false };
-        let sandbox_bytes = self.measure_sandboxes_on(store.device).await;
-        let free = store.usage.free();
+        let Some(image_disk) = self.measure(&self.image_dir).await else { return false };
+        let sandbox_bytes = self.measure_sandboxes_on(image_disk.device).await;
+        let free = image_disk.usage.free();
         // Logs and needed images aren't given up for an image that can't fit anyway.
         if free.saturating_add(sandbox_bytes).saturating_add(images.evictable_bytes().await) < download_bytes
         {
             return false;
         }
-        let are_sandboxes_large = sandbox_bytes > store.usage.size() / 100;
-        let is_lacking = |disk: Measurement| disk.usage.free() < free.saturating_add(bytes);
+        let are_sandboxes_large = sandbox_bytes > image_disk.usage.size() / 100;
+        let is_lacking = |disk: Measurement| disk.usage.free() < free.saturating_add(bytes_to_free);
         if are_sandboxes_large && self.delete_sandboxes(RECENT_SANDBOXES, &is_lacking).await {
             return true;
         }
-        images.evict(Eviction::LastResort, bytes, Some(name)).await
+        images.evict(Eviction::LastResort, bytes_to_free, Some(name)).await
     }
 
     /// Evicts images while `shortfall` returns a number of bytes. Returns false if there are too few.
@@ -169,6 +171,7 @@ impl Reclaimer {
     async fn delete_sandboxes(&self, kept: usize, is_lacking: &(dyn Fn(Measurement) -> bool + Sync)) -> bool {
         let mut deleted = 0;
         while self.measure(self.paths.work_dir()).await.is_some_and(is_lacking) {
+            // Batches grow with the number deleted so far, so that a small shortage costs few sandboxes.
             let count = self.collector.delete_oldest((deleted / 4).clamp(1, MAX_BATCH), kept).await;
             if count == 0 {
                 break;
@@ -178,7 +181,7 @@ impl Reclaimer {
         deleted > 0
     }
 
-    /// The size of all sandboxes, if they are on this device.
+    /// The size of all sandboxes, or 0 if they are not on this device.
     async fn measure_sandboxes_on(&self, device: u64) -> u64 {
         if self.measure(self.paths.work_dir()).await.is_none_or(|disk| disk.device != device) {
             return 0;

@@ -23,7 +23,7 @@ struct Gauge {
 }
 
 impl Gauge {
-    /// Rounded up, as in `df`.
+    /// The used share in percent, rounded up as in `df`.
     fn percent(self) -> u64 {
         let used = u128::from(self.size.saturating_sub(self.free));
         u64::try_from((used * 100).div_ceil(u128::from(self.size.max(1)))).unwrap_or(100)
@@ -34,15 +34,18 @@ impl Gauge {
         self.minimum.min(self.size / 20).max(self.minimum / 5)
     }
 
+    /// Whether the second mark is passed: [`NEARLY_FULL_PERCENT`], or less than three fifths of the margin above the minimum.
     fn is_nearly_full(self) -> bool {
         self.percent() >= NEARLY_FULL_PERCENT
             || self.free < self.minimum.saturating_add(self.margin() / 5 * 3)
     }
 
+    /// The amount to free to get back to the first mark, or to a free share of `headroom` if that is more.
     #[allow(clippy::cast_precision_loss, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
     fn shortfall(self, headroom: f64) -> u64 {
-        let wanted = self.minimum.saturating_add(self.margin()).max((self.size as f64 * headroom) as u64);
-        wanted.saturating_sub(self.free)
+        let target_free =
+            self.minimum.saturating_add(self.margin()).max((self.size as f64 * headroom) as u64);
+        target_free.saturating_sub(self.free)
     }
 }
 

@@ -35,16 +35,16 @@ const FAILURES: [Errno; 6] =
 /// The directories of the volumes. They are remembered, since a failed disk can't be listed.
 type Directories = BTreeMap<VolumeRef, PathBuf>;
 
-/// Runs until the agent stops. `refusal` gets the reason why it takes no new tasks.
+/// Probes the disks periodically until the agent stops. While one fails, `refusal` holds the reason to refuse new tasks.
 pub(crate) async fn probe_volumes(context: AgentContext, refusal: watch::Sender<Option<String>>) {
-    let mut known = Directories::new();
+    let mut known_dirs = Directories::new();
     loop {
         sleep(INTERVAL).await;
         let Some(total) = context.reader.view().await.map(|view| view.total.clone()) else { return };
         let paths = context.paths.clone();
-        let before = known.clone();
+        let previous = known_dirs.clone();
         let mut probe = spawn_blocking(move || {
-            let directories = find_directories(&paths, &total, before);
+            let directories = find_directories(&paths, &total, previous);
             let failures = find_failures(&directories);
             report_usage(&paths, &directories);
             (directories, failures)
@@ -55,17 +55,18 @@ pub(crate) async fn probe_volumes(context: AgentContext, refusal: watch::Sender<
                 let why = "a write has not finished in two minutes";
                 report(
                     &refusal,
-                    &Vec::from_iter(known.keys().map(|volume| (volume.clone(), why.to_owned()))),
+                    &Vec::from_iter(known_dirs.keys().map(|volume| (volume.clone(), why.to_owned()))),
                 );
                 probe.await
             }
         };
         let Ok((directories, failures)) = probed else { return };
-        known = directories;
+        known_dirs = directories;
         report(&refusal, &failures);
     }
 }
 
+/// Lists the failed volumes as problems, and sets or clears the reason to refuse new tasks.
 fn report(refusal: &watch::Sender<Option<String>>, failures: &[(VolumeRef, String)]) {
     let problem = |(volume, why): &(VolumeRef, String)| {
         let remedy = format!(
@@ -95,9 +96,10 @@ fn report_usage(paths: &Paths, directories: &Directories) {
     serving::problems::set("space of volume disks", problems.into_iter().take(MAX_REPORTED));
 }
 
-fn find_directories(paths: &Paths, total: &Resources, before: Directories) -> Directories {
+/// The directories of all named and persistent volumes. Falls back on `previous` for what can't be looked up now.
+fn find_directories(paths: &Paths, total: &Resources, previous: Directories) -> Directories {
     let store = NamedVolumes::new(paths);
-    let Ok(named_volumes) = store.all() else { return before };
+    let Ok(named_volumes) = store.all() else { return previous };
     let mut directories = Directories::new();
     directories.extend(
         named_volumes.iter().map(|path| (VolumeRef::named(path), store.directory(path).join("data"))),
@@ -105,25 +107,26 @@ fn find_directories(paths: &Paths, total: &Resources, before: Directories) -> Di
     for resource in total.volumes() {
         let name = resource.volume_id().unwrap_or_default().to_owned();
         let volume = VolumeRef { role: resource.reserved_for().to_string(), name };
-        let found = VolumeDir::of(paths, resource).ok().and_then(|directory| directory.find().ok());
+        let current = VolumeDir::of(paths, resource).ok().and_then(|directory| directory.find().ok());
         directories
-            .extend(found.or_else(|| before.get(&volume).cloned()).map(|directory| (volume, directory)));
+            .extend(current.or_else(|| previous.get(&volume).cloned()).map(|directory| (volume, directory)));
     }
     directories
 }
 
-/// Probes each disk once.
+/// Probes each disk once, and returns the volumes on failed ones, each with the error.
 fn find_failures(directories: &Directories) -> Vec<(VolumeRef, String)> {
     let failure = |error: io::Error| {
         Errno::from_io_error(&error).is_some_and(|errno| FAILURES.contains(&errno)).then(|| error.to_string())
     };
-    let mut devices: BTreeMap<u64, Option<String>> = BTreeMap::new();
+    let mut failure_by_device: BTreeMap<u64, Option<String>> = BTreeMap::new();
     let mut failures = Vec::new();
     for (volume, directory) in directories {
         let why = match fs::metadata(directory) {
-            Ok(about) => {
-                devices.entry(about.dev()).or_insert_with(|| failure(write_probe(directory).err()?)).clone()
-            }
+            Ok(metadata) => failure_by_device
+                .entry(metadata.dev())
+                .or_insert_with(|| failure(write_probe(directory).err()?))
+                .clone(),
             Err(error) => failure(error),
         };
         failures.extend(why.map(|why| (volume.clone(), why)));

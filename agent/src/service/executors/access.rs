@@ -59,7 +59,7 @@ impl ExecutorAccess {
         ExecutorAccess { tokens, network, signer: Key::new(&random::<32>()) }
     }
 
-    /// Names the container from which a request comes, whatever the client has named.
+    /// Adds a signed header that names the container from which a request comes. It replaces any that the client has sent.
     pub(crate) fn identify(&self, headers: &mut HeaderMap, container: &ContainerId) {
         let claims = [(CLAIM.to_owned(), Value::from(container.as_str()))].into_iter().collect();
         let token = self.signer.as_ref().and_then(|key| HeaderValue::from_str(&key.sign(&claims)).ok());

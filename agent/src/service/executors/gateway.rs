@@ -27,13 +27,14 @@ pub(crate) async fn serve_containers(
     mut gateway: watch::Receiver<Option<Ipv4Addr>>,
 ) {
     let mut has_warned = false;
+    // `has_changed` fails once the channel is closed; its value doesn't matter here.
     while gateway.has_changed().is_ok() {
-        let found = gateway.wait_for(Option::is_some).await.map(|found| *found);
-        let Some(ip) = found.ok().flatten() else { return };
-        let mut later = gateway.clone();
+        let address = gateway.wait_for(Option::is_some).await.map(|address| *address);
+        let Some(ip) = address.ok().flatten() else { return };
+        let mut changes = gateway.clone();
         let gone = async move {
             // A closed channel also means that the gateway is gone.
-            let _ = later.wait_for(|now| *now != Some(ip)).await;
+            let _ = changes.wait_for(|current| *current != Some(ip)).await;
         };
         match listen(SocketAddrV4::new(ip, port)) {
             Ok(listener) => {

@@ -35,6 +35,7 @@ pub(crate) async fn serve_sockets(
     }
 }
 
+/// Serves one container's socket until the container exits, and marks each request as coming from it.
 async fn serve(api: Arc<Api>, access: ExecutorAccess, tls: Option<ServerTls>, socket: ExecutorSocket) {
     let ExecutorSocket { container, listener, ended } = socket;
     let listener = match listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener)) {

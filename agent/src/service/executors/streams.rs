@@ -82,7 +82,7 @@ impl ExecutorStreams {
         lock(&self.table.open).contains_key(&id.0)
     }
 
-    /// Queues an event, unless the stream is closed.
+    /// Queues an event, unless the stream is closed. An executor whose queue is full is disconnected.
     pub(crate) fn send(&self, id: ConnectionId, event: Box<Message>) {
         let mut open = lock(&self.table.open);
         let Some(outbox) = open.get(&id.0) else { return };
@@ -101,6 +101,7 @@ impl ExecutorStreams {
         let bytes = queue.bytes;
         background::spawn(async move {
             tokio::time::sleep(FLUSH_TIMEOUT).await;
+            // The receiving end still exists, so the executor has not read the rest in time.
             if bytes.strong_count() > 0 {
                 connection.force_close();
             }
@@ -109,13 +110,13 @@ impl ExecutorStreams {
 }
 
 impl Queue {
-    /// Adds an event; false if more than `most` bytes would wait. A single event may be larger.
+    /// Adds an event; false if more than `max_bytes` would wait. A single event may be larger.
     fn push(&self, event: Box<Message>, max_bytes: usize) -> bool {
         // Without a receiver the stream is closed, which is reported already.
         let Some(bytes) = self.bytes.upgrade() else { return true };
         let size = event.encoded_len();
-        let before = bytes.fetch_add(size, Ordering::Relaxed);
-        let fits = before == 0 || before + size <= max_bytes;
+        let queued_before = bytes.fetch_add(size, Ordering::Relaxed);
+        let fits = queued_before == 0 || queued_before + size <= max_bytes;
         if fits {
             // Fails if the stream has just closed.
             let _ = self.events.send(event);

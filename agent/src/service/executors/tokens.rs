@@ -52,6 +52,7 @@ impl ExecutorTokens {
             return Err(unauthorized("Authentication is required", None));
         };
         let refused = |why: &str| unauthorized("The credentials are not valid", Some(why));
+        // The scheme is echoed in a header below, so only letters and digits are accepted.
         let is_word = |(scheme, _): &(&str, &str)| scheme.bytes().all(|byte| byte.is_ascii_alphanumeric());
         let parts = header.to_str().ok().and_then(|header| header.trim().split_once(' ')).filter(is_word);
         let (scheme, token) = parts.ok_or_else(|| refused("Malformed 'Authorization' header"))?;
@@ -62,7 +63,7 @@ impl ExecutorTokens {
     }
 }
 
-/// RFC 6750: only requests with credentials get a description of the error.
+/// A 401 with a Bearer challenge. RFC 6750: only requests with credentials get a description of the error.
 fn unauthorized(message: &'static str, why: Option<&str>) -> AccessError {
     let error = why.map(|why| format!(", error=\"invalid_token\", error_description=\"{why}\""));
     let challenges = format!("Bearer realm=\"{REALM}\"{}", error.unwrap_or_default());
@@ -90,7 +91,7 @@ impl ExecutorClaims {
         ))
     }
 
-    /// The same for a token of an earlier run of the executor.
+    /// The reason to refuse a call whose token belongs to an earlier run of the executor.
     pub(crate) fn refuse_container(&self) -> String {
         format!(
             "Authenticated principal '{self}' does not contain a 'cid' claim with the correct active ContainerID"

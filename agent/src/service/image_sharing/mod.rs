@@ -98,6 +98,7 @@ impl ImageSharing {
         }
     }
 
+    /// Trims the blob cache, to nothing if the disk is short, and reports the images. It reports even if a step has failed.
     fn trim_and_report(&self) -> Result<(), StoreError> {
         // Taken before the store is read, so that a successful pull is reported together with its image.
         let finished = self.tracker.take_finished();

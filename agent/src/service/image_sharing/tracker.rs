@@ -39,7 +39,7 @@ struct Session {
 }
 
 impl Session {
-    /// None if the link is closed or its queue is full.
+    /// Queues a message for the tracker. None if the link is closed or its queue is full.
     fn send(&self, body: to_tracker::Body) -> Option<()> {
         self.outbox.upgrade()?.try_send(link::ToTracker { body: Some(body) }.into()).ok()
     }
@@ -60,7 +60,7 @@ impl TrackerClient {
         let mut session = lock(&self.session);
         match message.body {
             Some(from_tracker::Body::Start(start)) => {
-                let new = Session {
+                let new_session = Session {
                     outbox: outbox.clone(),
                     tls: tls.cloned(),
                     login_key: start.login_key,
@@ -68,7 +68,8 @@ impl TrackerClient {
                     waiting: BTreeMap::new(),
                     reported: BTreeMap::new(),
                 };
-                *session = new.send(to_tracker::Body::Peer(self.peer.clone())).map(|()| new);
+                // The session starts only if the agent could introduce itself.
+                *session = new_session.send(to_tracker::Body::Peer(self.peer.clone())).map(|()| new_session);
                 self.changed.notify_one();
             }
             Some(from_tracker::Body::Source(source)) => {
@@ -113,7 +114,8 @@ impl TrackerClient {
         }
     }
 
-    /// Sends the message that `build` makes for a request number, and waits for the answer.
+    /// Sends the message that `build` makes for a request number, and waits for the answer. `None` without a session, if the
+    /// message can't be sent, or after the timeout.
     async fn request(
         &self,
         timeout: Duration,
@@ -149,13 +151,13 @@ impl Tracker for TrackerClient {
         !self.peer.ticket_key.is_empty()
     }
 
-    fn find_parent(&self, wanted: ParentRequest) -> Pending<'_, Option<Parent>> {
+    fn find_parent(&self, parent_request: ParentRequest) -> Pending<'_, Option<Parent>> {
         let build = move |request| {
             to_tracker::Body::Wanted(link::ImageWanted {
                 request,
-                id: Some(id_message(&wanted.image)),
-                is_private: wanted.is_private,
-                not_from: wanted.not_from.iter().map(ToString::to_string).collect(),
+                id: Some(id_message(&parent_request.image)),
+                is_private: parent_request.is_private,
+                not_from: parent_request.not_from.iter().map(ToString::to_string).collect(),
             })
         };
         Box::pin(async move {

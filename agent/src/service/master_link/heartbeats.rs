@@ -14,6 +14,7 @@ pub(super) struct Heartbeats {
 }
 
 impl Heartbeats {
+    /// Queues a heartbeat. It carries the host's problems only if they have changed since the last one that was queued.
     pub(super) fn send(&mut self, outbox: &mpsc::Sender<FromAgent>) {
         let mut current = serving::problems::current();
         current.problems.truncate(MAX_PROBLEMS);

@@ -136,18 +136,19 @@ impl MasterLink {
         let mut was_broken = false;
         let mut is_immediate = false;
         loop {
-            let began = tokio::time::Instant::now();
+            let started_at = tokio::time::Instant::now();
             let reason = self.connect_and_run(is_immediate).await;
             pause = match reason {
                 DisconnectReason::Closed => return,
                 DisconnectReason::Broken | DisconnectReason::Redirected => RECONNECT.first(),
-                DisconnectReason::Lost if began.elapsed() > STABLE_AFTER => RECONNECT.first(),
+                DisconnectReason::Lost if started_at.elapsed() > STABLE_AFTER => RECONNECT.first(),
                 DisconnectReason::Lost => RECONNECT.after(pause),
             };
             // An immediate attempt shows whether only the connection broke.
+            // A link that breaks again right away gets the normal pause.
             is_immediate = matches!(reason, DisconnectReason::Broken)
-                && (!was_broken || began.elapsed() > PAUSE_AFTER_END);
-            let limit = if is_immediate {
+                && (!was_broken || started_at.elapsed() > PAUSE_AFTER_END);
+            let wait_time = if is_immediate {
                 Duration::ZERO
             } else if was_broken && matches!(reason, DisconnectReason::Lost) {
                 PAUSE_AFTER_END
@@ -157,7 +158,8 @@ impl MasterLink {
             was_broken = matches!(reason, DisconnectReason::Broken);
             // The pause protects a master that was tried; a new leader is tried at once.
             let new_leader = new_leader(self.detector.leader(), self.tried.iter().cloned().collect());
-            match self.wait(tokio::time::timeout(limit, new_leader)).await {
+            // `Ok` means that a new leader appeared, and `Err` that the pause is over.
+            match self.wait(tokio::time::timeout(wait_time, new_leader)).await {
                 None => return,
                 Some(Ok(())) => pause = RECONNECT.first(),
                 Some(Err(_)) => {}
@@ -166,11 +168,11 @@ impl MasterLink {
     }
 
     /// Waits for a future, and drops commands for closed links meanwhile; none if the agent stops.
-    async fn wait<T>(&mut self, what: impl Future<Output = T>) -> Option<T> {
-        tokio::pin!(what);
+    async fn wait<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
+        tokio::pin!(future);
         loop {
             tokio::select! {
-                done = &mut what => return Some(done),
+                done = &mut future => return Some(done),
                 command = self.commands.recv() => { command?; }
             }
         }
@@ -187,27 +189,28 @@ impl MasterLink {
 
     /// Finds the master, connects, and returns when the link closes.
     async fn connect_and_run(&mut self, is_immediate: bool) -> DisconnectReason {
-        let spread = self.random_wait(is_immediate);
+        let jitter = self.random_wait(is_immediate);
         let mut leader = self.detector.leader();
-        let address = match self.wait(find_leader(&mut leader, spread)).await {
+        let address = match self.wait(find_leader(&mut leader, jitter)).await {
             None => return DisconnectReason::Closed,
             Some(None) => return DisconnectReason::Lost,
             Some(Some(address)) => address,
         };
         self.tried = Some(address.clone());
-        let (address, limit) = match self.redirect.take() {
+        let (address, timeout) = match self.redirect.take() {
             Some(named_leader) => (named_leader, REDIRECT_CONNECT_TIMEOUT),
             None => (address, CONNECT_TIMEOUT),
         };
         // Connecting to the host of a dead leader may take until the timeout, so a new leader cancels it.
         let new_leader = new_leader(self.detector.leader(), self.tried.iter().cloned().collect());
-        let connecting = connect(address.clone(), limit, self.options.tls.clone(), None);
+        let connecting = connect(address.clone(), timeout, self.options.tls.clone(), None);
         let connected = async {
             tokio::select! {
                 connected = connecting => Some(connected),
                 () = new_leader => None,
             }
         };
+        // The outer `None` means that the agent stops, the inner one that the leader changed.
         let channel = match self.wait(connected).await {
             None => return DisconnectReason::Closed,
             Some(Some(Ok(channel))) => channel,
@@ -224,12 +227,12 @@ impl MasterLink {
         let link = LinkId(self.links);
         tracing::info!(master = %address, "connected to the master");
         self.address.send_replace(Some(address.clone()));
-        let ended = self.run_link(link, address, channel, leader).await;
+        let reason = self.run_link(link, address, channel, leader).await;
         self.address.send_replace(None);
         if self.events.send(Event::LinkLost { link }).await.is_err() {
             return DisconnectReason::Closed;
         }
-        ended
+        reason
     }
 
     /// Relays messages on an open link, and sends heartbeats, until the link closes or another master leads.
@@ -287,8 +290,8 @@ impl MasterLink {
         tokio::pin!(receiving);
         // Without a detected leader the link is kept: the agent may only have lost its connection to ZooKeeper. A
         // master that loses its leadership closes its links itself.
-        let known = self.tried.iter().chain([&address]).cloned().collect();
-        let new_leader = new_leader(leader, known);
+        let known_leaders = self.tried.iter().chain([&address]).cloned().collect();
+        let new_leader = new_leader(leader, known_leaders);
         tokio::pin!(new_leader);
         loop {
             tokio::select! {
@@ -318,13 +321,13 @@ impl MasterLink {
                         let _ = tokio::time::timeout(FLUSH_TIMEOUT, receiving).await;
                         return DisconnectReason::Closed;
                     }
-                    Some(LinkCommand::Send(on, body)) if on == link => {
+                    Some(LinkCommand::Send(target, body)) if target == link => {
                         if outbox.try_send(FromAgent { body: Some(*body) }).is_err() {
                             tracing::warn!(master = %address, "the master doesn't read this agent's messages; reconnecting");
                             return DisconnectReason::Lost;
                         }
                     }
-                    Some(LinkCommand::Reconnect(on)) if on == link => return DisconnectReason::Lost,
+                    Some(LinkCommand::Reconnect(target)) if target == link => return DisconnectReason::Lost,
                     Some(_) => {}
                 }
             }
@@ -332,16 +335,16 @@ impl MasterLink {
     }
 }
 
-/// The leader's address, after `spread` at the earliest; none if the detector is gone without a leader.
-async fn find_leader(leader: &mut watch::Receiver<Option<Leader>>, spread: Duration) -> Option<HostPort> {
-    let due = tokio::time::sleep(spread);
+/// Waits for a leader and for `min_wait`, and returns the latest leader's address; none if the detector is gone without one.
+async fn find_leader(leader: &mut watch::Receiver<Option<Leader>>, min_wait: Duration) -> Option<HostPort> {
+    let due = tokio::time::sleep(min_wait);
     tokio::pin!(due);
     loop {
         // If the detector is gone, its last result is kept.
-        let found =
+        let address =
             leader.wait_for(Option::is_some).await.ok()?.as_ref().map(|leader| leader.address.clone());
         tokio::select! {
-            () = &mut due => return found,
+            () = &mut due => return address,
             Ok(()) = leader.changed() => {}
         }
     }
@@ -349,7 +352,8 @@ async fn find_leader(leader: &mut watch::Receiver<Option<Leader>>, spread: Durat
 
 /// Waits until a master leads that is not among the `known` ones.
 async fn new_leader(mut leader: watch::Receiver<Option<Leader>>, known: Vec<HostPort>) {
-    let is_new = |now: &Option<Leader>| now.as_ref().is_some_and(|leader| !known.contains(&leader.address));
+    let is_new =
+        |current: &Option<Leader>| current.as_ref().is_some_and(|leader| !known.contains(&leader.address));
     if leader.wait_for(is_new).await.is_err() {
         // If the detector is gone, its last result is kept.
         std::future::pending::<()>().await;
@@ -365,6 +369,7 @@ impl MasterLink {
             value.set_sensitive(true);
             request.metadata_mut().insert("authorization", value);
         }
+        // Each of these keys announces a feature that this agent supports.
         request.metadata_mut().insert(link::HEARTBEATS, AsciiMetadataValue::from_static("1"));
         if self.options.prepuller.is_some() {
             request.metadata_mut().insert(link::IMAGE_DIGESTS, AsciiMetadataValue::from_static("1"));
@@ -384,13 +389,13 @@ impl MasterLink {
 /// Connects to a master. `windows` are the flow-control windows of a stream and of the connection, if not the defaults.
 async fn connect(
     address: HostPort,
-    limit: Duration,
+    timeout: Duration,
     tls: Option<ClientTls>,
     windows: Option<[u32; 2]>,
 ) -> Result<Channel, tonic::transport::Error> {
     let scheme = if tls.is_some() { "https" } else { "http" };
     let endpoint = Endpoint::from_shared(format!("{scheme}://{address}"))?
-        .connect_timeout(limit)
+        .connect_timeout(timeout)
         .tcp_nodelay(true)
         .initial_stream_window_size(windows.map(|[stream, _]| stream))
         .initial_connection_window_size(windows.map(|[_, connection]| connection))
@@ -398,7 +403,7 @@ async fn connect(
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
     let Some(tls) = tls else { return endpoint.connect().await };
-    let secure = tower::service_fn(move |_: http::Uri| {
+    let tls_connector = tower::service_fn(move |_: http::Uri| {
         let address = address.clone();
         let tls = tls.clone();
         async move {
@@ -407,7 +412,7 @@ async fn connect(
             tls.connect(&address.host, stream).await.map(TokioIo::new)
         }
     });
-    endpoint.connect_with_connector(secure).await
+    endpoint.connect_with_connector(tls_connector).await
 }
 
 /// Forwards the master's messages until the link closes. Returns the reason, and the leader if this master is a standby
@@ -422,8 +427,8 @@ async fn receive_messages(
 ) -> (String, Option<HostPort>) {
     let (wants_volumes, mut incoming) = match client.attach(outgoing).await {
         Ok(response) => {
-            let wanted = response.metadata().contains_key(link::HEARTBEATS);
-            progress.wants_heartbeats.store(wanted, Ordering::Relaxed);
+            let wants_heartbeats = response.metadata().contains_key(link::HEARTBEATS);
+            progress.wants_heartbeats.store(wants_heartbeats, Ordering::Relaxed);
             (response.metadata().contains_key(link::VOLUMES), response.into_inner())
         }
         Err(status) => {

@@ -43,6 +43,7 @@ impl LinkImages {
     }
 }
 
+/// Sends the current list of images, and then each change, until the link closes.
 async fn report(mut names: watch::Receiver<Vec<String>>, outbox: mpsc::WeakSender<FromAgent>) {
     names.mark_changed();
     while names.changed().await.is_ok() {

@@ -24,6 +24,7 @@ impl LinkVolumes {
     }
 }
 
+/// Sends the latest list of volumes, if there is one yet, and then each new one.
 async fn report(mut reports: VolumeReports, outbox: mpsc::WeakSender<FromAgent>) {
     reports.mark_changed();
     while reports.changed().await.is_ok() {

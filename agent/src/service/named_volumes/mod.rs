@@ -236,6 +236,7 @@ impl NamedVolumes {
         self.report_seals(listed.keys());
         let volumes = listed.into_iter().filter(|(path, _)| self.verify(path)).filter_map(describe).collect();
         let trash = Trash::new(&self.paths).list();
+        // Deleted volumes are reported by their ids, and those in the trash also by their paths.
         let ids = entries(&self.deleted())?
             .into_iter()
             .filter_map(|file| Some(file.file_name()?.to_str()?.to_owned()));
@@ -244,12 +245,12 @@ impl NamedVolumes {
         Ok(HeldVolumes { volumes, deleted: ids.chain(paths).collect(), has_trash })
     }
 
-    /// Remembers that a volume was deleted, in place of the oldest ones if there are too many.
+    /// Records a deleted volume's id as an empty file. At [`MAX_DELETED`] records, the oldest tenth is dropped first.
     fn note_deletion(&self, id: &str) -> Result<(), CheckpointError> {
-        let mut known = entries(&self.deleted())?;
-        if known.len() >= MAX_DELETED {
-            known.sort_by_cached_key(|file| file.metadata().and_then(|about| about.modified()).ok());
-            known[..MAX_DELETED / 10].iter().try_for_each(|file| remove_tree(file))?;
+        let mut records = entries(&self.deleted())?;
+        if records.len() >= MAX_DELETED {
+            records.sort_by_cached_key(|file| file.metadata().and_then(|metadata| metadata.modified()).ok());
+            records[..MAX_DELETED / 10].iter().try_for_each(|file| remove_tree(file))?;
         }
         let file = self.deleted().join(id);
         Directories::write_in(&self.deleted(), || {
@@ -289,15 +290,17 @@ impl NamedVolumes {
         self.create_locked(path, None)
     }
 
+    /// Fails if the volume's top-level path already has [`MAX_VOLUMES_PER_AGENT`] volumes here.
     fn check_count(&self, path: &VolumePath) -> Result<(), NamedVolumeError> {
         let is_sibling =
-            |other: &&VolumePath| other.role().split('/').next() == path.role().split('/').next();
+            |existing: &&VolumePath| existing.role().split('/').next() == path.role().split('/').next();
         if self.all()?.iter().filter(is_sibling).count() >= MAX_VOLUMES_PER_AGENT {
             return Err(NamedVolumeError::TooMany(path.clone()));
         }
         Ok(())
     }
 
+    /// Creates an empty volume with this id or a random one. An existing volume is only confirmed. The caller holds `LOCK`.
     fn create_locked(&self, path: &VolumePath, id: Option<&str>) -> Result<(), NamedVolumeError> {
         let directory = self.directory(path);
         if self.verify(path) {
@@ -322,6 +325,7 @@ impl NamedVolumes {
             }
         }
         for claim in claims {
+            // A volume is provisional only if the launch names no copy of it.
             if let (Some(workload), None) = (&claim.provisional_for, &claim.expected) {
                 self.provide(&claim.path, workload)?;
                 continue;
@@ -352,6 +356,7 @@ impl NamedVolumes {
     /// Removes the claims of a container, if it has any.
     pub(crate) fn release(&self, container: &ContainerId) -> Result<(), CheckpointError> {
         let file = self.users().join(encode(container.as_str()));
+        // Most containers have no volumes, and need neither the lock nor a new scan.
         let _guard = file.exists().then(lock_for_change);
         remove_tree(&file)
     }
@@ -385,15 +390,15 @@ impl NamedVolumes {
     }
 
     /// Creates a directory in an [opened](Self::open) volume unless something is there. Returns whether it is new.
-    pub(crate) fn add_directory(&self, path: &VolumePath, inner: &Path) -> Result<bool, NamedVolumeError> {
+    pub(crate) fn add_directory(&self, path: &VolumePath, subpath: &Path) -> Result<bool, NamedVolumeError> {
         let data = self.directory(path).join("data");
-        let added = tree::Tree::open(&data).and_then(|tree| match tree.directory(inner, false) {
+        let added = tree::Tree::open(&data).and_then(|tree| match tree.directory(subpath, false) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                tree.directory(inner, true).map(|_| true)
+                tree.directory(subpath, true).map(|_| true)
             }
             _ => Ok(false),
         });
-        Ok(added.map_err(|error| failed("create", &data.join(inner), error))?)
+        Ok(added.map_err(|error| failed("create", &data.join(subpath), error))?)
     }
 
     /// Moves an unused volume to the trash, where it stays with its team. With `may_erase`, a full disk erases it.

@@ -57,7 +57,7 @@ struct Changes {
     conflicts: BTreeSet<String>,
 }
 
-/// The hash of a file, or the target of a symlink.
+/// What a volume has at a path now: a file's hash, or for a symlink its target behind the prefix `LINK`.
 pub(super) fn current(tree: &Tree, path: &str) -> io::Result<Found<String>> {
     match tree.read_link(path) {
         Some(target) => Ok(Found::File(format!("{LINK}{target}"))),
@@ -73,12 +73,13 @@ impl Locked {
         Ok(Locked { _lock: lock, tree, record: Record::load(&directory)?, directory })
     }
 
+    /// Whether the file at this path still has the content that was copied last.
     fn is_as_copied(&self, path: &str) -> io::Result<bool> {
-        let last = self.record.files.get(path).map(|copied| &copied.hash);
-        Ok(matches!(current(&self.tree, path)?, Found::File(hash) if Some(&hash) == last))
+        let last_hash = self.record.files.get(path).map(|copied| &copied.hash);
+        Ok(matches!(current(&self.tree, path)?, Found::File(hash) if Some(&hash) == last_hash))
     }
 
-    /// Whether a container has added, changed or deleted a file. If that can't be told, it has.
+    /// Whether a container has added, changed or deleted a file. Errors count as a change.
     fn is_written(&self, about: &CopiedDirectory) -> bool {
         let is_foreign = |path: &str| !about.is_covered(path) && !self.record.files.contains_key(path);
         let mut copied_paths = self.record.files.keys().filter(|path| !about.is_covered(path));
@@ -86,25 +87,27 @@ impl Locked {
             || copied_paths.any(|path| !self.is_as_copied(path).unwrap_or(false))
     }
 
+    /// The copied files by the record. The volume isn't inspected, so `is_written` is always false.
     fn list(&self) -> CopiedFiles {
         let files = self.record.files.iter().map(|(path, copied)| (path.clone(), copied.is_kept));
         CopiedFiles { files: files.collect(), is_written: false }
     }
 
-    /// Decides what to do with the project's file whose hash is `new`. `None` if the path is obstructed: a directory is
+    /// Decides what to do with the project's file whose hash is `new_hash`. `None` if the path is obstructed: a directory is
     /// there, or a file is in place of its parent.
-    fn judge(&self, path: &str, new: &str) -> io::Result<Option<Verdict>> {
-        let last = self.record.files.get(path).map(|copied| copied.hash.as_str());
-        if last == Some(new) {
+    fn judge(&self, path: &str, new_hash: &str) -> io::Result<Option<Verdict>> {
+        let last_hash = self.record.files.get(path).map(|copied| copied.hash.as_str());
+        if last_hash == Some(new_hash) {
             return Ok(Some(Verdict::Keep));
         }
         Ok(match current(&self.tree, path)? {
-            Found::Nothing => Some(judge(last, None, new)),
-            Found::File(hash) => Some(judge(last, Some(&hash), new)),
+            Found::Nothing => Some(judge(last_hash, None, new_hash)),
+            Found::File(hash) => Some(judge(last_hash, Some(&hash), new_hash)),
             Found::Other => None,
         })
     }
 
+    /// Those of the paths whose files no container has changed since they were copied.
     fn only_as_copied(&self, paths: impl IntoIterator<Item = String>) -> io::Result<BTreeSet<String>> {
         let mut unchanged = BTreeSet::new();
         for path in paths {
@@ -115,11 +118,11 @@ impl Locked {
         Ok(unchanged)
     }
 
-    /// The files of `wanted` that would overwrite a container's changes. `wanted` may be any part of the project.
-    fn find_conflicts(&self, wanted: &Listing) -> io::Result<BTreeSet<String>> {
+    /// The files of `listing` that would overwrite a container's changes. The listing may be any part of the project.
+    fn find_conflicts(&self, listing: &Listing) -> io::Result<BTreeSet<String>> {
         let mut conflicts = BTreeSet::new();
         let mut obstructed = Vec::new();
-        for (path, new) in &wanted.files {
+        for (path, new) in &listing.files {
             match self.judge(path, new)? {
                 Some(Verdict::Conflict) => conflicts.extend([path.clone()]),
                 None => obstructed.push(path),
@@ -136,7 +139,7 @@ impl Locked {
             dropped
                 .extend(blocking_files.filter(|(_, copied)| !copied.is_kept).map(|(path, _)| path.clone()));
         }
-        if !dropped.is_empty() && self.is_written(&wanted.directory) {
+        if !dropped.is_empty() && self.is_written(&listing.directory) {
             dropped.clear();
         }
         let removed = self.only_as_copied(dropped)?;
@@ -148,11 +151,13 @@ impl Locked {
         Ok(conflicts)
     }
 
-    /// Decides what happens to each file, and uses up the forced ones.
+    /// Decides what happens to each file. Entries of `forced` that match the project are applied, and removed from it.
     fn plan(&self, entries: &Entries, about: &CopiedDirectory, forced: &mut Forced) -> io::Result<Changes> {
         let project = entries.files.keys().map(String::as_str).collect();
         let mut copied = self.list();
         let mut dropped = copied.compare(&project, about);
+        // A forced removal names exactly this set of dropped files by its hash. Otherwise the comparison is repeated after
+        // checking for a container's writes, which is expensive.
         if !dropped.is_empty() && forced.get(FORCED_REMOVAL) == Some(&hash(dropped.text().as_bytes())?) {
             forced.remove(FORCED_REMOVAL);
             dropped.removed.append(&mut dropped.kept);
@@ -256,13 +261,14 @@ struct Target<'a> {
     keeps_owners: bool,
 }
 
-/// A file keeps the mode and owner that a container has given it, until the project changes its own.
+/// Chooses the mode and owner of a written file. It keeps those that a container has set, until the project changes them.
 fn access(last: Option<&Copied>, new: &Copied, keeps_owners: bool) -> Access {
     let is_executable = new.is_executable;
     match (last.and_then(|last| last.own_access), new.own_access) {
-        (before, now) if before == now => {
-            Access::Inherited { is_executable, default: now.map_or(0o644, |now| now.mode) }
-        }
+        (old_access, new_access) if old_access == new_access => Access::Inherited {
+            is_executable,
+            default: new_access.map_or(0o644, |new_access| new_access.mode),
+        },
         (_, Some(OwnAccess { mode, uid, gid })) => {
             Access::Exact { mode, owner: keeps_owners.then_some((uid, gid)) }
         }
@@ -271,7 +277,7 @@ fn access(last: Option<&Copied>, new: &Copied, keeps_owners: bool) -> Access {
 }
 
 impl NamedVolumes {
-    /// Runs a request on a volume. One that was never used has no files.
+    /// Runs a request on a locked volume. For a volume that was never used, returns the default value instead.
     fn with_project<T: Default>(
         &self,
         path: &VolumePath,
@@ -289,9 +295,9 @@ impl NamedVolumes {
     pub(crate) fn find_conflicts(
         &self,
         path: &VolumePath,
-        wanted: &Listing,
+        listing: &Listing,
     ) -> Result<BTreeSet<String>, NamedVolumeError> {
-        self.with_project(path, |volume| volume.find_conflicts(wanted))
+        self.with_project(path, |volume| volume.find_conflicts(listing))
     }
 
     /// The files that came from a project. With `inspects`, all are read to tell whether a container has written any.
@@ -306,18 +312,18 @@ impl NamedVolumes {
         })
     }
 
-    /// Lets the next launch with these files win the current conflicts, and returns those. Until then, the container
-    /// that has changed the files may still run.
+    /// Records that the next launch with these files may overwrite the current conflicts, and returns the conflicts.
+    /// Nothing is overwritten now, since the container that has changed the files may still run.
     pub(crate) fn allow_overwrite(
         &self,
         path: &VolumePath,
-        wanted: &Listing,
+        listing: &Listing,
     ) -> Result<BTreeSet<String>, NamedVolumeError> {
         self.with_project(path, |volume| {
-            let conflicts = volume.find_conflicts(wanted)?;
-            let mut forced: Forced = wanted.files.clone();
+            let conflicts = volume.find_conflicts(listing)?;
+            let mut forced: Forced = listing.files.clone();
             forced.retain(|file, _| conflicts.contains(file));
-            forced.extend(wanted.removal.clone().map(|digest| (FORCED_REMOVAL.to_owned(), digest)));
+            forced.extend(listing.removal.clone().map(|digest| (FORCED_REMOVAL.to_owned(), digest)));
             if !forced.is_empty() {
                 store(&volume.directory, FORCED_FILE, &forced).map_err(io::Error::other)?;
             }
@@ -325,25 +331,29 @@ impl NamedVolumes {
         })
     }
 
-    /// Updates an [opened](Self::open) volume. After a crash it can be repeated.
+    /// Copies a project's files into an [opened](Self::open) volume, skipping conflicts. Safe to repeat after a crash.
     pub(crate) fn copy_project(&self, path: &VolumePath, copy: ProjectCopy) -> Result<(), NamedVolumeError> {
         let ProjectCopy { source, about, keeps_owners } = copy;
         let directory = self.directory(path);
         let failure = |error: io::Error| failed("copy the project's files to", &directory, error);
         let mut volume = Locked::open(directory.clone()).map_err(failure)?;
-        let before = volume.record.clone();
-        let stored: Forced = load(&directory, FORCED_FILE).map_err(failure)?;
+        let old_record = volume.record.clone();
+        let stored_forced: Forced = load(&directory, FORCED_FILE).map_err(failure)?;
         volume.record.layers = match &source {
             ProjectSource::Image(layers) => {
                 layers.iter().map(fs::canonicalize).collect::<io::Result<_>>().map_err(failure)?
             }
             ProjectSource::Files(_) => Vec::new(),
         };
-        if !before.layers.is_empty() && before.layers == volume.record.layers && stored.is_empty() {
+        // Layers are named by their content, so the same layers were copied already.
+        if !old_record.layers.is_empty()
+            && old_record.layers == volume.record.layers
+            && stored_forced.is_empty()
+        {
             return Ok(());
         }
         let entries = source.read().map_err(failure)?;
-        let mut forced = stored.clone();
+        let mut forced = stored_forced.clone();
         let changes = volume.plan(&entries, &about, &mut forced).map_err(failure)?;
         // The old copy of a file that was never changed is still in the previous definition.
         if !self.is_provisional(path) {
@@ -355,10 +365,10 @@ impl NamedVolumes {
             // `tepui apply` refuses these, but a restart or a rollback must not fail.
             tracing::warn!(volume = %path, files = changes.conflicts.len(), "keeping files that a container has changed");
         }
-        if volume.record != before {
+        if volume.record != old_record {
             volume.record.store(&directory)?;
         }
-        if forced != stored {
+        if forced != stored_forced {
             store(&directory, FORCED_FILE, &forced)?;
         }
         drop(volume);
@@ -379,10 +389,10 @@ impl NamedVolumes {
     ) -> Result<(), NamedVolumeError> {
         let data = self.directory(path).join("data");
         for (directory, owner) in owners.iter().filter(|(_, owner)| owner.directory_mode.is_some()) {
-            if let Ok(inside) = Path::new(directory).strip_prefix(target) {
-                let done =
-                    Tree::open(&data).and_then(|tree| tree.initialize_access(inside, *owner, keeps_owners));
-                done.map_err(|error| failed("set the mode of", &data.join(inside), error))?;
+            if let Ok(subpath) = Path::new(directory).strip_prefix(target) {
+                let result =
+                    Tree::open(&data).and_then(|tree| tree.initialize_access(subpath, *owner, keeps_owners));
+                result.map_err(|error| failed("set the mode of", &data.join(subpath), error))?;
             }
         }
         Ok(())

@@ -49,6 +49,7 @@ pub(super) struct Record {
 }
 
 impl Record {
+    /// Loads the record of files from an image, or else that of files from secrets. It is empty if neither exists.
     pub fn load(volume: &Path) -> io::Result<Record> {
         if volume.join(STATE_FILE).exists() {
             load(volume, STATE_FILE)
@@ -57,6 +58,7 @@ impl Record {
         }
     }
 
+    /// Stores the record in the file for its source. For secrets, removes the image's record, which would take precedence.
     pub fn store(&self, volume: &Path) -> Result<(), NamedVolumeError> {
         if !self.layers.is_empty() {
             return store(volume, STATE_FILE, self);
@@ -72,6 +74,7 @@ pub(super) fn store(volume: &Path, file: &str, value: &impl Serialize) -> Result
     Ok(Directories::write_in(volume, || replace_bytes(&file, &json))?)
 }
 
+/// Reads a JSON file beside a volume's data. A missing or invalid file yields the default value.
 pub(super) fn load<T: DeserializeOwned + Default>(volume: &Path, file: &str) -> io::Result<T> {
     match fs::read(volume.join(file)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(T::default()),
@@ -85,20 +88,21 @@ pub(crate) fn project_records(directory: &Path) -> Vec<&'static str> {
     PROJECT_RECORDS.into_iter().filter(|name| directory.join(name).is_file()).collect()
 }
 
-/// Swaps the records of a volume and of its new data. Data without any is treated like a container's writes.
+/// Swaps the records of a volume and of its new data. If the new data has none, the old records stay, so that
+/// it is treated like a container's writes.
 pub(super) fn exchange(volume: &Path, incoming: &Path) -> Result<(), NamedVolumeError> {
-    let new = project_records(incoming);
-    if new.is_empty() {
+    let new_records = project_records(incoming);
+    if new_records.is_empty() {
         return Ok(());
     }
     let aside = |name: &str| incoming.join(name).with_extension("new");
-    for name in &new {
+    for name in &new_records {
         rename(&incoming.join(name), &aside(name))?;
     }
     for name in project_records(volume) {
         rename(&volume.join(name), &incoming.join(name))?;
     }
-    for name in new {
+    for name in new_records {
         rename(&aside(name), &volume.join(name))?;
     }
     Ok(())

@@ -51,6 +51,7 @@ pub(super) fn hash(content: impl Read) -> io::Result<String> {
     Ok(hasher.finish().hex().to_owned())
 }
 
+/// The record of a file to copy. Its exact mode is recorded only if it keeps its `owner`.
 fn describe(hash: String, mode: u32, owner: Option<Owner>) -> Copied {
     let own_access = owner.map(|Owner { uid, gid, .. }| OwnAccess { mode: mode & 0o777, uid, gid });
     Copied { hash, is_executable: mode & 0o100 != 0, own_access, is_kept: false }

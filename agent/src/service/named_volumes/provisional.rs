@@ -38,6 +38,7 @@ fn is_changed(directory: &Path) -> io::Result<Option<bool>> {
     let Some(copied) = Record::load(directory)?.files.remove(SINGLE_FILE) else { return Ok(Some(false)) };
     let data = directory.join("data");
     let metadata = fs::symlink_metadata(data.join(SINGLE_FILE))?;
+    // A large file is hashed again only if its ctime or size differs from the stamp in the marker.
     let stamp = format!("{} {} {}", metadata.ctime(), metadata.ctime_nsec(), metadata.len());
     let is_large = metadata.len() > MAX_REREAD_BYTES;
     if is_large && fs::read_to_string(directory.join(MARKER_FILE))? == stamp {

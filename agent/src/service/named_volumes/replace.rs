@@ -31,8 +31,8 @@ impl NamedVolumes {
             return Err(NamedVolumeError::Missing(path.clone()));
         }
         let data = self.directory(path).join("data");
-        let found = data.exists().then(|| fs::canonicalize(&data)).transpose();
-        Ok(found.map_err(|error| failed("find", &data, error))?)
+        let real_path = data.exists().then(|| fs::canonicalize(&data)).transpose();
+        Ok(real_path.map_err(|error| failed("find", &data, error))?)
     }
 
     pub(crate) fn is_in_use(&self, path: &VolumePath) -> Result<bool, NamedVolumeError> {
@@ -67,6 +67,7 @@ impl NamedVolumes {
     /// The data is unchanged for as long as this returns the same token.
     pub(crate) fn seal(&self, path: &VolumePath) -> Result<String, NamedVolumeError> {
         let _guard = lock_for_change();
+        // Fails if the volume is missing.
         self.data(path)?;
         self.require_unused(path)?;
         let directory = self.directory(path);
@@ -106,6 +107,7 @@ impl NamedVolumes {
         let directory = self.directory(path);
         let (data, new_data) = (directory.join("data"), staged.join("data"));
         let trash = Trash::new(&self.paths);
+        // Without an intact volume, the staged directory becomes a new one. Otherwise only its data is swapped in, below.
         if !self.verify(path) {
             self.check_count(path)?;
             if directory.exists() {
@@ -113,7 +115,9 @@ impl NamedVolumes {
                 trash.keep(&VolumeRef::named(path), &directory, team)?;
             }
             // A volume that was never used still gets its image's files. This fails unless the directory is empty.
-            if new_data.metadata().is_ok_and(|about| about.uid() == 0 && about.mode() & 0o7777 == VOLUME_MODE)
+            if new_data
+                .metadata()
+                .is_ok_and(|metadata| metadata.uid() == 0 && metadata.mode() & 0o7777 == VOLUME_MODE)
             {
                 let _ = fs::remove_dir(&new_data);
             }
@@ -129,13 +133,13 @@ impl NamedVolumes {
         self.confirm(path)?;
         if data.exists() {
             // The new data passes through the trash, so the old data is never in a directory that a restart empties.
-            let kept = trash.keep(&VolumeRef::named(path), staged, team)?.path;
+            let trashed = trash.keep(&VolumeRef::named(path), staged, team)?.path;
             let swap = || {
-                rustix::fs::renameat_with(CWD, kept.join("data"), CWD, &data, RenameFlags::EXCHANGE)
+                rustix::fs::renameat_with(CWD, trashed.join("data"), CWD, &data, RenameFlags::EXCHANGE)
                     .map_err(|errno| failed("replace", &data, errno.into()))
             };
-            Directories::write_in(&kept, || Directories::write_in(&directory, swap))?;
-            exchange(&directory, &kept)?;
+            Directories::write_in(&trashed, || Directories::write_in(&directory, swap))?;
+            exchange(&directory, &trashed)?;
         } else {
             rename(&new_data, &data)?;
             exchange(&directory, staged)?;
@@ -143,11 +147,13 @@ impl NamedVolumes {
         Ok(self.read_id(path)?.map_or_else(|| self.write_id(path, None), Ok)?)
     }
 
+    /// The ids of the copies that this one has replaced.
     pub(super) fn read_replaced(&self, path: &VolumePath) -> Vec<String> {
         let lines = fs::read_to_string(self.directory(path).join(REPLACES_FILE)).unwrap_or_default();
         lines.lines().filter(|id| is_volume_id(id)).map(str::to_owned).collect()
     }
 
+    /// Stores the ids of the copies that this one has replaced. An empty list leaves the stored ones as they are.
     pub(super) fn write_replaced(&self, path: &VolumePath, ids: &[String]) -> Result<(), NamedVolumeError> {
         if !ids.is_empty() && self.read_replaced(path) != ids {
             let directory = self.directory(path);
@@ -157,7 +163,7 @@ impl NamedVolumes {
         Ok(())
     }
 
-    /// Records which copies the one with this id has replaced.
+    /// Records which copies the one with this id has replaced. Does nothing if the volume here has another id.
     pub(crate) fn succeed(
         &self,
         path: &VolumePath,
@@ -168,7 +174,7 @@ impl NamedVolumes {
         if self.read_id(path)?.as_deref() == Some(id) { self.write_replaced(path, replaces) } else { Ok(()) }
     }
 
-    /// Moves the copy with this id to the trash, because another one has replaced it.
+    /// Moves the copy with this id to the trash, because another one has replaced it. Does nothing if the id differs.
     pub(crate) fn retire(
         &self,
         path: &VolumePath,

@@ -33,17 +33,18 @@ static REPORTED: LazyLock<watch::Sender<BTreeSet<String>>> = LazyLock::new(watch
 
 /// Requests a scan after each write to a watched file: a changed project file must count as data before the next `up`
 /// or drain.
-async fn scan_after_writes(files: Option<&FileWatcher>) {
-    let Some(files) = files else { return };
+async fn scan_after_writes(watcher: Option<&FileWatcher>) {
+    let Some(watcher) = watcher else { return };
     loop {
-        files.next().await;
+        watcher.next().await;
         NamedVolumes::request_scan();
         sleep(WRITE_SPACING).await;
     }
 }
 
 impl NamedVolumes {
-    /// Waits until the files that a container has changed at its end are reported, so that its successor starts here.
+    /// Waits, for at most [`INTERVAL`], until the provisional volumes that an exited container has changed are in the list
+    /// for the master, so that its successor starts on this agent.
     pub(crate) async fn report_changes(self, container: ContainerId) {
         let changed = spawn_blocking(move || self.changed_by(&container)).await.unwrap_or_default();
         if !changed.is_empty() {
@@ -59,30 +60,31 @@ impl NamedVolumes {
         let (sender, reports) = watch::channel(None);
         let task = Background::spawn(async move {
             let sizes = Sizes::default();
-            let files = FileWatcher::new().map(Arc::new);
+            let watcher = FileWatcher::new().map(Arc::new);
             tokio::join!(
-                self.keep_scanning(&sizes, &sender, files.as_ref()),
+                self.keep_scanning(&sizes, &sender, watcher.as_ref()),
                 self.keep_measuring(&sizes),
-                scan_after_writes(files.as_deref())
+                scan_after_writes(watcher.as_deref())
             );
         });
         (reports, task)
     }
 
+    /// Scans after each change, and periodically, and publishes the list with the latest sizes whenever it differs.
     async fn keep_scanning(
         &self,
         sizes: &Sizes,
         sender: &watch::Sender<Option<HeldVolumes>>,
-        files: Option<&Arc<FileWatcher>>,
+        watcher: Option<&Arc<FileWatcher>>,
     ) {
         let mut changes = CHANGES.subscribe();
         loop {
             let began = Instant::now();
             let store = self.clone();
-            let files = files.cloned();
+            let watcher = watcher.cloned();
             let scan = move || {
-                if let Some(files) = files {
-                    store.watch_provisional(&files);
+                if let Some(watcher) = watcher {
+                    store.watch_provisional(&watcher);
                 }
                 store.scan()
             };
@@ -98,12 +100,14 @@ impl NamedVolumes {
             let paths = report.volumes.iter().map(|volume| volume.path.clone()).collect();
             sender.send_if_modified(|last| last.replace(report) != *last);
             REPORTED.send_replace(paths);
-            let took = began.elapsed().min(INTERVAL / 4);
-            sleep(took).await;
-            let _ = timeout(INTERVAL.max(took * PAUSE_FACTOR), changes.changed()).await;
+            // Pause as long as the scan took even if a change is pending, so that scans don't run back to back.
+            let scan_time = began.elapsed().min(INTERVAL / 4);
+            sleep(scan_time).await;
+            let _ = timeout(INTERVAL.max(scan_time * PAUSE_FACTOR), changes.changed()).await;
         }
     }
 
+    /// Measures all volumes periodically, and requests a scan whenever a size has changed.
     async fn keep_measuring(&self, sizes: &Sizes) {
         loop {
             let began = Instant::now();
@@ -117,6 +121,7 @@ impl NamedVolumes {
         }
     }
 
+    /// The size of each volume by path: 0 if it has no data yet, and no entry if it can't be measured.
     fn measure_all(&self) -> BTreeMap<String, u64> {
         let paths = self.all().unwrap_or_default();
         let sizes = paths.iter().filter_map(|path| {

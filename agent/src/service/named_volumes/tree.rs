@@ -39,14 +39,16 @@ pub(super) enum Access {
 }
 
 impl Access {
-    fn apply(self, file: &File, before: Option<Stat>, parent: &OwnedFd) -> io::Result<()> {
+    /// Sets the owner and mode of a file. `replaced` is the stat of the file that it takes the place of, if any.
+    fn apply(self, file: &File, replaced: Option<Stat>, parent: &OwnedFd) -> io::Result<()> {
         let parent_owner = fstat(parent).map(|stat| (stat.st_uid, stat.st_gid))?;
         let (mode, (uid, gid)) = match self {
             Access::Exact { mode, owner } => (mode, owner.unwrap_or(parent_owner)),
             Access::Inherited { is_executable, default } => {
-                let mode = before.map_or(default, |old| old.st_mode) & 0o666;
+                let mode = replaced.map_or(default, |old| old.st_mode) & 0o666;
+                // Whoever may read an executable file may execute it.
                 let mode = if is_executable { mode | ((mode & 0o444) >> 2) } else { mode };
-                (mode, before.map_or(parent_owner, |old| (old.st_uid, old.st_gid)))
+                (mode, replaced.map_or(parent_owner, |old| (old.st_uid, old.st_gid)))
             }
         };
         fchown(file, Some(uid), Some(gid))?;
@@ -75,8 +77,8 @@ impl Tree {
                 };
             let child = openat(&parent, name, NO_LINK | OFlags::DIRECTORY, Mode::empty())?;
             if is_new {
-                let above = fstat(&parent)?;
-                fchown(&child, Some(above.st_uid), Some(above.st_gid))?;
+                let parent_stat = fstat(&parent)?;
+                fchown(&child, Some(parent_stat.st_uid), Some(parent_stat.st_gid))?;
                 fchmod(&child, mode)?;
                 fsync(&parent)?;
             }
@@ -85,6 +87,7 @@ impl Tree {
         Ok(parent)
     }
 
+    /// Opens the parent directory of a path, and returns it with the file's name.
     fn parent<'a>(&self, path: &'a Path, creates: bool) -> io::Result<(OwnedFd, &'a OsStr)> {
         let (parent, name) = path.parent().zip(path.file_name()).ok_or(Errno::INVAL)?;
         Ok((self.directory(parent, creates)?, name))
@@ -106,8 +109,8 @@ impl Tree {
             Err(error) if is_obstructed(&error) => return Ok(Found::Other),
             opened => opened?,
         };
-        let about = file.metadata()?;
-        if !about.is_file() || about.size() > limit {
+        let metadata = file.metadata()?;
+        if !metadata.is_file() || metadata.size() > limit {
             return Ok(Found::Other);
         }
         // A container's lease on the file must not block the agent.
@@ -135,14 +138,14 @@ impl Tree {
     /// Replaces a file atomically.
     pub fn write(&self, path: &str, mut content: impl Read, access: Access) -> io::Result<()> {
         let (parent, name) = self.parent(Path::new(path), true)?;
-        let before = statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW).ok();
-        let before = before.filter(|old| FileType::from_raw_mode(old.st_mode) == FileType::RegularFile);
+        let replaced = statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW).ok();
+        let replaced = replaced.filter(|old| FileType::from_raw_mode(old.st_mode) == FileType::RegularFile);
         // A crash may have left it.
         let _ = unlinkat(&parent, TEMPORARY, AtFlags::empty());
         let flags = NO_LINK | OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL;
         let mut file = File::from(openat(&parent, TEMPORARY, flags, Mode::RUSR)?);
         io::copy(&mut content, &mut file)?;
-        access.apply(&file, before, &parent)?;
+        access.apply(&file, replaced, &parent)?;
         file.sync_all()?;
         renameat(&parent, TEMPORARY, &parent, name)?;
         Ok(fsync(&parent)?)
@@ -166,46 +169,46 @@ impl Tree {
             Err(error) if is_obstructed(&error) || error.kind() == io::ErrorKind::NotFound => return Ok(()),
             opened => opened?,
         };
-        let found = fstat(&directory)?;
-        if keeps_owner && found.st_uid == 0 {
+        let stat = fstat(&directory)?;
+        if keeps_owner && stat.st_uid == 0 {
             fchown(&directory, Some(owner.uid), Some(owner.gid))?;
         }
         if let Some(mode) = owner.directory_mode
-            && found.st_mode & DIRECTORY_BITS == 0o755
+            && stat.st_mode & DIRECTORY_BITS == 0o755
         {
             fchmod(&directory, Mode::from_raw_mode(mode & DIRECTORY_BITS))?;
         }
         Ok(())
     }
 
-    /// Gives files and symlinks a second name, below a directory of another tree. Those that are gone are skipped.
+    /// Hard-links files and symlinks into the directory `below` of another tree. Those that are gone are skipped.
     pub fn link_all(&self, paths: &[&String], into: &Tree, below: &str) -> io::Result<()> {
         let mut parents = BTreeSet::new();
         for path in paths {
-            let new = Path::new(below).join(path);
-            let (to, _) = into.parent(&new, true)?;
+            let link_path = Path::new(below).join(path);
+            let (to, _) = into.parent(&link_path, true)?;
             let linked = self
                 .parent(Path::new(path), false)
                 .and_then(|(from, name)| Ok(linkat(from, name, to, name, AtFlags::empty())?));
             match linked {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => parents.extend(new.parent().map(Path::to_owned)),
+                _ => parents.extend(link_path.parent().map(Path::to_owned)),
             }
         }
         parents.iter().try_for_each(|parent| Ok(fsync(into.directory(parent, false)?)?))
     }
 
-    /// Whether anything but a directory has a path that is wanted. Fails after `limit` entries.
+    /// Whether the tree has a non-directory whose path `is_wanted`. Fails after `limit` entries; deep ones count several times.
     pub fn has_file(&self, limit: usize, is_wanted: impl Fn(&str) -> bool) -> io::Result<bool> {
         let mut pending = vec![PathBuf::new()];
-        let mut left = limit;
+        let mut budget = limit;
         while let Some(parent) = pending.pop() {
             let directory = self.directory(&parent, false)?;
             for entry in std::fs::read_dir(format!("/proc/self/fd/{}", directory.as_raw_fd()))? {
                 let entry = entry?;
                 let path = parent.join(entry.file_name());
                 let cost = parent.components().count().div_ceil(MAX_FREE_DEPTH).max(1);
-                left = left.checked_sub(cost).ok_or(Errno::TOOBIG)?;
+                budget = budget.checked_sub(cost).ok_or(Errno::TOOBIG)?;
                 if entry.file_type()?.is_dir() {
                     pending.push(path);
                 } else if entry.file_name() != TEMPORARY && path.to_str().is_none_or(&is_wanted) {
@@ -224,9 +227,9 @@ impl Tree {
             }
             found => found?,
         };
-        let mut new = name.to_owned();
-        new.push(suffix);
-        Ok(renameat(&parent, name, &parent, &new)?)
+        let mut new_name = name.to_owned();
+        new_name.push(suffix);
+        Ok(renameat(&parent, name, &parent, &new_name)?)
     }
 
     /// Whether [removing](Self::remove) these files makes way for a file where there is [`Found::Other`].
@@ -261,12 +264,14 @@ impl Tree {
             Ok(fsync(&parent)?)
         };
         unlink(Path::new(path), AtFlags::empty())?;
-        let _ = Path::new(path).ancestors().skip(1).try_for_each(|above| unlink(above, AtFlags::REMOVEDIR));
+        // This stops at the first directory that isn't empty.
+        let _ =
+            Path::new(path).ancestors().skip(1).try_for_each(|ancestor| unlink(ancestor, AtFlags::REMOVEDIR));
         Ok(())
     }
 }
 
-/// The paths in a directory. `0` is the character after `/`.
+/// The range of all paths below a directory, for a sorted map. In ASCII, `0` is the character after `/`.
 pub(super) fn inside(directory: &str) -> Range<String> {
     format!("{directory}/")..format!("{directory}0")
 }

@@ -51,6 +51,7 @@ impl Drop for InputReservation {
 impl Sessions {
     /// Opens the standard input of a container, nested or not.
     pub(crate) async fn input(&self, id: &ContainerId) -> Result<ContainerInput, InputError> {
+        // `written` holds the containers whose input a client has reserved.
         if !lock(&self.table).written.insert(id.clone()) {
             return Err(InputError::Taken);
         }

@@ -93,6 +93,7 @@ impl Sessions {
         let (input, outputs) = channels(ends)?;
         let (client, output) = mpsc::channel(MAX_QUEUED);
         let (signals, signals_out) = mpsc::unbounded_channel();
+        // A terminal has a single output stream; without one there are stdout and stderr.
         let session = Arc::new(Session {
             input: Mutex::new(Some(input)),
             is_terminal: outputs.len() == 1,
@@ -103,7 +104,7 @@ impl Sessions {
         // No `await` from here on, so that a dropped future can't leave the session incomplete.
         lock(&self.table).live.insert(id, Some(session.clone()));
         let (ended, _) = watch::channel(false);
-        let start = |(channel, is_error)| {
+        let start_pump = |(channel, is_error)| {
             background::spawn(pump(
                 channel,
                 is_error,
@@ -112,7 +113,7 @@ impl Sessions {
                 ended.subscribe(),
             ))
         };
-        let pumps = outputs.into_iter().map(start).collect();
+        let pumps = outputs.into_iter().map(start_pump).collect();
         let events = self.events.clone();
         let runner =
             SessionRunner { reservation, process, signals: signals_out, client, pumps, ended, events };
@@ -120,6 +121,7 @@ impl Sessions {
         Ok(Some(output))
     }
 
+    /// Reserves an id for a session that is starting. `None` if a session has it already.
     fn reserve(&self, id: &ContainerId) -> Option<Reservation> {
         let mut table = lock(&self.table);
         if table.live.contains_key(id) {
@@ -133,12 +135,12 @@ impl Sessions {
         lock(&self.table).live.get(id).cloned().flatten()
     }
 
-    /// The output of a nested container's command from now on.
+    /// Subscribes to the output of a running session from now on; `None` if there is no such session.
     pub(crate) fn watch(&self, id: &ContainerId) -> Option<broadcast::Receiver<Output>> {
         self.find(id).map(|session| session.output.subscribe())
     }
 
-    /// Sends a signal to the command of a nested container; false if there is none.
+    /// Sends a signal to the command of a running session; false if there is no such session.
     pub(crate) fn signal(&self, id: &ContainerId, signal: i32) -> bool {
         self.find(id).is_some_and(|session| session.signals.send(signal).is_ok())
     }

@@ -30,6 +30,8 @@ pub(super) struct SessionRunner {
 }
 
 impl SessionRunner {
+    /// Forwards signals until the command exits, and kills it if the client leaves. Then reports the exit, and waits for the
+    /// rest of the output.
     pub(super) async fn run(mut self) {
         let mut is_killed = false;
         let status = loop {
@@ -76,7 +78,8 @@ pub(super) async fn pump(
                 },
             }
         };
-        // The output is complete: processes that the command left running are killed with it.
+        // EOF or an error ends the output, and so does an empty pipe after the exit: processes that the command left
+        // running are killed with it.
         let Ok(length @ 1..) = read else { return };
         let output = Output { is_error, data: Bytes::copy_from_slice(&buffer[..length]) };
         // Fails if no other client watches.

@@ -23,7 +23,7 @@ pub(super) fn pack(data: &Path, records: Option<&Path>) -> Result<Command> {
     // ACLs are extended attributes as well.
     tar.args(["--format=pax", "--pax-option=delete=atime,delete=ctime", "--xattrs", "--xattrs-include=*"]);
     tar.args(["--numeric-owner", "--sparse", "--one-file-system", "--warning=no-file-ignored"]);
-    // The names of all other members begin with a dot.
+    // Adds the prefix to the records' names. The transform skips the data, whose names all begin with `.`.
     tar.arg(format!("--transform=s,^[^.],{RECORD_PREFIX}&,SH")).args(["-cf", "-", "."]).current_dir(data);
     if let Some(directory) = records {
         for name in project_records(directory) {
@@ -41,17 +41,19 @@ pub(super) fn unpack(
     check: impl Fn(u64) -> Result<()>,
 ) -> Result<()> {
     let data = staging.join("data");
+    // The unpacker's callback returns only a bool, so the reason of a refusal is kept here.
     let refusal = Cell::new(None);
     let admits = |bytes: u64| check(bytes).map_err(|why| refusal.set(Some(why))).is_ok();
     if let Err(error) = unpack_volume(&mut input, &data, VolumeRules { is_privileged, admits: &admits }) {
         return Err(refusal.take().unwrap_or_else(|| error.into()));
     }
     let root = File::open(&data)?;
+    // Moving the records out changes the directory's modification time, which is restored afterwards.
     let modified = root.metadata()?.modified()?;
     for name in PROJECT_RECORDS {
         let member = data.join(format!("{RECORD_PREFIX}{name}"));
-        let Ok(about) = member.symlink_metadata() else { continue };
-        if !about.is_file() || about.nlink() > 1 || about.len() > MAX_RECORD_BYTES {
+        let Ok(metadata) = member.symlink_metadata() else { continue };
+        if !metadata.is_file() || metadata.nlink() > 1 || metadata.len() > MAX_RECORD_BYTES {
             return Err(refused(format!("the archive's entry {RECORD_PREFIX}{name} has a reserved name")));
         }
         fs::rename(member, staging.join(name))?;

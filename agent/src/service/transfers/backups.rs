@@ -33,7 +33,7 @@ pub(super) fn limit_source(volume: &VolumeRef) -> String {
     format!("manual backups of {volume}")
 }
 
-/// restic splits tags at commas, and trims them.
+/// Formats a tag as `key=value`. The value is percent-encoded except for `/`: restic splits tags at commas, and trims them.
 fn tag(key: &str, value: &str) -> String {
     let parts: Vec<String> = value.split('/').map(wire::query::encode).collect();
     format!("{key}={}", parts.join("/").replace(',', "%2C"))
@@ -57,8 +57,8 @@ fn share_exceeded(added: u64, used: u64, limit: u64) -> TransferError {
     ))
 }
 
-/// On a full disk, `restic init` can leave a key without a config. The next one adds another key, and restic then opens
-/// the repository only if that is listed first.
+/// Removes the keys of a local repository that was never completed. On a full disk, `restic init` can leave a key without
+/// a config. The next init adds another key, and restic then opens the repository only if the new one is listed first.
 fn remove_stray_keys(repository: &Path) -> io::Result<()> {
     let is_empty =
         |name: &str| fs::read_dir(repository.join(name)).is_ok_and(|mut entries| entries.next().is_none());
@@ -74,6 +74,7 @@ fn remove_stray_keys(repository: &Path) -> io::Result<()> {
 }
 
 impl Restic<'_> {
+    /// The backups of a volume, oldest first.
     pub(super) fn list(&self, volume: &VolumeRef) -> Result<Vec<Backup>> {
         let snapshots = self.snapshots(&format!("--tag={}", tags_of(volume)))?;
         let describe = |snapshot: Snapshot| Backup {
@@ -88,7 +89,8 @@ impl Restic<'_> {
         Ok(backups)
     }
 
-    /// Opens the repository. `restic init` refuses to overwrite one.
+    /// Checks that the repository can be opened, and with `creates` initializes it otherwise. That is safe after any error:
+    /// `restic init` refuses to overwrite a repository.
     fn open(&self, creates: bool) -> Result<String> {
         match self.run(&["cat", "config", "--no-lock"]) {
             Err(TransferError::Restic(why))
@@ -113,9 +115,9 @@ impl Restic<'_> {
             if backups.len() > schedule.keep as usize {
                 let times = backups.iter().map(|backup| backup.number("time=") / 1000);
                 let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-                let [last, daily] =
+                let [keep_last, keep_daily] =
                     retention_flags(schedule.keep as usize, schedule.keep_daily as usize, times, now);
-                self.run(&["forget", "--group-by=host", "--tag", &tags, &last, &daily])?;
+                self.run(&["forget", "--group-by=host", "--tag", &tags, &keep_last, &keep_daily])?;
             }
             Ok(())
         };
@@ -126,6 +128,7 @@ impl Restic<'_> {
 }
 
 impl Transfers {
+    /// Prepares calls of restic on the repository of a volume in the order's backup target.
     pub(super) fn restic<'a>(
         &'a self,
         order: &'a Order,
@@ -159,6 +162,7 @@ impl Transfers {
         volume_restic.open(true).map(drop)
     }
 
+    /// Finds the last backup of every volume in the target, and stores the list in the job's progress.
     pub(super) fn scan(&self, order: &Order, job: &Job) -> Result<()> {
         let found = self.restic(order, job, &VolumeRef::default(), SHORT_PATIENCE)?.scan()?;
         job.progress.send_modify(|progress| progress.found = found);
@@ -183,6 +187,7 @@ impl Transfers {
         self.restic(order, job, volume, SHORT_PATIENCE)?.list(volume)
     }
 
+    /// Backs up the order's volumes together, and then expires their old scheduled backups. A team's manual backups are limited.
     pub(super) fn back_up(&self, order: &Order, job: &Job) -> Result<()> {
         let volume = &order.transfer.volume;
         let restic = self.restic(order, job, volume, LONG_PATIENCE)?;
@@ -208,6 +213,7 @@ impl Transfers {
         let _turn = lock(&self.restic_turn);
         // Only root can show restic the data under the name that a backup has.
         let reading = if rustix::process::geteuid().is_root() { Reading::InPlace } else { Reading::Copy };
+        // A launch waits for a volume that is read in place, so start over from a copy.
         match self.upload(order, &restic, &members, reading) {
             Err(TransferError::Awaited) => self.upload(order, &restic, &members, Reading::Copy)?,
             uploaded => uploaded?,

@@ -27,10 +27,12 @@ impl Snapshot {
         self.tags.iter().find_map(|tag| tag.strip_prefix(key)).unwrap_or_default()
     }
 
+    /// Like [`Snapshot::value`], as a number; 0 if the tag is missing or invalid.
     pub(super) fn number(&self, key: &str) -> u64 {
         self.value(key).parse().unwrap_or_default()
     }
 
+    /// The backup that the tags describe; `None` if they lack role, volume or copy.
     fn status(&self) -> Option<BackupStatus> {
         let text = |key: &str| wire::query::decode(self.value(key), false).filter(|text| !text.is_empty());
         let volume = VolumeRef { role: text("role=")?, name: text("volume=")? };
@@ -55,6 +57,7 @@ fn last_backups(mut snapshots: Vec<Snapshot>) -> Vec<BackupStatus> {
 }
 
 impl Restic<'_> {
+    /// Lists the snapshots that match `filter`, an option of restic such as `--tag=…`.
     pub(super) fn snapshots(&self, filter: &str) -> Result<Vec<Snapshot>> {
         let output = self.run(&["snapshots", "--json", "--no-lock", filter])?;
         let snapshots: Option<Vec<Snapshot>> = serde_json::from_str(&output)
@@ -78,15 +81,15 @@ impl Restic<'_> {
         let root = self.snapshots("--host=tepui")?;
         let names = root.iter().map(|snapshot| snapshot.value(REPOSITORY_TAG).to_owned());
         let names: BTreeSet<String> = names.filter(|name| !name.is_empty() && !name.contains('/')).collect();
-        let mut found = last_backups(root);
+        let mut backups = last_backups(root);
         for name in names {
             self.repository = name;
             match self.snapshots("--host=tepui") {
                 Err(TransferError::Restic(why)) if why.cause == Cause::NoRepository => {}
-                listed => found.extend(last_backups(listed?)),
+                listed => backups.extend(last_backups(listed?)),
             }
         }
-        Ok(found)
+        Ok(backups)
     }
 }
 

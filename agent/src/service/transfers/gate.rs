@@ -19,18 +19,20 @@ static RELEASES: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::defa
 /// Keeps uses with the other purpose away from some volumes.
 pub(crate) struct Guard(Vec<String>, Purpose);
 
+/// Registers a use of all the volumes, or of none if one of them has a conflicting use. `Waiting` always succeeds.
 fn try_enter(volumes: &[String], purpose: Purpose) -> Option<Guard> {
     let mut uses = lock(&USES);
     // Launches and copies exclude each other. Waiting excludes nothing.
-    let excludes = |other: Purpose| other != purpose && ![other, purpose].contains(&Purpose::Waiting);
-    if uses.iter().any(|(volume, other)| excludes(*other) && volumes.contains(volume)) {
+    let excludes =
+        |existing: Purpose| existing != purpose && ![existing, purpose].contains(&Purpose::Waiting);
+    if uses.iter().any(|(volume, existing)| excludes(*existing) && volumes.contains(volume)) {
         return None;
     }
     uses.extend(volumes.iter().map(|volume| (volume.clone(), purpose)));
     Some(Guard(volumes.to_vec(), purpose))
 }
 
-/// Waits until none of the volumes is being copied.
+/// Waits until none of the volumes is being copied, and holds back copies until the guard is dropped.
 pub(crate) async fn launch(volumes: Vec<String>) -> Guard {
     let mut releases = RELEASES.subscribe();
     let _waiting = try_enter(&volumes, Purpose::Waiting);
@@ -43,7 +45,7 @@ pub(crate) async fn launch(volumes: Vec<String>) -> Guard {
     }
 }
 
-/// `None` while a container with one of the volumes is starting.
+/// Holds back launches until the guard is dropped. `None` while a container with one of the volumes is starting.
 pub(super) fn try_copy(volumes: &[String]) -> Option<Guard> {
     try_enter(volumes, Purpose::Copy)
 }

@@ -17,11 +17,11 @@ pub(super) fn punch_tree(root: &Path) -> io::Result<()> {
     while let Some(directory) = directories.pop() {
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
-            let about = entry.metadata()?;
-            if about.is_dir() {
+            let metadata = entry.metadata()?;
+            if metadata.is_dir() {
                 directories.push(entry.path());
-            } else if about.is_file() && about.blocks() * 512 >= HOLE as u64 {
-                punch(&File::options().read(true).write(true).open(entry.path())?, &about)?;
+            } else if metadata.is_file() && metadata.blocks() * 512 >= HOLE as u64 {
+                punch(&File::options().read(true).write(true).open(entry.path())?, &metadata)?;
             }
         }
     }
@@ -35,6 +35,7 @@ fn punch(file: &File, metadata: &Metadata) -> io::Result<()> {
     if rustix::fs::fgetxattr(file, "security.capability", &mut block[..]).is_ok() {
         return Ok(());
     }
+    // `hole_start..offset` is the current run of zero blocks. The last round, at the file's tail, ends the last run.
     let mut hole_start = 0;
     for offset in (0..=metadata.len()).step_by(HOLE) {
         let end = offset + HOLE as u64;

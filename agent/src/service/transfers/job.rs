@@ -52,12 +52,12 @@ impl Job {
     pub(super) fn open(transfer: &Transfer) -> io::Result<(Job, UnixStream)> {
         let (client_end, job_end) = UnixStream::pair()?;
         let is_move = matches!(transfer.step, Step::Send | Step::Receive);
-        let client_limit = if transfer.step == Step::Send { MOVE_CHUNK_TIME } else { CHUNK_TIME };
-        for (end, limit) in
-            [(&client_end, client_limit), (&job_end, if is_move { MOVE_TIME } else { RESUME_TIME })]
+        let client_timeout = if transfer.step == Step::Send { MOVE_CHUNK_TIME } else { CHUNK_TIME };
+        for (end, timeout) in
+            [(&client_end, client_timeout), (&job_end, if is_move { MOVE_TIME } else { RESUME_TIME })]
         {
-            end.set_read_timeout(Some(limit))?;
-            end.set_write_timeout(Some(limit))?;
+            end.set_read_timeout(Some(timeout))?;
+            end.set_write_timeout(Some(timeout))?;
         }
         let job = Job {
             step: transfer.step.clone(),
@@ -94,6 +94,7 @@ impl Job {
         *lock(&self.touched) = Instant::now();
     }
 
+    /// Whether the job has finished, and no request has touched it for as long as its result or staged data is kept.
     pub(super) fn is_abandoned(&self) -> bool {
         let limit = if self.is_staged() { RESUME_TIME } else { RESULT_TIME };
         !self.is_running() && lock(&self.touched).elapsed() > limit
@@ -101,11 +102,13 @@ impl Job {
 
     /// Whether an export has finished, but its client has not yet read to the end.
     fn has_unread_end(&self) -> bool {
+        // `last` is locked during a read, and is empty before the first chunk and once the end was read.
         let is_reading = !self.last.try_lock().is_ok_and(|last| last.is_empty());
         self.step == Step::Export && is_reading && self.check_outcome().is_ok()
     }
 
-    /// Whether a request is for this job. A new one never gets an earlier result, except for data in transit.
+    /// Lets a request follow this job, and returns whether it may. A new request joins only a job that still runs or has data
+    /// in transit, so it never gets an earlier result.
     pub(super) fn join(&self, transfer: &Transfer) -> bool {
         let mut requests = lock(&self.requests);
         let is_known = requests.contains(&transfer.request);
@@ -137,12 +140,16 @@ impl Job {
     }
 
     /// Polls a condition. Returns false if it doesn't hold in time.
-    pub(super) fn wait(&self, limit: Duration, mut holds: impl FnMut() -> Result<bool>) -> Result<bool> {
+    pub(super) fn wait(
+        &self,
+        timeout: Duration,
+        mut condition: impl FnMut() -> Result<bool>,
+    ) -> Result<bool> {
         let began = Instant::now();
         loop {
             self.require_wanted()?;
-            let is_done = holds()?;
-            if is_done || began.elapsed() >= limit {
+            let is_done = condition()?;
+            if is_done || began.elapsed() >= timeout {
                 return Ok(is_done);
             }
             // Frozen containers wait for the end of a copy, so a short one is noticed sooner.
@@ -150,10 +157,12 @@ impl Job {
         }
     }
 
+    /// Fails if the job has failed. A job that still runs passes.
     fn check_outcome(&self) -> Result<()> {
         self.progress.borrow().outcome.clone().transpose().map(drop).map_err(refused)
     }
 
+    /// The client's end of the stream, if the job's step is one of these.
     fn stream_for(&self, steps: &[Step]) -> Result<&UnixStream> {
         match &self.stream {
             Some(stream) if steps.contains(&self.step) => Ok(stream),
@@ -164,16 +173,17 @@ impl Job {
     /// The chunk of an export at an offset: empty at the end, `None` if it isn't ready yet. Blocks.
     pub(crate) fn read(&self, offset: u64) -> Result<Option<Bytes>> {
         let stream = self.stream_for(&[Step::Export, Step::Send])?;
-        let Ok(mut last) = self.last.try_lock() else { return Ok(None) };
+        let Ok(mut last_chunk) = self.last.try_lock() else { return Ok(None) };
         // A client that has missed the last chunk, or its end, gets that again.
-        let behind = self.progress.borrow().bytes.checked_sub(offset);
-        let start = behind.and_then(|behind| last.len().checked_sub(usize::try_from(behind).ok()?));
+        let bytes_behind = self.progress.borrow().bytes.checked_sub(offset);
+        let start = bytes_behind
+            .and_then(|bytes_behind| last_chunk.len().checked_sub(usize::try_from(bytes_behind).ok()?));
         let start = start.ok_or_else(|| refused("the copy can't be resumed; start it again"))?;
-        if start < last.len() {
-            return Ok(Some(last.slice(start..)));
+        if start < last_chunk.len() {
+            return Ok(Some(last_chunk.slice(start..)));
         }
         // The buffer is reused: mimalloc keeps up to 100 blocks of a thread that other threads have freed.
-        let mut chunk = Vec::from(std::mem::take(&mut *last));
+        let mut chunk = Vec::from(std::mem::take(&mut *last_chunk));
         chunk.clear();
         chunk.reserve_exact(CHUNK_BYTES);
         let read = stream.take(CHUNK_BYTES as u64).read_to_end(&mut chunk);
@@ -186,9 +196,9 @@ impl Job {
         }
         self.progress.send_modify(|progress| progress.bytes += chunk.len() as u64);
         if !chunk.is_empty() {
-            *last = chunk.into();
+            *last_chunk = chunk.into();
         }
-        Ok(Some(last.clone()))
+        Ok(Some(last_chunk.clone()))
     }
 
     /// Adds a chunk to an import; an empty one ends it. Returns false if it has to be sent again. Blocks.

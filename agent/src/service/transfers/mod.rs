@@ -74,8 +74,9 @@ impl TransferError {
         matches!(self, TransferError::Restic(error) if error.cause == restic_errors::Cause::Damaged)
     }
 
-    /// A full disk has the same message wherever it is noticed.
+    /// The message for the client. A full disk has the same one wherever in the chain of causes it appears.
     fn describe(&self) -> String {
+        // `Io` is transparent, so its own `io::Error` would be missing from the chain of sources.
         let first: &(dyn Error + 'static) = match self {
             TransferError::Io(error) => error,
             other => other,
@@ -141,7 +142,7 @@ impl Transfers {
         transfers
     }
 
-    /// Starts a job unless it exists, and returns its progress.
+    /// Starts a job unless it exists, waits briefly for its end, and returns its progress. `Step::Cancel` removes it instead.
     pub(crate) async fn advance(self: &Arc<Self>, order: Order) -> Result<Progress> {
         if order.transfer.step == Step::Cancel {
             let removed = lock(&self.jobs).remove(&(order.transfer.volume, order.transfer.job));
@@ -153,16 +154,18 @@ impl Transfers {
         let (job, is_new) = self.find_or_start(order)?;
         let mut progress = job.progress.subscribe();
         if job.delays_answers(is_new) {
-            let _ = tokio::time::timeout(POLL_TIME, progress.wait_for(|now| now.outcome.is_some())).await;
+            let _ =
+                tokio::time::timeout(POLL_TIME, progress.wait_for(|current| current.outcome.is_some())).await;
         }
         Ok(Progress { is_new, ..Progress::clone(&progress.borrow()) })
     }
 
+    /// Joins the order's job, or starts a new one on its own thread. Returns the job, and whether it is new.
     fn find_or_start(self: &Arc<Self>, order: Order) -> Result<(Arc<Job>, bool)> {
         let transfer = &order.transfer;
         let key = (transfer.volume.clone(), transfer.job.clone());
         let mut jobs = lock(&self.jobs);
-        // A move keeps its first volumes while it copies the others.
+        // Keep the staged data of a move's first volumes from expiring while it copies the others.
         jobs.iter()
             .filter(|((_, name), job)| *name == transfer.job && job.is_staged())
             .for_each(|(_, job)| job.touch());
@@ -190,8 +193,8 @@ impl Transfers {
         let (transfers, running_job) = (self.clone(), job.clone());
         std::thread::Builder::new().name("transfer".to_owned()).spawn(move || {
             let outcome = transfers.run(&order, &running_job, &stream);
-            running_job.progress.send_modify(|now| {
-                now.has_found_damage = outcome.as_ref().is_err_and(TransferError::is_damage);
+            running_job.progress.send_modify(|progress| {
+                progress.has_found_damage = outcome.as_ref().is_err_and(TransferError::is_damage);
             });
             let outcome = outcome.map_err(|error| error.describe());
             if let Err(why) = &outcome {
@@ -199,14 +202,14 @@ impl Transfers {
             }
             running_job.touch();
             // Publish the outcome before the stream closes, so that its reader can tell a failure from the end.
-            running_job.progress.send_modify(|now| now.outcome = Some(outcome));
+            running_job.progress.send_modify(|progress| progress.outcome = Some(outcome));
             drop(stream);
         })?;
         jobs.insert(key, job.clone());
         Ok((job, true))
     }
 
-    /// The job with this [run](Progress::run).
+    /// The job with this [run](Progress::run). Also keeps all jobs with the same name from expiring.
     pub(crate) fn find(&self, volume: &VolumeRef, run: &str) -> Result<Arc<Job>> {
         let jobs = lock(&self.jobs);
         let found = jobs
@@ -214,7 +217,7 @@ impl Transfers {
             .find(|((job_volume, _), job)| job_volume == volume && job.progress.borrow().run == run);
         let ((_, name), job) =
             found.ok_or_else(|| refused("the transfer has expired, or its agent has restarted"))?;
-        jobs.iter().filter(|((_, other), _)| other == name).for_each(|(_, job)| job.touch());
+        jobs.iter().filter(|((_, job_name), _)| job_name == name).for_each(|(_, job)| job.touch());
         Ok(job.clone())
     }
 }

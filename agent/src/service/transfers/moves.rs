@@ -23,6 +23,7 @@ impl Transfers {
     /// Sends a volume while it is in use, waits until it is sealed and unused, and then sends what has changed.
     pub(super) fn send(&self, job: &Job, volume: &VolumeRef, stream: &UnixStream) -> Result<()> {
         let mut stream = BufWriter::with_capacity(BUFFER, stream);
+        // `locate` returns the data first, which is `None` if the volume was never used.
         let mut sender = Sender::default();
         let check = || job.require_wanted();
         if let Some(data) = self.locate(volume)?.0 {
@@ -48,6 +49,7 @@ impl Transfers {
         Ok(stream.flush()?)
     }
 
+    /// Receives a moved volume into a staging directory, within the available space.
     /// Returns the complete data, and the token of the seal under which its last part was read.
     pub(super) fn receive(
         &self,
@@ -58,7 +60,7 @@ impl Transfers {
         let (staging, allowance) = self.reserve(job, volume)?;
         let mut stream = BufReader::with_capacity(BUFFER, stream);
         let mut receiver = Receiver::new(&staging.0)?;
-        let mut checked = 0;
+        let mut checked_bytes = 0;
         loop {
             match Change::read_from(&mut stream)? {
                 Change::Ahead(_) => {
@@ -69,9 +71,9 @@ impl Transfers {
                 Change::End(token) => return allowance.check(receiver.bytes()).map(|()| (staging, token)),
                 change => receiver.apply(change)?,
             }
-            if receiver.bytes() >= checked + CHECK_BYTES {
-                checked = receiver.bytes();
-                allowance.check(checked)?;
+            if receiver.bytes() >= checked_bytes + CHECK_BYTES {
+                checked_bytes = receiver.bytes();
+                allowance.check(checked_bytes)?;
             }
         }
     }

@@ -21,6 +21,7 @@ pub fn run_restic(
     arguments: &[&str],
 ) -> io::Result<String> {
     super::snapshot::program("restic").map_err(|_| io::Error::other("restic is not installed"))?;
+    // `Restic` needs a job for progress and cancellation, so this is a placeholder that nothing watches.
     let (job, _) = Job::open(&Transfer {
         agent_id: String::new(),
         volume: VolumeRef::default(),

@@ -23,20 +23,20 @@ fn subset(bytes: u64, day: u64) -> String {
 }
 
 impl Restic<'_> {
-    /// Reports the size of the data that its backups refer to.
+    /// Returns the size of the data that the repository's backups refer to, and stores it in the job's progress.
     fn measure(&self) -> Result<u64> {
         let output = self.run(&["stats", "--mode=raw-data", "--json", "--no-lock"])?;
         let total = |line: &str| serde_json::from_str::<Value>(line).ok()?.get("total_size")?.as_u64();
         let bytes = output.lines().find_map(total).unwrap_or_default();
-        self.job.progress.send_modify(|now| now.stored = Some(bytes));
+        self.job.progress.send_modify(|progress| progress.stored = Some(bytes));
         Ok(bytes)
     }
 
-    /// Reads data without a lock, which would stall all backups meanwhile. Another agent's prune then looks like
-    /// damage, so that is confirmed with the lock.
-    fn check(&self, data: &str) -> Result<()> {
-        match self.run(&["check", "--no-lock", data]) {
-            Err(error) if error.is_damage() => self.run(&["check", data]),
+    /// Runs `restic check` with an option that selects the data to read. It takes no lock, which would stall all backups.
+    /// Another agent's prune then looks like damage, so damage is confirmed by a second check with the lock.
+    fn check(&self, read_option: &str) -> Result<()> {
+        match self.run(&["check", "--no-lock", read_option]) {
+            Err(error) if error.is_damage() => self.run(&["check", read_option]),
             checked => checked,
         }
         .map(drop)
@@ -74,6 +74,7 @@ impl Transfers {
         let day = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() / 86_400;
         // A damaged repository may be impossible to measure, and the check says why.
         let measured = restic.measure();
+        // Without a size, the smallest daily part is read.
         restic.check(&subset(*measured.as_ref().unwrap_or(&u64::MAX), day))?;
         let _turn = lock(&self.restic_turn);
         restic.run(&["prune"]).and(measured).map(drop)

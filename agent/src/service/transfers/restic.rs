@@ -62,6 +62,7 @@ pub(super) struct Restic<'a> {
 /// The bytes that a process has read and written, sockets included.
 fn count_io(pid: u32) -> u64 {
     let text = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
+    // Sums the lines `rchar` and `wchar`.
     text.lines().filter_map(|line| line.split_once("char: ")?.1.parse::<u64>().ok()).sum()
 }
 
@@ -97,6 +98,7 @@ impl Summary {
     }
 }
 
+/// Finds the summary in the output of `restic backup --json`.
 pub(super) fn summary(output: &str) -> Option<Summary> {
     output.lines().find_map(|line| serde_json::from_str(line).ok())
 }
@@ -130,6 +132,7 @@ impl Restic<'_> {
             {
                 problems::set(&source, Some(self.foreign_lock(host)));
             }
+            // The condition never holds, so this is a pause that a cancellation or `check` can interrupt.
             let paused = self.job.wait(LOCK_RETRY, || check().map(|()| false));
             // `restic unlock` removes only expired locks, and those of this owner's killed runs.
             if let Err(error) = paused.and_then(|_| self.attempt(directory, &[UNLOCK], check)) {
@@ -189,6 +192,7 @@ impl Restic<'_> {
             .stdout(Stdio::piped());
         // A separate thread enters the namespaces. The job's thread keeps its own, in which deleting a staging directory
         // can't reach a volume.
+        // Without its unique host name, `restic unlock` is skipped: it might remove the lock of a cloned host.
         let mut run = move || {
             let has_host_name = self.enter_namespaces(directory)?;
             if !has_host_name && arguments == [UNLOCK] { Ok(None) } else { command.spawn().map(Some) }
@@ -208,24 +212,25 @@ impl Restic<'_> {
         })
     }
 
-    /// Returns the output of a run.
+    /// Waits for a run of restic and returns its output. After a failure, removes any incomplete snapshot that it has
+    /// saved, and explains the error.
     fn follow(&self, mut process: Process, check: &dyn Fn() -> Result<()>) -> Result<String> {
         // If the host runs out of memory, the kernel should kill restic rather than a task.
         let _ = fs::write(format!("/proc/{}/oom_score_adj", process.0.id()), "1000");
         let stdout = process.0.stdout.take();
         let stderr = process.0.stderr.take();
         let futile = &AtomicUsize::new(0);
-        let (ended, output, errors) = std::thread::scope(|scope| {
+        let (exit_status, output, errors) = std::thread::scope(|scope| {
             let output = scope.spawn(move || stdout.map(|pipe| self.read_output(pipe)).unwrap_or_default());
             let errors =
                 scope.spawn(move || stderr.map(|pipe| read_errors(pipe, futile)).unwrap_or_default());
-            let ended = self.supervise(process, futile, check);
-            (ended, output.join().unwrap_or_default(), errors.join().unwrap_or_default())
+            let exit_status = self.supervise(process, futile, check);
+            (exit_status, output.join().unwrap_or_default(), errors.join().unwrap_or_default())
         });
         if let Some(runtime) = self.runtime {
             runtime.release_program(PROGRAM);
         }
-        match ended? {
+        match exit_status? {
             Some(status) if status.success() => return Ok(output),
             Some(status) if errors.is_empty() => return Err(ResticError::other(&status.to_string()).into()),
             _ => {}
@@ -238,8 +243,9 @@ impl Restic<'_> {
         Err(ResticError::explain(&errors, &self.target.shown()).into())
     }
 
+    /// Collects restic's output, except for its status lines, which update the job's progress instead.
     fn read_output(&self, pipe: ChildStdout) -> String {
-        let before = self.job.progress.borrow().bytes;
+        let earlier_bytes = self.job.progress.borrow().bytes;
         let mut output = String::new();
         for line in BufReader::new(pipe).lines().map_while(std::io::Result::ok) {
             // Some versions clear the line first, even without a terminal.
@@ -247,7 +253,7 @@ impl Restic<'_> {
             if line.starts_with(r#"{"message_type":"status""#) {
                 let status: Value = serde_json::from_str(line).unwrap_or_default();
                 self.job.progress.send_modify(|progress| {
-                    progress.bytes = before + status["bytes_done"].as_u64().unwrap_or(0);
+                    progress.bytes = earlier_bytes + status["bytes_done"].as_u64().unwrap_or(0);
                 });
             } else if output.len() < MAX_OUTPUT {
                 output.extend([line, "\n"]);

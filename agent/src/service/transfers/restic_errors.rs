@@ -86,7 +86,7 @@ impl ResticError {
         ResticError { cause: Cause::Other, message: format!("restic has failed: {why}") }
     }
 
-    /// The host name in the lock that it has found.
+    /// The host name in restic's message about a lock: `… by PID 123 on HOST by USER`.
     pub(super) fn lock_holder(&self) -> Option<&str> {
         Some(self.message.split_once("by PID ")?.1.split_once(" on ")?.1.split_once(" by ")?.0)
     }
@@ -96,8 +96,9 @@ impl ResticError {
         let lines = || errors.lines().rev().filter(|line| !line.trim().is_empty());
         // A restore ends with only the number of its errors.
         let fatal = lines().find(|line| line.contains("Fatal:") && !line.contains("There were"));
-        let known = fatal.into_iter().chain(lines()).find(|line| cause_of(line) != Cause::Other);
-        let line = known.or(fatal).or_else(|| lines().next_back());
+        let recognised = fatal.into_iter().chain(lines()).find(|line| cause_of(line) != Cause::Other);
+        // The lines are reversed, so `next_back` is the first line of the output.
+        let line = recognised.or(fatal).or_else(|| lines().next_back());
         let cause = line.map_or(Cause::Unreachable, cause_of);
         let detail = line.map_or_else(|| "no response".to_owned(), detail_of);
         let message = match cause {

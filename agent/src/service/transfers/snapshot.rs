@@ -78,7 +78,7 @@ fn read_errors(pipe: Option<impl Read>) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// Runs a program. `check` can stop it.
+/// Runs a program that copies data, and waits for it. It is killed if `check` fails or the job is cancelled.
 pub(super) fn run(job: &Job, command: &mut Command, check: impl Fn() -> Result<()>) -> Result<()> {
     std::thread::scope(|scope| {
         let mut process = Process(command.spawn()?);
@@ -141,7 +141,7 @@ impl Snapshot {
     /// Fails if data that is read in place is needed by a task, or was replaced or deleted.
     pub(super) fn check(&self) -> Result<()> {
         let Method::InPlace(data, inode, guard) = &self.method else { return Ok(()) };
-        if !data.metadata().is_ok_and(|about| about.ino() == *inode) {
+        if !data.metadata().is_ok_and(|metadata| metadata.ino() == *inode) {
             return Err(refused("the volume was replaced or deleted while it was read"));
         }
         if guard.is_awaited() { Err(TransferError::Awaited) } else { Ok(()) }
@@ -205,7 +205,7 @@ impl Transfers {
         Ok(ids.filter(|id| self.runtime.has_keeper(id)).collect())
     }
 
-    /// Holds back the launches that mount these volumes.
+    /// Holds back the launches that mount these volumes, after waiting up to [`SETTLE_TIME`] for those in progress.
     pub(super) fn hold(job: &Job, volumes: &[&VolumeRef]) -> Result<gate::Guard> {
         let names: Vec<String> = volumes.iter().map(|volume| volume.name.clone()).collect();
         let mut guard = None;
@@ -222,48 +222,51 @@ impl Transfers {
         results.iter().all(io::Result::is_ok)
     }
 
-    /// Freezes all users or none. Returns them with the start of the pause.
+    /// Freezes all containers that use the volumes, or none of them, and retries until [`SETTLE_TIME`] has passed.
+    /// Returns the containers, and the start of the pause.
     fn freeze(
         &self,
         job: &Job,
         volumes: &[&VolumeRef],
-        limit: Duration,
+        max_pause: Duration,
     ) -> Result<(Vec<ContainerId>, Instant)> {
         let deadline = Instant::now() + SETTLE_TIME;
         loop {
             let users = self.users(volumes)?;
-            let began = Instant::now();
-            let Err(error) = users.iter().try_for_each(|id| self.runtime.pause(id, limit)) else {
-                return Ok((users, began));
+            let paused_at = Instant::now();
+            let Err(error) = users.iter().try_for_each(|id| self.runtime.pause(id, max_pause)) else {
+                return Ok((users, paused_at));
             };
             self.thaw(&users);
-            if error.kind() == io::ErrorKind::Unsupported || began > deadline {
+            if error.kind() == io::ErrorKind::Unsupported || paused_at > deadline {
                 return Err(refused(format!("can't pause a container that uses the volume: {error}")));
             }
-            if began.elapsed() >= limit {
-                return Err(pause_exceeded(limit));
+            if paused_at.elapsed() >= max_pause {
+                return Err(pause_exceeded(max_pause));
             }
+            // A pause that a cancellation can interrupt.
             job.wait(RETRY_INTERVAL, || Ok(false))?;
         }
     }
 
-    /// Decides how a volume is read. `needs` has the room that the earlier ones take on each disk.
+    /// Decides how a volume is read, and creates its staging directory. `planned_bytes` has the space that the copies
+    /// planned so far take on each disk; this one's is added.
     fn plan_snapshot(
         &self,
         job: &Job,
         volume: &VolumeRef,
         reading: Reading,
-        needs: &mut BTreeMap<PathBuf, u64>,
+        planned_bytes: &mut BTreeMap<PathBuf, u64>,
     ) -> Result<Snapshot> {
         let (data, root) = self.locate(volume)?;
         let bytes = data.as_deref().map_or(Ok(0), size_of_tree)?;
-        job.progress.send_modify(|now| now.total += bytes);
+        job.progress.send_modify(|progress| progress.total += bytes);
         let created = Staging::create(&root, None);
         let is_writable = created.is_ok();
         // An unused volume can still be saved from a disk that has turned read-only.
         let staging = created.or_else(|_| Staging::create(&self.runtime_dir, None))?;
         let is_reflinked = can_reflink(&staging.0);
-        let needed = needs.entry(root.clone()).or_default();
+        let needed = planned_bytes.entry(root.clone()).or_default();
         let spare = self.spare(&root);
         let has_room = is_writable && (is_reflinked || *needed + bytes < spare);
         let prefers_in_place = reading == Reading::InPlace || (reading == Reading::CopyIfRoom && !has_room);
@@ -324,7 +327,7 @@ impl Transfers {
         let orphan = orphan.ok_or_else(|| refused("this agent has no such orphaned directory"))?;
         let data = fs::canonicalize(&orphan.path)?;
         let bytes = size_of_tree(&data)?;
-        job.progress.send_modify(|now| now.total = bytes);
+        job.progress.send_modify(|progress| progress.total = bytes);
         let staging = Staging::create(&orphan.root, None)?;
         let spare = self.spare(&orphan.root);
         let method = if can_reflink(&staging.0) {
@@ -340,6 +343,7 @@ impl Transfers {
         Ok(Trash::new(&self.paths).add_copy(&orphan, role, &copy.staging.data())?)
     }
 
+    /// Runs one phase of a copy, by the snapshot's method and by whether the writers run. Fails if the disk fills up.
     fn copy_directory(
         &self,
         job: &Job,
@@ -348,10 +352,10 @@ impl Transfers {
         writers: Writers,
         check: &dyn Fn() -> Result<()>,
     ) -> Result<()> {
-        let checked = Cell::new(Instant::now());
+        let checked_at = Cell::new(Instant::now());
         let check = || {
-            if checked.get().elapsed() > ROOM_CHECK_INTERVAL {
-                checked.set(Instant::now());
+            if checked_at.get().elapsed() > ROOM_CHECK_INTERVAL {
+                checked_at.set(Instant::now());
                 if self.spare(&copy.root) == 0 {
                     return Err(refused(DISK_FULL));
                 }
@@ -383,9 +387,10 @@ impl Transfers {
         max_pause: Duration,
         reading: Reading,
     ) -> Result<Vec<Snapshot>> {
-        job.progress.send_modify(|now| now.total = 0);
-        let mut needs = BTreeMap::new();
-        let planned = volumes.iter().map(|volume| self.plan_snapshot(job, volume, reading, &mut needs));
+        job.progress.send_modify(|progress| progress.total = 0);
+        let mut planned_bytes = BTreeMap::new();
+        let planned =
+            volumes.iter().map(|volume| self.plan_snapshot(job, volume, reading, &mut planned_bytes));
         let mut snapshots = planned.collect::<Result<Vec<Snapshot>>>()?;
         let (in_place, mut copies): (Vec<_>, Vec<_>) = volumes
             .iter()
@@ -400,9 +405,9 @@ impl Transfers {
         let _turn = lock(&self.pause_turn);
         let _guard = Transfers::hold(job, &copied)?;
         copies.iter().try_for_each(|(volume, copy)| self.copy_records(volume, &copy.staging))?;
-        let (frozen, began) = self.freeze(job, &copied, max_pause)?;
+        let (frozen, paused_at) = self.freeze(job, &copied, max_pause)?;
         let check = || {
-            if !frozen.is_empty() && began.elapsed() >= max_pause {
+            if !frozen.is_empty() && paused_at.elapsed() >= max_pause {
                 return Err(pause_exceeded(max_pause));
             }
             Ok(())
@@ -411,8 +416,8 @@ impl Transfers {
             .into_iter()
             .try_for_each(|(volume, copy)| self.copy(job, volume, copy, Writers::Stopped, &check));
         let was_frozen = self.thaw(&frozen);
-        let pause = if frozen.is_empty() { Duration::ZERO } else { began.elapsed() };
-        job.progress.send_modify(|now| now.pause_secs = pause.as_secs_f64());
+        let pause = if frozen.is_empty() { Duration::ZERO } else { paused_at.elapsed() };
+        job.progress.send_modify(|progress| progress.pause_secs = pause.as_secs_f64());
         result?;
         if was_frozen {
             Ok(snapshots)

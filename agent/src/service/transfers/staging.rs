@@ -32,6 +32,7 @@ pub(super) fn describe_shortage(needed: u64, spare: u64) -> String {
 /// A directory with `data` in it. It is deleted when dropped.
 pub(super) struct Staging(pub(super) PathBuf);
 
+/// The suffix that marks a staging directory as a team's.
 fn suffix(team: &access::Path) -> String {
     format!("@{}", encode(team.as_str()))
 }
@@ -87,7 +88,8 @@ pub(super) struct Allowance<'a> {
 }
 
 impl Allowance<'_> {
-    /// Checks the total size of the data. Other writers may have taken the space meanwhile.
+    /// Checks that `bytes` in total fit into the disk and the team's quota as of the reservation, and that other writers
+    /// haven't used up either since.
     pub(super) fn check(&self, bytes: u64) -> Result<()> {
         if bytes > self.disk && self.disk < self.quota {
             return Err(refused(describe_shortage(bytes, self.disk)));
@@ -121,7 +123,8 @@ impl Transfers {
         bounded_team(&path, grants.restrictions_at(&path))
     }
 
-    /// Prepares for a volume's incoming data.
+    /// Creates a staging directory for a volume's incoming data, and determines how much may come. Waits for the quota of
+    /// the volume's team, if it has one.
     pub(super) fn reserve(&self, job: &Job, volume: &VolumeRef) -> Result<(Staging, Allowance<'_>)> {
         let team = self.team_of(volume);
         let staging = Staging::create(self.paths.work_dir(), team.as_ref())?;

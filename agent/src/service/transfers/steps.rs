@@ -25,14 +25,16 @@ fn keep(job: &Job, staging: Staging) -> Result<()> {
 }
 
 impl Transfers {
+    /// Executes an order's step. The result is a seal's token or an id for the steps that have one, and otherwise empty.
     pub(super) fn run(&self, order: &Order, job: &Job, stream: &UnixStream) -> Result<String> {
         let volume = &order.transfer.volume;
         let store = NamedVolumes::new(&self.paths);
+        // Only a named volume has a path; `None` is a persistent one.
         match (&order.transfer.step, volume.path()) {
             (Step::Backup, _) => self.back_up(order, job)?,
             (Step::List, _) => {
                 let backups = self.list(order, job, volume)?;
-                job.progress.send_modify(|now| now.backups = backups);
+                job.progress.send_modify(|progress| progress.backups = backups);
             }
             (Step::Scan, _) => self.scan(order, job)?,
             (Step::Purge, _) => self.purge(order, job, |_| true)?,
@@ -109,6 +111,7 @@ impl Transfers {
         })
     }
 
+    /// Writes a snapshot of a volume to the stream, as a tar archive.
     fn export(&self, transfer: &Transfer, job: &Job, stream: &UnixStream) -> Result<()> {
         let volume = &transfer.volume;
         let was_sealed = self.is_sealed(volume);

@@ -37,12 +37,13 @@ pub(super) struct Ages {
 }
 
 impl TrashEntry {
-    fn ages(&self, now: Moment, known: Option<&Ages>) -> Ages {
+    /// Continues the entry's stopwatches from the last sweep, or else from the ages in its record.
+    fn ages(&self, now: Moment, previous: Option<&Ages>) -> Ages {
         let resume =
             |running, date, age| Stopwatch::resume(now, running, Timestamp::from_secs_f64(date), age);
         Ages {
-            destroyed: resume(known.map(|ages| ages.destroyed), self.destroyed, self.age),
-            assigned: resume(known.map(|ages| ages.assigned), self.assigned_at, self.assigned_age),
+            destroyed: resume(previous.map(|ages| ages.destroyed), self.destroyed, self.age),
+            assigned: resume(previous.map(|ages| ages.assigned), self.assigned_at, self.assigned_age),
         }
     }
 
@@ -62,13 +63,14 @@ impl Trash {
         is_short: impl Fn(&Path) -> bool,
     ) {
         let mut spared = Spared::default();
-        let known = std::mem::take(ages);
+        let previous_ages = std::mem::take(ages);
         for entry in self.read_records().into_iter().filter(|entry| !entry.is_kept || entry.is_restored) {
-            let times = entry.ages(now, known.get(&entry.id));
-            ages.insert(entry.id.clone(), times);
-            let age = times.destroyed.age(now);
+            let entry_ages = entry.ages(now, previous_ages.get(&entry.id));
+            ages.insert(entry.id.clone(), entry_ages);
+            let age = entry_ages.destroyed.age(now);
             let is_fresh = entry.is_named && age < MIN_RETENTION;
-            let is_idle = times.assigned.age(now) >= RESTORE_TIMEOUT;
+            // No restore is pending. An entry that was never assigned counts as assigned at the epoch.
+            let is_idle = entry_ages.assigned.age(now) >= RESTORE_TIMEOUT;
             let why = if is_idle && age >= retention {
                 "--volume_trash_retention has expired"
             } else if is_idle
@@ -80,7 +82,7 @@ impl Trash {
                 "its disk is short of space"
             } else {
                 if entry.age.is_none_or(|stored| age.as_secs_f64() >= stored + SAVE_INTERVAL.as_secs_f64()) {
-                    self.store_ages(now, &entry, times);
+                    self.store_ages(now, &entry, entry_ages);
                 }
                 continue;
             };
@@ -91,14 +93,15 @@ impl Trash {
         }
     }
 
-    fn store_ages(&self, now: Moment, entry: &TrashEntry, times: Ages) {
+    /// Writes the current ages to an entry's record, unless it was removed or assigned since it was read.
+    fn store_ages(&self, now: Moment, entry: &TrashEntry, ages: Ages) {
         let _guard = lock(&LOCK);
         let Some(mut current) = read_record(&self.record_file(entry)).filter(|current| current.is_as(entry))
         else {
             return;
         };
-        current.age = Some(times.destroyed.age(now).as_secs_f64());
-        current.assigned_age = Some(times.assigned.age(now).as_secs_f64());
+        current.age = Some(ages.destroyed.age(now).as_secs_f64());
+        current.assigned_age = Some(ages.assigned.age(now).as_secs_f64());
         if let Err(error) = self.store(&current) {
             tracing::debug!("a restart will keep a volume in the trash for longer: {}", error.chain());
         }
@@ -130,6 +133,7 @@ struct Spared {
 }
 
 impl Spared {
+    /// Whether an entry is small enough to keep. If so, its size counts towards the total.
     fn admits(&mut self, data: &Path) -> bool {
         let size = measure(data)
             .ok()

@@ -174,7 +174,7 @@ impl Trash {
         if may_erase { or_delete(moved, &entry.volume, || remove_tree(directory)) } else { moved }
     }
 
-    /// Adds an entry that never expires.
+    /// Moves a directory to the trash, as an entry that never expires.
     pub(super) fn keep(
         &self,
         volume: &VolumeRef,
@@ -236,8 +236,10 @@ impl Trash {
         remove_tree(&self.record_file(&entry)).map(|()| true)
     }
 
+    /// Writes the record of a destroyed persistent volume, and then moves its data to the trash of the same disk.
     fn move_in(&self, volume: &Resource, directory: &VolumeDir) -> Result<(), CheckpointError> {
         let id = hex::encode(random::<6>());
+        // Only a MOUNT disk has no `root`. On other disks, a missing directory was moved already.
         let path = match &directory.root {
             Some(_) if !directory.path.exists() => return Ok(()),
             Some(root) => root.join(TRASH).join(&id),
@@ -294,6 +296,7 @@ impl Trash {
         let _guard = lock(&LOCK);
         let role = volume.reserved_for().to_string();
         let assigned = Some(Assignment { role, volume: volume.volume_id().unwrap_or_default().to_owned() });
+        // Where an entry on this disk would be. A MOUNT disk has no `root`, and keeps it in its top directory.
         let parent = match &directory.root {
             Some(_) if directory.path.exists() => return Ok(()),
             Some(root) => root.join(TRASH),
@@ -322,6 +325,7 @@ impl Trash {
         self.purge_matching(|entry| entry.id == id, why)
     }
 
+    /// Deletes the first entry that matches; false if there is none. Data that was moved aside is deleted outside the lock.
     fn purge_matching(
         &self,
         matches: impl Fn(&TrashEntry) -> bool,
@@ -331,9 +335,9 @@ impl Trash {
         let Some(entry) = self.read_records().into_iter().find(matches) else {
             return Ok(false);
         };
-        let rest = self.remove(&entry, why)?;
+        let leftover = self.remove(&entry, why)?;
         drop(guard);
-        rest.map_or(Ok(()), |rest| remove_tree(&rest)).map(|()| true)
+        leftover.map_or(Ok(()), |leftover| remove_tree(&leftover)).map(|()| true)
     }
 
     /// Removes an entry. Returns a directory that the caller has to delete, which may take long.
@@ -341,16 +345,17 @@ impl Trash {
         if entry.path.exists() {
             tracing::info!(volume = entry.volume, id = entry.id, "deleting a volume in the trash: {why}");
         }
+        // The data is at `<root>/volumes/trash/<id>`.
         let root = if entry.is_mount { None } else { entry.path.ancestors().nth(3) };
         // A full disk may have no room for the `destroyed` directory; then the data is deleted in place.
-        let rest = root
+        let leftover = root
             .map(|root| root.join(DESTROYED).join(&entry.id))
             .filter(|to| rename(&entry.path, to).is_ok());
-        if rest.is_none() {
+        if leftover.is_none() {
             remove_tree(&entry.path)?;
         }
         remove_tree(&self.record_file(entry))?;
-        Ok(rest)
+        Ok(leftover)
     }
 }
 

@@ -58,7 +58,7 @@ impl FileStore {
         Ok(text.trim().to_owned())
     }
 
-    /// Returns an error in strict mode, else only warns of it.
+    /// Passes an error on in strict mode. Otherwise warns of it and returns `None`.
     fn warn_unless_strict<T>(
         &self,
         outcome: Result<T, CheckpointError>,
@@ -74,7 +74,7 @@ impl FileStore {
         }
     }
 
-    /// Loads the id of the last agent, and its info unless that is lost.
+    /// Loads the id of the last agent, and its info unless that is lost. `None` if there was no agent, or it was Mesos.
     fn load_agent(
         &self,
         warn: &mut dyn FnMut(String),
@@ -82,7 +82,7 @@ impl FileStore {
         let link = self.paths.meta().join("slaves").join(LATEST);
         let target = match fs::read_link(&link) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            other => other.map_err(|e| failed("read the link", &link, e))?,
+            result => result.map_err(|e| failed("read the link", &link, e))?,
         };
         let name = target.file_name().and_then(|name| name.to_str());
         // Mesos may have used this directory after an earlier tepui release. Mesos' link has an absolute path.
@@ -124,6 +124,7 @@ impl FileStore {
         may_be_collected || has_mesos_info(&checkpoints)
     }
 
+    /// Loads a framework with all its runs. `None` if its info file is missing, or is damaged and the mode isn't strict.
     fn load_framework(
         &self,
         directory: &Path,
@@ -157,9 +158,9 @@ impl FileStore {
         Ok(Some(RecoveredFramework { info: Arc::new(info), runs }))
     }
 
-    /// Finds sandboxes without a checkpoint.
+    /// Finds sandboxes without a checkpoint, including those of API containers, each with its modification time.
     fn strays(&self, recovered: &Recovered) -> Result<Vec<(Timestamp, Arc<RunId>)>, CheckpointError> {
-        let known: BTreeSet<&RunId> =
+        let checkpointed: BTreeSet<&RunId> =
             recovered.frameworks.values().flat_map(|f| f.runs.iter().map(|r| &*r.run)).collect();
         let mut strays = Vec::new();
         let root = self.paths.sandboxes();
@@ -171,9 +172,9 @@ impl FileStore {
                     let runs = executors.join(&executor).join("runs");
                     for container in file_names(&runs)?.into_iter().filter(|name| name != LATEST) {
                         let run = run_of(&agent, &framework, &executor, &container);
-                        if let Some(run) = run.filter(|run| !known.contains(run)) {
-                            let at = touched(&runs.join(&container)).unwrap_or_default();
-                            strays.push((at, Arc::new(run)));
+                        if let Some(run) = run.filter(|run| !checkpointed.contains(run)) {
+                            let modified_at = touched(&runs.join(&container)).unwrap_or_default();
+                            strays.push((modified_at, Arc::new(run)));
                         }
                     }
                 }
@@ -182,8 +183,8 @@ impl FileStore {
         let client_sandboxes = self.paths.client_sandboxes();
         for name in file_names(&client_sandboxes)? {
             if let Some(container) = decode(&name).map(ContainerId::new) {
-                let at = touched(&client_sandboxes.join(&name)).unwrap_or_default();
-                strays.push((at, Arc::new(RunId::of_client(container))));
+                let modified_at = touched(&client_sandboxes.join(&name)).unwrap_or_default();
+                strays.push((modified_at, Arc::new(RunId::of_client(container))));
             }
         }
         Ok(strays)
@@ -213,6 +214,7 @@ impl FileStore {
         Ok(())
     }
 
+    /// Writes and syncs a new task with its framework and run. After a failure, the task's files are removed again.
     fn write_task(&self, framework: &v1::FrameworkInfo, task: &NewTask<'_>) -> Result<(), CheckpointError> {
         let mut directories = Directories::default();
         let written = self
@@ -226,6 +228,7 @@ impl FileStore {
         written
     }
 
+    /// Writes a framework's info unless it is unchanged. The caller has to sync `directories`.
     fn write_framework(
         &self,
         agent: &AgentId,
@@ -244,6 +247,7 @@ impl FileStore {
         Ok(())
     }
 
+    /// Appends a record to the updates file of the task in `run`.
     fn append(&self, run: &RunId, entry: &UpdateRecord) -> Result<(), CheckpointError> {
         updates::append(&self.paths.meta_task(run).join(TASK_UPDATES), entry)
     }

@@ -64,6 +64,7 @@ impl ResourcesFile {
         self.directory().join("reservations.info")
     }
 
+    /// Reads the checkpoint, which is empty if the file is missing, and finishes pending deletions and moves of volumes.
     pub(super) fn load(&mut self) -> Result<SavedResources, CheckpointError> {
         let record: ResourcesRecord = match read_file(&self.file()) {
             Err(CheckpointError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
@@ -72,8 +73,8 @@ impl ResourcesFile {
             }
             read => read?,
         };
-        let checkpointed =
-            Resources::from_wire(&record.resources).map_err(|bad| damaged(&self.file(), &bad.to_string()))?;
+        let checkpointed = Resources::from_wire(&record.resources)
+            .map_err(|error| damaged(&self.file(), &error.to_string()))?;
         let operations = record.operations.clone();
         self.record = record;
         delete_destroyed(&self.paths, checkpointed.iter());
@@ -81,6 +82,7 @@ impl ResourcesFile {
         Ok(SavedResources { checkpointed, operations })
     }
 
+    /// Creates the directories of new volumes, replaces the checkpoint, and then deletes or moves the files of the others.
     pub(super) fn write(
         &mut self,
         saved: &SavedResources,
@@ -95,7 +97,7 @@ impl ResourcesFile {
         let operations = saved.operations.clone();
         let record = ResourcesRecord { is_present: true, resources, operations, departures };
         if let Err(error) = self.store(&record) {
-            // The file may have been replaced without being synced.
+            // The file may have been replaced without being synced, so try to put the old content back.
             let _ = self.store(&self.record);
             return Err(error);
         }
@@ -122,7 +124,7 @@ impl ResourcesFile {
         })
     }
 
-    /// The directory of a new volume, unless it still has the files of an earlier one.
+    /// The directory of a new volume. Fails if an earlier volume's files have not left it yet.
     fn vacant_dir(&self, volume: &Resource) -> Result<VolumeDir, CheckpointError> {
         let directory = VolumeDir::of(&self.paths, volume)?;
         let leaves_directory =
@@ -136,17 +138,17 @@ impl ResourcesFile {
     }
 
     fn volume_of(&self, message: &v1::Resource) -> Result<Resource, CheckpointError> {
-        Resource::from_wire(message).map_err(|bad| damaged(&self.file(), &bad.to_string()))
+        Resource::from_wire(message).map_err(|error| damaged(&self.file(), &error.to_string()))
     }
 
     fn dir_of(&self, message: &v1::Resource) -> Result<VolumeDir, CheckpointError> {
         VolumeDir::of(&self.paths, &self.volume_of(message)?)
     }
 
-    /// Deletes and moves files. What fails is tried again with the next write or start.
+    /// Carries out the pending deletions and moves of volumes. Failed ones stay pending until the next write or start.
     fn finish_departures(&mut self) {
         let departures = std::mem::take(&mut self.record.departures);
-        let count = departures.len();
+        let pending_count = departures.len();
         for departure in departures {
             // If an earlier move into this directory is still pending, this move or deletion has to wait for it.
             let origin = self.dir_of(&departure.from).ok();
@@ -156,7 +158,7 @@ impl ResourcesFile {
                 self.record.departures.push(departure);
             }
         }
-        if self.record.departures.len() < count
+        if self.record.departures.len() < pending_count
             && let Err(error) = self.store(&self.record)
         {
             tracing::warn!("{}", error.chain());
@@ -165,11 +167,11 @@ impl ResourcesFile {
 
     /// Moves a volume's files to their new directory or to the trash. Returns whether that succeeded.
     fn depart(&self, departure: &Departure) -> bool {
-        let done = self.dir_of(&departure.from).and_then(|from| match &departure.to {
+        let outcome = self.dir_of(&departure.from).and_then(|from| match &departure.to {
             Some(to) => from.move_to(&self.dir_of(to)?),
             None => Trash::new(&self.paths).add(&self.volume_of(&departure.from)?, &from),
         });
-        done.inspect_err(|error| tracing::warn!("{}; the agent tries again later", error.chain())).is_ok()
+        outcome.inspect_err(|error| tracing::warn!("{}; the agent tries again later", error.chain())).is_ok()
     }
 
     fn store(&self, record: &ResourcesRecord) -> Result<(), CheckpointError> {

@@ -48,12 +48,12 @@ impl Cache {
     pub(super) fn download_lock(&self, key: &Key) -> Arc<AsyncMutex<()>> {
         let mut content = lock(&self.content);
         content.download_locks.retain(|_, lock| lock.strong_count() > 0);
-        if let Some(held) = content.download_locks.get(key).and_then(Weak::upgrade) {
-            return held;
+        if let Some(existing) = content.download_locks.get(key).and_then(Weak::upgrade) {
+            return existing;
         }
-        let new = Arc::default();
-        content.download_locks.insert(key.clone(), Arc::downgrade(&new));
-        new
+        let new_lock = Arc::default();
+        content.download_locks.insert(key.clone(), Arc::downgrade(&new_lock));
+        new_lock
     }
 
     /// A cached file. It is not evicted as long as this is held.
@@ -76,6 +76,7 @@ impl Cache {
                 Ok(())
             }
             Err(error) => {
+                // Give back the reserved space.
                 content.used -= bytes;
                 Err(error)
             }
@@ -122,12 +123,13 @@ impl Content {
         }
     }
 
-    /// Reserves space for a file. Evicts unused files if necessary.
+    /// Reserves space for a file, evicting the least recently used idle ones. Returns false if there is still no room.
     fn reserve(&mut self, bytes: u64, max_bytes: u64) -> bool {
         if bytes > max_bytes {
             return false;
         }
         while self.used > max_bytes - bytes || self.files.len() >= MAX_FILES {
+            // A file is idle if only the cache holds it.
             let idle = self.files.iter().filter(|(_, entry)| Arc::strong_count(&entry.file) == 1);
             let oldest = idle.min_by_key(|(_, entry)| entry.last_use).map(|(key, _)| key.clone());
             let Some(evicted) = oldest.and_then(|key| self.files.remove(&key)) else { return false };

@@ -16,7 +16,7 @@ use super::log::Log;
 const FILES: [&str; 2] = [".docker/config.json", ".dockercfg"];
 const MAX_BYTES: u64 = 1 << 20;
 
-/// The text of a valid configuration. Blocks.
+/// The text of the first valid Docker configuration in the sandbox. Invalid ones are logged and skipped. Blocks.
 pub(super) fn find(sandbox: &Path, log: &Log) -> Option<String> {
     FILES.into_iter().find_map(|name| match read(sandbox, name) {
         Ok(text) => text.inspect(|_| log.write(&format!("Using the registry credentials in {name}"))),
@@ -27,17 +27,18 @@ pub(super) fn find(sandbox: &Path, log: &Log) -> Option<String> {
     })
 }
 
+/// Reads and validates a Docker configuration without leaving the sandbox. `None` if the file doesn't exist.
 fn read(sandbox: &Path, name: &str) -> io::Result<Option<String>> {
     // An archive can have a FIFO there, or a symlink to the host's own credentials.
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-    let inside = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
-    let file = match openat2(File::open(sandbox)?, name, flags, Mode::empty(), inside) {
+    let resolve_flags = ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS;
+    let file = match openat2(File::open(sandbox)?, name, flags, Mode::empty(), resolve_flags) {
         Err(Errno::NOENT) => return Ok(None),
         Err(Errno::XDEV) => return Err(io::Error::other("a symlink leads out of the sandbox")),
         opened => File::from(opened?),
     };
-    let about = file.metadata()?;
-    if !about.is_file() || about.len() > MAX_BYTES {
+    let metadata = file.metadata()?;
+    if !metadata.is_file() || metadata.len() > MAX_BYTES {
         return Err(io::Error::other(format!("it is not a regular file of at most {MAX_BYTES} bytes")));
     }
     let mut text = String::new();

@@ -75,7 +75,7 @@ impl Item {
         // Mesos checks the name in the URI for cached files, and otherwise the output file's name.
         let ends = |ends: &[&str]| {
             let names = [base_name.to_str().unwrap_or_default(), if uri.cache() { name } else { "" }];
-            names.iter().any(|name| ends.iter().any(|end| name.ends_with(end)))
+            names.iter().any(|name| ends.iter().any(|suffix| name.ends_with(suffix)))
         };
         let action = if uri.executable() {
             FileAction::MakeExecutable
@@ -92,7 +92,7 @@ impl Item {
         Ok(Item { source, output: normalized, action, cache: uri.cache(), shown })
     }
 
-    /// The name of a decompressed file.
+    /// The name of the file after gunzip: the output's name without `.gz`, or else `unpacked`.
     pub(super) fn unpacked_name(&self) -> PathBuf {
         let name = self.output.file_name().unwrap_or_default();
         let name = name.to_str().and_then(|name| name.strip_suffix(".gz")).filter(|name| !name.is_empty());
@@ -100,6 +100,7 @@ impl Item {
     }
 }
 
+/// Classifies a URI as an HTTP(S) URL or a host path. A relative path is resolved against `frameworks_home`.
 fn source(value: &str, frameworks_home: Option<&Path>) -> Result<Source, String> {
     let scheme = value.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
     let path = match scheme.as_deref() {

@@ -54,6 +54,7 @@ pub(super) struct Job(Arc<Work>);
 
 impl Job {
     pub(super) fn new(sources: Arc<Sources>, target: Target, log: Log, quota: Option<u64>) -> Job {
+        // `u64::MAX` stands for no quota.
         let quota = AtomicU64::new(quota.unwrap_or(u64::MAX));
         Job(Arc::new(Work { sources, target, log, quota, is_cancelled: false.into(), busy: Arc::default() }))
     }
@@ -74,6 +75,7 @@ impl Job {
         self.blocking(|work| Ok(super::credentials::find(&work.target.sandbox.safe_path(), &work.log))).await
     }
 
+    /// Parses all URIs, fetches them in order until one fails, and after success removes the staging directory.
     async fn fetch_each(&self, uris: &[Uri]) -> Result<(), String> {
         let settings = &self.0.sources.settings;
         let mut items = Vec::new();
@@ -94,6 +96,7 @@ impl Job {
         self.blocking(move |_| images::remove_tree(&staging).map_err(|error| error.to_string())).await
     }
 
+    /// Opens or downloads one file, and puts it into the sandbox. `staged` is its path in the staging directory.
     async fn fetch_one(&self, item: Item, staged: PathBuf) -> Result<(), String> {
         let file = match item.source.clone() {
             Source::File(path) => self.blocking(move |work| work.open(&path)).await?,
@@ -128,22 +131,24 @@ impl Job {
         .await
     }
 
+    /// Downloads a URL to a new file at `staged`, within the task's fence and the free space. Returns the open file.
     async fn download(&self, url: &str, staged: &Path) -> Result<File, String> {
         let path = staged.to_owned();
         let prepared = self.blocking(move |work| {
             let file = OpenOptions::new().read(true).write(true).create_new(true).open(&path);
             let file = file.map_err(|error| format!("can't create a file for it: {error}"))?;
-            let into = file.try_clone().map_err(|error| error.to_string())?;
-            Ok((file, into, work.free_bytes()?))
+            let writer = file.try_clone().map_err(|error| error.to_string())?;
+            Ok((file, writer, work.free_bytes()?))
         });
-        let (file, into, free_bytes) = prepared.await?;
+        let (file, writer, free_bytes) = prepared.await?;
         let on_event = |event: DownloadEvent<'_>| self.0.log.download_event(&event);
+        // A task with a fence gets a downloader that connects only to the allowed addresses.
         let shared = &self.0.sources.downloader;
         let fenced = self.0.target.fence.clone().map(|fence| shared.within(fence));
-        let size = fenced.as_ref().unwrap_or(shared).download(url, into, free_bytes, &on_event).await;
+        let size = fenced.as_ref().unwrap_or(shared).download(url, writer, free_bytes, &on_event).await;
         let size = size.map_err(|error| match error {
             DownloadError::TooLarge { limit } => self.0.too_large(limit),
-            other => model::error_chain(&other),
+            error => model::error_chain(&error),
         })?;
         self.0.log.write(&format!("Downloaded {}", megabytes(size)));
         Ok(file)
@@ -156,11 +161,11 @@ impl Job {
     ) -> Result<T, String> {
         let state = self.0.clone();
         let busy = self.0.busy.clone().lock_owned().await;
-        let done = spawn_blocking(move || {
+        let task = spawn_blocking(move || {
             let _busy = busy;
             work(&state)
         });
-        done.await.unwrap_or_else(|error| Err(format!("the agent is shutting down: {error}")))
+        task.await.unwrap_or_else(|error| Err(format!("the agent is shutting down: {error}")))
     }
 
     /// Cancels blocking work, and waits for it to stop.
@@ -200,6 +205,7 @@ impl Work {
         Ok(disk.f_bavail.saturating_mul(disk.f_frsize).min(self.quota.load(Ordering::Relaxed)))
     }
 
+    /// Subtracts written bytes from the task's quota, unless it has none (`u64::MAX`).
     fn use_quota(&self, bytes: u64) {
         let left = self.quota.load(Ordering::Relaxed);
         if left != u64::MAX {
@@ -246,9 +252,10 @@ impl Work {
         Ok(())
     }
 
-    fn limits(&self, size: u64) -> Result<UnpackLimits, String> {
-        let usual = UnpackLimits::of_archive(size);
-        Ok(UnpackLimits { bytes: usual.bytes.min(self.free_bytes()?), ..usual })
+    /// The limits for unpacking an archive of this size, capped by the free space.
+    fn limits(&self, archive_size: u64) -> Result<UnpackLimits, String> {
+        let defaults = UnpackLimits::of_archive(archive_size);
+        Ok(UnpackLimits { bytes: defaults.bytes.min(self.free_bytes()?), ..defaults })
     }
 
     fn unpack(&self, file: &File, size: u64) -> Result<(), String> {
@@ -262,12 +269,13 @@ impl Work {
     }
 
     fn gunzip(&self, item: &Item, file: &File, size: u64, staged: &Path) -> Result<(), String> {
-        let unpacked = staged.with_extension("unpacked");
-        let mut into = File::create_new(&unpacked).map_err(|error| error.to_string())?;
-        let unpacked_bytes = unpack_gzip(file, &mut into, self.limits(size)?.bytes, &|| self.is_cancelled());
+        let unpacked_path = staged.with_extension("unpacked");
+        let mut output = File::create_new(&unpacked_path).map_err(|error| error.to_string())?;
+        let unpacked_bytes =
+            unpack_gzip(file, &mut output, self.limits(size)?.bytes, &|| self.is_cancelled());
         let unpacked_bytes = unpacked_bytes.map_err(|error| describe_error(&error))?;
         let name = item.unpacked_name();
-        self.move_to_sandbox(&unpacked, &name, DEFAULT_MODE)?;
+        self.move_to_sandbox(&unpacked_path, &name, DEFAULT_MODE)?;
         self.use_quota(unpacked_bytes);
         self.log.write(&format!("Unpacked {}, {}", name.display(), megabytes(unpacked_bytes)));
         Ok(())
@@ -282,10 +290,11 @@ impl Work {
         copied.map_err(|error| format!("can't copy it: {error}"))
     }
 
+    /// The message for a file that exceeds `free_bytes`. It blames the quota if that is what set the limit.
     fn too_large(&self, free_bytes: u64) -> String {
         let is_quota = self.quota.load(Ordering::Relaxed) == free_bytes;
-        let whose = if is_quota { "the task's disk quota" } else { "the agent's disk" };
-        format!("it is larger than the {} that {whose} has left", megabytes(free_bytes))
+        let limiter = if is_quota { "the task's disk quota" } else { "the agent's disk" };
+        format!("it is larger than the {} that {limiter} has left", megabytes(free_bytes))
     }
 
     /// Moves a complete file into the sandbox.

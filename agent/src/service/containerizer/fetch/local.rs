@@ -16,10 +16,10 @@ const SEARCH: u32 = 1;
 /// Bytes that are copied between two checks for cancellation.
 const COPY_CHUNK: u64 = 64 << 20;
 
-/// Opens a file that a task names.
-pub(super) fn open(path: &Path, dirs: &[PathBuf], user: Option<&HostUser>) -> Result<File, String> {
+/// Opens a regular file below `allowed_dirs`. With a `user`, it must also be readable by that user.
+pub(super) fn open(path: &Path, allowed_dirs: &[PathBuf], user: Option<&HostUser>) -> Result<File, String> {
     let failed = |error: io::Error| format!("can't read {}: {error}", path.display());
-    let found = find(path, dirs).map_err(|error| match error {
+    let path_fd = find(path, allowed_dirs).map_err(|error| match error {
         HostPathError::Failed(error) => failed(error),
         HostPathError::Forbidden => format!(
             "{} is outside the directories that tasks may fetch from; add its directory to \
@@ -28,14 +28,15 @@ pub(super) fn open(path: &Path, dirs: &[PathBuf], user: Option<&HostUser>) -> Re
         ),
     })?;
     if let Some(user) = user
-        && !may_read(user, &found).map_err(failed)?
+        && !may_read(user, &path_fd).map_err(failed)?
     {
         return Err(format!("the task's user may not read {}", path.display()));
     }
-    let file = open_regular(&found).map_err(failed)?;
+    let file = open_regular(&path_fd).map_err(failed)?;
     file.map(|(file, _)| file).ok_or_else(|| format!("{} is not a regular file", path.display()))
 }
 
+/// Copies a whole file from its start, and checks for cancellation after each chunk.
 pub(super) fn copy(mut from: &File, mut into: &File, is_cancelled: &dyn Fn() -> bool) -> io::Result<()> {
     from.rewind()?;
     while io::copy(&mut from.take(COPY_CHUNK), &mut into)? > 0 {
@@ -46,12 +47,12 @@ pub(super) fn copy(mut from: &File, mut into: &File, is_cancelled: &dyn Fn() -> 
     Ok(())
 }
 
-/// Whether the user could open the file by its path.
-fn may_read(user: &HostUser, found: &OwnedFd) -> io::Result<bool> {
-    if !user.may(READ, &rustix::fs::fstat(found)?) {
+/// Whether the user could open the file by its path: read the file, and search every directory above it.
+fn may_read(user: &HostUser, path_fd: &OwnedFd) -> io::Result<bool> {
+    if !user.may(READ, &rustix::fs::fstat(path_fd)?) {
         return Ok(false);
     }
-    for dir in real_path(found)?.ancestors().skip(1) {
+    for dir in real_path(path_fd)?.ancestors().skip(1) {
         if !user.may(SEARCH, &rustix::fs::stat(dir)?) {
             return Ok(false);
         }

@@ -35,14 +35,15 @@ const RETRIES: u32 = 5;
 /// The files of a task that can't be fetched, as far as that is known without a download. Blocks.
 pub(super) fn refused_uris(config: &Config, task: &wire::v1::TaskInfo) -> Vec<Refusal> {
     let settings = &config.fetcher;
-    let dirs = [&settings.local_dirs[..], settings.frameworks_home.as_slice()].concat();
+    let allowed_dirs = [&settings.local_dirs[..], settings.frameworks_home.as_slice()].concat();
     let refuse =
         |uri| match item::Item::read(uri, settings.frameworks_home.as_deref()).map(|parsed| parsed.source) {
             Err(why) => Some(Refusal { text: format!("Can't fetch {why}"), flag: String::new() }),
             Ok(item::Source::Url(_)) => None,
             Ok(item::Source::File(path)) => {
-                let text = local::open(&path, &dirs, None).err()?;
-                let is_allowed = dirs.iter().any(|dir| path.starts_with(dir));
+                let text = local::open(&path, &allowed_dirs, None).err()?;
+                // For a path in an allowed directory the problem is the file itself, so no flag would help.
+                let is_allowed = allowed_dirs.iter().any(|dir| path.starts_with(dir));
                 Some(Refusal { text, flag: if is_allowed { "" } else { "fetcher_local_dirs" }.to_owned() })
             }
         };
@@ -122,11 +123,11 @@ pub(super) fn precedes_pull(start: &Start) -> bool {
         && start.uris().iter().any(|uri| may_hold_credentials(&uri.value, uri.output_file.as_deref()))
 }
 
-/// Same message as in Mesos, whose fetcher is a program with an exit status. Tasks get the reason instead of that
-/// status; for other containers the reason is logged.
+/// The message of a failed fetch, as in Mesos, whose fetcher is a program with an exit status. Tasks get the reason
+/// instead of that status; for other containers the reason is logged.
 fn failure_message(launch: &Launch, why: &str) -> String {
     let container = &launch.run.container;
-    let end = match launch.program {
+    let detail = match launch.program {
         Program::Task(_) | Program::GroupTask { .. } => why,
         Program::Executor(_) | Program::Shared(_) | Program::Client { .. } => {
             tracing::warn!(
@@ -138,7 +139,7 @@ fn failure_message(launch: &Launch, why: &str) -> String {
             "exited with status 1"
         }
     };
-    format!("Failed to fetch all URIs for container '{container}': {end}")
+    format!("Failed to fetch all URIs for container '{container}': {detail}")
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ pub(super) fn check(program: &Program, task: &v1::TaskInfo) -> Result<(), String
     let linux = linux_info(task);
     let is_nested = program.is_nested();
     let is_of_client = matches!(program, Program::Client { .. });
-    let options = [
+    let unsupported_options = [
         (linux.is_some_and(|l| l.seccomp.is_some()), "linux_info.seccomp"),
         (
             !is_nested && !is_of_client && linux.is_some_and(|l| l.share_cgroups == Some(false)),
@@ -39,18 +39,19 @@ pub(super) fn check(program: &Program, task: &v1::TaskInfo) -> Result<(), String
             "a hostname in a task group or a nested container",
         ),
     ];
-    if let Some((_, what)) = options.iter().find(|(is_set, _)| *is_set) {
-        return Err(unsupported(what));
+    if let Some((_, option)) = unsupported_options.iter().find(|(is_set, _)| *is_set) {
+        return Err(unsupported(option));
     }
     checks::health_check(task)?;
     checks::check(task)?;
     parameters::check(program, task)
 }
 
-pub(super) fn unsupported(what: &str) -> String {
-    format!("The task asks for {what}, which this agent does not support yet")
+pub(super) fn unsupported(option: &str) -> String {
+    format!("The task asks for {option}, which this agent does not support yet")
 }
 
+/// Builds the spec of a container, except for its volumes, its devices and the workload policy, which the launch adds.
 pub(super) fn spec(
     config: &Config,
     launch: &Launch,
@@ -88,6 +89,7 @@ pub(super) fn spec(
     spec.max_completion = task.max_completion_time.as_ref().map(|t| nanoseconds(t.nanoseconds));
     spec.health_check = checks::health_check(task)?;
     spec.check = checks::check(task)?;
+    // In the host's network, both checks get the agent's address as an alternative to the loopback address.
     if prepared.network == Network::Host {
         let health = spec.health_check.iter_mut().map(|health| &mut health.check);
         health.chain(&mut spec.check).for_each(|check| check.other_address = Some(config.endpoint().ip()));
@@ -133,6 +135,7 @@ fn add_process(
     let image_variables = image.map(|image| image.env.as_slice()).unwrap_or_default();
     spec.env = command::overlay([image_variables, &agent_variables, &operator_variables, &env]);
     let is_docker = process::is_docker(task.container.as_ref());
+    // Whether a real image supplies the command. With `--entrypoint`, `image` is set even if the task has no image.
     let runs_image =
         image_config.and(image).is_some_and(|image| command::is_of_image(&command, image, is_docker));
     spec.cwd = cwd.unwrap_or_else(|| {
@@ -161,10 +164,11 @@ fn add_process(
     Ok(())
 }
 
-/// Mesos: the task's environment overrides the rotation of its output.
+/// The rotation of a task's output; `None` if the agent doesn't rotate. Mesos: the task's environment overrides it.
 fn rotation(logger: &Logger, task: &v1::TaskInfo) -> Result<Option<runtime::Rotation>, String> {
     let Some(mut rotation) = logger.rotation else { return Ok(None) };
     let mut labels = task.labels.iter().flat_map(|labels| &labels.labels);
+    // Stdout that is piped to a client is data, which rotation must not delete unread.
     if rotation.keeps_offsets && labels.any(|label| label.key == ::api::labels::PIPED_OUTPUT_LABEL) {
         rotation.stdout.keep = rotation::MAX_KEPT;
     }
@@ -212,18 +216,18 @@ pub(super) fn isolation(config: &Config, task: &v1::TaskInfo) -> Result<Isolatio
 }
 
 /// Refuses sharing that the operator doesn't allow, or that a user namespace makes impossible.
-fn may_share(config: &Config, allowed: bool, what: &str, flag: &str) -> Result<(), String> {
-    let asks = format!("The task asks for {what}, which this agent");
+fn may_share(config: &Config, allowed: bool, option: &str, flag: &str) -> Result<(), String> {
+    let prefix = format!("The task asks for {option}, which this agent");
     if config.user_namespace.is_some() {
         return Err(format!(
-            "{asks} can't provide: its tasks have user namespaces (namespaces/user in --isolation), and \
+            "{prefix} can't provide: its tasks have user namespaces (namespaces/user in --isolation), and \
              those can't share the host's"
         ));
     }
     if allowed {
         Ok(())
     } else {
-        Err(format!("{asks} forbids; start the agent with --no-{flag} to allow it"))
+        Err(format!("{prefix} forbids; start the agent with --no-{flag} to allow it"))
     }
 }
 

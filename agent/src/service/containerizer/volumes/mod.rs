@@ -37,6 +37,7 @@ use persistent::PersistentVolumes;
 /// Mode of a directory that tasks share: they may have different users.
 const SHARED_MODE: u32 = 0o777;
 
+/// Refuses volumes that are invalid, or that don't fit this kind of container. Does no I/O.
 pub(super) fn check(start: &Start) -> Result<(), String> {
     let volumes = parse::volumes(&start.task)?;
     WantedNamedVolumes::of(start)?;
@@ -47,13 +48,14 @@ pub(super) fn check(start: &Start) -> Result<(), String> {
     if is_default_executor && (!volumes.is_empty() || !parse::messages(&start.task)?.is_empty()) {
         return Err(unsupported("volumes in the container of a default executor"));
     }
-    if volumes.iter().any(|wanted| wanted.is_in_parent) {
+    if volumes.iter().any(|volume| volume.is_in_parent) {
         // Same message as in Mesos.
         return Err("SANDBOX_PATH volume PARENT type only works for nested container".to_owned());
     }
     Ok(())
 }
 
+/// Whether [`resolve`] has anything to do. Named volumes and image volumes don't count.
 pub(super) fn has_any(start: &Start) -> bool {
     let has_persistent = start.launch.resources.volumes().next().is_some();
     has_persistent || parse::volumes(&start.task).is_ok_and(|volumes| !volumes.is_empty())
@@ -122,6 +124,7 @@ pub(super) fn refused_host_paths(config: &Config, task: &TaskInfo) -> Vec<Refusa
         if is_skipped(&path, task) {
             return None;
         }
+        // The flag that would allow the path; empty if none would. A missing path that a launch would create is not refused.
         let flag = match &error {
             HostPathError::Forbidden => "host_path_volume_dirs",
             HostPathError::Failed(error) if error.kind() != io::ErrorKind::NotFound => "",
@@ -160,25 +163,25 @@ fn shared_dir(sandbox: &Path, path: &Path) -> Result<PathBuf, String> {
     share().map_err(|error| refused(error.to_string()))
 }
 
-/// The real path of a file or directory that a task names. The runtime follows no links, so the path can't be redirected
-/// later.
+/// The real path of an allowed host path, which is created first if it is missing and below `created_in`. The runtime
+/// follows no links, so the path can't be redirected later.
 fn own_path(path: &Path, allowed: &HostVolumes, created_in: &[PathBuf]) -> Result<PathBuf, HostPathError> {
-    let found = match find(path, &allowed.dirs) {
+    let path_fd = match find(path, &allowed.dirs) {
         Err(HostPathError::Failed(error)) if error.kind() == io::ErrorKind::NotFound => {
             if !make(path, created_in)? {
                 return Err(HostPathError::Failed(error));
             }
             find(path, &allowed.dirs)
         }
-        found => found,
+        path_fd => path_fd,
     };
-    real_path(&found?).map_err(HostPathError::Failed)
+    real_path(&path_fd?).map_err(HostPathError::Failed)
 }
 
-/// Creates a missing directory, if it is in a directory where that is allowed. Links may lead only to others of these
-/// directories.
-fn make(path: &Path, dirs: &[PathBuf]) -> Result<bool, HostPathError> {
-    let Some(dir) = dirs.iter().find(|dir| path.starts_with(dir)) else { return Ok(false) };
+/// Creates a missing directory below one of `created_in`; returns false if it isn't there. Links on the way may lead only
+/// into these directories.
+fn make(path: &Path, created_in: &[PathBuf]) -> Result<bool, HostPathError> {
+    let Some(dir) = created_in.iter().find(|dir| path.starts_with(dir)) else { return Ok(false) };
     if path.components().any(|part| part == Component::ParentDir) {
         return Ok(false);
     }
@@ -186,11 +189,11 @@ fn make(path: &Path, dirs: &[PathBuf]) -> Result<bool, HostPathError> {
     std::fs::create_dir_all(dir).map_err(HostPathError::Failed)?;
     let is_missing = |error: &HostPathError| matches!(error, HostPathError::Failed(error) if error.kind() == io::ErrorKind::NotFound);
     // Find the deepest ancestor that exists, and create the rest below it without following links.
-    let existing = path.ancestors().skip(1).map(|ancestor| (ancestor, find(ancestor, dirs)));
-    let existing = existing.into_iter().find(|(_, found)| !found.as_ref().is_err_and(is_missing));
-    let Some((ancestor, found)) = existing else { return Ok(false) };
+    let existing = path.ancestors().skip(1).map(|ancestor| (ancestor, find(ancestor, created_in)));
+    let existing = existing.into_iter().find(|(_, lookup)| !lookup.as_ref().is_err_and(is_missing));
+    let Some((ancestor, lookup)) = existing else { return Ok(false) };
     let failed = |errno: Errno| HostPathError::Failed(errno.into());
-    let mut directory = found?;
+    let mut directory = lookup?;
     for name in path.strip_prefix(ancestor).unwrap_or(path) {
         match mkdirat(&directory, name, Mode::from_raw_mode(0o755)) {
             Ok(()) | Err(Errno::EXIST) => {}
@@ -202,6 +205,7 @@ fn make(path: &Path, dirs: &[PathBuf]) -> Result<bool, HostPathError> {
     Ok(true)
 }
 
+/// The launch failure for an unusable host path. A forbidden path makes the task invalid, and is logged with its owner.
 fn refusal(path: &Path, error: &HostPathError, launch: &Launch) -> LaunchFailure {
     let HostPathError::Forbidden = error else { return failed(describe_refusal(path, error)) };
     let run = &launch.run;

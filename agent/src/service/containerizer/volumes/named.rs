@@ -75,8 +75,8 @@ impl WantedNamedVolumes {
             let volume = NamedVolume::from_wire(source).map_err(refuse)?;
             let path = volume.path(workload.as_str(), home).map_err(refuse)?;
             // Only the master knows which volumes stacks own, and it never sees the containers of API calls.
-            let is_of_client = matches!(start.launch.program, Program::Client { .. });
-            if is_of_client
+            let is_api_launched = matches!(start.launch.program, Program::Client { .. });
+            if is_api_launched
                 && !path.stack_name().is_empty()
                 && start.confinement.has_editor_without(path.directory())
             {
@@ -129,6 +129,7 @@ impl WantedNamedVolumes {
         for (claim, NamedMount { target, read_only, copies, is_file }) in self.claims.iter().zip(self.mounts)
         {
             let project = take_project_image(&mut mounts, &target);
+            // Fills a new volume from the project's image, or else from the container's. Returns whether it copied.
             let seed = |into: &Path| {
                 if let Some(project) = &project {
                     let permissions = into.metadata().map(|about| about.permissions());
@@ -149,16 +150,18 @@ impl WantedNamedVolumes {
                     .map_err(|error| failure(&error))
             };
             if let Some(layers) = project {
-                let others = start.task.container.iter().flat_map(|container| &container.volumes);
-                let nested_targets = others.filter_map(|other| {
-                    Path::new(&other.container_path).strip_prefix(&target).ok()?.to_str()
+                // Paths at which other volumes are mounted inside this one are not copied.
+                let all_volumes = start.task.container.iter().flat_map(|container| &container.volumes);
+                let nested_targets = all_volumes.filter_map(|volume| {
+                    Path::new(&volume.container_path).strip_prefix(&target).ok()?.to_str()
                 });
                 let except = nested_targets.filter(|path| !path.is_empty()).map(str::to_owned).collect();
                 copy(ProjectSource::Image(layers), CopiedDirectory { except, ..CopiedDirectory::default() })?;
                 mounts.owned_trees.push(directory.clone());
-            } else if let Some((at, about)) = target.to_str().and_then(|target| copied.get_key_value(target))
+            } else if let Some((copied_at, about)) =
+                target.to_str().and_then(|target| copied.get_key_value(target))
             {
-                let files = take_files(&mut mounts, start, at, about, &owners);
+                let files = take_files(&mut mounts, start, copied_at, about, &owners);
                 let paths_with_ancestors =
                     files.keys().chain(&about.empty).flat_map(|path| Path::new(path).ancestors());
                 let copied_paths =
@@ -171,6 +174,7 @@ impl WantedNamedVolumes {
                 .map_err(|error| failure(&error))?;
             let directory = if is_file { directory.join(SINGLE_FILE) } else { directory };
             if !read_only {
+                // Creates the image's VOLUME directories that lie inside this volume.
                 for inner in declared.iter().filter_map(|path| path.strip_prefix(&target).ok()) {
                     if store.add_directory(&claim.path, inner).map_err(|error| failure(&error))? {
                         mounts.copied.entry(directory.clone()).or_default().insert(inner.to_owned());
@@ -188,8 +192,8 @@ impl WantedNamedVolumes {
 
 /// Removes the image with the files for the volume at `target` from the mounts, and returns its layers.
 fn take_project_image(mounts: &mut Mounts, target: &Path) -> Option<Vec<PathBuf>> {
-    let at = Path::new(SOURCE_PREFIX).join(target.strip_prefix("/").ok()?);
-    let index = mounts.volumes.iter().position(|volume| volume.target == at)?;
+    let staged_target = Path::new(SOURCE_PREFIX).join(target.strip_prefix("/").ok()?);
+    let index = mounts.volumes.iter().position(|volume| volume.target == staged_target)?;
     let (VolumeSource::Image(files) | VolumeSource::ImageFile(files, _)) = &mounts.volumes[index].source
     else {
         return None;
@@ -204,7 +208,7 @@ fn take_files(
     mounts: &mut Mounts,
     start: &Start,
     target: &str,
-    about: &CopiedDirectory,
+    copied_directory: &CopiedDirectory,
     owners: &Owners,
 ) -> BTreeMap<String, ProjectFile> {
     let modes: BTreeMap<PathBuf, u32> =
@@ -212,7 +216,7 @@ fn take_files(
     let mut files = BTreeMap::new();
     mounts.volumes.retain(|volume| {
         let VolumeSource::Secret(secret) = &volume.source else { return true };
-        let Some(path) = about.path_of(target, &volume.target) else { return true };
+        let Some(path) = copied_directory.path_of(target, &volume.target) else { return true };
         let mode = modes.get(&volume.target).copied().unwrap_or_default();
         let owner = volume.target.to_str().and_then(|target| owners.get(target)).copied();
         files.insert(path.to_owned(), ProjectFile { content: secret.content().to_vec(), mode, owner });

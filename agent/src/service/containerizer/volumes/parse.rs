@@ -57,6 +57,7 @@ pub(super) fn volumes(task: &v1::TaskInfo) -> Result<Vec<WantedVolume>, String> 
     Ok(volumes)
 }
 
+/// Converts one volume that is neither named nor an image.
 fn read(volume: &v1::Volume) -> Result<WantedVolume, String> {
     let source = match (&volume.host_path, &volume.image, &volume.source) {
         (Some(path), None, None) if path.starts_with('/') => VolumeSource::Host(path.into()),

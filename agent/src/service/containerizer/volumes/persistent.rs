@@ -68,15 +68,16 @@ pub(super) fn resources_of(launch: &Launch) -> (Resources, Resources) {
 }
 
 impl PersistentVolumes {
-    /// Finds the directories. Blocks.
+    /// Finds the directories of a launch's persistent volumes, and of its default executor's. Blocks.
     pub(super) fn find(
         config: &Config,
         paths: &Paths,
         launch: &Launch,
         has_image: bool,
     ) -> Result<Self, LaunchFailure> {
-        let find_all =
-            |all: Resources| all.volumes().map(|it| find(config, paths, it)).collect::<Result<Vec<_>, _>>();
+        let find_all = |resources: Resources| {
+            resources.volumes().map(|volume| find(config, paths, volume)).collect::<Result<Vec<_>, _>>()
+        };
         let (resources, parent_resources) = resources_of(launch);
         let volumes = find_all(resources)?;
         let parent_volumes = find_all(parent_resources)?;
@@ -98,8 +99,8 @@ impl PersistentVolumes {
         let path = without_dots(path);
         let mut candidates = parent_volumes.iter().chain(&self.volumes);
         let enclosing = candidates.find_map(|volume| Some((volume, path.strip_prefix(&volume.target).ok()?)));
-        let Some((persistent, inner)) = enclosing else { return Ok(false) };
-        let directory = dir_below(&persistent.directory, inner).map_err(|why| {
+        let Some((persistent, subpath)) = enclosing else { return Ok(false) };
+        let directory = dir_below(&persistent.directory, subpath).map_err(|why| {
             failed(format!("Can't mount '{}' of a persistent volume: {why}", path.display()))
         })?;
         mounts.managed.push(directory.clone());
@@ -127,8 +128,10 @@ impl PersistentVolumes {
     }
 }
 
+/// Finds the directory of one persistent volume. Fails if it is missing, or sealed by a move.
 fn find(config: &Config, paths: &Paths, volume: &Resource) -> Result<PersistentVolume, LaunchFailure> {
-    let roots = [0, config.user_ids.base];
+    // Root's uid on the host, and the one that it has from a user namespace.
+    let root_uids = [0, config.user_ids.base];
     let id = volume.volume_id().unwrap_or_default();
     if PersistentSeal::of(paths, volume.reserved_for().as_str(), id).is_set() {
         return Err(failed(format!(
@@ -145,7 +148,7 @@ fn find(config: &Config, paths: &Paths, volume: &Resource) -> Result<PersistentV
         target: without_dots(Path::new(mount.map_or("", |mount| &mount.container_path))),
         read_only: mount.is_some_and(|mount| mount.mode() == v1::volume::Mode::Ro),
         keeps_owner: volume.kind.shared
-            && fs::metadata(&directory).is_ok_and(|found| !roots.contains(&found.uid())),
+            && fs::metadata(&directory).is_ok_and(|metadata| !root_uids.contains(&metadata.uid())),
         directory,
     })
 }
@@ -154,12 +157,12 @@ fn without_dots(path: &Path) -> PathBuf {
     path.components().filter(|part| *part != Component::CurDir).collect()
 }
 
-/// A directory in a volume, which is created if it is missing. Tasks may have made links there.
-fn dir_below(volume: &Path, inner: &Path) -> Result<PathBuf, String> {
-    if inner.as_os_str().is_empty() {
+/// A directory in a volume, which is created if it is missing. Refuses symlinks, which tasks may have planted there.
+fn dir_below(volume: &Path, subpath: &Path) -> Result<PathBuf, String> {
+    if subpath.as_os_str().is_empty() {
         return Ok(volume.to_owned());
     }
-    let opened = open_dir_below(volume, inner).map_err(|error| model::error_chain(&error))?;
+    let opened = open_dir_below(volume, subpath).map_err(|error| model::error_chain(&error))?;
     let real = real_path(&opened).map_err(|error| error.to_string())?;
-    if real == volume.join(inner) { Ok(real) } else { Err("the path contains a symlink or ..".to_owned()) }
+    if real == volume.join(subpath) { Ok(real) } else { Err("the path contains a symlink or ..".to_owned()) }
 }

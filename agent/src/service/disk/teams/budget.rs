@@ -90,12 +90,13 @@ impl Budget {
         let exceeded = if used > allowed { limit } else { None };
         let mut verdict = Verdict { used, exceeded, ..Verdict::default() };
         let offender = if total > allowed { self.find_offender(items) } else { None };
+        // The marks stay while the team is over its limit without an offender, so that slow growth adds up.
         if total <= allowed || offender.is_some() || self.marks.is_none() {
             self.marks = Some(items.iter().map(|item| (item.directory.clone(), item.bytes)).collect());
         }
         if let Some(offender) = offender {
             let mut garbage: Vec<&Item> = items.iter().filter(|item| item.is_garbage).collect();
-            // Large sandboxes go first.
+            // Large sandboxes go first: `false` sorts before `true`, and the sort keeps the oldest first within each group.
             garbage.sort_by_key(|item| item.bytes <= TOLERANCE);
             for item in garbage {
                 // Small sandboxes stay if deleting them doesn't help: their logs show why tasks have failed.
@@ -123,9 +124,9 @@ impl Budget {
 
     /// The team's limit while disk space is scarce: its baseline plus half of the space that is left for growth.
     fn share(&mut self, total: u64, space: Option<Space>) -> Option<Limit> {
-        let earlier = self.baseline.take();
+        let previous_baseline = self.baseline.take();
         let space = space.filter(|space| space.spare < SCARCE)?;
-        let baseline = *self.baseline.insert(earlier.unwrap_or(total).min(total));
+        let baseline = *self.baseline.insert(previous_baseline.unwrap_or(total).min(total));
         // The minimum protects a team that grows slowly on a disk that others have filled.
         let growth = ((total - baseline + space.spare) / 2).max(space.total.min(SCARCE) / 16);
         Some(Limit::Share(baseline + growth))

@@ -17,6 +17,7 @@ pub(super) fn measure_deleted(processes: impl IntoIterator<Item = i32>, sandbox:
     let tables =
         processes.into_iter().flat_map(|pid| ["fd", "map_files"].map(|table| format!("/proc/{pid}/{table}")));
     let links = tables.flat_map(fs::read_dir).flatten().flatten();
+    // Keyed by device and inode, so that a file that is open several times counts once.
     let files: BTreeMap<(u64, u64), u64> = links
         .filter_map(|link| deleted_file(&link.path(), &sandbox))
         .map(|file| ((file.dev(), file.ino()), file.blocks().saturating_mul(512).max(INODE_BYTES)))
@@ -30,8 +31,8 @@ fn deleted_file(link: &Path, sandbox: &Metadata) -> Option<Metadata> {
         return None;
     }
     let file = fs::metadata(link).ok().filter(|file| file.is_file() && file.nlink() == 0)?;
-    let kind = i128::from(rustix::fs::statfs(link).ok()?.f_type);
-    let is_on_disk = file.dev() == sandbox.dev() || !IN_MEMORY.contains(&kind);
+    let fs_type = i128::from(rustix::fs::statfs(link).ok()?.f_type);
+    let is_on_disk = file.dev() == sandbox.dev() || !IN_MEMORY.contains(&fs_type);
     // A link has the mode with which its file was opened.
     let is_writable = !fs::symlink_metadata(link).ok()?.permissions().readonly();
     // Older files include the host's programs that an upgrade has replaced.

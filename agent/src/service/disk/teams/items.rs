@@ -39,6 +39,7 @@ impl Sandboxes {
         self.0.entry(run).or_default();
     }
 
+    /// Whether any sandbox has not been seen finished by a measurement yet.
     pub(super) fn has_running(&self) -> bool {
         self.0.values().any(Option::is_none)
     }
@@ -56,6 +57,7 @@ impl Sandboxes {
         let now = Instant::now();
         let mut items = Vec::new();
         let mut finished_items = Vec::new();
+        // The directory of each volume, with the containers that can write to it.
         let mut volumes: BTreeMap<PathBuf, Vec<ContainerId>> = BTreeMap::new();
         for (run, finished) in &mut self.0 {
             let directory = paths.sandbox(run);
@@ -86,22 +88,24 @@ impl Sandboxes {
         }
         finished_items.sort_by_key(|(finished, _)| *finished);
         items.extend(finished_items.into_iter().map(|(_, item)| item));
-        let is_own = |role: &str| team.covers(&Path::of(role));
-        for volume in store.all().unwrap_or_default().iter().filter(|volume| is_own(volume.role())) {
+        let belongs_to_team = |role: &str| team.covers(&Path::of(role));
+        for volume in store.all().unwrap_or_default().iter().filter(|volume| belongs_to_team(volume.role())) {
             volumes.entry(store.directory(volume)).or_default();
         }
-        let used = view.running_sandboxes().map(|(run, resources)| (Some(run.container.clone()), resources));
-        for (writer, resources) in used.chain([(None, view.total.as_ref().clone())]) {
+        let in_use =
+            view.running_sandboxes().map(|(run, resources)| (Some(run.container.clone()), resources));
+        // The agent's total adds the persistent volumes that no container uses now.
+        for (writer, resources) in in_use.chain([(None, view.total.as_ref().clone())]) {
             // A MOUNT disk belongs to its volume alone.
-            let team_volumes = resources
-                .volumes()
-                .filter(|volume| !volume.is_on_mount_disk() && is_own(volume.reserved_for().as_str()));
+            let team_volumes = resources.volumes().filter(|volume| {
+                !volume.is_on_mount_disk() && belongs_to_team(volume.reserved_for().as_str())
+            });
             for directory in team_volumes.filter_map(|volume| VolumeDir::of(paths, volume).ok()) {
                 volumes.entry(directory.path).or_default().extend(writer.clone());
             }
         }
         volumes.extend(staging::of_team(paths, team).into_iter().map(|directory| (directory, Vec::new())));
-        let trash = Trash::new(paths).list().into_iter().filter(|entry| is_own(&entry.role));
+        let trash = Trash::new(paths).list().into_iter().filter(|entry| belongs_to_team(&entry.role));
         for (directory, writers) in volumes.into_iter().chain(trash.map(|entry| (entry.path, Vec::new()))) {
             items.push(Item { bytes: size(&directory), directory, writers, is_garbage: false });
         }
@@ -109,6 +113,7 @@ impl Sandboxes {
     }
 }
 
+/// The size of a directory in bytes. One that is too deep to measure counts as [`SCARCE`], and an unreadable one as 0.
 fn size(directory: &std::path::Path) -> u64 {
     match measure_with_inodes(directory) {
         Ok(bytes) => bytes,

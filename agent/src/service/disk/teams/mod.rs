@@ -69,7 +69,7 @@ struct Team {
     changed: Arc<Notify>,
 }
 
-/// The team whose bounds apply to a workload with these restrictions.
+/// The team whose disk limit applies to a workload: its top-level path. `None` without a policy that enforces quota.
 pub(crate) fn bounded_team(path: &Path, restrictions: Option<Restrictions<'_>>) -> Option<Path> {
     let is_bounded = !restrictions?.allows(Rule::BeyondQuota) && !path.is_root();
     is_bounded.then(|| path.top_level())
@@ -88,7 +88,7 @@ impl TeamDisks {
         }
     }
 
-    /// Monitors a team, with the sandbox of a run.
+    /// Starts monitoring a team unless that is done already, and adds the sandbox of `run` to it.
     pub(crate) fn track(&self, team: Path, run: Option<Arc<RunId>>) {
         let mut teams = lock(&self.teams);
         let team = teams.entry(team).or_insert_with(|| {
@@ -113,13 +113,14 @@ impl TeamDisks {
         lock(&self.teams).get(team)?.room
     }
 
-    /// Like [`TeamDisks::room`], but `None` until the team's usage and quota are known.
+    /// Like [`TeamDisks::room`], but `None` until the team's usage and quota are known, and `u64::MAX` without a limit.
     pub(crate) fn known_room(&self, team: &Path) -> Option<u64> {
         let teams = lock(&self.teams);
         let team =
             teams.get(team).filter(|state| state.is_measured && (state.has_quota || !self.enforces_quota))?;
-        let left = team.quota.limit.map(|limit| limit.saturating_sub(team.quota.used_elsewhere + team.used));
-        Some(left.into_iter().chain(team.room).min().unwrap_or(u64::MAX))
+        let quota_left =
+            team.quota.limit.map(|limit| limit.saturating_sub(team.quota.used_elsewhere + team.used));
+        Some(quota_left.into_iter().chain(team.room).min().unwrap_or(u64::MAX))
     }
 
     /// Stores a monitor's result, and lists the teams beyond their limits as problems.
@@ -143,6 +144,7 @@ impl TeamDisks {
         serving::problems::set("disk limits of teams", problems.collect::<Vec<_>>());
     }
 
+    /// Stores the master's quotas of the monitored teams, and wakes the monitors whose quota has changed.
     pub(crate) fn set_quotas(&self, quotas: TeamDiskQuotas) {
         if !self.enforces_quota {
             return;

@@ -49,12 +49,12 @@ impl Monitor {
         }
     }
 
-    /// Runs until the team has nothing on this agent, or the agent stops.
+    /// Runs until two measurements in a row find nothing of the team on this agent. Returns `None` if the agent stops.
     pub(super) async fn run(mut self, changed: Arc<Notify>) -> Option<()> {
         let mut was_empty = false;
         loop {
             self.take_changes();
-            let began = Instant::now();
+            let started_at = Instant::now();
             let space = self.space().await;
             let view = self.context.reader.view().await?;
             let measuring = spawn_blocking(move || {
@@ -71,7 +71,7 @@ impl Monitor {
             }
             let guarded_space = if self.disks.min_free.is_off() { None } else { space };
             let mut verdict = self.budget.judge(&items, self.quota, guarded_space);
-            let cost = began.elapsed();
+            let cost = started_at.elapsed();
             if self.enlarge_share(&verdict).await {
                 verdict.stop.clear();
             }
@@ -80,6 +80,7 @@ impl Monitor {
         }
     }
 
+    /// Takes over the team's new runs and its current quota from the shared table.
     fn take_changes(&mut self) {
         if let Some(team) = lock(&self.disks.teams).get_mut(&self.team) {
             team.new_runs.drain(..).for_each(|run| self.sandboxes.add(run));
@@ -87,13 +88,14 @@ impl Monitor {
         }
     }
 
-    /// Forgets the team, unless it has a new run.
+    /// Forgets the team, unless it has a new run. Returns whether it was forgotten.
     fn retire(&self) -> bool {
         let mut teams = lock(&self.disks.teams);
         teams.retain(|path, team| *path != self.team || !team.new_runs.is_empty());
         !teams.contains_key(&self.team)
     }
 
+    /// The space of the work directory's disk or the named volumes' disk, whichever has less to spare.
     async fn space(&self) -> Option<Space> {
         let work_dir = self.context.paths.work_dir().to_owned();
         let limit = self.disks.min_free;
@@ -108,6 +110,7 @@ impl Monitor {
         spawn_blocking(tightest).await.ok()?
     }
 
+    /// Records a verdict, has the offending containers killed, and deletes the sandboxes that it names.
     async fn apply(&self, verdict: &Verdict) {
         let excess = verdict.exceeded.map(|limit| describe(&self.team, verdict.used, limit));
         self.disks.record(&self.team, verdict, excess.clone());
@@ -144,11 +147,12 @@ impl Monitor {
         let deadline = Instant::now() + interval.max(cost * 10);
         let limit = self.quota.limit;
         let mut spare = space.map_or(u64::MAX, |space| space.spare);
+        // Also measure again when the disk becomes scarce, since the team's share applies from then on.
         let until_scarce = spare.checked_sub(SCARCE).unwrap_or(u64::MAX);
         let mut room = verdict.room.unwrap_or(u64::MAX).min(until_scarce).max(TOLERANCE);
         while room > 0 && Instant::now() < deadline && self.quota.limit == limit {
-            let shortest = if self.sandboxes.has_running() { MIN_POLL_INTERVAL } else { MAX_POLL_INTERVAL };
-            let pause = Duration::from_millis(room / MAX_WRITE_RATE).clamp(shortest, MAX_POLL_INTERVAL);
+            let min_pause = if self.sandboxes.has_running() { MIN_POLL_INTERVAL } else { MAX_POLL_INTERVAL };
+            let pause = Duration::from_millis(room / MAX_WRITE_RATE).clamp(min_pause, MAX_POLL_INTERVAL);
             let _ = tokio::time::timeout(pause, changed.notified()).await;
             self.take_changes();
             let spare_now = self.space().await.map_or(spare, |space| space.spare);

@@ -126,6 +126,7 @@ struct Frame {
 }
 
 impl Change {
+    /// Writes one frame: the length in four big-endian bytes, and the message.
     pub(super) fn write_to(self, stream: &mut dyn Write) -> io::Result<()> {
         let frame = Frame { change: Some(self) }.encode_to_vec();
         stream.write_all(&u32::try_from(frame.len()).map_err(io::Error::other)?.to_be_bytes())?;
@@ -144,7 +145,7 @@ impl Change {
     }
 }
 
-/// The names of a file's extended attributes.
+/// The names of a file's extended attributes, without the SELinux label. Empty if its file system has none.
 fn attribute_names(file: &std::fs::File) -> io::Result<Vec<Vec<u8>>> {
     // Few files have attributes, so try a small buffer before one of the kernel's maximum size.
     let mut list = vec![0; 256];

@@ -34,6 +34,7 @@ fn out_of_order() -> io::Error {
     io::Error::other("the changes are invalid or out of order")
 }
 
+/// Checks that a name from the stream is a single path component, other than `.` and `..`.
 fn component(name: &[u8]) -> io::Result<&OsStr> {
     let is_valid = !name.contains(&b'/') && ![&b""[..], b".", b".."].contains(&name);
     is_valid.then(|| OsStr::from_bytes(name)).ok_or_else(out_of_order)
@@ -76,6 +77,7 @@ impl Receiver {
                 let flags = NO_LINK | OFlags::WRONLY | OFlags::CREATE;
                 let file =
                     File::from(openat(self.directory(), component(&name)?, flags, Mode::RUSR | Mode::WUSR)?);
+                // Anything but a regular file leaves no current file, so that later writes fail.
                 self.file = file.metadata()?.is_file().then_some(file);
             }
             Change::Write(block) => self.bytes += write(self.file()?, &block)?,
@@ -101,10 +103,12 @@ impl Receiver {
         }
     }
 
+    /// Creates a hard link in the current directory to a file that was received earlier, by its path from the root.
     fn link(&self, HardLink { name, first }: &HardLink) -> io::Result<()> {
-        let (first, above) = first.split_last().ok_or_else(out_of_order)?;
-        let parent =
-            above.iter().try_fold(self.root.try_clone()?, |parent, name| open_directory(&parent, name))?;
+        let (first, directories) = first.split_last().ok_or_else(out_of_order)?;
+        let parent = directories
+            .iter()
+            .try_fold(self.root.try_clone()?, |parent, name| open_directory(&parent, name))?;
         Ok(rustix::fs::linkat(
             parent,
             component(first)?,
@@ -156,6 +160,7 @@ fn write(file: &File, Block { offset, data, is_new }: &Block) -> io::Result<u64>
     Ok(added as u64)
 }
 
+/// Makes the block at an offset a hole, or writes zeros if the file system can't.
 fn clear(file: &File, offset: u64) -> io::Result<()> {
     match rustix::fs::fallocate(
         file,

@@ -81,10 +81,11 @@ impl Sender {
     ) -> Result<u64> {
         let root = File::open(directory)?;
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let kind = rustix::fs::fstatfs(&root).map_err(io::Error::from)?.f_type;
+        let fs_type = rustix::fs::fstatfs(&root).map_err(io::Error::from)?.f_type;
+        // With `i64::MIN`, this pass trusts no change time.
         let mut settled = i64::MIN;
         if writers == Writers::Running
-            && u32::try_from(kind).is_ok_and(|kind| RELIABLE_FILE_SYSTEMS.contains(&kind))
+            && u32::try_from(fs_type).is_ok_and(|fs_type| RELIABLE_FILE_SYSTEMS.contains(&fs_type))
         {
             rustix::fs::syncfs(&root).map_err(io::Error::from)?;
             settled = i64::try_from(now).unwrap_or(i64::MIN).saturating_sub(TIME_MARGIN);
@@ -101,13 +102,13 @@ impl Sender {
         sink: &mut dyn FnMut(Change) -> Result<()>,
         check: &dyn Fn() -> Result<()>,
     ) -> Result<()> {
-        let mut before = u64::MAX;
+        let mut previous_bytes = u64::MAX;
         for _ in 0..MAX_PASSES_AHEAD {
             let read = self.pass(directory, Writers::Running, sink, check)?;
-            if read <= SMALL_PASS || read > before / 2 {
+            if read <= SMALL_PASS || read > previous_bytes / 2 {
                 break;
             }
-            before = read;
+            previous_bytes = read;
         }
         Ok(())
     }
@@ -153,7 +154,7 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// `None` for an error that a container may have caused, which the last pass then makes up for.
+    /// Turns an error that a running container may have caused into `None`. The last pass makes up for what is skipped.
     fn tolerate<T>(&self, result: io::Result<T>) -> Result<Option<T>> {
         let is_race = |error: &io::Error| {
             matches!(
@@ -167,37 +168,39 @@ impl<'a> Pass<'a> {
         }
     }
 
-    fn send_directory(&mut self, directory: &File, name: &[u8], mut before: Entries) -> Result<Entries> {
+    /// Sends the changes in a directory, recursively. `sent` is what the receiver has there; returns what it has afterwards.
+    fn send_directory(&mut self, directory: &File, name: &[u8], mut sent: Entries) -> Result<Entries> {
         if self.path.len() >= MAX_DEPTH {
             return Err(refused(format!("the volume has directories more than {MAX_DEPTH} levels deep")));
         }
         (self.sink)(Change::Enter(name.to_vec()))?;
         self.path.push(name.to_vec());
-        let about = directory.metadata()?;
+        let stat = directory.metadata()?;
         // Another file system stays out, as with `cp -x`.
-        let listed = if about.dev() == self.device { list(directory) } else { Ok(Vec::new()) };
+        let listed = if stat.dev() == self.device { list(directory) } else { Ok(Vec::new()) };
         let names = self.tolerate(listed)?.unwrap_or_default();
         // Send removals first, to free their disk space.
-        for gone in Vec::from_iter(before.keys().filter(|name| names.binary_search(name).is_err()).cloned()) {
+        for gone in Vec::from_iter(sent.keys().filter(|name| names.binary_search(name).is_err()).cloned()) {
             (self.sink)(Change::Remove(gone))?;
         }
         let mut entries = Entries::new();
         for name in names {
             (self.check)()?;
-            if let Some(known) = self.send_entry(directory, &name, before.remove(&name))? {
+            if let Some(known) = self.send_entry(directory, &name, sent.remove(&name))? {
                 entries.insert(name, known);
             }
         }
         self.path.pop();
-        let metadata = self.tolerate(describe(&about, Some(directory)))?;
-        (self.sink)(Change::Leave(metadata.map_or_else(|| describe(&about, None), Ok)?))?;
+        let metadata = self.tolerate(describe(&stat, Some(directory)))?;
+        (self.sink)(Change::Leave(metadata.map_or_else(|| describe(&stat, None), Ok)?))?;
         Ok(entries)
     }
 
-    /// Sends the changes of one directory entry since `before`. Returns what the receiver then has under the name.
-    fn send_entry(&mut self, parent: &File, name: &[u8], before: Option<Known>) -> Result<Option<Known>> {
+    /// Sends the changes of one directory entry, which the receiver has as `sent`.
+    /// Returns what the receiver then has under the name.
+    fn send_entry(&mut self, parent: &File, name: &[u8], sent: Option<Known>) -> Result<Option<Known>> {
         let opened = loop {
-            match self.open(parent, name, before.as_ref()) {
+            match self.open(parent, name, sent.as_ref()) {
                 // The kernel breaks the lease that another process has on the file.
                 Err(error)
                     if error.kind() == io::ErrorKind::WouldBlock && self.writers == Writers::Stopped =>
@@ -210,27 +213,27 @@ impl<'a> Pass<'a> {
         };
         let opened = self.tolerate(opened)?;
         let is_updated_in_place = matches!(
-            (&opened, &before),
+            (&opened, &sent),
             (Some((Opened::Directory(_), _)), Some(Known::Directory(_)))
                 | (Some((Opened::File(..) | Opened::Unchanged, _)), Some(Known::File { .. }))
         );
-        if before.is_some() && !is_updated_in_place {
+        if sent.is_some() && !is_updated_in_place {
             (self.sink)(Change::Remove(name.to_vec()))?;
         }
-        let Some((opened, about)) = opened else { return Ok(None) };
+        let Some((opened, stat)) = opened else { return Ok(None) };
         Ok(match opened {
-            Opened::Unchanged => before,
+            Opened::Unchanged => sent,
             Opened::Directory(directory) => {
                 let entries =
-                    if let Some(Known::Directory(entries)) = before { entries } else { Entries::new() };
+                    if let Some(Known::Directory(entries)) = sent { entries } else { Entries::new() };
                 Some(Known::Directory(self.send_directory(&directory, name, entries)?))
             }
             Opened::File(file, metadata) => {
-                let blocks = if let Some(Known::File { blocks, .. }) = before { blocks } else { Vec::new() };
+                let blocks = if let Some(Known::File { blocks, .. }) = sent { blocks } else { Vec::new() };
                 (self.sink)(Change::Open(name.to_vec()))?;
                 let blocks = self.send_blocks(&file, metadata.size, &blocks)?;
                 (self.sink)(Change::Close(metadata))?;
-                Some(Known::File { stamp: (about.ctime() < self.settled).then(|| stamp_of(&about)), blocks })
+                Some(Known::File { stamp: (stat.ctime() < self.settled).then(|| stamp_of(&stat)), blocks })
             }
             Opened::Link(first) => {
                 (self.sink)(Change::Link(HardLink { name: name.to_vec(), first }))?;
@@ -243,11 +246,13 @@ impl<'a> Pass<'a> {
         })
     }
 
+    /// Opens and classifies an entry without following symlinks. A later name of a hard-linked file becomes a `Link`, and a
+    /// file with the same stamp as `sent` is `Unchanged`.
     fn open(
         &mut self,
         parent: &File,
         name: &[u8],
-        before: Option<&Known>,
+        sent: Option<&Known>,
     ) -> io::Result<(Opened, fs::Metadata)> {
         let handle = File::from(openat(
             parent,
@@ -255,46 +260,45 @@ impl<'a> Pass<'a> {
             OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC,
             Mode::empty(),
         )?);
-        let about = handle.metadata()?;
-        let is_linked = !about.is_dir() && about.nlink() > 1 && about.dev() == self.device;
-        if is_linked && let Some(first) = self.linked.get(&about.ino()) {
-            return Ok((Opened::Link(first.clone()), about));
+        let stat = handle.metadata()?;
+        let is_linked = !stat.is_dir() && stat.nlink() > 1 && stat.dev() == self.device;
+        if is_linked && let Some(first) = self.linked.get(&stat.ino()) {
+            return Ok((Opened::Link(first.clone()), stat));
         }
         // A container's lease on the file must not block the agent.
         let flags = OFlags::NONBLOCK | OFlags::CLOEXEC;
         let reopen =
             || rustix::fs::open(format!("/proc/self/fd/{}", handle.as_raw_fd()), flags, Mode::empty());
-        let opened = if about.is_dir() {
+        let opened = if stat.is_dir() {
             Opened::Directory(reopen()?.into())
-        } else if !about.is_file() {
-            let target = if about.is_symlink() {
+        } else if !stat.is_file() {
+            let target = if stat.is_symlink() {
                 readlinkat(&handle, "", Vec::new())?.into_bytes()
             } else {
                 Vec::new()
             };
-            let metadata = describe(&about, None)?;
-            Opened::Special(SpecialFile { name: name.to_vec(), metadata, target, device: about.rdev() })
-        } else if matches!(before, Some(Known::File { stamp: Some(stamp), .. }) if *stamp == stamp_of(&about))
-        {
+            let metadata = describe(&stat, None)?;
+            Opened::Special(SpecialFile { name: name.to_vec(), metadata, target, device: stat.rdev() })
+        } else if matches!(sent, Some(Known::File { stamp: Some(stamp), .. }) if *stamp == stamp_of(&stat)) {
             Opened::Unchanged
         } else {
             let file = File::from(reopen()?);
-            let metadata = describe(&about, Some(&file))?;
+            let metadata = describe(&stat, Some(&file))?;
             Opened::File(file, metadata)
         };
         if is_linked {
-            self.linked.insert(about.ino(), [self.path.as_slice(), &[name.to_vec()]].concat());
+            self.linked.insert(stat.ino(), [self.path.as_slice(), &[name.to_vec()]].concat());
         }
-        Ok((opened, about))
+        Ok((opened, stat))
     }
 
-    /// Sends the blocks that differ from `before`, and clears those that have become zeros. Returns the hashes of what the
+    /// Sends the blocks that differ from `sent`, and clears those that have become zeros. Returns the hashes of what the
     /// receiver then has, which is what was read even if the file has changed meanwhile.
     fn send_blocks(
         &mut self,
         file: &File,
         size: u64,
-        before: &[(u64, [u8; 16])],
+        sent: &[(u64, [u8; 16])],
     ) -> Result<Vec<(u64, [u8; 16])>> {
         let find = |hashes: &[(u64, [u8; 16])], offset: u64| {
             hashes.binary_search_by_key(&offset, |(at, _)| *at).ok()
@@ -313,18 +317,18 @@ impl<'a> Pass<'a> {
             }
             let mut hash = [0; 16];
             hash.copy_from_slice(&blake3::hash(&buffer).as_bytes()[..16]);
-            let known = find(before, offset).map(|index| before[index].1);
-            if known != Some(hash) {
+            let sent_hash = find(sent, offset).map(|index| sent[index].1);
+            if sent_hash != Some(hash) {
                 (self.sink)(Change::Write(Block {
                     offset,
                     data: take(&mut buffer).into(),
-                    is_new: known.is_none(),
+                    is_new: sent_hash.is_none(),
                 }))?;
             }
             blocks.push((offset, hash));
         }
         for (offset, _) in
-            before.iter().filter(|(offset, _)| *offset < size && find(&blocks, *offset).is_none())
+            sent.iter().filter(|(offset, _)| *offset < size && find(&blocks, *offset).is_none())
         {
             (self.sink)(Change::Clear(*offset))?;
         }
@@ -332,8 +336,9 @@ impl<'a> Pass<'a> {
     }
 }
 
-fn stamp_of(about: &fs::Metadata) -> [u64; 3] {
-    [about.ino(), about.ctime().cast_unsigned(), about.ctime_nsec().cast_unsigned()]
+/// The inode and change time, by which an unchanged file is recognised.
+fn stamp_of(stat: &fs::Metadata) -> [u64; 3] {
+    [stat.ino(), stat.ctime().cast_unsigned(), stat.ctime_nsec().cast_unsigned()]
 }
 
 pub(super) fn is_zero(bytes: &[u8]) -> bool {
@@ -354,7 +359,7 @@ fn list(directory: &File) -> io::Result<Vec<Vec<u8>>> {
     Ok(names)
 }
 
-/// The offset of the first block from an offset on that is not a hole.
+/// The start of the first block with data at or after `offset`; `None` if only a hole follows.
 fn next_block(file: &File, offset: u64) -> io::Result<Option<u64>> {
     match rustix::fs::seek(file, SeekFrom::Data(offset)) {
         Err(Errno::NXIO) => Ok(None),
@@ -362,7 +367,7 @@ fn next_block(file: &File, offset: u64) -> io::Result<Option<u64>> {
     }
 }
 
-/// Zeros take the place of what was truncated meanwhile.
+/// Fills the buffer from an offset. If the file was truncated meanwhile, the rest is filled with zeros.
 fn read_padded(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
     let mut filled = 0;
     while let length @ 1.. = file.read_at(&mut buffer[filled..], offset + filled as u64)? {
@@ -373,7 +378,7 @@ fn read_padded(file: &File, buffer: &mut [u8], offset: u64) -> io::Result<()> {
 }
 
 /// The metadata to send. It includes the extended attributes only if the open `file` is given.
-fn describe(about: &fs::Metadata, file: Option<&File>) -> io::Result<Metadata> {
+fn describe(stat: &fs::Metadata, file: Option<&File>) -> io::Result<Metadata> {
     let mut attributes = Vec::new();
     if let Some(file) = file {
         for name in attribute_names(file)? {
@@ -383,13 +388,13 @@ fn describe(about: &fs::Metadata, file: Option<&File>) -> io::Result<Metadata> {
         }
     }
     Ok(Metadata {
-        mode: about.mode(),
-        user: about.uid(),
-        group: about.gid(),
-        size: about.len(),
-        modified_secs: about.mtime(),
-        modified_nanos: about.mtime_nsec(),
-        accessed_secs: about.atime(),
+        mode: stat.mode(),
+        user: stat.uid(),
+        group: stat.gid(),
+        size: stat.len(),
+        modified_secs: stat.mtime(),
+        modified_nanos: stat.mtime_nsec(),
+        accessed_secs: stat.atime(),
         attributes,
     })
 }
