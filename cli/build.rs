@@ -32,6 +32,7 @@ fn linker_accepts(argument: &str) -> bool {
     let source = Path::new(&directory).join("probe.rs");
     let mut rustc = Command::new(variable("RUSTC"));
     rustc.arg(&source).args(["--out-dir", &directory, "--target", &variable("TARGET")]);
+    // Cargo separates these flags with the ASCII unit separator.
     rustc.args(variable("CARGO_ENCODED_RUSTFLAGS").split('\x1f').filter(|flag| !flag.is_empty()));
     rustc.args(std::env::var("RUSTC_LINKER").map(|linker| format!("-Clinker={linker}")));
     rustc.arg(format!("-Clink-arg={argument}"));
@@ -39,6 +40,7 @@ fn linker_accepts(argument: &str) -> bool {
         && rustc.output().is_ok_and(|output| output.status.success())
 }
 
+/// Whether the text is a commit hash, and not, for example, the unexpanded placeholder in `commit.txt`.
 fn is_commit(text: &str) -> bool {
     let text = text.trim();
     text.len() >= 7 && text.bytes().all(|byte| byte.is_ascii_hexdigit())

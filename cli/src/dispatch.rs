@@ -22,6 +22,7 @@ pub fn run(invocation: &Invocation) -> CommandResult {
     docker_syntax::rewrite(&mut invocation.arguments);
     let mut matches =
         read(&invocation).map_err(|error| all_refused_flags(&invocation, &error).unwrap_or(error.into()))?;
+    // The words of a command to run must arrive as typed. If any of them was rewritten, restore it and parse again.
     if let Some(restored) = invocation.with_last_as_typed(count_argv(&matches)) {
         matches = read(&restored)?;
         invocation = restored;
@@ -38,15 +39,15 @@ fn all_refused_flags(invocation: &Invocation, error: &clap::Error) -> Option<Com
         return None;
     }
     // Run the daemon without the unknown flags: it refuses them with the unsupported ones when it reads its flags.
-    let mut rest = invocation.clone();
-    rest.unknown_flags =
-        take_unknown(tepui_for(&invocation.arguments).find_subcommand(name)?, &mut rest.arguments);
-    let matches = read(&rest).ok()?;
+    let mut reduced = invocation.clone();
+    reduced.unknown_flags =
+        take_unknown(tepui_for(&invocation.arguments).find_subcommand(name)?, &mut reduced.arguments);
+    let matches = read(&reduced).ok()?;
     let matches = matches.subcommand_matches(name)?;
-    if rest.unknown_flags.is_empty() || matches.subcommand().is_some() {
+    if reduced.unknown_flags.is_empty() || matches.subcommand().is_some() {
         return None;
     }
-    let error = (entries().find(|entry| entry.name == name)?.run)(&rest, matches).err()?;
+    let error = (entries().find(|entry| entry.name == name)?.run)(&reduced, matches).err()?;
     matches!(&error, CommandError::Usage(BadUsage::Refused(refused)) if refused.len() > 1).then_some(error)
 }
 
@@ -57,6 +58,7 @@ fn refuse_stray_token(arguments: &[OsString]) -> Result<(), CommandError> {
         return Ok(());
     }
     for pair in words.windows(2) {
+        // A value is either joined to its flag by `=`, or follows it as the next word.
         let (flag, value) = pair[1].split_once('=').unwrap_or((&pair[0], &pair[1]));
         if flag != "--join" && value.parse::<JoinToken>().is_ok() {
             return Err(usage("a join token must be given as --join=TOKEN"));
@@ -65,6 +67,7 @@ fn refuse_stray_token(arguments: &[OsString]) -> Result<(), CommandError> {
     Ok(())
 }
 
+/// Parses the arguments with clap, and adds tepui's tips to its errors.
 fn read(invocation: &Invocation) -> Result<ArgMatches, clap::Error> {
     tepui_for(&invocation.arguments).try_get_matches_from(&invocation.arguments).map_err(|error| {
         let words = invocation.arguments.iter().skip(1).map(|word| word.to_string_lossy().into_owned());

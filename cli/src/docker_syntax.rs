@@ -15,32 +15,35 @@ pub fn rewrite(arguments: &mut Vec<OsString>) {
     }
     let program = tepui_for(arguments);
     let run = program.find_subcommand("run").expect("it is one of the commands");
-    let mut at = 2;
+    // Start after `tepui run`, and stop at the first word that is not an option.
+    let mut index = 2;
     loop {
-        let word = |at: usize| arguments.get(at).and_then(|word| word.to_str());
-        let Some(option) = word(at).filter(|word| word.len() > 1 && word.starts_with('-') && *word != "--")
+        let word = |index: usize| arguments.get(index).and_then(|word| word.to_str());
+        let Some(option) =
+            word(index).filter(|word| word.len() > 1 && word.starts_with('-') && *word != "--")
         else {
             return;
         };
-        let (name, value) = option.split_once('=').unwrap_or((option, word(at + 1).unwrap_or_default()));
+        let (name, value) = option.split_once('=').unwrap_or((option, word(index + 1).unwrap_or_default()));
         let is_joined = option.contains('=');
         let replacement = match name {
             "--pull" => PULL.iter().find(|(when, _)| *when == value).map(|(_, flag)| (*flag).to_owned()),
             // A single word after `-h` is the image or nothing that could run, so `-h` means help.
-            "-h" if !is_joined && !value.starts_with('-') && word(at + 2).is_some() => {
+            "-h" if !is_joined && !value.starts_with('-') && word(index + 2).is_some() => {
                 Some(format!("--hostname={value}"))
             }
             _ => None,
         };
         match replacement {
             Some(replacement) => {
-                arguments[at] = replacement.into();
+                arguments[index] = replacement.into();
                 if !is_joined {
-                    arguments.remove(at + 1);
+                    arguments.remove(index + 1);
                 }
-                at += 1;
+                index += 1;
             }
-            None => at += 1 + usize::from(flag(run, option).is_some_and(takes_next_word)),
+            // Skip the option, and its value if that is the next word.
+            None => index += 1 + usize::from(flag(run, option).is_some_and(takes_next_word)),
         }
     }
 }

@@ -117,8 +117,8 @@ const EQUIVALENTS: &[(&str, &str)] = &[
 ];
 
 /// The tip for an argument that belongs to another command, or that lacks its flag.
-fn misplaced(path: &str, argument: &str) -> Option<&'static str> {
-    match (path, argument) {
+fn misplaced(command_path: &str, argument: &str) -> Option<&'static str> {
+    match (command_path, argument) {
         ("agent" | "server", "--server") => {
             Some("the join token has the address: `tepui token create KIND --server=HOST[:PORT]`")
         }
@@ -139,7 +139,7 @@ fn misplaced(path: &str, argument: &str) -> Option<&'static str> {
             Some("add the mount to the service in an override file, or pass the data on standard input")
         }
         (_, "-f" | "--file" | "-p" | "--project_name" | "--profile" | "--env_file")
-            if path.starts_with("compose ") =>
+            if command_path.starts_with("compose ") =>
         {
             Some("flags that select the project go before the command, as in `tepui compose -f FILE up`")
         }
@@ -152,14 +152,14 @@ fn misplaced(path: &str, argument: &str) -> Option<&'static str> {
 
 /// Replaces clap's suggestions, which only look similar, by tips that lead to the right command.
 pub fn improve(mut error: clap::Error, program: &Command, words: &[String]) -> clap::Error {
-    let unknown = |kind| error.get(kind).map(ToString::to_string);
+    let context_text = |kind| error.get(kind).map(ToString::to_string);
     let (command, path) = command_of(program, words);
     let tip = match error.kind() {
         ErrorKind::UnknownArgument => {
-            let Some(flag) = unknown(ContextKind::InvalidArg) else { return error };
+            let Some(flag) = context_text(ContextKind::InvalidArg) else { return error };
             // Names with a component's prefix are hidden aliases.
             let is_candidate = |arg: &&clap::Arg| !arg.is_hide_set() || flag.contains('.');
-            let known = command.get_arguments().filter(is_candidate).filter_map(|arg| arg.get_long());
+            let flag_names = command.get_arguments().filter(is_candidate).filter_map(|arg| arg.get_long());
             let typed = flag.trim_start_matches('-');
             if let Some(tip) = misplaced(&path, &flag) {
                 Some(tip.to_owned())
@@ -168,29 +168,30 @@ pub fn improve(mut error: clap::Error, program: &Command, words: &[String]) -> c
             } else if path.is_empty() {
                 Some(format!("flags go after the command, as in `tepui ps {flag}`"))
             } else if flag.starts_with("--") {
-                nearest(typed, known).map(|name| format!("a similar flag exists: '--{name}'"))
+                nearest(typed, flag_names).map(|name| format!("a similar flag exists: '--{name}'"))
             } else {
                 None
             }
         }
         ErrorKind::InvalidSubcommand => {
-            let Some(typed) = unknown(ContextKind::InvalidSubcommand) else { return error };
-            let whole = format!("{path} {typed}");
+            let Some(typed) = context_text(ContextKind::InvalidSubcommand) else { return error };
+            let full_command = format!("{path} {typed}");
             let shown = command
                 .get_subcommands()
                 .filter(|subcommand| !subcommand.is_hide_set())
                 .map(Command::get_name);
             let shortcuts = if path.is_empty() { SHORT } else { &[] };
             let short = shortcuts.iter().map(|(short, _)| *short);
-            let near = || {
+            // An empty path leaves a double space, which is removed.
+            let similar = || {
                 nearest(&typed, shown.chain(short))
                     .map(|name| format!("`tepui {path} {name}`").replace("  ", " "))
             };
             EQUIVALENTS
                 .iter()
-                .find(|(name, _)| *name == whole.trim())
+                .find(|(name, _)| *name == full_command.trim())
                 .map(|(_, tip)| (*tip).to_owned())
-                .or_else(near)
+                .or_else(similar)
         }
         _ => return error,
     };

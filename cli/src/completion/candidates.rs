@@ -18,17 +18,18 @@ pub enum Candidates {
 
 /// The candidates for the last of `words`, which follow the program's name.
 pub fn candidates(program: &Command, words: &[String]) -> Candidates {
-    let Some((typed, before)) = words.split_last() else { return Candidates::Files };
-    let mut before: Vec<&str> = before.iter().map(String::as_str).collect();
-    if let Some((_, subcommand)) = SHORT.iter().find(|(short, _)| before.first() == Some(short)) {
-        before[0] = "task";
-        before.insert(1, subcommand);
+    let Some((typed, earlier_words)) = words.split_last() else { return Candidates::Files };
+    let mut earlier_words: Vec<&str> = earlier_words.iter().map(String::as_str).collect();
+    // Expand a shortcut such as `logs` to `task logs`.
+    if let Some((_, subcommand)) = SHORT.iter().find(|(short, _)| earlier_words.first() == Some(short)) {
+        earlier_words[0] = "task";
+        earlier_words.insert(1, subcommand);
     }
     // Walk the earlier words to find the subcommand, count its positional arguments, and see if a flag awaits its value.
     let mut command = program;
     let mut positional_count = 0;
     let mut expects_value = false;
-    for word in before {
+    for word in earlier_words {
         if expects_value {
             expects_value = false;
         } else if word == "--" {
@@ -46,10 +47,11 @@ pub fn candidates(program: &Command, words: &[String]) -> Candidates {
     if expects_value {
         return Candidates::Files;
     }
-    let mut places = command.get_positionals();
-    let place = places.nth(positional_count).or_else(|| command.get_positionals().last());
+    let mut positionals = command.get_positionals();
+    // Words beyond the last positional argument count as further values of it.
+    let positional = positionals.nth(positional_count).or_else(|| command.get_positionals().last());
     // Arguments of a command to run.
-    if place.is_some_and(Arg::is_trailing_var_arg_set) && positional_count > 0 {
+    if positional.is_some_and(Arg::is_trailing_var_arg_set) && positional_count > 0 {
         return Candidates::Files;
     }
     if typed.starts_with('-') {
@@ -63,7 +65,8 @@ pub fn candidates(program: &Command, words: &[String]) -> Candidates {
         }
         return Candidates::Words(names);
     }
-    let value_name = place.and_then(|place| place.get_value_names()?.first().map(|name| name.as_str()));
+    let value_name =
+        positional.and_then(|positional| positional.get_value_names()?.first().map(|name| name.as_str()));
     match value_name {
         Some("TASK") => Candidates::Tasks,
         Some("APP") => Candidates::Apps,

@@ -52,6 +52,7 @@ pub fn run(_: &Invocation, matches: &ArgMatches) -> CommandResult {
     finish(print::text(script))
 }
 
+/// Describes the hidden command `tepui complete`, which the shells' scripts call.
 pub fn describe_complete(command: Command) -> Command {
     let words = Arg::new("words").last(true).num_args(0..);
     TABLE.add_to(command.about("Internal: lists completions for the last word").hide(true)).arg(words)
