@@ -52,15 +52,16 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             &client::json_request("/access", &json!(Change::Team { name, add, remove: BTreeSet::new() })),
         )?;
     }
-    let before: AccessRecord = client::view(&send(flags, &HttpRequest::get("/access"))?);
+    let old_grants: AccessRecord = client::view(&send(flags, &HttpRequest::get("/access"))?);
     let path = grant.path.clone();
+    // The exemption must be in place before the grant, which would otherwise give the path a workload policy.
     let is_exempt = grant_flags.unrestricted.get()? && !path.is_root();
     if is_exempt {
-        if let Some(found) = before.restrictions_at(&path) {
+        if let Some(policy) = old_grants.restrictions_at(&path) {
             return Err(usage(format!(
                 "the workload policy of {0} applies to all grants there; lift it with `tepui policy set {0} \
                  --unrestricted`",
-                found.path
+                policy.path
             )));
         }
         send(
@@ -68,10 +69,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             &client::json_request("/access", &json!(AccessChange::Unrestricted { path: path.clone() })),
         )?;
     }
-    let gets_policy = !is_exempt && before.needs_policy(&grant);
-    let warning = mistyped_holder(&before, &grant.who);
-    let done = format!("granted: {grant}");
-    let code = apply(flags, &Change::Grant(grant), &done)?;
+    let gets_policy = !is_exempt && old_grants.needs_policy(&grant);
+    let warning = mistyped_holder(&old_grants, &grant.who);
+    let success_text = format!("granted: {grant}");
+    let code = apply(flags, &Change::Grant(grant), &success_text)?;
     if let Some(warning) = warning {
         print::note(print::visible(&warning));
     }
@@ -92,6 +93,7 @@ fn mistyped_holder(grants: &AccessRecord, who: &Who) -> Option<String> {
             Who::Team(model::text::nearest(name, known)?.to_owned())
         }
         Who::Name(name) => {
+            // Users match only if they differ in case. An exact match wins, and causes no warning.
             let known = grants.roles_by_name().into_keys().filter(|known| known.eq_ignore_ascii_case(name));
             Who::Name(known.max_by_key(|known| known == name)?)
         }

@@ -28,6 +28,7 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
+/// One row for each grant, and then one for each team without a grant.
 fn table(grants: &AccessRecord) -> TextTable {
     let members = |who: &Who| match who {
         Who::Team(name) => {

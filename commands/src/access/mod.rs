@@ -69,6 +69,7 @@ fn parsed<T: FromStr<Err = String>>(matches: &ArgMatches, name: &str) -> Result<
     matches.get_one::<String>(name).map_or("", |text| text.trim()).parse().map_err(usage)
 }
 
+/// The `PATH` argument; `/` if it is left out.
 pub(super) fn path_of(matches: &ArgMatches) -> Result<Path, CommandError> {
     match matches.get_one::<String>("path").map(|text| text.trim()) {
         // An unset variable of a script must not stand for the whole cluster.
@@ -82,6 +83,7 @@ fn send(flags: &Flags, request: &HttpRequest) -> Result<Value, CommandError> {
     with_master(flags, async |master| exchange(&master, request).await)
 }
 
+/// Sends a request about grants, and returns its JSON answer, or an error that explains the status.
 async fn exchange(master: &Master, request: &HttpRequest) -> anyhow::Result<Value> {
     let answer = master.request(request).await?;
     let (from, message) = (&answer.from, visible(&answer.message()));
@@ -96,7 +98,8 @@ async fn exchange(master: &Master, request: &HttpRequest) -> anyhow::Result<Valu
     }
 }
 
-fn apply(flags: &Flags, change: &Change, done: &str) -> CommandResult {
+/// Sends a change of the grants, prints `success_text`, and notes the tokens that have lost their access by it.
+fn apply(flags: &Flags, change: &Change, success_text: &str) -> CommandResult {
     let force_flag: ForceFlag = flags.typed();
     let (force, as_json) = (force_flag.force.get()?, flags.json()?);
     let request = json_request(&format!("/access?force={force}"), &json!(change));
@@ -104,14 +107,14 @@ fn apply(flags: &Flags, change: &Change, done: &str) -> CommandResult {
     with_master(flags, async |master| {
         let tokens = Box::pin(api.issued()).await.unwrap_or_default();
         let grants = exchange(&master, &request).await?;
-        print::result(as_json, &grants, &visible(done))?;
+        print::result(as_json, &grants, &visible(success_text))?;
         note_if_open(&view(&grants));
         Box::pin(api.note_lost_access(&tokens, &[])).await;
         Ok(ExitCode::SUCCESS)
     })
 }
 
-/// Notes that the grants restrict nothing yet, if there are others besides the first.
+/// Prints a note if there are several grants, but the initial `everyone admin /` still makes the others ineffective.
 fn note_if_open(grants: &AccessRecord) {
     if grants.rows.len() > 1 && grants.is_open() {
         print::note(

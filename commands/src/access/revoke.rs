@@ -28,6 +28,6 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (who, path): (Who, _) = (parsed(matches, "who")?, path_of(matches)?);
-    let done = format!("revoked: {who} {path}");
-    apply(flags, &Change::Revoke { who, path }, &done)
+    let success_text = format!("revoked: {who} {path}");
+    apply(flags, &Change::Revoke { who, path }, &success_text)
 }

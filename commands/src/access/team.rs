@@ -43,6 +43,6 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     } else {
         ("added", members, BTreeSet::new())
     };
-    let done = format!("team:{name}: {verb} {listed}");
-    apply(flags, &Change::Team { name, add, remove }, &done)
+    let success_text = format!("team:{name}: {verb} {listed}");
+    apply(flags, &Change::Team { name, add, remove }, &success_text)
 }

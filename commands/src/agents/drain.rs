@@ -67,6 +67,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let volumes = Box::pin(fetch_volumes(&master, &marathon, &agent, true)).await.unwrap_or_default();
         // The persistent volumes of other frameworks can't move.
         for volume in &volumes {
+            // A named volume has a path, and a persistent one an id.
             let is_named = volume.volume.starts_with('/');
             let is_used_by_app = volume.app.is_some() && !volume.is_replaced;
             if is_named || is_used_by_app {

@@ -48,6 +48,7 @@ fn table(answer: &AgentList) -> TextTable {
     table
 }
 
+/// The word for a registered agent in the STATE column. A drain takes precedence over deactivation.
 fn state(agent: &Agent) -> &'static str {
     match agent.drain_info.state.as_str() {
         "DRAINING" if agent.moving_tasks => "moving",

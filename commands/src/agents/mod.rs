@@ -76,6 +76,7 @@ async fn search(master: &Master, text: &str) -> anyhow::Result<Vec<Agent>> {
     let mut agents: Vec<Agent> = Vec::new();
     loop {
         let page = fetch(master, &format!("q={}&offset={}&limit={PAGE}", escape(text), agents.len())).await?;
+        // A repeat of the first page means that the master ignores the offset.
         let is_last =
             page.len() < PAGE || agents.first().map(|agent| &agent.id) == page.first().map(|agent| &agent.id);
         agents.extend(page);
@@ -126,6 +127,7 @@ async fn call(
     Ok(master.request(&json_request(&format!("/api/v1{query}"), &body)).await?)
 }
 
+/// Turns the master's refusal of an operator call into an error for the user.
 fn check(answer: &HttpResponse) -> anyhow::Result<()> {
     let (from, message) = (&answer.from, visible(&answer.message()));
     match answer.status {
@@ -138,6 +140,7 @@ fn check(answer: &HttpResponse) -> anyhow::Result<()> {
     }
 }
 
+/// Prints an agent's state as JSON or as text. `remark` is appended to the text only.
 fn print_state(as_json: bool, agent: &Agent, state: &str, remark: &str) -> anyhow::Result<()> {
     let json = json!({"id": agent.id, "hostname": agent.hostname, "state": state});
     Ok(print::result(as_json, &json, &format!("{}: {state}{remark}", visible(&agent.hostname)))?)

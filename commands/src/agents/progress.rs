@@ -98,6 +98,7 @@ impl Progress {
         }
     }
 
+    /// Fetches the agent; `None` if the master no longer lists it.
     async fn agent(&self) -> anyhow::Result<Option<Agent>> {
         Ok(fetch(&self.master, &format!("agent_id={}", escape(&self.id))).await?.pop())
     }
@@ -131,7 +132,7 @@ impl Progress {
             lines.push(format!("{name}: {problem}; the drain continues when the agent is back"));
         } else if phase == "moving" {
             match self.moves().await {
-                Ok(found) => moves = found,
+                Ok(fetched) => moves = fetched,
                 Err(why) => {
                     lines
                         .push(format!("{name}: instances are being moved; details are unavailable: {why:#}"));
@@ -155,13 +156,14 @@ impl Progress {
         Ok(())
     }
 
+    /// Prints some of the tasks that the drain still waits for. Prints nothing if the request fails.
     async fn report_tasks(&mut self) {
         let path = format!("/overview/tasks?agent_id={}&limit={MAX_NAMED}", escape(&self.id));
-        let Ok(left) = self.master.get::<Tasks>(&path).await else { return };
-        let names = left.tasks.iter().map(|task| {
+        let Ok(remaining) = self.master.get::<Tasks>(&path).await else { return };
+        let names = remaining.tasks.iter().map(|task| {
             format!("{} of {}", task.name, task.framework.as_deref().unwrap_or(&task.framework_id))
         });
-        let line = match left.found {
+        let line = match remaining.found {
             0 => "waiting until frameworks acknowledge their tasks' terminal updates; `tepui frameworks \
                   list` shows those that are disconnected"
                 .to_owned(),
@@ -173,11 +175,11 @@ impl Progress {
         }
     }
 
-    /// Prints the current lines that were not printed before.
+    /// Prints those of the current lines that are new. If there are any, the current lines replace the remembered ones.
     fn print(&mut self, lines: Vec<String>) {
-        let new: Vec<&String> = lines.iter().filter(|line| !self.printed.contains(*line)).collect();
-        if !new.is_empty() {
-            new.into_iter().for_each(print::note);
+        let new_lines: Vec<&String> = lines.iter().filter(|line| !self.printed.contains(*line)).collect();
+        if !new_lines.is_empty() {
+            new_lines.into_iter().for_each(print::note);
             self.last_news = Instant::now();
             self.printed = lines.into_iter().collect();
         }

@@ -121,6 +121,7 @@ impl Removal<'_> {
             .find(|writer| writer.is_named(name)))
     }
 
+    /// Tells the master that a removed agent's host is off, so that its tasks can no longer write.
     async fn confirm_off(&self, writer: &RemovedWriter) -> anyhow::Result<()> {
         let request = json_request("/volumes", &json!({"host_stopped": writer.agent_id}));
         self.master.send(&request, "removed hosts").await?;
@@ -134,6 +135,7 @@ impl Removal<'_> {
             Some(cluster) => cluster.get("/cluster/hosts").await?,
             None => Vec::new(),
         };
+        // An empty search text matches all agents. A name that matches none may be that of an agent removed earlier.
         let Target { agent, host } = match select(&search(master, "").await?, &hosts, name) {
             Ok(target) => target,
             Err(error) => {
@@ -176,7 +178,8 @@ impl Removal<'_> {
         ))
     }
 
-    /// Returns the record of a removed agent whose tasks were not seen to stop.
+    /// Waits briefly until a removed agent's tasks have stopped, and returns its record if they may still write.
+    /// With `--powered_off`, confirms instead that its host is off.
     async fn await_stop(&self, agent: Option<&Agent>, name: &str) -> anyhow::Result<Option<RemovedWriter>> {
         let is_up = agent.is_some_and(|agent| agent.state == "active");
         let deadline = Instant::now() + if is_up { STOP_TIMEOUT } else { Duration::ZERO };
@@ -192,34 +195,36 @@ impl Removal<'_> {
     }
 }
 
+/// The message about a removed agent, with advice on how to get its volumes back.
 fn describe_removal(name: &str, volumes: &[Volume]) -> String {
     let mut text = format!("{}: removed", visible(name));
     if !volumes.is_empty() {
         text += &format!("; the data of these volumes remains on its disk:{}", list(volumes));
     }
-    let (saved, unsaved): (Vec<&Volume>, Vec<&Volume>) =
+    let (backed_up, without_backup): (Vec<&Volume>, Vec<&Volume>) =
         volumes.iter().filter(|volume| !volume.is_replaced).partition(|volume| volume.has_backup);
-    for saved_volume in saved {
-        let volume = visible(&saved_volume.volume);
+    for entry in backed_up {
+        let volume = visible(&entry.volume);
         text +=
             &format!("\n{volume} has backups; `tepui volume restore {volume} --to=AGENT` brings it back.");
     }
-    if !unsaved.is_empty() {
-        let names = Vec::from_iter(unsaved.iter().map(|volume| visible(&volume.volume))).join(", ");
+    if !without_backup.is_empty() {
+        let names = Vec::from_iter(without_backup.iter().map(|volume| visible(&volume.volume))).join(", ");
         text += &format!(
             "\nNo backup is known of {names}; `tepui volume backups --scan` searches the backup target."
         );
     }
-    if unsaved.iter().any(|volume| volume.app.is_some()) {
+    if without_backup.iter().any(|volume| volume.app.is_some()) {
         text += "\nApps without a backup restart with empty persistent volumes; if the host joins again, \
                  `tepui volume restore` gets the old ones.";
     }
-    if unsaved.iter().any(|volume| volume.volume.starts_with('/')) {
+    if without_backup.iter().any(|volume| volume.volume.starts_with('/')) {
         text += "\nWorkloads wait for their named volumes; without a backup, `tepui volume forget` lets them start over.";
     }
     text
 }
 
+/// Whether an agent runs on this joined host.
 fn is_on(agent: &Agent, host: &HostInfo) -> bool {
     match agent.address.parse::<SocketAddr>() {
         Ok(address) => address.ip() == host.address,
@@ -266,15 +271,15 @@ pub(super) async fn fetch_volumes(
     agent: &Agent,
     is_forced: bool,
 ) -> anyhow::Result<Vec<Volume>> {
-    let known = match marathon.get::<Volumes>("/v2/volumes").await {
+    let listed = match marathon.get::<Volumes>("/v2/volumes").await {
         Err(error) if agent.registration.is_none() && !is_forced => {
             let why = model::error_chain(&error);
             bail!("the volumes of this lost agent are unknown ({why}); give --force to remove it anyway")
         }
-        known => known.unwrap_or_default(),
+        listed => listed.unwrap_or_default(),
     };
     let mut volumes = Vec::new();
-    for app in known.apps {
+    for app in listed.apps {
         let agent_rows = app.volumes.into_iter().filter(|row| row.agent_id == agent.id);
         volumes.extend(agent_rows.map(|row| Volume {
             volume: row.persistence_id,
@@ -286,7 +291,7 @@ pub(super) async fn fetch_volumes(
     for volume in
         reservation::fetch(master, "agent_id", &agent.id).await?.into_iter().filter_map(|row| row.volume)
     {
-        if volumes.iter().all(|known| known.volume != volume) {
+        if volumes.iter().all(|listed| listed.volume != volume) {
             volumes.push(Volume { volume, app: None, is_replaced: false, has_backup: false });
         }
     }
@@ -331,6 +336,7 @@ fn check_empty(agent: &Agent, volumes: &[Volume]) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Formats volumes as an indented list. Each line begins with a newline, so the list can follow a colon.
 fn list(volumes: &[Volume]) -> String {
     let line = |Volume { volume, app, is_replaced, .. }: &Volume| match app {
         Some(app) if *is_replaced => {
