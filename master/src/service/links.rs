@@ -373,6 +373,8 @@ struct AgentMessages {
 enum Received {
     Event(Event),
     Heartbeat,
+    /// Nothing has arrived for too long.
+    Silence,
     /// One of the two streams is closed.
     End,
 }
@@ -383,45 +385,40 @@ async fn read(handle: Arc<Handle>, mut messages: AgentMessages, has_heartbeats: 
     let link = messages.link;
     let mut is_silent = false;
     loop {
-        let received = if has_heartbeats && !is_silent {
-            messages.next_within_silence().await
-        } else {
-            Some(messages.next().await)
-        };
-        // `None` means that the agent has just become silent. Its next message of any kind ends that.
-        let mut sent = Ok(());
-        match received {
-            None => {
+        let was_silent = std::mem::take(&mut is_silent);
+        let event = match messages.receive(has_heartbeats && !was_silent).await {
+            Received::Event(event) => Some(event),
+            Received::Heartbeat => None,
+            Received::Silence => {
                 is_silent = true;
                 let since = Some(clock::now().wall - MAX_SILENCE - SILENCE_CHECK);
-                sent = handle.send(Event::LinkSilence { link, since }).await;
+                Some(Event::LinkSilence { link, since })
             }
-            Some(Received::End) => {
-                // If the loop has stopped, nothing needs the event.
-                let _ = handle.send(Event::LinkLost { link }).await;
-                return;
-            }
-            Some(received) => {
-                if std::mem::take(&mut is_silent) {
-                    sent = handle.send(Event::LinkSilence { link, since: None }).await;
-                }
-                if let Received::Event(event) = received {
-                    sent = handle.send(event).await;
-                }
-            }
+            Received::End => break,
+        };
+        // A message of any kind ends the silence.
+        if was_silent && handle.send(Event::LinkSilence { link, since: None }).await.is_err() {
+            return;
         }
-        if sent.is_err() {
+        if let Some(event) = event
+            && handle.send(event).await.is_err()
+        {
             return;
         }
     }
+    // If the loop has stopped, nothing needs the event.
+    let _ = handle.send(Event::LinkLost { link }).await;
 }
 
 impl AgentMessages {
-    /// Waits for the next message; none if the agent is silent for too long.
-    async fn next_within_silence(&mut self) -> Option<Received> {
+    /// Waits for the next message, or with `detects_silence` until the agent has been silent for too long.
+    async fn receive(&mut self, detects_silence: bool) -> Received {
+        if !detects_silence {
+            return self.next().await;
+        }
         match tokio::time::timeout(MAX_SILENCE, self.next()).await {
-            Ok(received) => Some(received),
-            Err(_) => tokio::time::timeout(SILENCE_CHECK, self.next()).await.ok(),
+            Ok(received) => received,
+            Err(_) => tokio::time::timeout(SILENCE_CHECK, self.next()).await.unwrap_or(Received::Silence),
         }
     }
 
