@@ -29,7 +29,7 @@ mod tests {
         let address: IpAddr = "::ffff:10.0.0.5".parse().unwrap();
         assert_eq!(client_name(Some("ops"), address), "ops at 10.0.0.5");
         assert_eq!(client_name(None, address), "an unauthenticated client at 10.0.0.5");
-        assert_eq!(client_address(&client_name(Some("ops at home"), address)), Some(address));
+        assert_eq!(client_address(&client_name(Some("ops at home"), address)), Some(address.to_canonical()));
         let mut info = v1::FrameworkInfo { name: "marathon".to_owned(), ..Default::default() };
         assert_eq!(scheduler_name(&info), "scheduler 'marathon'");
         info.principal = Some("ops".to_owned());

@@ -11,7 +11,7 @@ use std::{env, fs};
 
 use api::definition::Definition;
 use compose::build::BuildOptions;
-use compose::stack::Stack;
+use compose::stack::{Kind, Stack};
 use compose::translate::{Earlier, Options, translate};
 use model::image_pull::{ImageHealthcheck, ImageInfo};
 use serde_json::{Value, json};
@@ -159,8 +159,9 @@ fn unchanged_services_of_a_release_keep_their_definitions() {
     let options =
         Options { deployed: names.into_iter().zip(stored.iter().map(read)).collect(), ..Options::default() };
     let stack = translate_project("deployed", &[("conf/a", "a")], "shop", 1, options.clone());
-    assert_eq!(stack.objects.len(), stored.len());
-    for (object, stored) in stack.objects.iter().zip(options.deployed.values()) {
+    let workloads: Vec<_> = stack.objects.iter().filter(|object| object.kind != Kind::Network).collect();
+    assert_eq!(workloads.len(), stored.len());
+    for (object, stored) in workloads.into_iter().zip(options.deployed.values()) {
         assert_stored(&object.definition.to_json(), &stored.to_json(), &object.id);
     }
 }
