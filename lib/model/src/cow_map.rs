@@ -218,8 +218,10 @@ impl<K: Ord + Clone, V> CowMap<K, V> {
         K: Borrow<Q>,
         Q: Ord + ?Sized,
     {
-        // The last chunk whose lower bound is not greater than the key.
-        let chunk = self.starts.partition_point(|start| start.borrow() <= key).saturating_sub(1);
+        // The last chunk whose lower bound is not greater than the key. The first chunk takes all smaller keys without
+        // lowering its bound, so that bound must stay out of the search.
+        let later_starts = self.starts.get(1..).unwrap_or_default();
+        let chunk = later_starts.partition_point(|start| start.borrow() <= key);
         let Some(rows) = self.chunks.get(chunk) else { return Err(Position { chunk, row: 0 }) };
         match rows.binary_search_by(|(row_key, _)| row_key.borrow().cmp(key)) {
             Ok(row) => Ok(Position { chunk, row }),
