@@ -82,7 +82,7 @@ fn variant_fit(architecture: &str, variant: Option<&str>, host: Option<&str>) ->
         Some(text) => text.strip_prefix('v')?.parse::<u8>().ok(),
     };
     match architecture {
-        "arm64" => number(variant, 8)?.checked_sub(8).map(|extra| extra * 10),
+        "arm64" => number(variant, 8)?.checked_sub(8).map(|extra| extra.saturating_mul(10)),
         "arm" => number(host, 7)?.checked_sub(number(variant, 7)?),
         "amd64" => number(variant, 1).filter(|n| *n <= amd64_level()).map(|n| n.saturating_sub(1)),
         _ => Some(0),
@@ -134,5 +134,6 @@ mod tests {
         assert_eq!(chosen("linux/arm/v7", &["linux/arm/v5", "linux/arm/v6", "linux/arm/v8"]), Some(1));
         assert_eq!(chosen("linux/arm64/v8", &["linux/arm/v7", "linux/arm64/v8"]), Some(1));
         assert_eq!(chosen("linux/arm64/v8", &["linux/arm64/vx"]), None);
+        assert_eq!(chosen("linux/arm64/v8", &["linux/arm64/v34", "linux/arm64/v9"]), Some(1));
     }
 }
