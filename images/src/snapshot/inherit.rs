@@ -85,7 +85,7 @@ fn copy_file(root: &OwnedFd, source: &Path, names: &BTreeSet<Vec<u8>>) -> Result
         tree::remove_at(&dir, base_name)?;
         match &first_copy {
             Some((first_dir, first_name)) => {
-                rustix::fs::linkat(first_dir, *first_name, &dir, base_name, AtFlags::empty())?
+                rustix::fs::linkat(first_dir, *first_name, &dir, base_name, AtFlags::empty())?;
             }
             None => {
                 Copy::new(root.as_fd()).entry(
