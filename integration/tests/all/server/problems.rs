@@ -106,6 +106,9 @@ fn assert_silent_agent_is_shown(site: &Site, server: &mut FreshHost, member: &Fr
         let page = site.api(server, "/ui/stack/shop").send().text;
         (page.contains(unknown) && page.contains("1 needs attention")).then_some(())
     });
+    site.wait_for("tepui compose -p shop start", |output| {
+        output.code == 1 && output.stderr.contains("/shop/web: its agent h4 doesn't answer")
+    });
 
     stop(server);
     server.start(&stoppable("tepui server"));
