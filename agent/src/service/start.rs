@@ -173,8 +173,7 @@ async fn begin(
     frontend: Frontend,
     kept_alive: Box<dyn Send>,
 ) -> Result<Running, AgentError> {
-    let Frontend { listener, address: bound, tokens, policy, prepuller, image_sharing, host_check } =
-        frontend;
+    let Frontend { listener, address, tokens, policy, prepuller, image_sharing, host_check } = frontend;
     let (started, since) = (clock::now().wall, Instant::now());
     let paths = Paths::new(&config.work_dir);
     let master = watch::Sender::new(None);
@@ -207,7 +206,7 @@ async fn begin(
     let OpenedApi { server, link_options, helpers } = open_api(&config, listener, about, context.clone())?;
     let (parts, recovered) = recover(parts, paths.clone()).await?;
     if config.recover == Recover::Cleanup {
-        return Ok(cleanup(parts, recovered, bound, Box::new((server, helpers, kept_alive))));
+        return Ok(cleanup(parts, recovered, address, Box::new((server, helpers, kept_alive))));
     }
     if let Some(network) = network {
         let sink = reports.clone();
@@ -224,7 +223,7 @@ async fn begin(
     let relief = prepuller.as_ref().map(|pulls| Reclaimer::start(&config, collector, pulls.provisioner()));
     let (disk_watches, failure) = watch_disk_usage(&config, prepuller.as_deref(), context);
     let (problem, space_watch) = watch_free_space(&config, failure, relief);
-    let image_sharing = image_sharing.map(|sharing| Background::spawn(sharing.run(problem.clone())));
+    let sharing = image_sharing.map(|sharing| Background::spawn(sharing.run(problem.clone())));
     let (refusal, host_check) = host_check.map(|check| check.start(problem.clone())).unzip();
     let trash = sweep_trash(&config, &paths);
     let (volumes, volume_watch) = super::named_volumes::NamedVolumes::new(&paths).watch();
@@ -261,12 +260,11 @@ async fn begin(
         shut_down: shut_down_out,
         stop: stop_out,
     };
-    tracing::info!(address = %bound, "the agent is listening");
-    let kept_alive =
-        Box::new((space_watch, host_check, image_sharing, trash, volume_watch, helpers, kept_alive));
+    tracing::info!(%address, "the agent is listening");
+    let kept_alive = Box::new((space_watch, host_check, sharing, trash, volume_watch, helpers, kept_alive));
     let task = background::spawn(live(driver, recovered, event_sources, server, kept_alive));
     let stop = Some(stop);
-    Ok(Running { address: bound, agent_id: agent_id_out, registered: registered_out, shut_down, stop, task })
+    Ok(Running { address, agent_id: agent_id_out, registered: registered_out, shut_down, stop, task })
 }
 
 /// Runs the event loop and the API until the loop exits. `kept_alive` is dropped last.
