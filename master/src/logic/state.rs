@@ -86,6 +86,10 @@ pub struct Settings {
     /// The TCP ports of the servers. Only `tepui server` sets them, which also turns on the fencing of removed hosts
     /// and the waiting for volumes that have backups.
     pub server_ports: Option<std::collections::BTreeSet<u16>>,
+    /// The id of the cluster. Only `tepui server` has one.
+    pub cluster_id: Option<String>,
+    /// Whether `tepui restore --rehearsal` has made the cluster, which then only reads its backup target.
+    pub is_rehearsal: bool,
     /// Whether agents get images from each other.
     pub image_sharing: ImageSharing,
 }

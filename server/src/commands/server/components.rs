@@ -155,6 +155,7 @@ impl<'a> Components<'a> {
             .server_ports
             .get_or_insert_default()
             .extend(api_ports.into_iter().chain(zookeeper_ports));
+        config.settings.cluster_id = Some(self.handle.view().borrow().id.clone());
         config.backup_target = self.backup_target.clone();
         config.secret_history = Some(self.history.clone());
         config.open_registry = records.file(Component::Master);
