@@ -9,6 +9,7 @@ pub(super) mod delays;
 mod due_work;
 mod entries;
 mod launch;
+mod lines;
 mod operations;
 mod problems;
 mod protection;
@@ -210,6 +211,7 @@ pub(super) fn on_elected(state: &mut State, stored: StoredVolumes) {
     }
     state.volume_work.has_new_entries = true;
     state.volumes.needs_scan = state.volume_work.is_adopting && is_restored;
+    lines::on_elected(state);
     operations::on_elected(state);
 }
 
