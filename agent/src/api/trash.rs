@@ -81,7 +81,10 @@ pub(super) async fn change(
         "purge" => {
             api.permit(caller, needs)?;
             let why = format!("{} has purged it", caller.name);
-            blocking(move || trash.purge(&entry.id, &why)).await?
+            let purged = blocking(move || trash.purge(&entry.id, &why)).await?;
+            // The scan resolves the problem of a diverged copy.
+            NamedVolumes::request_scan();
+            purged
         }
         "restore" if entry.is_named => {
             needs.push((Action::CreateVolume, Object::role(&entry.role)));

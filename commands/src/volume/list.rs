@@ -109,7 +109,14 @@ fn table(volumes: Vec<Volume>, is_wide: bool) -> TextTable {
             (volume.kind == Kind::Persistent && !volume.is_directory())
                 .then(|| print::mebibytes(volume.size)),
         );
-        let state = if volume.is_kept { VolumeState::Replaced } else { volume.state }.to_string();
+        // JSON has these two as flags beside the released states.
+        let state = if volume.is_diverged {
+            "diverged".to_owned()
+        } else if volume.is_kept {
+            VolumeState::Replaced.to_string()
+        } else {
+            volume.state.to_string()
+        };
         let app = or_dash(volume.app);
         if is_wide {
             let users =

@@ -114,6 +114,8 @@ struct Volume {
     last_backup: Option<u64>,
     /// Whether it is in the trash until it is purged, since a restore or a move has replaced it.
     is_kept: bool,
+    /// Whether it has returned after it was replaced, so that it may have the only trace of later writes.
+    is_diverged: bool,
     /// The apps, jobs and tasks that mount it now.
     users: BTreeSet<String>,
     /// The paths of the other workloads that have mounted a named volume, and return to it.
@@ -180,6 +182,7 @@ fn describe_existing(row: &Reservation, app_volumes: &Volumes, frameworks: &[Fra
         state,
         app: owner.map(|(app, _)| app.to_owned()),
         instance: owner.map(|(_, row)| row.instance.clone()),
+        is_diverged: owner.is_some_and(|(_, row)| row.is_diverged),
         users: match owner {
             Some((app, _)) if !row.used_by.is_empty() => BTreeSet::from([app.to_owned()]),
             _ => BTreeSet::new(),
@@ -369,6 +372,7 @@ async fn fetch_trashed_on(agent: &AgentClient, template: &Volume) -> anyhow::Res
         size: entry.size,
         destroyed: entry.destroyed,
         is_kept: entry.is_kept,
+        is_diverged: entry.is_diverged,
         disk: entry.disk,
         ..template.clone()
     });

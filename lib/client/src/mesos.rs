@@ -176,6 +176,7 @@ api::responses! {
     struct TrashEntry {
         id: String,
         is_kept: bool,
+        is_diverged: bool,
         volume: String,
         role: String,
         size: f64,

@@ -19,6 +19,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use locking::lock;
 use model::named_volumes::VolumePath;
+use model::problems::{Problem, ProblemKind, Subject};
 use model::volumes::transfers::VolumeRef;
 use model::{Resource, Timestamp};
 use security::access::{self, AccessRecord, TeamId};
@@ -70,9 +71,29 @@ pub(crate) struct TrashEntry {
     /// A restore, move or import has put it here, and only a purge deletes it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_kept: bool,
+    /// It was out of reach when a restore replaced it, so it may have the only trace of later writes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_diverged: bool,
 }
 
 impl TrashEntry {
+    /// The problem that a diverged copy is until a user restores or purges it.
+    pub(super) fn divergence(&self) -> Option<Problem> {
+        if !self.is_diverged {
+            return None;
+        }
+        let id = &self.id;
+        let cause =
+            "a copy has returned after it was replaced, and may have writes that the current one lacks";
+        let remedy = format!(
+            "`tepui volume restore {id}` puts it beside the current one, to export it or go back to it; `tepui volume \
+             purge {id}` erases it"
+        );
+        let subject = Subject::new("volume", &self.volume);
+        let directory = self.volume.rsplit_once('/').unwrap_or_default().0;
+        Some(Problem::warning(ProblemKind::VolumeDiverged, subject, cause, remedy).owned_by(directory))
+    }
+
     /// Whether its team was deleted. A later team of the same name has no right to it.
     pub(crate) fn is_of_deleted_team(&self, grants: &AccessRecord) -> bool {
         let destroyed = Timestamp::ZERO + Duration::try_from_secs_f64(self.destroyed).unwrap_or_default();
@@ -181,6 +202,17 @@ impl Trash {
         directory: &Path,
         team: Option<TeamId>,
     ) -> Result<TrashEntry, CheckpointError> {
+        self.keep_replaced(volume, directory, team, false)
+    }
+
+    /// Like [`Trash::keep`], for a copy that may have [diverged](TrashEntry::divergence) from its successor.
+    pub(super) fn keep_replaced(
+        &self,
+        volume: &VolumeRef,
+        directory: &Path,
+        team: Option<TeamId>,
+        is_diverged: bool,
+    ) -> Result<TrashEntry, CheckpointError> {
         let _guard = lock(&LOCK);
         let id = hex::encode(random::<6>());
         let entry = TrashEntry {
@@ -193,6 +225,7 @@ impl Trash {
             destroyed: now_secs(),
             age: Some(0.0),
             is_kept: true,
+            is_diverged,
             // This keeps earlier versions from deleting it after a downgrade.
             assigned_at: f64::from(u32::MAX),
             ..TrashEntry::default()
@@ -456,6 +489,30 @@ mod tests {
         trash.store(&TrashEntry { age: Some(MIN_RETENTION.as_secs_f64()), ..entry }).unwrap();
         trash.sweep(clock::now(), &mut BTreeMap::new(), DAY, |_| true);
         assert!(trash.list().is_empty());
+    }
+
+    #[test]
+    fn a_diverged_copy_is_a_problem_until_it_is_purged() {
+        let (work, paths, trash) = with_entries(&[]);
+        for (name, is_diverged) in [("moved", false), ("returned", true)] {
+            let directory = work.path().join(name);
+            fs::create_dir(&directory).unwrap();
+            fs::write(directory.join("large"), vec![1; 2 << 20]).unwrap();
+            let volume = VolumeRef::named(&format!("/shop/{name}").parse().unwrap());
+            trash.keep_replaced(&volume, &directory, None, is_diverged).unwrap();
+        }
+        let mut ages = BTreeMap::new();
+        for now in [clock::now(), clock::now().after(400 * DAY)] {
+            trash.sweep(now, &mut ages, Duration::ZERO, |_| true);
+        }
+        let problems = || Vec::from_iter(Trash::new(&paths).list().iter().filter_map(TrashEntry::divergence));
+        let [problem] = &problems()[..] else { panic!("{:?}", problems()) };
+        assert_eq!(
+            (problem.subject.name.as_str(), problem.path.as_deref()),
+            ("/shop/returned", Some("/shop"))
+        );
+        let entry = trash.list().into_iter().find(|entry| problem.remedy.contains(&entry.id)).unwrap();
+        assert!(trash.purge(&entry.id, "a test").unwrap() && problems().is_empty());
     }
 
     #[test]

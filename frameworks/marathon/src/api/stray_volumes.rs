@@ -28,7 +28,7 @@ impl Api {
         let records: BTreeMap<String, _> = view
             .reservations
             .iter()
-            .map(|(id, reservation)| (reservation.record.label(id).name(), &reservation.record))
+            .map(|(id, reservation)| (reservation.record.label(id).name(), (id, &reservation.record)))
             .collect();
         let problem = |row: &Reservation| {
             if !row.used_by.is_empty() {
@@ -39,26 +39,34 @@ impl Api {
                 return None;
             }
             let Reservation { id, hostname, .. } = row;
-            let restore = format!("attach it with `tepui volume restore {id} APP`");
+            let remedy = |removal: &str| {
+                format!(
+                    "`tepui volume export {id} FILE` saves its data, `tepui volume restore {id} APP` puts it in place \
+                     of the app's, and `tepui {removal}` deletes it"
+                )
+            };
             let subject = Subject::new("volume", volume);
             let problem = match records.get(label(row, RESERVATION_LABEL)?) {
-                Some(record) if !record.lost || record.released.is_some() => return None,
-                Some(record) if record.replaced => {
-                    let cause =
-                        format!("it is back on {hostname}, but its app now writes to a restored copy");
-                    let remedy = format!(
-                        "`tepui volume export {id} FILE` saves what it got after its last backup, and `tepui volume \
-                         purge {id}` deletes it"
-                    );
-                    Problem::warning(ProblemKind::VolumeOrphaned, subject, cause, remedy)
-                }
-                Some(_) => {
-                    let cause = format!("it is back on {hostname}, but its app has given it up");
-                    Problem::warning(ProblemKind::VolumeOrphaned, subject, cause, restore)
+                Some((_, record)) if record.released.is_some() => return None,
+                Some((_, record)) if !record.lost && !record.is_diverged() => return None,
+                Some((key, record)) => {
+                    let instance = view.shown_id(&record.instance_id(key));
+                    let remedy = remedy(&format!("app wipe {} {instance}", key.app));
+                    let (kind, cause) = if record.is_diverged() {
+                        (
+                            ProblemKind::VolumeDiverged,
+                            "and may have writes that its app's current volume lacks",
+                        )
+                    } else {
+                        (ProblemKind::VolumeOrphaned, "but its app has given it up")
+                    };
+                    Problem::warning(kind, subject, format!("it is back on {hostname}, {cause}"), remedy)
                 }
                 None => {
-                    let cause = format!("it is on {hostname}, but belongs to no known app");
-                    let remedy = format!("{restore}, or delete it with `tepui volume purge {id}`");
+                    let cause = format!(
+                        "it is on {hostname}, but belongs to no known app, and may be newer than the copy in use"
+                    );
+                    let remedy = remedy(&format!("volume purge {id}"));
                     Problem::warning(ProblemKind::VolumeOrphaned, subject, cause, remedy)
                 }
             };

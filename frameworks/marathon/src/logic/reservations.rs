@@ -70,6 +70,9 @@ pub struct Reservation {
     /// Another reservation has its place, so its data is stale. It is used again only if an operator restores it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub replaced: bool,
+    /// It was both lost and replaced when an offer had its volumes again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub returned: bool,
     /// The app that its labels and persistence ids name, if it was restored to another one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<PathId>,
@@ -104,9 +107,15 @@ impl Reservation {
             suspended: false,
             lost: false,
             replaced: false,
+            returned: false,
             origin: None,
             released: None,
         }
+    }
+
+    /// Whether it was out of reach when another one took its place, so that it may have the only trace of later writes.
+    pub fn is_diverged(&self) -> bool {
+        self.replaced && self.stage == Stage::Used && (self.lost || self.returned)
     }
 
     /// The id in its labels.

@@ -204,6 +204,7 @@ impl State {
             self.mark_replaced(&id.app, out);
         }
         self.update_reservation(id, out, |record| {
+            record.returned |= record.lost && record.replaced;
             (record.stage, record.lost) = (record.stage.max(Stage::Created), false);
             record.agent = offer.agent.clone();
         });

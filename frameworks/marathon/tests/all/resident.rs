@@ -275,6 +275,10 @@ fn volumes_on_a_gone_agent_are_replaced_without_being_destroyed() {
     assert_eq!(fixture.states(), ["in use", "lost"]);
     assert!(fixture.run().is_empty());
     assert_eq!(fixture.states(), ["in use", "replaced"]);
+    fixture.scheduler = fixture.scheduler.fail_over(std::time::Duration::ZERO);
+    for row in fixture.scheduler.view().volumes(&db()) {
+        assert_eq!(row.is_diverged, row.state.to_string() == "replaced", "{row:?}");
+    }
 }
 
 #[test]

@@ -139,6 +139,9 @@ answers! {
         /// The instance that uses it, or that used it last.
         instance: String,
         state: super::VolumeState,
+        /// It was lost when another one took its place, so it may have writes that its app lacks.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        is_diverged: bool,
     }
 
     /// `/v2/agents/{id}/moves`: the instances on an agent that is being drained.

@@ -145,13 +145,43 @@ fn hand_over(copies: &mut Vec<VolumeRecord>, replacement: &Replacement) -> Optio
     for id in old.replaces.iter().chain([&old.id]) {
         remember(&mut new.replaces, id);
     }
+    for id in &old.replaces_sealed {
+        remember(&mut new.replaces_sealed, id);
+    }
+    // A lost copy may still have the seal of a failed move, which has carried nothing over.
+    if old.is_sealed && holder.is_some() {
+        remember(&mut new.replaces_sealed, &old.id);
+    }
     copies.retain(|copy| copy.id != replacement.old);
     holder
 }
 
 #[cfg(test)]
 mod tests {
+    use model::volumes::{MapContext, VolumeMap};
+
     use super::*;
+
+    #[test]
+    fn only_copies_that_were_sealed_and_in_reach_have_not_diverged() {
+        let mut copies = Vec::new();
+        for (id, state, is_sealed) in [
+            ("moved", Presence::Present, true),
+            ("lost", Presence::Stranded, false),
+            ("lost in a move", Presence::Stranded, true),
+            ("open", Presence::Present, false),
+            ("current", Presence::Present, false),
+        ] {
+            let old = copies.first().map(|copy: &VolumeRecord| copy.id.clone());
+            copies.push(VolumeRecord { id: id.to_owned(), state, is_sealed, ..VolumeRecord::default() });
+            if let Some(old) = old {
+                hand_over(&mut copies, &Replacement { path: String::new(), old, new: id.to_owned() });
+            }
+        }
+        let map = VolumeMap::of(copies, MapContext::default());
+        let diverged = ["moved", "lost", "lost in a move", "open"].map(|id| map.is_diverged("", id));
+        assert_eq!(diverged, [false, true, true, true]);
+    }
 
     #[test]
     fn a_successor_inherits_workloads_and_all_replaced_ids() {

@@ -139,6 +139,7 @@ impl View {
                 host: reservation.agent.host.clone(),
                 instance: self.shown_id(&instance),
                 state,
+                is_diverged: reservation.is_diverged(),
             }));
         }
         rows

@@ -82,6 +82,7 @@ impl Run {
         assert!(!self.is_critical(MAY_WRITE), "the host has not reported that its tasks have stopped");
         self.rejoin_with_volumes(old.agent);
         self.wait_until_kept(old.agent, &old.identity.task);
+        self.purge_diverged_copy();
         self.converge();
         assert_eq!(self.agent_of(Target::HostOf(App::Database)), new);
     }
@@ -94,6 +95,22 @@ impl Run {
         eventually("the disk is reported", || self.is_critical("volume_disk_failed").then_some(()));
         host.run(&format!("umount -l {volumes}"));
         eventually("the disk works again", || (!self.is_critical("volume_disk_failed")).then_some(()));
+    }
+
+    /// Status names the returned copy with the command that erases it, which needs a confirmation.
+    fn purge_diverged_copy(&self) {
+        let purge = eventually("status names the returned copy", || {
+            let problems = self.system.problems().ok()?;
+            let problem = problems.iter().find(|problem| {
+                problem.kind.as_str() == "volume_diverged" && problem.subject.name == DATABASE_VOLUME
+            })?;
+            problem.remedy.split('`').find(|part| part.starts_with("tepui volume purge")).map(str::to_owned)
+        });
+        let member = &self.system.member;
+        member.run(&format!("tepui volume list | grep ' diverged .*{DATABASE_VOLUME}'"));
+        let refusal = member.try_run(&format!("{purge} </dev/null")).expect(1).stderr;
+        assert!(refusal.contains("may have writes") && refusal.contains("--yes"), "{refusal}");
+        member.run(&format!("{purge} --yes"));
     }
 
     /// Whether `tepui status` fails, and lists a problem of this kind.

@@ -86,7 +86,7 @@ pub(super) fn check_no_silent_outage(run: &Run, observed: &Observed) -> Check {
 
 /// Status rightly lists a volume that came back after its app had given it up. That explains no outage.
 fn is_about_returned_volume(run: &Run, problem: &model::problems::Problem) -> bool {
-    problem.kind.as_str() == "volume_orphaned"
+    ["volume_orphaned", "volume_diverged"].contains(&problem.kind.as_str())
         && run.expected.returned_volumes.contains(&problem.subject.name)
 }
 
