@@ -13,10 +13,10 @@ use serving::server::{ConnectionHandle, RequestBody};
 use tokio_stream::StreamExt as _;
 use wire::calls;
 use wire::media::{self, BodyFormat, ContentType};
-use wire::v1::TaskState;
 use wire::v1::executor::call::{Subscribe, Type};
 use wire::v1::executor::{Call, Event as Message, event};
 use wire::v1::task_status::Source;
+use wire::v1::{TaskState, TaskStatus};
 
 use super::routes::{PROCESS, ROUTES, Route};
 use super::{Api, Body, ErrorResponse, bad_request, containers, empty, need_post};
@@ -125,8 +125,9 @@ pub(super) fn parse(
         Type::Subscribe => {
             let subscribe = call.subscribe.ok_or_else(|| required("subscribe"))?;
             // Mesos: such an update crashes the agent.
-            let mut updates = subscribe.unacknowledged_updates.iter();
-            updates.try_for_each(|update| check_uuid(update.status.uuid.as_ref()))?;
+            for update in &subscribe.unacknowledged_updates {
+                check_uuid(update.status.uuid.as_ref())?;
+            }
             Ok(ParsedCall::Subscribe(Box::new(subscribe)))
         }
         Type::Message => {
@@ -135,32 +136,35 @@ pub(super) fn parse(
         }
         Type::Update => {
             let status = call.update.ok_or_else(|| required("update"))?.status;
-            check_uuid(status.uuid.as_ref())?;
-            if let Some(status_executor) =
-                status.executor_id.as_ref().filter(|id| id.value != executor.as_str())
-            {
-                return Err(format!(
-                    "ExecutorID in Call: {executor} does not match ExecutorID in TaskStatus: {}",
-                    status_executor.value
-                ));
-            }
-            if status.source() != Source::Executor {
-                return Err(format!(
-                    "Received Call from executor {executor} of framework {framework} with invalid source, expecting \
-                     'SOURCE_EXECUTOR'"
-                ));
-            }
-            match TaskState::try_from(status.state) {
-                Err(_) => return Err(format!("Failed to find enum for '{}'", status.state)),
-                Ok(TaskState::TaskStaging) => {
-                    return Err(format!(
-                        "Received TASK_STAGING from executor {executor} of framework {framework} which is not allowed"
-                    ));
-                }
-                Ok(_) => {}
-            }
+            check_status(&status, &framework, &executor)?;
             Ok(ParsedCall::Report(Event::ExecutorUpdate { framework, executor, status: Box::new(status) }))
         }
+    }
+}
+
+/// Validates the status in an UPDATE call.
+fn check_status(status: &TaskStatus, framework: &FrameworkId, executor: &ExecutorId) -> Result<(), String> {
+    check_uuid(status.uuid.as_ref())?;
+    if let Some(status_executor) = &status.executor_id
+        && status_executor.value != executor.as_str()
+    {
+        return Err(format!(
+            "ExecutorID in Call: {executor} does not match ExecutorID in TaskStatus: {}",
+            status_executor.value
+        ));
+    }
+    if status.source() != Source::Executor {
+        return Err(format!(
+            "Received Call from executor {executor} of framework {framework} with invalid source, expecting \
+             'SOURCE_EXECUTOR'"
+        ));
+    }
+    match TaskState::try_from(status.state) {
+        Err(_) => Err(format!("Failed to find enum for '{}'", status.state)),
+        Ok(TaskState::TaskStaging) => Err(format!(
+            "Received TASK_STAGING from executor {executor} of framework {framework} which is not allowed"
+        )),
+        Ok(_) => Ok(()),
     }
 }
 

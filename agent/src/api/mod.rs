@@ -276,43 +276,56 @@ impl Api {
         client: Option<ClientRights>,
         connection: &ConnectionHandle,
     ) -> Result<Caller, ErrorResponse> {
-        // Whether a path that a firewall rule lists disables this request's route.
-        let disables_route = |listed: &str| {
-            let listed = serving::routes::find(ROUTES, PROCESS, listed);
-            listed.is_ok_and(|listed| route.is_some_and(|route| route.is_disabled_with(listed.route)))
+        match client {
+            None => self.admit_direct(request, route, connection),
+            Some(client) => self.admit_through_master(request, route, client),
+        }
+    }
+
+    /// Authenticates a client that calls the agent itself, and counts the request against its rate limit.
+    fn admit_direct(
+        &self,
+        request: &Request<RequestBody>,
+        route: Option<Route>,
+        connection: &ConnectionHandle,
+    ) -> Result<Caller, ErrorResponse> {
+        // Reading the audit log needs credentials even if only the read-write realm is protected.
+        let realm = if route == Some(Route::Audit) && !self.guard.protects(READONLY) {
+            Some(READWRITE)
+        } else {
+            route.and_then(Route::realm)
         };
-        let realm = route.and_then(Route::realm);
-        let Some(client) = client else {
-            // Reading the audit log needs credentials even if only the read-write realm is protected.
-            let realm = if route == Some(Route::Audit) && !self.guard.protects(READONLY) {
-                Some(READWRITE)
-            } else {
-                realm
-            };
-            let principal = self
-                .guard
-                .admit(request, realm, disables_route)
-                .map_err(serving::refusals::unauthenticated)?;
-            // Mesos ignores credentials in a realm that requires none. Grants need them there, too.
-            let is_open = self.context.policy.now().grants.is_open();
-            let principal = match principal {
-                None if !is_open => self.guard.optional_principal(request.headers()),
-                principal => principal,
-            };
-            let caller = Caller::of(principal, connection.peer().ip());
-            audit::set_caller(&caller);
-            if !matches!(route, Some(Route::Executor | Route::Health | Route::Images)) {
-                self.limits.admit(caller.principal.as_deref(), connection.peer().ip())?;
-            }
-            return Ok(caller);
-        };
-        // The master has counted the request against its limit.
+        let mut principal = self
+            .guard
+            .admit(request, realm, |listed: &str| disables_route(listed, route))
+            .map_err(serving::refusals::unauthenticated)?;
+        // Mesos ignores credentials in a realm that requires none. Grants need them there, too.
+        let is_open = self.context.policy.now().grants.is_open();
+        if principal.is_none() && !is_open {
+            principal = self.guard.optional_principal(request.headers());
+        }
+        let caller = Caller::of(principal, connection.peer().ip());
+        audit::set_caller(&caller);
+        if !matches!(route, Some(Route::Executor | Route::Health | Route::Images)) {
+            self.limits.admit(caller.principal.as_deref(), connection.peer().ip())?;
+        }
+        Ok(caller)
+    }
+
+    /// Checks the rights that the master reports for a client. The master has counted the request against its limit.
+    fn admit_through_master(
+        &self,
+        request: &Request<RequestBody>,
+        route: Option<Route>,
+        client: ClientRights,
+    ) -> Result<Caller, ErrorResponse> {
         audit::set_caller(&client.caller);
-        self.guard.admit(request, None, disables_route)?;
+        self.guard.admit(request, None, |listed: &str| disables_route(listed, route))?;
         let refused = |why: &str| Err(ErrorResponse::new(StatusCode::FORBIDDEN, why));
         if route == Some(Route::Executor) {
             return refused("Executors must call their local agent directly, not through the master");
         }
+        let realm = route.and_then(Route::realm);
         if realm == Some(READWRITE) && !client.may_write {
             return refused("This request has read-only access");
         }
@@ -387,6 +400,13 @@ impl Api {
             }
         }
     }
+}
+
+/// Whether a path that a firewall rule lists disables `route`.
+fn disables_route(listed_path: &str, route: Option<Route>) -> bool {
+    let Some(route) = route else { return false };
+    serving::routes::find(ROUTES, PROCESS, listed_path)
+        .is_ok_and(|listed| route.is_disabled_with(listed.route))
 }
 
 /// An image pull in progress. Mesos: the name of an operation, and its arguments as strings.

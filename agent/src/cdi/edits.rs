@@ -81,24 +81,15 @@ impl Edits {
     /// Adds one set of edits: nodes, bind mounts, variables, and the built-in equivalents of its hooks.
     /// Fails if a host path that the spec names is missing or unusable.
     fn add(&mut self, spec: &Spec, edits: &ContainerEdits) -> Result<(), DeviceError> {
-        let stale = |path: &Path, error: io::Error| DeviceError::Stale {
-            spec: spec.file.clone(),
-            path: path.to_owned(),
-            state: state(&error),
-            remedy: if spec.kind.contains("nvidia.com/") {
-                "run nvidia-ctk cdi generate"
-            } else {
-                "generate it again"
-            },
-        };
         for node in &edits.device_nodes {
             let letters = node.permissions.as_deref().filter(|letters| !letters.is_empty()).unwrap_or("rwm");
             let added = self.add_node(node.host_path(), &node.path, DeviceAccess::from_letters(letters));
-            added.map_err(|error| stale(node.host_path(), error))?;
+            added.map_err(|error| stale(spec, node.host_path(), &error))?;
         }
         for mount in edits.mounts.iter().filter(|mount| mount.is_bind()) {
             let mount = DriverMount {
-                source: fs::canonicalize(&mount.host_path).map_err(|error| stale(&mount.host_path, error))?,
+                source: fs::canonicalize(&mount.host_path)
+                    .map_err(|error| stale(spec, &mount.host_path, &error))?,
                 target: mount.container_path.clone(),
                 read_only: mount.options.iter().any(|option| option == "ro" || option == "rro"),
             };
@@ -107,22 +98,36 @@ impl Edits {
         let variables = edits.env.iter().filter_map(|variable| variable.split_once('='));
         self.env.extend(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
         for hook in &edits.hooks {
-            match hook.action() {
-                HookAction::Links(links) => {
-                    for (target, path) in links.into_iter().filter_map(|link| link.split_once("::")) {
-                        let link = DriverLink { path: path.into(), target: target.into() };
-                        push_new(&mut self.devices.links, link, |link| &link.path);
-                    }
-                }
-                HookAction::LibraryDirs(dirs) => {
-                    let library_dirs = self.devices.library_dirs.get_or_insert_default();
-                    dirs.into_iter().for_each(|dir| push_new(library_dirs, PathBuf::from(dir), |dir| dir));
-                }
-                HookAction::Unnecessary | HookAction::Skipped(_) => {}
-            }
+            self.add_hook(hook.action());
         }
         Ok(())
     }
+
+    /// Adds the built-in equivalent of a hook.
+    fn add_hook(&mut self, action: HookAction<'_>) {
+        match action {
+            HookAction::Links(links) => {
+                for (target, path) in links.into_iter().filter_map(|link| link.split_once("::")) {
+                    let link = DriverLink { path: path.into(), target: target.into() };
+                    push_new(&mut self.devices.links, link, |link| &link.path);
+                }
+            }
+            HookAction::LibraryDirs(dirs) => {
+                let library_dirs = self.devices.library_dirs.get_or_insert_default();
+                for dir in dirs {
+                    push_new(library_dirs, PathBuf::from(dir), |dir| dir);
+                }
+            }
+            HookAction::Unnecessary | HookAction::Skipped(_) => {}
+        }
+    }
+}
+
+/// The error for a host path that a spec names, but that is missing or unusable.
+fn stale(spec: &Spec, path: &Path, error: &io::Error) -> DeviceError {
+    let remedy =
+        if spec.kind.contains("nvidia.com/") { "run nvidia-ctk cdi generate" } else { "generate it again" };
+    DeviceError::Stale { spec: spec.file.clone(), path: path.to_owned(), state: state(error), remedy }
 }
 
 fn is_device(metadata: &Metadata) -> bool {

@@ -13,7 +13,7 @@ use wire::v1::task_status::Source;
 use super::deliveries::executor_event;
 use super::effect::{RunId, Write};
 use super::report::{log_end, record_status, state_of};
-use super::state::{AfterCheckpoint, Framework, LaunchId, LaunchKey, Stage, State, TaskKey};
+use super::state::{AfterCheckpoint, Executor, Framework, LaunchId, LaunchKey, Stage, State, TaskKey};
 
 /// Maximum number of uuids that are kept per run to recognize repeated updates.
 const MAX_RECEIVED: usize = 10_000;
@@ -53,6 +53,14 @@ fn parse_uuid(uuid: &[u8]) -> Option<u128> {
     uuid.try_into().ok().map(u128::from_be_bytes)
 }
 
+/// The launches of a task that an executor has and that are not completed.
+fn launch_keys(executor: &Executor, task: &TaskId) -> Vec<TaskKey> {
+    // Keys sort by task id first, and the empty launch id is the lowest.
+    let first = (task.clone(), LaunchId::new(""));
+    let launches = executor.tasks.range(first..).take_while(|(id, _)| id == task);
+    launches.map(|key| (executor.run.framework.clone(), key.clone())).collect()
+}
+
 impl State {
     /// Passes an update to the executor's current run. It is dropped unless that run has subscribed.
     pub(super) fn executor_update(
@@ -80,10 +88,7 @@ impl State {
         let uuid = status.uuid.clone().unwrap_or_default();
         let id = TaskId::from(&status.task_id);
         let Some(executor) = self.executor(run) else { return };
-        // All launches of this task id: keys sort by task id first, and the empty launch id is the lowest.
-        let launches = executor.tasks.range((id.clone(), LaunchId::new(""))..);
-        let launches = launches.take_while(|key| key.0 == id).map(|key| (run.framework.clone(), key.clone()));
-        let launches: Vec<TaskKey> = launches.collect();
+        let launches = launch_keys(executor, &id);
         // A repeated update is only acknowledged again, unless the original is still being written to disk.
         if executor.received.contains(&uuid) {
             let is_unsaved =
@@ -93,27 +98,41 @@ impl State {
             }
             return;
         }
-        let stage = |key: &&TaskKey| self.task(key).map_or(Stage::Ended, |task| task.stage);
-        let live_launch = launches.iter().find(|key| stage(key).is_delivered()).cloned();
-        let ended_launch =
-            launches.iter().rfind(|key| stage(key) == Stage::Ended).and_then(|key| self.task(key));
-        let ended_launch =
-            ended_launch.or_else(|| executor.completed.iter().rfind(|task| task.run.task == id));
-        let ended_launch = ended_launch.map(|task| task.run.clone());
-        match (live_launch, ended_launch) {
-            (Some(key), _) => self.queue_executor_update(&key, status),
-            (None, Some(task)) => self.save_late_update(&task, status),
-            // The executor never got this task. Mesos: the scheduler gets the update, the executor no ACKNOWLEDGED.
-            (None, None) if launches.is_empty() => {
-                self.remember_update(run, &uuid);
-                // There is no launch, so the update's stream gets an empty launch id.
-                let key: LaunchKey = (id, LaunchId::new(""));
-                let status = self.complete_status(run, status);
-                self.queue_update(&(run.framework.clone(), key), None, Arc::new(status));
-            }
-            // The task has not been delivered to the executor yet.
-            (None, None) => {}
+        let is_delivered = |key: &TaskKey| self.task(key).is_some_and(|task| task.stage.is_delivered());
+        let live_launch = launches.iter().find(|key| is_delivered(key));
+        if let Some(key) = live_launch {
+            return self.queue_executor_update(key, status);
         }
+        if let Some(task) = self.last_ended_launch(executor, &launches, &id) {
+            return self.save_late_update(&task, status);
+        }
+        if !launches.is_empty() {
+            // The task has not been delivered to the executor yet.
+            return;
+        }
+        // The executor never got this task. Mesos: the scheduler gets the update, the executor no ACKNOWLEDGED.
+        self.remember_update(run, &uuid);
+        // There is no launch, so the update's stream gets an empty launch id.
+        let key: LaunchKey = (id, LaunchId::new(""));
+        let status = self.complete_status(run, status);
+        self.queue_update(&(run.framework.clone(), key), None, Arc::new(status));
+    }
+
+    /// The run of a terminated launch of a task: the last of `launches`, or else of the executor's completed tasks.
+    fn last_ended_launch(
+        &self,
+        executor: &Executor,
+        launches: &[TaskKey],
+        id: &TaskId,
+    ) -> Option<Arc<RunId>> {
+        let has_ended = |key: &TaskKey| self.task(key).is_none_or(|task| task.stage == Stage::Ended);
+        if let Some(key) = launches.iter().rfind(|key| has_ended(key))
+            && let Some(task) = self.task(key)
+        {
+            return Some(task.run.clone());
+        }
+        let completed = executor.completed.iter().rfind(|task| task.run.task == *id)?;
+        Some(completed.run.clone())
     }
 
     fn remember_update(&mut self, run: &RunId, uuid: &[u8]) {
@@ -124,7 +143,8 @@ impl State {
 
     /// Queues an update of a task that has not terminated.
     fn queue_executor_update(&mut self, key: &TaskKey, status: v1::TaskStatus) {
-        let framework = self.frameworks.get(&key.0);
+        let (framework_id, (task_id, _)) = key;
+        let framework = self.frameworks.get(framework_id);
         let is_terminating = framework.is_some_and(|framework| framework.terminating);
         let is_checkpointed = framework.is_some_and(Framework::checkpoints);
         let Some(run) = self.task(key).map(|task| task.run.clone()) else { return };
@@ -148,7 +168,7 @@ impl State {
         }
         // The update of a terminating framework is acknowledged here, and not forwarded.
         if is_terminating {
-            self.acknowledge_to_executor(&run, &key.1.0, uuid);
+            self.acknowledge_to_executor(&run, task_id, uuid);
             if state.is_terminal() {
                 self.streams.remove(key);
                 self.complete(key);

@@ -133,32 +133,41 @@ impl State {
     /// Terminates the remaining tasks of an executor whose container is closed or was never started.
     pub(super) fn close_executor(&mut self, run: &RunId) {
         let container = self.containers.get(&run.container).cloned();
-        let Some(executor) = self.executor_mut(run).filter(|e| e.stage != ExecutorStage::Ended) else {
+        let Some(executor) = self.executor_mut(run) else { return };
+        if executor.stage == ExecutorStage::Ended {
             return;
-        };
+        }
         let was_launched = executor.stage != ExecutorStage::Saving;
-        (executor.stage, executor.deadline) = (ExecutorStage::Ended, None);
-        executor.queue.clear();
-        let connection = executor.connection.take();
-        // The container's last resources and limits, for the message about its exit.
-        let size = executor.size.take().unwrap_or_default();
         let container = if was_launched { container } else { None };
+        executor.stage = ExecutorStage::Ended;
+        executor.deadline = None;
+        executor.queue.clear();
         let state = container.as_ref().map(|container| &container.state);
         executor.exit_status = state.map(|state| exit_status(&executor.kind, state));
         executor.ran |= matches!(state, Some(ContainerState::Exited(_)));
+
+        // The container's last resources, for the message about its exit.
+        let (resources, _) = executor.size.take().unwrap_or_default();
         let is_command = executor.kind.is_command();
         let end_reason = executor.end_reason.clone();
-        self.effects.extend(connection.map(|connection| Effect::CloseExecutor { connection }));
-        let live_tasks = self.live_tasks(run);
-        if is_command && let Some(container) = &container {
-            live_tasks.iter().for_each(|key| self.task_exited(key, container));
-        } else if let Some(container) = container {
-            self.counts.executors_terminated += 1;
+        if let Some(connection) = executor.connection.take() {
+            self.effects.push(Effect::CloseExecutor { connection });
+        }
+
+        let Some(container) = container else { return self.finish_executor(run) };
+        if is_command {
+            for key in self.live_tasks(run) {
+                self.task_exited(&key, &container);
+            }
+        } else {
             let draft = end_reason.unwrap_or_else(|| {
-                status::of_executor_end(&container.state, container.over_quota.clone(), &size.0)
+                status::of_executor_end(&container.state, container.over_quota.clone(), &resources)
             });
+            self.counts.executors_terminated += 1;
             self.counts.launch_errors += u64::from(draft.reason == Some(Reason::ContainerLaunchFailed));
-            live_tasks.iter().for_each(|key| self.end_alone(key, draft.clone()));
+            for key in self.live_tasks(run) {
+                self.end_alone(&key, draft.clone());
+            }
         }
         self.finish_executor(run);
     }

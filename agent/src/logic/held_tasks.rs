@@ -147,27 +147,34 @@ impl State {
 
     /// Whether a started executor, or a task other than `claimant`, uses one of these volumes that isn't shared.
     fn is_in_use(&self, needed: &Resources, claimant: &TaskKey) -> bool {
-        let uses = |volume: &Resource, executor: &Executor| {
-            let framework = self.frameworks.get(&executor.run.framework);
-            let other_keys = executor
-                .tasks
-                .iter()
-                .filter(|key| (&executor.run.framework, *key) != (&claimant.0, &claimant.1));
-            let mut tasks = other_keys.filter_map(|key| framework?.tasks.get(key));
+        let mut exclusive_volumes = needed.volumes().filter(|volume| !volume.kind.shared);
+        exclusive_volumes
+            .any(|volume| self.executors().any(|executor| self.uses_volume(executor, volume, claimant)))
+    }
+
+    /// Whether an executor is started and uses a volume: itself, or for a task other than `claimant`.
+    fn uses_volume(&self, executor: &Executor, volume: &Resource, claimant: &TaskKey) -> bool {
+        if matches!(executor.stage, ExecutorStage::Saving | ExecutorStage::Ended) {
+            return false;
+        }
+        if executor.own_resources().has_volume(volume) {
+            return true;
+        }
+        let Some(framework) = self.frameworks.get(&executor.run.framework) else { return false };
+        let (claimant_framework, claimant_launch) = claimant;
+        for key in &executor.tasks {
+            if executor.run.framework == *claimant_framework && key == claimant_launch {
+                continue;
+            }
+            let Some(task) = framework.tasks.get(key) else { continue };
             // A custom executor has the volumes of its first tasks before it gets the tasks.
-            let holds_its_volumes = |task: &Task| {
-                task.stage.is_delivered()
-                    || (task.stage != Stage::Ended && executor.mounted.has_volume(volume))
-            };
-            executor.own_resources().has_volume(volume)
-                || tasks.any(|task| holds_its_volumes(task) && task.resources.has_volume(volume))
-        };
-        needed.volumes().filter(|volume| !volume.kind.shared).any(|volume| {
-            let is_started = |executor: &&Arc<Executor>| {
-                !matches!(executor.stage, ExecutorStage::Saving | ExecutorStage::Ended)
-            };
-            self.executors().filter(is_started).any(|executor| uses(volume, executor))
-        })
+            let holds_its_volumes = task.stage.is_delivered()
+                || (task.stage != Stage::Ended && executor.mounted.has_volume(volume));
+            if holds_its_volumes && task.resources.has_volume(volume) {
+                return true;
+            }
+        }
+        false
     }
 }
 

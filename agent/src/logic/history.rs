@@ -15,22 +15,28 @@ use super::state::{State, Task};
 /// longer than an old leader can stay active after its successor's election.
 const RECENT: Duration = Duration::from_secs(60);
 
-/// Recently completed tasks and the time of their acknowledgement, oldest first.
+/// Recently completed tasks, oldest first.
 #[derive(Clone, Debug, Default)]
-pub(super) struct RecentlyCompleted(VecDeque<(Instant, Arc<Task>)>);
+pub(super) struct RecentlyCompleted {
+    tasks: VecDeque<CompletedTask>,
+}
+
+#[derive(Clone, Debug)]
+struct CompletedTask {
+    acknowledged_at: Instant,
+    task: Arc<Task>,
+}
 
 impl RecentlyCompleted {
     /// Inserts a task, and drops the oldest ones if there are too many or they are no longer [`RECENT`].
     pub(super) fn add(&mut self, acknowledged_at: Instant, task: Arc<Task>) {
         // Inserted by time: after a restart they are added framework by framework, and clocks may be set back.
-        let index = self.0.partition_point(|(time, _)| *time <= acknowledged_at);
-        self.0.insert(index, (acknowledged_at, task));
-        let Some((newest, _)) = self.0.back() else { return };
-        let newest = *newest;
-        while self.0.len() > link::MAX_COMPLETED
-            || self.0.front().is_some_and(|(acknowledged_at, _)| *acknowledged_at + RECENT < newest)
-        {
-            self.0.pop_front();
+        let index = self.tasks.partition_point(|earlier| earlier.acknowledged_at <= acknowledged_at);
+        self.tasks.insert(index, CompletedTask { acknowledged_at, task });
+        let newest = self.tasks.back().map_or(acknowledged_at, |newest| newest.acknowledged_at);
+        let is_old = |completed: &CompletedTask| completed.acknowledged_at + RECENT < newest;
+        while self.tasks.len() > link::MAX_COMPLETED || self.tasks.front().is_some_and(is_old) {
+            self.tasks.pop_front();
         }
     }
 }
@@ -38,7 +44,7 @@ impl RecentlyCompleted {
 impl State {
     /// Recently completed tasks, oldest first, and the ids of their launches.
     pub(super) fn recently_completed_tasks(&self) -> (Vec<v1::Task>, Vec<String>) {
-        let newest_first = || self.recently_completed.0.iter().rev().map(|(_, task)| task);
+        let newest_first = || self.recently_completed.tasks.iter().rev().map(|completed| &completed.task);
         let tasks = newest_that_fit(newest_first());
         let launches = newest_first().take(tasks.len()).map(|task| task.launch.as_str().to_owned());
         let mut launches: Vec<String> = launches.collect();

@@ -80,9 +80,10 @@ impl State {
     /// Kills the rest of a group after one of its tasks has failed. Once a custom executor has the group, it decides
     /// that itself.
     pub(super) fn kill_group(&mut self, failed_task: &TaskKey, group: &[LaunchKey]) {
-        // A `TaskKey` is the framework's id and a `LaunchKey`, which starts with the task's id.
-        for member in group.iter().filter(|member| **member != failed_task.1) {
-            let key = (failed_task.0.clone(), member.clone());
+        let (framework, failed_launch) = failed_task;
+        let (failed_id, _) = failed_launch;
+        for member in group.iter().filter(|member| *member != failed_launch) {
+            let key = (framework.clone(), member.clone());
             let Some(task) = self.task(&key) else { continue };
             let is_queued = matches!(task.stage, Stage::Saving | Stage::Queued);
             // A task that has exited keeps its own status, and one whose executor has exited gets that reason.
@@ -91,7 +92,7 @@ impl State {
             let task_runs = task.stage.is_delivered() && own_container_runs && task.kill.is_none();
             let executor_runs = !self.has_container_ended(&task.run.container);
             if is_queued || (task_runs && executor_runs) {
-                self.kill(&key, None, format!("the exit of task '{}' of its group", failed_task.1.0));
+                self.kill(&key, None, format!("the exit of task '{failed_id}' of its group"));
             }
         }
     }

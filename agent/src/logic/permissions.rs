@@ -211,29 +211,32 @@ impl View {
             row.hide_tasks(rights);
             rights.acls_allow(Action::ViewFramework, user.as_deref()).then_some(row)
         });
+        view.hide_roles(rights);
+        Some(view)
+    }
+
+    /// Removes the resources and operations of the roles that a client may not see.
+    fn hide_roles(&mut self, rights: &Rights) {
         let is_shown = |role: &str| role == "*" || rights.may(Action::ViewRole, &Object::role(role));
         let shows_resource = |resource: &Resource| {
             resource.kind.reservations.iter().all(|reservation| is_shown(reservation.role.as_str()))
         };
         let shows_message = |resource: &v1::Resource| {
-            let reserved = resource.reservations.iter().map(|reservation| reservation.role());
-            reserved
-                .chain(resource.allocation_info.as_ref().map(|allocation| allocation.role()))
-                .chain([resource.role()])
-                .all(is_shown)
+            resource.reservations.iter().all(|reservation| is_shown(reservation.role()))
+                && resource.allocation_info.as_ref().is_none_or(|allocation| is_shown(allocation.role()))
+                && is_shown(resource.role())
         };
-        view.total = view.total.filter(shows_resource).into();
-        let settings = Arc::make_mut(&mut view.settings);
-        settings.total = settings.total.filter(shows_resource);
-        settings.info.resources.retain(shows_message);
         let shows_operation = |operation: &v1::Operation| {
             let mut info = operation.info.clone();
             resources_of_operation(&mut info)
                 .is_some_and(|resources| resources.into_iter().all(|resource| shows_message(resource)))
         };
-        Arc::make_mut(&mut view.ended_operations).retain(shows_operation);
-        view.pending_operations.retain(shows_operation);
-        Some(view)
+        self.total = self.total.filter(shows_resource).into();
+        let settings = Arc::make_mut(&mut self.settings);
+        settings.total = settings.total.filter(shows_resource);
+        settings.info.resources.retain(shows_message);
+        Arc::make_mut(&mut self.ended_operations).retain(shows_operation);
+        self.pending_operations.retain(shows_operation);
     }
 
     /// The view with the containers that a client may see; none if it sees all of them.

@@ -138,45 +138,42 @@ impl State {
         let is_running = container_state == Some(ContainerState::Running);
         let tasks = self.restore_run(saved_run, container_state);
         // All containers are restored before the first exit is handled, and reattached before any is killed.
-        tasks.iter().for_each(|key| self.recover_container(key, containers));
+        for key in &tasks {
+            self.recover_container(key, containers);
+        }
         let live_tasks = self.live_tasks(run);
         if saved_run.executor.is_none() && live_tasks.is_empty() {
             // Only the last updates of the command task have to be delivered.
-            return self.executor_mut(run).into_iter().for_each(|e| e.stage = ExecutorStage::Ended);
+            if let Some(executor) = self.executor_mut(run) {
+                executor.stage = ExecutorStage::Ended;
+            }
+            return;
         }
         if is_running {
             self.effects.push(Effect::Reattach { run: run.clone() });
         }
-        let mut client_containers = self.recover_clients_in(&run.container, containers);
         // A group task's container has its launch id, and may hold API containers as well.
-        for (_, (_, launch)) in live_tasks.iter().filter(|(_, (_, launch))| *launch != run.container) {
-            client_containers.extend(self.recover_clients_in(launch, containers));
+        let launches = live_tasks.iter().map(|(_, (_, launch))| launch);
+        let task_containers: Vec<&ContainerId> =
+            launches.filter(|launch| **launch != run.container).collect();
+        let mut client_containers = self.recover_clients_in(&run.container, containers);
+        for container in &task_containers {
+            client_containers.extend(self.recover_clients_in(container, containers));
         }
+
         for key in &live_tasks {
-            let Some(task) = self.task(key) else { continue };
-            let nested_container = task.container.as_ref().filter(|container| **container != run.container);
-            let is_missing =
-                nested_container.map_or(is_gone, |container| !self.containers.contains_key(container));
-            if is_missing {
-                let draft = not_found(task.state, rebooted);
-                self.end_alone(key, draft);
-            }
+            self.end_if_container_missing(key, is_gone, rebooted);
         }
-        // A task that has terminated without finishing takes the rest of its group with it.
-        for task in saved_run.tasks.iter().filter(|task| !task.group.is_empty()) {
-            let key = (run.framework.clone(), (TaskId::from(&task.info.task_id), task.launch.clone()));
-            let state = self.task(&key).map_or_else(|| task.state(), |task| task.state);
-            if state.is_terminal() && state != TaskState::Finished {
-                self.kill_group(&key, &task.group);
-            }
-        }
+        self.kill_failed_groups(saved_run);
         // Repeat pending kills first, then handle the exits: of the tasks' containers, the executor's, and API containers.
         if self.executor(run).is_some_and(|executor| executor.kind.is_default()) {
-            live_tasks.iter().for_each(|key| self.recall_kill(key));
+            for key in &live_tasks {
+                self.recall_kill(key);
+            }
         }
-        for (_, (_, launch)) in live_tasks.iter().filter(|(_, (_, launch))| *launch != run.container) {
-            if self.has_container_ended(launch) {
-                self.settle_container(launch);
+        for container in task_containers {
+            if self.has_container_ended(container) {
+                self.settle_container(container);
             }
         }
         if !is_running {
@@ -184,6 +181,31 @@ impl State {
         }
         self.settle_recovered(&client_containers);
         self.finish_executor(run);
+    }
+
+    /// Terminates a task whose container was not found: its own if it has one, or else its executor's.
+    fn end_if_container_missing(&mut self, key: &TaskKey, is_executor_gone: bool, rebooted: bool) {
+        let Some(task) = self.task(key) else { return };
+        let is_missing = match &task.container {
+            Some(container) if *container != task.run.container => !self.containers.contains_key(container),
+            _ => is_executor_gone,
+        };
+        if is_missing {
+            let draft = not_found(task.state, rebooted);
+            self.end_alone(key, draft);
+        }
+    }
+
+    /// Kills the rest of each group in which a task has terminated without finishing.
+    fn kill_failed_groups(&mut self, saved_run: &RecoveredRun) {
+        for task in saved_run.tasks.iter().filter(|task| !task.group.is_empty()) {
+            let key =
+                (saved_run.run.framework.clone(), (TaskId::from(&task.info.task_id), task.launch.clone()));
+            let state = self.task(&key).map_or_else(|| task.state(), |task| task.state);
+            if state.is_terminal() && state != TaskState::Finished {
+                self.kill_group(&key, &task.group);
+            }
+        }
     }
 
     /// Repeats the kill of a task, since the agent may have crashed before sending it. This also marks the task as
@@ -220,16 +242,7 @@ impl State {
         let is_default = executor.kind.is_default();
         let has_sent_updates = !executor.received.is_empty();
         self.add_executor(executor);
-        let updates = saved_run.tasks.last().map(|task| &*task.updates).unwrap_or_default();
-        if let Some(container) = self.container_mut(&saved_run.run.container) {
-            // A running container reports its networks itself, and the host's address may have changed.
-            if container_state != Some(ContainerState::Running) {
-                container.networks = last_networks(updates);
-            }
-            container.pid =
-                if is_default { None } else { updates.last().and_then(|update| pid_in(&update.status)) };
-            container.state = container_state.unwrap_or_else(|| ContainerState::Lost(GONE.to_owned()));
-        }
+        self.restore_executor_container(saved_run, container_state, is_default);
         if is_custom {
             // An executor that never sent an update may still be starting.
             let timeout = if has_sent_updates {
@@ -241,17 +254,33 @@ impl State {
         }
         let mut keys = Vec::new();
         for (restored_task, task) in unfinished {
-            let key = (
-                restored_task.run.framework.clone(),
-                (restored_task.run.task.clone(), restored_task.launch.clone()),
-            );
+            let launch = (restored_task.run.task.clone(), restored_task.launch.clone());
+            let key = (restored_task.run.framework.clone(), launch.clone());
             if let Some(stream) = UpdateStream::recovered(&restored_task.run, &task.updates) {
                 self.streams.insert(key.clone(), stream);
             }
-            self.insert_task(&key.1, restored_task);
+            self.insert_task(&launch, restored_task);
             keys.push(key);
         }
         keys
+    }
+
+    /// Sets the state of an executor's container, and its networks and pid from the updates of the last task.
+    fn restore_executor_container(
+        &mut self,
+        saved_run: &RecoveredRun,
+        found_state: Option<ContainerState>,
+        is_default_executor: bool,
+    ) {
+        let Some(container) = self.container_mut(&saved_run.run.container) else { return };
+        let updates = saved_run.tasks.last().map(|task| &*task.updates).unwrap_or_default();
+        // A running container reports its networks itself, and the host's address may have changed.
+        if found_state != Some(ContainerState::Running) {
+            container.networks = last_networks(updates);
+        }
+        container.pid =
+            if is_default_executor { None } else { updates.last().and_then(|update| pid_in(&update.status)) };
+        container.state = found_state.unwrap_or_else(|| ContainerState::Lost(GONE.to_owned()));
     }
 
     /// Follows the container of a task again, or removes what is left of it if the task has terminated.
@@ -328,35 +357,51 @@ fn completed(saved_run: &RecoveredRun, framework: &v1::FrameworkInfo) -> Executo
     executor
 }
 
-/// Rebuilds an executor without its tasks, in the stage `Starting`. A custom one also gets its mounted volumes, its GPUs
-/// and the uuids of the updates that it has sent.
+/// Rebuilds an executor without its tasks, in the stage `Starting`.
 fn restore_executor(saved_run: &RecoveredRun) -> Executor {
-    let task = saved_run.tasks.first().map(|task| task.info.clone()).unwrap_or_default();
-    let kind = saved_run.executor.clone().map_or(ExecutorKind::Command(task), ExecutorKind::of);
-    let mut executor = Executor::new(saved_run.run.clone(), kind);
-    let updates = || saved_run.tasks.iter().flat_map(|task| &task.updates);
-    executor.ran = updates().any(|update| state_of(&update.status) == TaskState::Running);
-    (executor.stage, executor.recovered) = (ExecutorStage::Starting, true);
-    if executor.kind.is_custom() {
-        // The container's size is unknown until the next resize sets it.
-        executor.size = Some(Default::default());
-        let task_resources =
-            saved_run.tasks.iter().filter_map(|task| Resources::from_wire(&task.info.resources).ok());
-        for resources in task_resources.chain([executor.own_resources()]) {
-            executor.mounted.add(&resources.volumes().cloned().collect());
+    let kind = match &saved_run.executor {
+        Some(info) => ExecutorKind::of(info.clone()),
+        None => {
+            ExecutorKind::Command(saved_run.tasks.first().map(|task| task.info.clone()).unwrap_or_default())
         }
-        // The container may have more GPUs, but terminated tasks aren't counted: they may have used the same ones in turn.
-        let live_tasks = saved_run
-            .tasks
-            .iter()
-            .filter(|task| !task.updates.iter().any(|update| state_of(&update.status).is_terminal()));
-        executor.gpus = executor.own_resources().scalar("gpus") + gpus_of(live_tasks.map(|task| &*task.info));
-        let earlier_uuids = saved_run.tasks.iter().flat_map(|task| &task.earlier);
-        earlier_uuids.for_each(|uuid| executor.received.insert(uuid));
-        let executor_updates = updates().filter(|update| update.status.source() == Source::Executor);
-        executor_updates.for_each(|update| executor.received.insert(update.status.uuid()));
+    };
+    let mut executor = Executor::new(saved_run.run.clone(), kind);
+    let mut updates = saved_run.tasks.iter().flat_map(|task| &task.updates);
+    executor.ran = updates.any(|update| state_of(&update.status) == TaskState::Running);
+    executor.stage = ExecutorStage::Starting;
+    executor.recovered = true;
+    if executor.kind.is_custom() {
+        restore_resources(&mut executor, &saved_run.tasks);
+        restore_received_updates(&mut executor, &saved_run.tasks);
     }
     executor
+}
+
+/// Restores the volumes and GPUs in the container of a custom executor.
+fn restore_resources(executor: &mut Executor, tasks: &[RecoveredTask]) {
+    // The container's size is unknown until the next resize sets it.
+    executor.size = Some(Default::default());
+    let task_resources = tasks.iter().filter_map(|task| Resources::from_wire(&task.info.resources).ok());
+    for resources in task_resources.chain([executor.own_resources()]) {
+        executor.mounted.add(&resources.volumes().cloned().collect());
+    }
+    // The container may have more GPUs, but terminated tasks aren't counted: they may have used the same ones in turn.
+    let has_terminated =
+        |task: &RecoveredTask| task.updates.iter().any(|update| state_of(&update.status).is_terminal());
+    let live_tasks = tasks.iter().filter(|task| !has_terminated(task));
+    executor.gpus = executor.own_resources().scalar("gpus") + gpus_of(live_tasks.map(|task| &*task.info));
+}
+
+/// Restores the uuids of the updates that a custom executor has sent, those for earlier launches first.
+fn restore_received_updates(executor: &mut Executor, tasks: &[RecoveredTask]) {
+    for uuid in tasks.iter().flat_map(|task| &task.earlier) {
+        executor.received.insert(uuid);
+    }
+    for update in tasks.iter().flat_map(|task| &task.updates) {
+        if update.status.source() == Source::Executor {
+            executor.received.insert(update.status.uuid());
+        }
+    }
 }
 
 /// Rebuilds a task from its checkpoint and its updates.

@@ -41,8 +41,9 @@ impl State {
     /// Moves a task to its executor's completed tasks, after its terminal update is acknowledged or its framework is
     /// shut down.
     pub(super) fn complete(&mut self, key: &TaskKey) {
-        let Some(framework) = self.frameworks.get_mut(&key.0) else { return };
-        let Some(task) = framework.tasks.remove(&key.1) else { return };
+        let (framework_id, launch) = key;
+        let Some(framework) = self.frameworks.get_mut(framework_id) else { return };
+        let Some(task) = framework.tasks.remove(launch) else { return };
         let is_checkpointed = framework.checkpoints();
         self.recently_completed.add(self.now.instant, task.clone());
         let run = task.run.clone();
@@ -53,7 +54,7 @@ impl State {
             self.forget_container(container);
         }
         let Some(executor) = self.executor_mut(&run) else { return };
-        executor.tasks.remove(&key.1);
+        executor.tasks.remove(launch);
         executor.completed.push_back(task);
         if let Some(oldest) = executor.forget_oldest_task()
             && is_checkpointed
@@ -180,33 +181,34 @@ impl State {
         runs.find(|run| run.stage != ExecutorStage::Ended && !run.kind.is_command())
     }
 
-    /// Finds the launch that a master's message refers to. Older masters name only the task: then it is the
-    /// non-terminal launch, or else one with unacknowledged updates.
+    /// Finds the launch that a master's message refers to. Older masters name only the task.
     pub(super) fn launch_of(&self, framework: &str, task: &str, launch: &str) -> TaskKey {
         let framework = FrameworkId::new(framework);
         let task = TaskId::new(task);
-        let requested_key = (task, LaunchId::new(launch));
-        if !launch.is_empty() {
-            return (framework, requested_key);
-        }
-        // The empty launch id sorts first, so the ranges below start at this task's first launch.
-        let tasks =
-            self.frameworks.get(&framework).into_iter().flat_map(|f| f.tasks.range(requested_key.clone()..));
+        let launch =
+            if launch.is_empty() { self.implied_launch(&framework, &task) } else { LaunchId::new(launch) };
+        (framework, (task, launch))
+    }
+
+    /// The non-terminal launch of a task, or else one with unacknowledged updates. The id is empty if there is none.
+    fn implied_launch(&self, framework: &FrameworkId, task: &TaskId) -> LaunchId {
         let mut ended_launch = None;
-        for (key, row) in tasks.take_while(|(key, _)| key.0 == requested_key.0) {
-            if row.stage != Stage::Ended {
-                return (framework, key.clone());
+        if let Some(framework) = self.frameworks.get(framework) {
+            // Keys sort by task id first, and the empty launch id is the lowest.
+            let first = (task.clone(), LaunchId::new(""));
+            for ((_, launch), row) in framework.tasks.range(first..).take_while(|((id, _), _)| id == task) {
+                if row.stage != Stage::Ended {
+                    return launch.clone();
+                }
+                ended_launch = Some(launch);
             }
-            ended_launch = Some(key);
         }
-        let lower_bound = (framework, requested_key);
-        let stream_key = self.streams.range(lower_bound.clone()..).next().map(|(key, _)| key);
-        let stream_key = stream_key.filter(|key| key.0 == lower_bound.0 && key.1.0 == lower_bound.1.0);
-        match (ended_launch, stream_key) {
-            (Some(key), _) => (lower_bound.0, key.clone()),
-            (None, Some(key)) => key.clone(),
-            (None, None) => lower_bound,
+        if let Some(launch) = ended_launch {
+            return launch.clone();
         }
+        let Some((key, _)) = self.streams_of(framework, task).next() else { return LaunchId::new("") };
+        let (_, (_, launch)) = key;
+        launch.clone()
     }
 
     pub(super) fn is_terminating(&self, framework: &FrameworkId) -> bool {

@@ -68,23 +68,10 @@ impl State {
             return;
         }
         let id = ExecutorId::from(&executor.executor_id);
-        let current = self.current_run(&framework, &id).map(|current| (current.run.clone(), current.stage));
-        let refusal = self.refusal(&framework).or_else(|| {
-            // Same messages as in Mesos.
-            let why = match &current {
-                Some((_, ExecutorStage::Ending)) => "Executor terminating",
-                None if !message.new_executor => {
-                    "No executor is expected to launch and there is none running"
-                }
-                _ => {
-                    let running = self.current_run(&framework, &id)?;
-                    let unmounted = tasks.iter().find_map(|task| unmounted_volume(running, &task.info));
-                    let gpus = gpus_of(tasks.iter().map(|task| &*task.info));
-                    return unmounted.or_else(|| self.missing_gpus(running, gpus));
-                }
-            };
-            Some(why.to_owned())
-        });
+        let current = self.current_run(&framework, &id).map(|current| current.run.clone());
+        let refusal = self
+            .refusal(&framework)
+            .or_else(|| self.executor_refusal(&framework, &id, &tasks, message.new_executor));
         if let Some(why) = refusal {
             for task in &tasks {
                 self.drop_task(&(framework.clone(), key_of(task)), why.clone());
@@ -97,7 +84,7 @@ impl State {
         }
         self.add_framework(&framework, &Arc::new(info));
         let run = match current {
-            Some((run, _)) => run,
+            Some(run) => run,
             None => {
                 let task = TaskId::new(id.as_str());
                 let container = self.new_container_id();
@@ -127,6 +114,29 @@ impl State {
         }
     }
 
+    /// Why an executor can't take new tasks, if it can't. `is_new` says whether the master expects it to be started.
+    fn executor_refusal(
+        &self,
+        framework: &FrameworkId,
+        id: &ExecutorId,
+        tasks: &[NewTask],
+        is_new: bool,
+    ) -> Option<String> {
+        // The first two messages are the same as in Mesos.
+        match self.current_run(framework, id) {
+            None if is_new => None,
+            None => Some("No executor is expected to launch and there is none running".to_owned()),
+            Some(running) if running.stage == ExecutorStage::Ending => {
+                Some("Executor terminating".to_owned())
+            }
+            Some(running) => {
+                let unmounted = tasks.iter().find_map(|task| unmounted_volume(running, &task.info));
+                let gpus = gpus_of(tasks.iter().map(|task| &*task.info));
+                unmounted.or_else(|| self.missing_gpus(running, gpus))
+            }
+        }
+    }
+
     /// Reports a refused task as dropped, without adding it to the state.
     fn drop_task(&mut self, key: &TaskKey, why: String) {
         let draft = StatusDraft::agent(TaskState::Dropped, Reason::ExecutorTerminated, why);
@@ -142,14 +152,17 @@ impl State {
         let has_containers = self.executor(run).is_some_and(|executor| !executor.kind.is_custom());
         let mut first_error = None;
         for (incoming, key) in tasks.into_iter().zip(&keys) {
-            let run = if run.task == key.0 {
+            let (task_id, _) = key;
+            // A command task has the id of its executor, and shares its run.
+            let run = if run.task == *task_id {
                 run.clone()
             } else {
-                Arc::new(RunId { task: key.0.clone(), ..(**run).clone() })
+                Arc::new(RunId { task: task_id.clone(), ..(**run).clone() })
             };
             let container = has_containers.then(|| incoming.launch.clone());
             let mut task = new_task(run, incoming, container, &framework);
-            (task.group, task.epoch) = (group.clone(), self.epoch);
+            task.group = group.clone();
+            task.epoch = self.epoch;
             if let Err(why) = validate(&mut task) {
                 let reason = if is_group { Reason::TaskGroupInvalid } else { Reason::TaskInvalid };
                 first_error.get_or_insert((reason, why));

@@ -156,25 +156,30 @@ impl State {
 
     /// Like [`State::send_head`], with the time until the next retry.
     fn send(&mut self, key: &TaskKey, retry_after: Duration) {
+        let (framework_id, launch_key) = key;
+        let (_, launch_id) = launch_key;
         let Some(link) = self.registered_link() else { return };
         // Mesos: no updates of a framework that is being shut down. A new master doesn't learn of its tasks either,
         // because the registration leaves them out.
         let is_terminating =
-            |framework: &Framework| framework.terminating && framework.tasks.contains_key(&key.1);
-        if self.frameworks.get(&key.0).is_some_and(is_terminating) {
+            |framework: &Framework| framework.terminating && framework.tasks.contains_key(launch_key);
+        if self.frameworks.get(framework_id).is_some_and(is_terminating) {
             return;
         }
         let end_reason = self.task(key).and_then(|task| task.end_reason());
         let Some(stream) = self.streams.get_mut(key) else { return };
         let latest_state = stream.latest();
         let is_idle = stream.retry.is_none() && !stream.acknowledging;
-        let Some(head) = stream.queue.front().filter(|head| head.saved && is_idle) else { return };
+        let Some(head) = stream.queue.front() else { return };
+        if !head.saved || !is_idle {
+            return;
+        }
         let message = link::Status {
-            framework_id: key.0.as_str().to_owned(),
+            framework_id: framework_id.as_str().to_owned(),
             status: Some((*head.status).clone()),
             latest_state: v1::TaskState::from(latest_state).into(),
             end_reason,
-            launch_id: key.1.1.as_str().to_owned(),
+            launch_id: launch_id.as_str().to_owned(),
         };
         stream.retry = Some((self.now + retry_after, retry_after));
         self.send_to_master(link, message);
@@ -207,14 +212,26 @@ impl State {
     fn acknowledged_launch(&self, message: &link::Acknowledge) -> Option<TaskKey> {
         let framework = FrameworkId::new(message.framework_id.as_str());
         let task = TaskId::new(message.task_id.as_str());
-        let requested_key = (framework, (task, LaunchId::new(message.launch_id.as_str())));
         if !message.launch_id.is_empty() {
-            return Some(requested_key);
+            return Some((framework, (task, LaunchId::new(message.launch_id.as_str()))));
         }
-        let later_streams = self.streams.range(requested_key.clone()..);
-        let mut task_streams =
-            later_streams.take_while(|(key, _)| key.0 == requested_key.0 && key.1.0 == requested_key.1.0);
-        task_streams.find(|(_, stream)| stream.is_head(&message.uuid)).map(|(key, _)| key.clone())
+        let (key, _) =
+            self.streams_of(&framework, &task).find(|(_, stream)| stream.is_head(&message.uuid))?;
+        Some(key.clone())
+    }
+
+    /// The update streams of all launches of a task.
+    pub(super) fn streams_of<'a>(
+        &'a self,
+        framework: &'a FrameworkId,
+        task: &'a TaskId,
+    ) -> impl Iterator<Item = (&'a TaskKey, &'a UpdateStream)> {
+        // The empty launch id is the lowest.
+        let first = (framework.clone(), (task.clone(), LaunchId::new("")));
+        self.streams.range(first..).take_while(move |(key, _)| {
+            let (stream_framework, (stream_task, _)) = key;
+            stream_framework == framework && stream_task == task
+        })
     }
 
     /// Handles a scheduler's acknowledgement of an update.

@@ -1,7 +1,7 @@
 //! Sets up the container runtime: tests at startup whether the host supports the configured isolation.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::Path;
 
 use runtime::{ContainerId, ContainerSpec, Host, LaunchError, Rootfs, Runtime, RuntimeConfig, Stage};
 use serving::logging::warn_once;
@@ -89,35 +89,44 @@ pub(super) fn try_image(config: &Config, runtime: &Runtime, paths: &Paths) -> Re
     let id = ContainerId::new(TRIAL_ID).expect("the name is a plain word");
     let directory = paths.rootfs(&TRIAL_ID.into());
     let lower = config.image_dir().join("trial");
-    let [upper, work] = ["upper", "work"].map(|name| directory.join(name));
+
     // An interrupted trial may have left files.
     let clean = || {
         let removed = runtime.cleanup(&id).map_err(|error| model::error_chain(&error));
         let directories = images::remove_tree(&lower).and_then(|()| images::remove_tree(&directory));
         removed.and(directories.map_err(|error| error.to_string()))
     };
-    let attempt = || {
-        let make =
-            |path: &PathBuf| fs::create_dir_all(path).map_err(|error| format!("{}: {error}", path.display()));
-        clean().and_then(|()| [&lower, &upper, &work].into_iter().try_for_each(make))?;
-        let mut spec = ContainerSpec::new(id.clone(), vec!["/trial".to_owned()]);
-        spec.rootfs =
-            Rootfs::Overlay { lower: vec![lower.clone()], upper: upper.clone(), work: work.clone() };
-        spec.isolation = config.isolation.clone();
-        spec.user_namespace = config.user_namespace;
-        match runtime.launch(&spec).and_then(|mut keeper| keeper.wait_exit()) {
-            // Only the command is missing, so everything else works.
-            Err(LaunchError::Failed { failure, .. }) if failure.stage == Stage::Exec => Ok(()),
-            Err(LaunchError::Failed { failure, .. }) => Err(failure.message),
-            Err(error) => Err(model::error_chain(&error)),
-            Ok(_) => Ok(()),
-        }
-    };
-    let tried = attempt();
+    let tried = clean().and_then(|()| run_trial(config, runtime, &id, &lower, &directory));
     if let Err(why) = clean() {
         tracing::warn!("can't clean up after a test container: {why}");
     }
     tried
+}
+
+/// Runs a container on an overlay of the empty directory `lower`, with its writable layer in `directory`.
+fn run_trial(
+    config: &Config,
+    runtime: &Runtime,
+    id: &ContainerId,
+    lower: &Path,
+    directory: &Path,
+) -> Result<(), String> {
+    let upper = directory.join("upper");
+    let work = directory.join("work");
+    for path in [lower, upper.as_path(), work.as_path()] {
+        fs::create_dir_all(path).map_err(|error| format!("{}: {error}", path.display()))?;
+    }
+    let mut spec = ContainerSpec::new(id.clone(), vec!["/trial".to_owned()]);
+    spec.rootfs = Rootfs::Overlay { lower: vec![lower.to_owned()], upper, work };
+    spec.isolation = config.isolation.clone();
+    spec.user_namespace = config.user_namespace;
+    match runtime.launch(&spec).and_then(|mut keeper| keeper.wait_exit()) {
+        // Only the command is missing, so everything else works.
+        Err(LaunchError::Failed { failure, .. }) if failure.stage == Stage::Exec => Ok(()),
+        Err(LaunchError::Failed { failure, .. }) => Err(failure.message),
+        Err(error) => Err(model::error_chain(&error)),
+        Ok(_) => Ok(()),
+    }
 }
 
 /// Applies the limits of each flag to a trial, so that an error can name the flag that the host doesn't support.

@@ -49,10 +49,15 @@ impl Series {
     /// Appends a sample. It replaces the newest one if that is less than a step after its predecessor.
     fn add(&mut self, sample: Sample) {
         let mut times_newest_first = self.0.iter().rev().map(|earlier| earlier.at);
-        match (times_newest_first.next(), times_newest_first.next()) {
-            (Some(last), _) if sample.at - last < MIN_INTERVAL => return,
-            (Some(last), Some(previous)) if last - previous < STEP => drop(self.0.pop_back()),
-            _ => {}
+        let newest = times_newest_first.next();
+        let previous = times_newest_first.next();
+        if newest.is_some_and(|newest| sample.at - newest < MIN_INTERVAL) {
+            return;
+        }
+        if let (Some(newest), Some(previous)) = (newest, previous)
+            && newest - previous < STEP
+        {
+            self.0.pop_back();
         }
         if self.0.len() > HISTORY_POINTS as usize + 1 {
             self.0.pop_front();
@@ -60,22 +65,29 @@ impl Series {
         self.0.push_back(sample);
     }
 
-    /// The usage at each step before `now`, from the two samples around that time.
+    /// The usage at each step before `now`.
     fn points(&self, now: f64) -> Vec<UsagePoint> {
-        let rounded = |value: f64| (value * 1000.0).round() / 1000.0;
-        let point = |age: u32| {
+        (0..HISTORY_POINTS).filter_map(|step| self.point(now, step * HISTORY_STEP)).collect()
+    }
+
+    /// The usage `age` seconds before `now`, from the two samples around that time.
+    fn point(&self, now: f64, age: u32) -> Option<UsagePoint> {
+        let end_index = if age == 0 {
             // A running executor's newest sample may be slightly older than `now`.
-            let at = now - f64::from(age) - if age == 0 { 2.0 * MIN_INTERVAL } else { 0.0 };
-            let end_index = self.0.partition_point(|sample| sample.at < at);
-            // The point for the present uses the two newest samples, unless the series has stopped.
-            let end_index = if age == 0 && end_index < self.0.len() { self.0.len() - 1 } else { end_index };
-            let end = self.0.get(end_index)?;
-            let start = self.0.get(end_index.checked_sub(1)?)?;
-            // The CPU time of a pod shrinks when one of its containers exits.
-            let cpus = (end.cpu_seconds - start.cpu_seconds).max(0.0) / (end.at - start.at);
-            Some(UsagePoint { age, cpus: rounded(cpus), mem: rounded(end.mem) })
+            let has_stopped = self.0.back()?.at < now - 2.0 * MIN_INTERVAL;
+            if has_stopped {
+                return None;
+            }
+            self.0.len() - 1
+        } else {
+            self.0.partition_point(|sample| sample.at < now - f64::from(age))
         };
-        (0..HISTORY_POINTS).filter_map(|step| point(step * HISTORY_STEP)).collect()
+        let end = self.0.get(end_index)?;
+        let start = self.0.get(end_index.checked_sub(1)?)?;
+        // The CPU time of a pod shrinks when one of its containers exits.
+        let cpus = (end.cpu_seconds - start.cpu_seconds).max(0.0) / (end.at - start.at);
+        let rounded = |value: f64| (value * 1000.0).round() / 1000.0;
+        Some(UsagePoint { age, cpus: rounded(cpus), mem: rounded(end.mem) })
     }
 }
 

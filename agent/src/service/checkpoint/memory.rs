@@ -47,21 +47,16 @@ impl MemoryStore {
                 if stored.runs.iter().all(|stored| stored.run.container != run.container) {
                     stored.runs.push(new_run(run, executor.clone()));
                 }
-                // A new launch replaces one with the same task id, and inherits the uuids of its updates.
-                let earlier: Option<Vec<_>> = task_mut(frameworks, now, run).map(|previous| {
-                    let uuids = previous.updates.iter().filter_map(|update| update.status.uuid.clone());
-                    previous.earlier.iter().cloned().chain(uuids).collect()
-                });
+
                 let task = RecoveredTask {
                     launch: launch.clone(),
                     group: group.clone(),
                     info: task.clone(),
                     updates: Vec::new(),
-                    earlier: earlier.unwrap_or_default(),
+                    earlier: Vec::new(),
                 };
                 if let Some(stored) = run_mut(frameworks, now, run) {
-                    stored.tasks.retain(|previous| !is_named(previous, run));
-                    stored.tasks.push(task);
+                    add_launch(stored, run, task);
                 }
             }
             Write::Update { run, status } => {
@@ -75,9 +70,12 @@ impl MemoryStore {
                 }
             }
             Write::Acknowledged { run, uuid } => {
-                let updates = task_mut(frameworks, now, run).map(|task| &mut task.updates);
-                let matching = updates.into_iter().flatten().filter(|u| u.status.uuid.as_ref() == Some(uuid));
-                matching.for_each(|update| update.acknowledged = true);
+                let Some(task) = task_mut(frameworks, now, run) else { return };
+                for update in &mut task.updates {
+                    if update.status.uuid.as_ref() == Some(uuid) {
+                        update.acknowledged = true;
+                    }
+                }
             }
             Write::Forget { run } => {
                 if let Some(stored) = run_mut(frameworks, now, run) {
@@ -142,6 +140,16 @@ type Frameworks = BTreeMap<FrameworkId, RecoveredFramework>;
 fn new_run(task_run: &RunId, executor: Option<Arc<v1::ExecutorInfo>>) -> RecoveredRun {
     let run = Arc::new(RunId { task: TaskId::new(task_run.executor.as_str()), ..task_run.clone() });
     RecoveredRun { run, executor, tasks: Vec::new(), done: false, touched: Timestamp::ZERO }
+}
+
+/// Adds a launch to a run. It replaces one with the same task id, and inherits the uuids of its updates.
+fn add_launch(stored: &mut RecoveredRun, run: &RunId, mut task: RecoveredTask) {
+    if let Some(previous) = stored.tasks.iter().find(|previous| is_named(previous, run)) {
+        task.earlier.clone_from(&previous.earlier);
+        task.earlier.extend(previous.updates.iter().filter_map(|update| update.status.uuid.clone()));
+    }
+    stored.tasks.retain(|previous| !is_named(previous, run));
+    stored.tasks.push(task);
 }
 
 /// Finds a run for a change, and sets its modification time to `now`.

@@ -3,7 +3,7 @@
 //!
 //! HEALTHCHECK and lasting VOLUMEs need a scheduler, so `tepui apply` puts them into the definitions of a stack.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use images::ImageConfig;
 use model::docker::signal;
@@ -85,31 +85,36 @@ pub(super) fn apply(
     // The shell that Mesos puts around a command passes no signal on.
     spec.stops_main_process = shell_line.is_none() || ends_in_init;
     for target in declared_volumes {
-        // The innermost volume around the path decides. Without one, only a read-only root needs a writable mount.
-        let enclosing = spec.volumes.iter().filter(|volume| target.starts_with(&volume.target));
-        let needs_mount = match enclosing.max_by_key(|volume| volume.target.components().count()) {
-            // A writable tmpfs on a parent directory would hide the declared volume.
-            Some(volume) => {
-                volume.target != target
-                    && !volume.read_only
-                    && matches!(volume.source, VolumeSource::Memory(_))
-            }
-            None => spec.read_only_rootfs,
-        };
-        if needs_mount {
+        if needs_mount(spec, &target) {
             spec.volumes.push(writable(target));
         }
     }
-    if !matches!(spec.isolation.network, Network::Container(_))
-        && !spec.env.iter().any(|(name, _)| name == "HOSTNAME")
-    {
-        let name = match &spec.hostname {
-            Some(name) if spec.isolation.uts => name.clone(),
-            _ => rustix::system::uname().nodename().to_string_lossy().into_owned(),
-        };
-        spec.env.push(("HOSTNAME".to_owned(), name));
-    }
+    add_hostname_variable(spec);
     Ok(())
+}
+
+/// Whether a declared VOLUME needs a writable mount of its own. The innermost volume around its path decides.
+fn needs_mount(spec: &ContainerSpec, target: &Path) -> bool {
+    let enclosing = spec.volumes.iter().filter(|volume| target.starts_with(&volume.target));
+    let Some(innermost) = enclosing.max_by_key(|volume| volume.target.components().count()) else {
+        return spec.read_only_rootfs;
+    };
+    // A writable tmpfs on a parent directory would hide the declared volume.
+    let is_writable_tmpfs = !innermost.read_only && matches!(innermost.source, VolumeSource::Memory(_));
+    is_writable_tmpfs && innermost.target != target
+}
+
+/// Sets `HOSTNAME`, unless it is set or the container is in the network of another one.
+fn add_hostname_variable(spec: &mut ContainerSpec) {
+    let is_set = spec.env.iter().any(|(name, _)| name == "HOSTNAME");
+    if is_set || matches!(spec.isolation.network, Network::Container(_)) {
+        return;
+    }
+    let name = match &spec.hostname {
+        Some(name) if spec.isolation.uts => name.clone(),
+        _ => rustix::system::uname().nodename().to_string_lossy().into_owned(),
+    };
+    spec.env.push(("HOSTNAME".to_owned(), name));
 }
 
 /// Whether the image's declarations apply to a task: it is of type DOCKER, and `--docker_ignore_runtime` is off.

@@ -7,7 +7,7 @@ use model::project_files::{OWNERS_LABEL, Owner, Owners};
 use model::secrets::FileMode;
 use model::services::STACK_LABEL;
 use model::volumes::read_label;
-use runtime::{LaunchError, Network, Runtime, SecretOwner, Volume, VolumeSource};
+use runtime::{ContainerSpec, LaunchError, Network, Runtime, SecretOwner, Volume, VolumeSource};
 
 use super::keeper::KeeperConnection;
 use super::outcome::{blocking, failed, failure_of, invalid};
@@ -39,10 +39,7 @@ pub(super) async fn launch(
     for (name, value) in edits.env {
         config.to_mut().environment.entry(name).or_insert(value);
     }
-    // A service here is a Docker container of a Compose stack, which gets Docker's behaviour in several places below.
-    let mut labels = start.task.labels.iter().flat_map(|list| &list.labels);
-    let is_service =
-        process::is_docker(start.task.container.as_ref()) && labels.any(|label| label.key == STACK_LABEL);
+    let is_service = is_compose_service(start);
     if is_service && start.confinement.may_be_host_root() && start.confinement.restrictions().is_none() {
         config.to_mut().use_docker_privileges();
     }
@@ -62,20 +59,8 @@ pub(super) async fn launch(
         spec.hostname.get_or_insert_with(|| start.container().to_string());
     }
     spec.device_edits = edits.devices;
-    spec.volumes = mounts.volumes;
-    if is_service {
-        spec.volumes.iter_mut().for_each(seal_project_directory);
-    }
-    spec.owned_volumes = mounts.owned;
-    spec.owned_files = mounts.copied;
-    spec.owned_trees = mounts.owned_trees;
-    spec.data_volumes = mounts.managed;
-    spec.secret_modes = FileMode::of_task(&start.task).map(|(path, mode)| (path.into(), mode)).collect();
-    let owners: Owners = read_label(start.task.labels.as_ref(), OWNERS_LABEL);
-    let convert = |(path, Owner { uid, gid, is_fixed, .. }): (String, Owner)| {
-        (path.into(), SecretOwner { uid, gid, is_fixed })
-    };
-    spec.secret_owners = owners.into_iter().map(convert).collect();
+    add_mounts(&mut spec, mounts, is_service);
+    add_secret_permissions(&mut spec, start);
     // Mesos writes the output of checks to the task's log, and Docker doesn't.
     spec.captures_check_output = is_service;
     declared::apply(&config, &start.task, prepared.image.map(|(image, _)| image), &mut spec)
@@ -91,6 +76,33 @@ pub(super) async fn launch(
     })?;
     KeeperConnection::new(handle.into_stream())
         .map_err(|error| failed(format!("Failed to connect to the container's keeper: {error}")))
+}
+
+/// Whether the container is a Docker container of a Compose stack, which gets Docker's behaviour instead of Mesos'.
+fn is_compose_service(start: &Start) -> bool {
+    let mut labels = start.task.labels.iter().flat_map(|list| &list.labels);
+    process::is_docker(start.task.container.as_ref()) && labels.any(|label| label.key == STACK_LABEL)
+}
+
+fn add_mounts(spec: &mut ContainerSpec, mounts: Mounts, is_service: bool) {
+    spec.volumes = mounts.volumes;
+    if is_service {
+        spec.volumes.iter_mut().for_each(seal_project_directory);
+    }
+    spec.owned_volumes = mounts.owned;
+    spec.owned_files = mounts.copied;
+    spec.owned_trees = mounts.owned_trees;
+    spec.data_volumes = mounts.managed;
+}
+
+/// Adds the modes and owners that the task asks for on its secret files.
+fn add_secret_permissions(spec: &mut ContainerSpec, start: &Start) {
+    spec.secret_modes = FileMode::of_task(&start.task).map(|(path, mode)| (path.into(), mode)).collect();
+    let owners: Owners = read_label(start.task.labels.as_ref(), OWNERS_LABEL);
+    let convert = |(path, Owner { uid, gid, is_fixed, .. }): (String, Owner)| {
+        (path.into(), SecretOwner { uid, gid, is_fixed })
+    };
+    spec.secret_owners = owners.into_iter().map(convert).collect();
 }
 
 /// Whether the sandbox's path is in a volume, as at `/mnt`, that must not get its mount point: others who use the volume

@@ -120,34 +120,31 @@ impl Provisioner {
         }
         let provisioner = self.clone();
         let container = start.container().clone();
-        blocking(move || {
-            // The images are in the order of `wanted_images`: those of the volumes, then the root image.
-            let mut images = pulled.into_values();
-            let mut provisioned = Provisioned::default();
-            for (number, (volume, image)) in wanted.volumes.into_iter().zip(&mut images).enumerate() {
-                let ImageVolume { image: WantedImage { name, .. }, target, read_only } = volume;
-                let directory = provisioner.paths.image_volumes(&container).join(number.to_string());
-                let files = provisioner.snapshot(&name, &image, &directory)?;
-                let has_file = |layer: &PathBuf| {
-                    layer.join(SINGLE_FILE).symlink_metadata().is_ok_and(|metadata| metadata.is_file())
-                };
-                // An image with the file `SINGLE_FILE` is mounted as that file, not as a directory.
-                let source = if super::volumes::layers_of(&files).iter().any(has_file) {
-                    VolumeSource::ImageFile(files, SINGLE_FILE.into())
-                } else {
-                    VolumeSource::Image(files)
-                };
-                provisioned.volumes.push(Volume { target, source, read_only });
-            }
-            if let Some((wanted, image)) = wanted.root.zip(images.next()) {
-                check_cpu(&wanted.name, &image)?;
-                let rootfs =
-                    provisioner.snapshot(&wanted.name, &image, &provisioner.paths.rootfs(&container))?;
-                provisioned.root = Some((image.config, rootfs));
-            }
-            Ok(provisioned)
-        })
-        .await?
+        blocking(move || provisioner.create_filesystems(&container, wanted, pulled.into_values().collect()))
+            .await?
+    }
+
+    /// Creates a filesystem from each image. `pulled` has the images of the volumes in order, then the root image. Blocks.
+    fn create_filesystems(
+        &self,
+        container: &ContainerId,
+        wanted: WantedImages,
+        pulled: Vec<Image>,
+    ) -> Result<Provisioned, LaunchFailure> {
+        let mut images = pulled.into_iter();
+        let mut provisioned = Provisioned::default();
+        for (number, (volume, image)) in wanted.volumes.into_iter().zip(&mut images).enumerate() {
+            let ImageVolume { image: WantedImage { name, .. }, target, read_only } = volume;
+            let directory = self.paths.image_volumes(container).join(number.to_string());
+            let files = self.snapshot(&name, &image, &directory)?;
+            provisioned.volumes.push(Volume { target, source: volume_source(files), read_only });
+        }
+        if let Some((root, image)) = wanted.root.zip(images.next()) {
+            check_cpu(&root.name, &image)?;
+            let rootfs = self.snapshot(&root.name, &image, &self.paths.rootfs(container))?;
+            provisioned.root = Some((image.config, rootfs));
+        }
+        Ok(provisioned)
     }
 
     /// Pulls an image for a launch. The pull is listed while it runs, and stops if the container is killed.
@@ -446,6 +443,17 @@ impl Provisioner {
             Problem::warning(ProblemKind::ImageGcFailed, Subject::this_host(), cause, remedy)
         });
         serving::problems::set("garbage collection of images", problem);
+    }
+}
+
+/// The source of an image volume. An image with the file [`SINGLE_FILE`] is mounted as that file, not as a directory.
+fn volume_source(files: Rootfs) -> VolumeSource {
+    let has_file =
+        |layer: &PathBuf| layer.join(SINGLE_FILE).symlink_metadata().is_ok_and(|metadata| metadata.is_file());
+    if super::volumes::layers_of(&files).iter().any(has_file) {
+        VolumeSource::ImageFile(files, SINGLE_FILE.into())
+    } else {
+        VolumeSource::Image(files)
     }
 }
 

@@ -8,9 +8,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ::network::{NamespaceGuard, NetworkManager, is_overlay_container};
+use images::ImageConfig;
 use locking::lock;
 use model::{ContainerId, error_chain};
-use runtime::Runtime;
+use runtime::{Rootfs, Runtime, Volume};
 
 use super::devices::{self, DeviceManager};
 use super::fetch::{self, FileFetcher};
@@ -141,17 +142,16 @@ impl Steps {
             begin(Step::Fetch)?;
             let user = declared::user_before_pull(&self.config, start);
             let fence = fence::of(&self.network, &start.confinement).await?;
-            wanted_images
-                .set_fetched(Box::pin(self.fetcher.fetch(start, &sandbox, user, fence)).await?.as_ref());
+            let credentials = Box::pin(self.fetcher.fetch(start, &sandbox, user, fence)).await?;
+            wanted_images.set_fetched(credentials.as_ref());
         }
 
         begin(Step::Image)?;
         let Provisioned { root: image, volumes: image_volumes } = if wanted_images.is_empty() {
             Provisioned::default()
         } else {
-            self.provisioner
-                .provision(start, wanted_images, fence::of(&self.network, &start.confinement).await?)
-                .await?
+            let fence = fence::of(&self.network, &start.confinement).await?;
+            self.provisioner.provision(start, wanted_images, fence).await?
         };
 
         begin(Step::Volumes)?;
@@ -160,36 +160,14 @@ impl Steps {
             guard = gate::launch(volumes::names(start)) => guard,
             failure = start.killed() => return Err(failure),
         };
-        let mut mounts = volumes::Mounts::default();
-        if volumes::has_any(start) {
-            let has_image = image.is_some();
-            let resolve = move |steps: &Steps, start: &Start| {
-                volumes::resolve(&steps.config, &steps.paths, start, has_image)
-            };
-            mounts = self.blocking(start, resolve).await?;
-        }
-        mounts.volumes.extend(image_volumes);
-        let named_volumes = volumes::WantedNamedVolumes::of(start).map_err(invalid)?;
-        if !named_volumes.is_empty() {
-            let config = image.as_ref().map(|(config, _)| config);
-            let user = declared::first_user(&self.config, &start.launch, config).map_err(invalid)?;
-            let facts = volumes::ImageFacts {
-                layers: image.as_ref().map(|(_, rootfs)| volumes::layers_of(rootfs)).unwrap_or_default(),
-                declared: declared::volumes(&self.config, &start.task, config),
-                is_root: user.is_none_or(|user| matches!(user.split(':').next(), Some("root" | "0"))),
-            };
-            let add =
-                move |steps: &Steps, start: &Start| named_volumes.add_to(mounts, &steps.paths, start, &facts);
-            mounts = self.blocking(start, add).await?;
-        }
+        let mounts = self.resolve_mounts(start, image.as_ref(), image_volumes).await?;
 
         begin(Step::Fetch)?;
         if !fetches_first && !start.uris().is_empty() {
             let image_config = image.as_ref().map(|(config, _)| config);
             let user = declared::first_user(&self.config, &start.launch, image_config).map_err(invalid)?;
-            self.fetcher
-                .fetch(start, &sandbox, user, fence::of(&self.network, &start.confinement).await?)
-                .await?;
+            let fence = fence::of(&self.network, &start.confinement).await?;
+            self.fetcher.fetch(start, &sandbox, user, fence).await?;
         }
 
         begin(Step::Network)?;
@@ -212,10 +190,43 @@ impl Steps {
             token: tokens.map(|tokens| tokens.issue(&start.launch.run)),
             sandboxes: self.paths.sandboxes(),
         };
-        let (runtime, mount_points) = (self.runtime.clone(), self.paths.mount_points());
+        let runtime = self.runtime.clone();
+        let mount_points = self.paths.mount_points();
         let keeper =
             launch::launch(runtime, &self.config, start, &prepared, mounts, edits, mount_points).await?;
         Ok(Started { keeper, namespace: attachment.guard })
+    }
+
+    /// Collects a container's mounts: the volumes of its task, its image volumes, and its named volumes.
+    async fn resolve_mounts(
+        self: &Arc<Self>,
+        start: &Arc<Start>,
+        image: Option<&(ImageConfig, Rootfs)>,
+        image_volumes: Vec<Volume>,
+    ) -> Result<volumes::Mounts, LaunchFailure> {
+        let mut mounts = volumes::Mounts::default();
+        if volumes::has_any(start) {
+            let has_image = image.is_some();
+            let resolve = move |steps: &Steps, start: &Start| {
+                volumes::resolve(&steps.config, &steps.paths, start, has_image)
+            };
+            mounts = self.blocking(start, resolve).await?;
+        }
+        mounts.volumes.extend(image_volumes);
+        let named_volumes = volumes::WantedNamedVolumes::of(start).map_err(invalid)?;
+        if named_volumes.is_empty() {
+            return Ok(mounts);
+        }
+        let config = image.map(|(config, _)| config);
+        let user = declared::first_user(&self.config, &start.launch, config).map_err(invalid)?;
+        let facts = volumes::ImageFacts {
+            layers: image.map(|(_, rootfs)| volumes::layers_of(rootfs)).unwrap_or_default(),
+            declared: declared::volumes(&self.config, &start.task, config),
+            is_root: user.is_none_or(|user| matches!(user.split(':').next(), Some("root" | "0"))),
+        };
+        let add =
+            move |steps: &Steps, start: &Start| named_volumes.add_to(mounts, &steps.paths, start, &facts);
+        self.blocking(start, add).await
     }
 
     /// Runs a step on a blocking thread.

@@ -184,26 +184,56 @@ pub(super) fn file_system(path: &Path) -> io::Result<(u64, StatVfs)> {
     }
 }
 
-/// Describes a shortage on a file system. To avoid flapping, it clears only when a tenth more than the limit is free.
+/// The bytes or the inodes of a file system.
+struct Supply {
+    total: u64,
+    free: u64,
+    /// The free amount below which the file system counts as full; 0 without a limit.
+    minimum: u64,
+}
+
+impl Supply {
+    fn of_bytes(limit: MinFreeDisk, space: &StatVfs) -> Supply {
+        let total = space.f_blocks.saturating_mul(space.f_frsize);
+        // Excludes the space reserved for root, which tasks of other users can't use.
+        let free = space.f_bavail.saturating_mul(space.f_frsize);
+        Supply { total, free, minimum: limit.of_bytes(total) }
+    }
+
+    /// Some file systems have no limit for the number of files, and report a total of 0.
+    fn of_inodes(limit: MinFreeDisk, space: &StatVfs) -> Supply {
+        Supply { total: space.f_files, free: space.f_favail, minimum: limit.of_files(space.f_files) }
+    }
+
+    /// Whether too little is free. To avoid flapping, a shortage clears only a margin above the minimum.
+    fn is_short(&self, was_short: bool) -> bool {
+        if self.minimum == 0 {
+            return false;
+        }
+        if !was_short {
+            return self.free < self.minimum;
+        }
+        // The margin is a tenth of the minimum, or less if the file system could hardly have that much free.
+        let above_minimum = self.total.saturating_sub(self.minimum);
+        let margin = self.minimum.min(above_minimum) / 10;
+        self.free < self.minimum + margin
+    }
+}
+
+/// Describes why a file system can't take more data, if it can't. `was_short` is the result of the previous check.
 fn shortage(limit: MinFreeDisk, space: &StatVfs, was_short: bool) -> Option<String> {
     if space.f_flag.contains(StatVfsMountFlags::RDONLY) {
         return Some("is read-only".to_owned());
     }
-    let is_short = |free: u64, minimum: u64, capacity: u64| {
-        let margin = if was_short { minimum.min(capacity.saturating_sub(minimum)) / 10 } else { 0 };
-        minimum > 0 && free < minimum + margin
-    };
-    let total = space.f_blocks.saturating_mul(space.f_frsize);
-    // Excludes the space reserved for root, which tasks of other users can't use.
-    let free = space.f_bavail.saturating_mul(space.f_frsize);
-    let minimum = limit.of_bytes(total);
-    if is_short(free, minimum, total) {
-        return Some(format!("is full: less than {} are free", format_bytes(rounded(minimum))));
+    let bytes = Supply::of_bytes(limit, space);
+    if bytes.is_short(was_short) {
+        return Some(format!("is full: less than {} are free", format_bytes(rounded(bytes.minimum))));
     }
-    // Some file systems have no limit for the number of files.
-    let minimum = limit.of_files(space.f_files);
-    is_short(space.f_favail, minimum, space.f_files)
-        .then(|| format!("is full: fewer than {minimum} inodes are free"))
+    let inodes = Supply::of_inodes(limit, space);
+    if inodes.is_short(was_short) {
+        return Some(format!("is full: fewer than {} inodes are free", inodes.minimum));
+    }
+    None
 }
 
 /// Rounds down to whole MB, or KB below one MB.

@@ -254,36 +254,7 @@ impl MasterLink {
         let mut heartbeats = heartbeats::Heartbeats::default();
         let mut heartbeat = tokio::time::interval(link::HEARTBEAT_INTERVAL);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let tunnels = self.options.tunnels.clone();
-        let tls = self.options.tls.clone();
-        let master = address.clone();
-        let mut connection = TunnelConnection::default();
-        let answers = outbox.downgrade();
-        let mut images = LinkImages::new(self.options.prepuller.clone(), &outbox);
-        let mut volumes = LinkVolumes::new(self.options.volumes.clone(), &outbox);
-        let tracker = self.options.tracker.clone();
-        let handle_outside_logic = move |message| match (&tunnels, message) {
-            (_, from_master::Body::FromTracker(message)) => {
-                if let Some(tracker) = &tracker {
-                    tracker.receive(*message, &answers, tls.as_ref());
-                }
-            }
-            (_, from_master::Body::TeamDiskQuotas(quotas)) => images.set_disk_quotas(quotas),
-            (_, from_master::Body::PullImage(request)) => images.pull(request),
-            (_, from_master::Body::WatchImages(_)) => images.watch(),
-            (_, from_master::Body::Registered(_)) => volumes.watch(),
-            (Some(tunnels), from_master::Body::OpenTunnel(request)) => {
-                let connecting = connect(master.clone(), CONNECT_TIMEOUT, tls.clone(), Some(WINDOW_SIZES));
-                tunnels.open(request, &mut connection, connecting);
-            }
-            (Some(tunnels), from_master::Body::Grants(grants)) => {
-                if let Some((copy, outbox)) = tunnels.set_grants(&grants).zip(answers.upgrade()) {
-                    // A full queue closes the link, and the master sends its grants again on the next one.
-                    let _ = outbox.try_send(copy.into());
-                }
-            }
-            _ => {}
-        };
+        let handle_outside_logic = self.service_handler(address.clone(), &outbox);
         let request = self.attach_request(outgoing);
         let receiving =
             receive_messages(link, client, request, self.events.clone(), &progress, handle_outside_logic);
@@ -331,6 +302,49 @@ impl MasterLink {
                     Some(_) => {}
                 }
             }
+        }
+    }
+
+    /// Returns the handler of the master's messages that concern images, volumes and tunnels instead of the logic.
+    fn service_handler(
+        &self,
+        master: HostPort,
+        outbox: &mpsc::Sender<FromAgent>,
+    ) -> impl FnMut(from_master::Body) + use<> {
+        let tunnels = self.options.tunnels.clone();
+        let tls = self.options.tls.clone();
+        let mut connection = TunnelConnection::default();
+        let answers = outbox.downgrade();
+        let mut images = LinkImages::new(self.options.prepuller.clone(), outbox);
+        let mut volumes = LinkVolumes::new(self.options.volumes.clone(), outbox);
+        let tracker = self.options.tracker.clone();
+        move |message| match message {
+            from_master::Body::FromTracker(message) => {
+                if let Some(tracker) = &tracker {
+                    tracker.receive(*message, &answers, tls.as_ref());
+                }
+            }
+            from_master::Body::TeamDiskQuotas(quotas) => images.set_disk_quotas(quotas),
+            from_master::Body::PullImage(request) => images.pull(request),
+            from_master::Body::WatchImages(_) => images.watch(),
+            from_master::Body::Registered(_) => volumes.watch(),
+            from_master::Body::OpenTunnel(request) => {
+                if let Some(tunnels) = &tunnels {
+                    let connecting =
+                        connect(master.clone(), CONNECT_TIMEOUT, tls.clone(), Some(WINDOW_SIZES));
+                    tunnels.open(request, &mut connection, connecting);
+                }
+            }
+            from_master::Body::Grants(grants) => {
+                if let Some(tunnels) = &tunnels
+                    && let Some(copy) = tunnels.set_grants(&grants)
+                    && let Some(outbox) = answers.upgrade()
+                {
+                    // A full queue closes the link, and the master sends its grants again on the next one.
+                    let _ = outbox.try_send(copy.into());
+                }
+            }
+            _ => {}
         }
     }
 }

@@ -66,16 +66,20 @@ impl Staging {
 impl Drop for Staging {
     fn drop(&mut self) {
         let directory = std::mem::take(&mut self.0);
-        let delete = move || {
-            if let Err(error) = remove_tree(&directory) {
-                tracing::warn!("{}; the next start tries again", error.chain());
-            }
-        };
-        // A job's own thread waits, so that the next job finds the space free.
-        match tokio::runtime::Handle::try_current() {
-            Ok(_) => drop(background::spawn_blocking(delete)),
-            Err(_) => delete(),
+        let is_in_async_runtime = tokio::runtime::Handle::try_current().is_ok();
+        if is_in_async_runtime {
+            // A large tree would block other tasks. The deletion goes on without its handle.
+            drop(background::spawn_blocking(move || delete_or_warn(&directory)));
+        } else {
+            // A job has its own thread. It waits for the deletion, so that the next job finds the space free.
+            delete_or_warn(&directory);
         }
+    }
+}
+
+fn delete_or_warn(directory: &Path) {
+    if let Err(error) = remove_tree(directory) {
+        tracing::warn!("{}; the next start tries again", error.chain());
     }
 }
 

@@ -72,22 +72,7 @@ impl Item {
         if base_name.len() > MAX_NAME {
             return refuse("its name is too long for a file; set output_file");
         }
-        // Mesos checks the name in the URI for cached files, and otherwise the output file's name.
-        let ends = |ends: &[&str]| {
-            let names = [base_name.to_str().unwrap_or_default(), if uri.cache() { name } else { "" }];
-            names.iter().any(|name| ends.iter().any(|suffix| name.ends_with(suffix)))
-        };
-        let action = if uri.executable() {
-            FileAction::MakeExecutable
-        } else if !uri.extract() {
-            FileAction::Nothing
-        } else if ends(&ARCHIVES) {
-            FileAction::Unpack
-        } else if ends(&[".gz"]) {
-            FileAction::Gunzip
-        } else {
-            FileAction::NoArchive
-        };
+        let action = file_action(uri, name, base_name.to_str().unwrap_or_default());
         let normalized = output.components().filter(|part| *part != Component::CurDir).collect();
         Ok(Item { source, output: normalized, action, cache: uri.cache(), shown })
     }
@@ -97,6 +82,23 @@ impl Item {
         let name = self.output.file_name().unwrap_or_default();
         let name = name.to_str().and_then(|name| name.strip_suffix(".gz")).filter(|name| !name.is_empty());
         PathBuf::from(name.unwrap_or("unpacked"))
+    }
+}
+
+/// The treatment of a fetched file. Mesos checks the suffix of the output file, and for cached files that in the URI.
+fn file_action(uri: &Uri, name_in_uri: &str, output_name: &str) -> FileAction {
+    let has_suffix =
+        |suffix: &str| output_name.ends_with(suffix) || (uri.cache() && name_in_uri.ends_with(suffix));
+    if uri.executable() {
+        FileAction::MakeExecutable
+    } else if !uri.extract() {
+        FileAction::Nothing
+    } else if ARCHIVES.into_iter().any(has_suffix) {
+        FileAction::Unpack
+    } else if has_suffix(".gz") {
+        FileAction::Gunzip
+    } else {
+        FileAction::NoArchive
     }
 }
 

@@ -95,31 +95,37 @@ impl Budget {
             self.marks = Some(items.iter().map(|item| (item.directory.clone(), item.bytes)).collect());
         }
         if let Some(offender) = offender {
-            let mut garbage: Vec<&Item> = items.iter().filter(|item| item.is_garbage).collect();
-            // Large sandboxes go first: `false` sorts before `true`, and the sort keeps the oldest first within each group.
-            garbage.sort_by_key(|item| item.bytes <= TOLERANCE);
-            for item in garbage {
-                // Small sandboxes stay if deleting them doesn't help: their logs show why tasks have failed.
-                if total <= allowed.max(used + TOLERANCE) {
+            // Small sandboxes stay if deleting them doesn't help: their logs show why tasks have failed.
+            let goal = allowed.max(used + TOLERANCE);
+            for item in garbage_in_deletion_order(items) {
+                if total <= goal {
                     break;
                 }
                 total -= item.bytes;
                 verdict.collect.push(item.directory.clone());
             }
-            if verdict.exceeded.is_some() {
+            if exceeded.is_some() {
                 verdict.stop.clone_from(&offender.writers);
                 self.offenders.insert(offender.directory.clone());
             }
         }
-        // Offenders are remembered only while the limit is exceeded.
-        let kept = items.iter().filter(|item| !item.is_garbage && verdict.exceeded.is_some());
-        let (offenders, quiet) =
-            kept.map(|item| item.directory.clone()).partition(|candidate| self.offenders.contains(candidate));
-        self.offenders = offenders;
-        if self.offenders.len() < MAX_OFFENDERS {
-            verdict.quiet = quiet;
+        if exceeded.is_some() {
+            verdict.quiet = self.separate_quiet_items(items);
+        } else {
+            self.offenders.clear();
         }
-        Verdict { room: limit.map(|_| allowed.saturating_sub(total)), ..verdict }
+        if limit.is_some() {
+            verdict.room = Some(allowed.saturating_sub(total));
+        }
+        verdict
+    }
+
+    /// Forgets the offenders that are gone or garbage, and returns the other items. With too many offenders none is quiet.
+    fn separate_quiet_items(&mut self, items: &[Item]) -> BTreeSet<PathBuf> {
+        let directories = items.iter().filter(|item| !item.is_garbage).map(|item| item.directory.clone());
+        let (offenders, quiet) = directories.partition(|directory| self.offenders.contains(directory));
+        self.offenders = offenders;
+        if self.offenders.len() < MAX_OFFENDERS { quiet } else { BTreeSet::new() }
     }
 
     /// The team's limit while disk space is scarce: its baseline plus half of the space that is left for growth.
@@ -142,6 +148,13 @@ impl Budget {
         }
         items.iter().max_by_key(|item| growth(item))
     }
+}
+
+/// The large sandboxes among the garbage, then the small ones; each oldest first.
+fn garbage_in_deletion_order(items: &[Item]) -> impl Iterator<Item = &Item> {
+    let large = items.iter().filter(|item| item.is_garbage && item.bytes > TOLERANCE);
+    let small = items.iter().filter(|item| item.is_garbage && item.bytes <= TOLERANCE);
+    large.chain(small)
 }
 
 #[cfg(test)]
