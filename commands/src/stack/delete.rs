@@ -19,8 +19,8 @@ use super::record::Lease;
 use super::removal::{Removal, Selection};
 use super::snapshot::{Key, Snapshot};
 use super::{
-    Clients, RunFlags, ServerFlags, agents, earlier_rules, invalid, origin, secrets, teardown, warn,
-    with_timeout,
+    Clients, RunFlags, ServerFlags, agents, earlier_rules, invalid, origin, secrets, teardown, volume_owners,
+    warn, with_timeout,
 };
 
 model::flags! {
@@ -220,6 +220,7 @@ async fn plan(
             agents.iter().filter(|state| state.has_volume(path)).map(|state| PlacedVolume::new(path, state)),
         );
     }
+    volume_owners::spare_foreign(&clients.master, &mut removal, stack, snapshot, &records).await?;
     if request.keeps_directories {
         removal.keep_project_directories();
     }

@@ -52,6 +52,7 @@ mod snapshot;
 mod subnet;
 mod succession;
 mod teardown;
+mod volume_owners;
 pub(crate) mod watch;
 
 use std::future::Future;

@@ -31,7 +31,7 @@ use super::removal::{self, Removal, Selection, Stop};
 use super::services::ServiceSelection;
 use super::snapshot::{Key, Snapshot};
 use super::{Clients, Findings, PlanFlags, invalid, networks, placement, secrets, succession, warn};
-use super::{capacity, earlier_rules, mount_diff, origin, privileges, subnet};
+use super::{capacity, earlier_rules, mount_diff, origin, privileges, subnet, volume_owners};
 use crate::scheduler::definition::parse_amount;
 use crate::volume::named::Records;
 
@@ -329,6 +329,7 @@ async fn validate(
     snapshot.volumes = records.all().map(|record| record.path.clone()).collect();
     let (mut plan, mut findings) =
         Box::pin(choose_rules(clients, source, &mut options, &mut snapshot, &agents, &records)).await?;
+    volume_owners::spare_foreign(master, &mut plan.removal, &plan.stack, &snapshot, &records).await?;
     note_unlimited(&plan, &options, &mut findings);
     plan::check_deployments(&plan, &snapshot, &mut findings);
     super::routes::check(&plan, &snapshot, &mut findings);

@@ -52,7 +52,9 @@ pub(super) struct Removal {
     /// Descriptions of the persistent volumes that are destroyed with their apps.
     pub persistent: Vec<String>,
     pub volumes: Vec<PlacedVolume>,
-    /// What stays, and why.
+    /// The paths of the named volumes that stay, although nothing mounts them any more.
+    pub left: BTreeSet<String>,
+    /// What else stays, and why.
     pub remarks: Vec<String>,
 }
 
@@ -133,7 +135,8 @@ impl Removal {
         }
     }
 
-    /// With `--volumes`, adds the named volumes that no remaining workload mounts. Otherwise notes that they stay.
+    /// With `--volumes`, adds the named volumes that aren't external, and that no remaining workload mounts. Otherwise notes
+    /// that they stay.
     fn add_named_volumes(
         &mut self,
         selection: &Selection<'_>,
@@ -141,24 +144,39 @@ impl Removal {
         staying: &BTreeMap<Key, &Definition>,
         agents: &[AgentState],
     ) {
-        let mut workloads: Vec<&Definition> =
-            selection.keys.iter().map(|key| &snapshot.objects[key].definition).collect();
-        // The files still name the volumes of a stack that was deleted before.
-        workloads.extend(selection.stack.objects.iter().map(|object| &object.definition));
+        let removed = selection.keys.iter().map(|key| &snapshot.objects[key].definition);
+        let defined = selection.stack.objects.iter().map(|object| &object.definition);
         let mut paths: BTreeSet<String> =
-            workloads.iter().flat_map(|workload| snapshot.data_of(workload)).collect();
-        for workload in &workloads {
-            for path in workload.label(EXTERNAL_LABEL).unwrap_or_default().split(',') {
-                paths.remove(path);
-            }
+            removed.clone().flat_map(|workload| snapshot.data_of(workload)).collect();
+        if !selection.is_stack_kept {
+            // The files still name the volumes of a stack that was deleted before.
+            paths.extend(defined.clone().flat_map(|workload| snapshot.data_of(workload)));
         }
-        let mounted: BTreeSet<String> =
-            staying.values().flat_map(|workload| workload.named_volumes()).collect();
-        paths.retain(|path| !mounted.contains(path) && replica_of(path).is_none());
-        let remark = |path: &String| remark_about(path);
+        let external: BTreeSet<&str> = removed
+            .chain(defined)
+            .flat_map(|workload| workload.label(EXTERNAL_LABEL).unwrap_or_default().split(','))
+            .collect();
+        let mounted: BTreeMap<String, &Key> = staying
+            .iter()
+            .flat_map(|(key, workload)| workload.named_volumes().into_iter().map(move |path| (path, key)))
+            .collect();
+        paths.retain(|path| replica_of(path).is_none());
+        let mut spared = BTreeSet::new();
+        for path in &paths {
+            let why = match mounted.get(path) {
+                _ if external.contains(path.as_str()) => "it is external".to_owned(),
+                Some(user) => format!("{user} mounts it"),
+                None => continue,
+            };
+            if selection.destroys {
+                self.spare(path, &why);
+            }
+            spared.insert(path.clone());
+        }
+        let paths = &paths - &spared;
         if !selection.destroys {
             if !self.deleted.is_empty() {
-                self.remarks.extend(paths.iter().map(remark));
+                self.left = paths;
             }
             return;
         }
@@ -166,11 +184,15 @@ impl Removal {
         let directory = format!("/{}", selection.stack.name);
         let is_leftover = |path: &&String| {
             let is_inside = path.rsplit_once('/').is_some_and(|(parent, _)| parent == directory);
-            is_inside && replica_of(path).is_none() && !paths.contains(*path) && !mounted.contains(*path)
+            let is_known = paths.contains(*path) || spared.contains(*path) || mounted.contains_key(*path);
+            is_inside && replica_of(path).is_none() && !is_known
         };
-        self.remarks.extend(
-            agents.iter().flat_map(|state| state.volumes.iter().flatten()).filter(is_leftover).map(remark),
-        );
+        self.left = agents
+            .iter()
+            .flat_map(|state| state.volumes.iter().flatten())
+            .filter(is_leftover)
+            .cloned()
+            .collect();
         if paths.is_empty() {
             return;
         }
@@ -186,9 +208,16 @@ impl Removal {
 
     /// Also destroys these copies of a volume.
     pub fn add_volume(&mut self, path: &str, copies: impl Iterator<Item = PlacedVolume>) {
-        self.remarks.retain(|remark| *remark != remark_about(path));
+        self.left.remove(path);
         self.volumes.retain(|volume| volume.path != path);
         self.volumes.extend(copies);
+    }
+
+    /// Keeps all copies of a volume, and notes why.
+    pub fn spare(&mut self, path: &str, why: &str) {
+        self.volumes.retain(|volume| volume.path != path);
+        self.left.remove(path);
+        self.remarks.push(format!("volume {path} stays, because {why}"));
     }
 
     /// Docker never removes a project's directories, and here their volumes have the only copy of what was written.
@@ -221,10 +250,6 @@ impl Removal {
             .chain(self.volumes.iter().map(|volume| format!("- volume {} on {}", volume.path, volume.host)));
         lines.map(|line| visible(&line) + "\n").collect()
     }
-}
-
-fn remark_about(path: &str) -> String {
-    format!("volume {path} stays; `tepui volume delete {path}` removes it")
 }
 
 /// The definitions that exist after the removal.
@@ -271,7 +296,7 @@ mod tests {
     }
 
     /// Removes all objects of the stack that aren't in `kept`.
-    fn removed(kept: Value, destroys: bool) -> Vec<String> {
+    fn plan(kept: Value, destroys: bool) -> Removal {
         let labels = json!({"tepui.stack": "shop", EXTERNAL_LABEL: "/shop/extern"});
         let mut snapshot = snapshot(json!([
             {"id": "/shop/db", "instances": 2},
@@ -286,7 +311,23 @@ mod tests {
         let keys = snapshot.owned_by("shop").cloned().collect();
         let selection = Selection { keys, stack: &stack(kept), is_stack_kept: true, destroys };
         let agents = [agent("a1", 64, &["/shop/files", "/shop/shared", "/shop/extern", "/shop/unrelated"])];
-        Removal::plan(&selection, &snapshot, &agents).describe().lines().map(str::to_owned).collect()
+        Removal::plan(&selection, &snapshot, &agents)
+    }
+
+    fn removed(kept: Value, destroys: bool) -> Vec<String> {
+        plan(kept, destroys).describe().lines().map(str::to_owned).collect()
+    }
+
+    #[test]
+    fn each_volume_that_stays_is_named_with_the_reason() {
+        let removal = plan(json!([]), true);
+        let remarks = [
+            "volume /shop/extern stays, because it is external",
+            "volume /shop/shared stays, because app /shop/other mounts it",
+        ];
+        assert_eq!(removal.remarks, remarks);
+        assert_eq!(Vec::from_iter(removal.left), ["/shop/unrelated"]);
+        assert_eq!(Vec::from_iter(plan(json!([]), false).left), ["/shop/files"]);
     }
 
     #[test]

@@ -103,6 +103,9 @@ pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
     for remark in &removal.remarks {
         print::note(format_args!("{name}: {}", visible(remark)));
     }
+    for path in removal.left.iter().map(|path| visible(path)) {
+        print::note(format_args!("{name}: volume {path} stays; `tepui volume delete {path}` removes it"));
+    }
     if removal.destroyed_count() > 0 || !removal.volumes.is_empty() {
         print::note(format_args!(
             "{name}: `tepui volume restore` gets volumes back from the trash, by default for up to a day"
