@@ -331,6 +331,8 @@ async fn validate(
         Box::pin(choose_rules(clients, source, &mut options, &mut snapshot, &agents, &records)).await?;
     volume_owners::spare_foreign(master, &mut plan.removal, &plan.stack, &snapshot, &records).await?;
     note_unlimited(&plan, &options, &mut findings);
+    let fetched_records = needs_agents.then_some(&records);
+    Box::pin(succession::note_volumes(master, &plan.stack, &snapshot, fetched_records, &mut findings)).await;
     plan::check_deployments(&plan, &snapshot, &mut findings);
     super::routes::check(&plan, &snapshot, &mut findings);
     Box::pin(privileges::check(master, &plan, &agents, &mut findings)).await;
@@ -500,7 +502,6 @@ fn add_removals(
         }
     }
     plan.predecessors = succession::predecessors(stack, snapshot, &leftovers, options.prune, findings);
-    succession::note_unmounted(stack, snapshot, findings);
     if !options.prune {
         let reported = leftovers.drain(..).filter(|key| !snapshot.objects[key].is_stopped());
         let note =

@@ -1,15 +1,18 @@
-//! Notices renamed services and volumes. To the cluster they are new objects beside the old ones. No I/O.
+//! Notices renamed services and volumes. To the cluster they are new objects beside the old ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::Definition;
 use api::published::of_mappings;
+use client::Master;
 use compose::stack::{Kind, Object, Stack};
 use model::replicas::replica_of;
 
 use super::Findings;
 use super::removal::Stop;
 use super::snapshot::{Deployed, Key, Snapshot};
+use crate::volume::named::Records;
+use crate::volume::trashed::{self, TrashedCopy};
 
 /// The `leftovers` that have a volume or a host port of a new app, and must stop before it starts. Without `prunes` a
 /// shared volume is an error: two copies of a database would corrupt it.
@@ -55,28 +58,93 @@ pub(super) fn predecessors(
     stops
 }
 
-/// Reports the volumes that the stack's workloads give up, since their data would seem to be lost.
-pub(super) fn note_unmounted(stack: &Stack, snapshot: &Snapshot, findings: &mut Findings) {
+/// What the cluster has of a stack's named volumes.
+#[derive(Default)]
+struct Holdings {
+    /// The paths of the volumes that have a record; `None` if there may be others.
+    existing: Option<BTreeSet<String>>,
+    /// The last deleted copy of each volume that the stack would create.
+    trashed: BTreeMap<String, TrashedCopy>,
+}
+
+/// Says where the data is of the volumes that the stack gives up or creates anew, since it would seem to be lost.
+/// `records` is `None` if the caller has not fetched them.
+pub(super) async fn note_volumes(
+    master: &Master,
+    stack: &Stack,
+    snapshot: &Snapshot,
+    records: Option<&Records>,
+    findings: &mut Findings,
+) {
+    let mut paths: BTreeSet<String> =
+        stack.objects.iter().flat_map(|object| object.definition.named_volumes()).collect();
+    let mut fetched = Records::default();
+    if records.is_none() && !paths.is_empty() {
+        fetched = Records::fetch(master).await.unwrap_or_default();
+    }
+    let records = records.unwrap_or(&fetched);
+    let mut holdings = Holdings::default();
+    if records.is_tracked && records.list.unlisted.is_empty() {
+        let existing: BTreeSet<String> = records.all().map(|record| record.path.clone()).collect();
+        paths.retain(|path| !existing.contains(path));
+        holdings.trashed = trashed::find_last(master, &records.list, &paths).await;
+        holdings.existing = Some(existing);
+    }
+    note_unmounted(stack, snapshot, &holdings, findings);
+    note_trashed(stack, &holdings, findings);
+}
+
+/// Reports the volumes that the stack's workloads give up.
+fn note_unmounted(stack: &Stack, snapshot: &Snapshot, holdings: &Holdings, findings: &mut Findings) {
     let mut seen: BTreeSet<String> =
         stack.objects.iter().flat_map(|object| object.definition.named_volumes()).collect();
     for object in &stack.objects {
-        let old_paths = snapshot.find(object).map(|deployed| snapshot.data_of(&deployed.definition));
-        for path in old_paths.into_iter().flatten().filter(|path| seen.insert(path.clone())) {
+        let Some(old) = snapshot.find(object).map(|deployed| &deployed.definition) else { continue };
+        for path in snapshot.data_of(old).into_iter().filter(|path| seen.insert(path.clone())) {
+            if holdings.existing.as_ref().is_some_and(|existing| !existing.contains(&path)) {
+                continue;
+            }
             let until = if replica_of(&path).is_some() { " until the service is deleted" } else { "" };
-            let new_name =
-                snapshot.find(object).and_then(|old| successor(&path, &old.definition, &object.definition));
-            let advice = new_name.map(|new_name| {
-                format!(
-                    ". To carry it over, stop the service and run `tepui run -v {path}:/old:ro -v /{new_name}:/new busybox \
-                     cp -a /old/. /new`, after emptying /new if the service has initialized it"
-                )
-            });
-            let text = format!(
-                "{} no longer mounts the volume {path}; its data stays there{until}{}",
-                object.id,
-                advice.unwrap_or_default()
-            );
+            let mut text =
+                format!("{} no longer mounts the volume {path}; its data stays there{until}", object.id);
+            if let Some(new_name) = successor(&path, old, &object.definition) {
+                text += &advise_on_successor(&path, &format!("/{new_name}"), holdings);
+            }
             findings.notes.push(object.location.problem(text));
+        }
+    }
+}
+
+/// A copy is advised only into a volume that is known to have had no data: a rename may be the undoing of another one.
+fn advise_on_successor(old_path: &str, new_path: &str, holdings: &Holdings) -> String {
+    let Some(existing) = &holdings.existing else { return String::new() };
+    if existing.contains(new_path) {
+        format!(". It now mounts {new_path}, which already exists and keeps its own data")
+    } else if holdings.trashed.contains_key(new_path) {
+        String::new()
+    } else {
+        format!(
+            ". To carry it over, stop the service and run `tepui run -v {old_path}:/old:ro -v {new_path}:/new busybox cp \
+             -a /old/. /new`, after emptying /new if the service has only initialized it"
+        )
+    }
+}
+
+/// Reports the new volumes that have a predecessor in the trash.
+fn note_trashed(stack: &Stack, holdings: &Holdings, findings: &mut Findings) {
+    let mut seen = BTreeSet::new();
+    for object in &stack.objects {
+        let provisional = object.definition.provisional_volumes();
+        for path in object.definition.named_volumes() {
+            let Some(TrashedCopy { id, host }) = holdings.trashed.get(&path) else { continue };
+            // Anonymous volumes and copies of project files are meant to start over with their service.
+            if replica_of(&path).is_some() || provisional.contains(&path) || !seen.insert(path.clone()) {
+                continue;
+            }
+            findings.notes.push(object.location.problem(format!(
+                "the volume {path} starts anew, but an earlier copy is in the trash on {host}. To go back to that, stop \
+                 its users, give up the new one with `tepui volume delete {path}`, and run `tepui volume restore {id}`"
+            )));
         }
     }
 }
@@ -113,11 +181,40 @@ mod tests {
     }
 
     #[test]
+    fn a_copy_is_advised_only_into_a_volume_without_a_past() {
+        let notes = |existing: Option<&[&str]>, is_trashed: bool| {
+            let mut holdings = Holdings {
+                existing: existing.map(|paths| paths.iter().map(|path| (*path).to_owned()).collect()),
+                ..Holdings::default()
+            };
+            if is_trashed {
+                let copy = TrashedCopy { id: "abc".to_owned(), host: "a1".to_owned() };
+                holdings.trashed.insert("/shop/new".to_owned(), copy);
+            }
+            let snapshot = snapshot(json!([app("/shop/db", "shop/old")]));
+            let stack = stack(json!([app("/shop/db", "shop/new")]));
+            let mut findings = Findings::default();
+            note_unmounted(&stack, &snapshot, &holdings, &mut findings);
+            note_trashed(&stack, &holdings, &mut findings);
+            Vec::from_iter(findings.notes.into_iter().map(|note| note.message)).join("\n")
+        };
+        assert!(notes(Some(&["/shop/old"]), false).contains("-v /shop/old:/old:ro -v /shop/new:/new"));
+        for (text, expected) in [
+            (notes(Some(&["/shop/old", "/shop/new"]), false), "/shop/new, which already exists"),
+            (notes(Some(&["/shop/old"]), true), "`tepui volume restore abc`"),
+            (notes(None, false), "its data stays there"),
+        ] {
+            assert!(text.contains(expected) && !text.contains("tepui run"), "{text}");
+        }
+        assert_eq!(notes(Some(&[]), false), "");
+    }
+
+    #[test]
     fn a_renamed_volume_is_reported() {
         let snapshot = snapshot(json!([app("/shop/db", "data"), app("/shop/web", "files")]));
         let stack = stack(json!([app("/shop/db", "new"), app("/shop/web", "files")]));
         let mut findings = Findings::default();
-        note_unmounted(&stack, &snapshot, &mut findings);
+        note_unmounted(&stack, &snapshot, &Holdings::default(), &mut findings);
         let [note] = &findings.notes[..] else { panic!("{findings:?}") };
         assert_eq!(note.message, "/shop/db no longer mounts the volume /shop/data; its data stays there");
     }

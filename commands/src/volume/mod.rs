@@ -30,6 +30,7 @@ mod session;
 pub(crate) mod sources;
 mod switch;
 mod target;
+pub(crate) mod trashed;
 mod users;
 
 use std::collections::BTreeSet;
