@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use command_line::print::{self, visible};
 use command_line::signals::Signals;
-use model::volumes::operations::{Operation, OperationStatus, Phase, Plan};
+use model::volumes::operations::{Failure, Operation, OperationStatus, Phase, Plan};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -15,6 +15,8 @@ use super::session::{Meter, Session};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// After this time an undo is waiting for an agent.
 const UNDO_TIMEOUT: Duration = Duration::from_secs(15);
+/// After this time an install is waiting for its agent. A move has been undone by then.
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The command has got a signal, with this outcome.
 #[derive(Debug, thiserror::Error)]
@@ -33,8 +35,7 @@ pub(super) async fn run(
         session.post(json!({"operation": plan})).await?;
         let operation = watch(session, plan).await?;
         let Some(failure) = &operation.failure else { return then().await };
-        let outcome = if failure.phase < Phase::Install { "nothing was changed" } else { "was undone" };
-        bail!("the {} has failed, and {outcome}: {}", plan.noun(), visible(&failure.cause))
+        bail!("{}", describe_failure(&operation, failure))
     };
     tokio::select! {
         ended = Box::pin(work) => return ended,
@@ -51,18 +52,41 @@ pub(super) async fn run(
     Err(Interrupted(outcome).into())
 }
 
+/// The error message of a failed operation, with what it has left.
+fn describe_failure(operation: &Operation, failure: &Failure) -> String {
+    let outcome = if failure.phase < Phase::Install {
+        "nothing was changed".to_owned()
+    } else {
+        operation.describe_remains()
+    };
+    format!(
+        "the {} has failed, and {}: {}",
+        operation.plan.noun(),
+        visible(&outcome),
+        visible(&failure.cause)
+    )
+}
+
 /// Cancels the operation, and waits for the undo. Fails if it is too late for that.
 pub(super) async fn cancel(session: &Session<'_>, plan: &Plan) -> anyhow::Result<()> {
     session.post(json!({"cancel": plan.id})).await?;
-    watch(session, plan).await.map(drop)
+    let operation = watch(session, plan).await?;
+    match &operation.failure {
+        // It had failed by itself, so the request had no effect.
+        Some(failure) if failure.phase >= Phase::Install => {
+            bail!("{}", describe_failure(&operation, failure))
+        }
+        _ => Ok(()),
+    }
 }
 
-/// Returns the record once the operation has switched, or is undone.
+/// Returns the record once the operation has switched, or has failed and left all that it will.
 async fn watch(session: &Session<'_>, plan: &Plan) -> anyhow::Result<Operation> {
     let volume = &plan.parts[0].volume;
     let mut meter = Meter::new(volume);
     let mut announced = 0;
     let mut failed_since = None;
+    let mut installing_since = None;
     loop {
         let body = session.read(format!("/volumes?operation={}", plan.id)).await;
         let body =
@@ -78,10 +102,21 @@ async fn watch(session: &Session<'_>, plan: &Plan) -> anyhow::Result<Operation> 
         }
         match &operation.failure {
             Some(failure) if failed_since.get_or_insert_with(Instant::now).elapsed() > UNDO_TIMEOUT => {
+                ensure!(operation.is_undone(), "{}", describe_failure(&operation, failure));
                 bail!(
                     "the {} is undone once the agent of {volume} responds: {}",
                     plan.noun(),
                     visible(&failure.cause)
+                )
+            }
+            None if operation.phase == Phase::Install
+                && installing_since.get_or_insert_with(Instant::now).elapsed() > INSTALL_TIMEOUT =>
+            {
+                bail!(
+                    "the result of the {} is unknown until {} answers; the servers then finish it, or `tepui status` \
+                     lists its failure",
+                    plan.noun(),
+                    visible(&operation.host)
                 )
             }
             _ => meter.show(bytes, total),

@@ -97,6 +97,7 @@ fn transfer(job: &AgentJob, step: Step) -> Transfer {
 fn result_of(progress: &Progress) -> Option<StepResult> {
     Some(match progress.outcome.clone()? {
         Ok(outcome) => StepResult::Done { run: progress.run.clone(), outcome },
+        Err(why) if progress.is_untouched => StepResult::Untouched(why),
         Err(why) => StepResult::Failed(why),
     })
 }

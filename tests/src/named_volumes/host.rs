@@ -19,6 +19,8 @@ struct Directory {
     /// The token of its seal.
     seal: Option<String>,
     lines: u64,
+    /// The run that has staged the data of its last install.
+    receipt: Option<String>,
 }
 
 #[derive(Default)]
@@ -161,10 +163,17 @@ impl Host {
     }
 
     /// Returns the id, which an existing volume keeps.
-    pub fn replace_data(&mut self, path: &str, number: u64, lines: u64) -> String {
+    pub fn replace_data(&mut self, path: &str, run: &str, number: u64, lines: u64) -> String {
         let id = self.volumes.get(path).map_or_else(|| format!("{number:012x}"), |old| old.id.clone());
         self.install(path, &id, lines);
+        self.volumes.get_mut(path).expect("it was just installed").receipt = Some(run.to_owned());
         id
+    }
+
+    /// The id of a volume that has got its data from this run.
+    pub fn find_installed(&self, path: &str, run: &str) -> Option<String> {
+        let directory = self.volumes.get(path)?;
+        (directory.receipt.as_deref() == Some(run)).then(|| directory.id.clone())
     }
 
     pub fn retire(&mut self, path: &str, id: &str) {

@@ -1,12 +1,13 @@
 //! Moves and restores of a volume under an app that keeps writing, with a fault in each of their phases. There are never
-//! two writers, no write is lost, and the app ends up running on exactly one copy.
+//! two writers, no write is lost, the app ends up running on exactly one copy, and the result is true.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use master::logic::{
     AgentJob, BackupChange, Extent, OperationOrder, OperatorAction, RegistryOperation, StepResult, Work,
 };
-use model::volumes::operations::{OldCopy, Operation, Part, Phase, Plan, Source};
+use model::problems::Severity;
+use model::volumes::operations::{OldCopy, Operation, Part, Phase, Plan, Remains, Source};
 use model::volumes::transfers::{Step, VolumeRef};
 
 use super::host::Host;
@@ -59,7 +60,7 @@ struct Run {
     cluster: Cluster,
     kind: Kind,
     mutation: Option<Mutation>,
-    /// Whether the agents can't copy ahead.
+    /// Whether the agents can't copy ahead, and keep no receipts of installs.
     are_agents_old: bool,
     from: usize,
     to: usize,
@@ -152,18 +153,11 @@ impl Run {
                 done(&job.name, "")
             }
             // An agent waits for the last container.
-            Step::Seal | Step::Install { .. } if !self.host(&job.agent_id)?.writers().is_empty() => {
-                failed("in use")
-            }
+            Step::Seal if !self.host(&job.agent_id)?.writers().is_empty() => failed("in use"),
             Step::Seal => {
                 self.host(&job.agent_id)?.set_seal(PATH, number).map_or(failed("missing"), |it| done("", &it))
             }
-            Step::Install { staged, .. } => {
-                match self.jobs.staged.remove(&(job.agent_id.clone(), staged.clone())) {
-                    Some(lines) => done("", &self.host(&job.agent_id)?.replace_data(PATH, number, lines)),
-                    None => failed("no data is staged"),
-                }
-            }
+            Step::Install { staged, .. } => self.install(&job.agent_id, staged, number)?,
             Step::Unseal => {
                 self.host(&job.agent_id)?.seal(false);
                 done("", "")
@@ -176,6 +170,22 @@ impl Run {
         };
         self.jobs.results.insert(key, result.clone());
         Some(result)
+    }
+
+    fn install(&mut self, agent: &str, run: &str, number: u64) -> Option<StepResult> {
+        let has_receipts = !self.are_agents_old;
+        let refuse =
+            |why: &str| if has_receipts { StepResult::Untouched(why.to_owned()) } else { failed(why) };
+        let host = self.host(agent)?;
+        if has_receipts && let Some(id) = host.find_installed(PATH, run) {
+            return Some(done("", &id));
+        } else if !host.writers().is_empty() {
+            return Some(refuse("in use"));
+        }
+        Some(match self.jobs.staged.remove(&(agent.to_owned(), run.to_owned())) {
+            Some(lines) => done("", &self.host(agent)?.replace_data(PATH, run, number, lines)),
+            None => refuse("no data is staged"),
+        })
     }
 
     fn pipe(&mut self, from: &AgentJob, to: &AgentJob, extent: Extent) -> Option<StepResult> {
@@ -300,19 +310,31 @@ impl Run {
         Err(format!("it doesn't end: {:?}", self.operation()))
     }
 
+    /// Runs until the destination has put the data in place, and loses its answer.
+    fn lose_answer_to_install(&mut self) {
+        while self.result.as_ref().is_none_or(|(order, _)| order.phase != Phase::Install) {
+            assert_eq!(self.operation().failure, None);
+            self.take_random_step().unwrap();
+        }
+        self.result = None;
+    }
+
     fn check_end(&mut self) -> Result<(), String> {
         // What counts is what the registry has, and where the app goes after its next restart.
         self.cluster.hosts.iter_mut().for_each(Host::stop_writers);
         self.cluster.elect();
         self.cluster.start_app()?;
         self.write()?;
-        let failure = self.operation().failure.as_ref().map(|failure| failure.phase);
-        let expected = if failure.is_some() { self.from } else { self.to };
+        let remains = self.operation().remains().pop();
+        let expected = if remains.is_some() { self.from } else { self.to };
         let is_restored = self.cluster.lines[PATH] >= RESTORED;
-        let is_right = match failure {
+        let has_unused_copy = self.from != self.to && self.cluster.hosts[self.to].has(PATH);
+        let is_right = match remains {
             None => is_restored == (self.kind != Kind::Move),
-            // Its agent may have put the data in place without saying so.
-            Some(phase) => !is_restored || phase >= Phase::Install && self.kind == Kind::RestoreInPlace,
+            Some(Remains::Nothing) => !is_restored && !has_unused_copy,
+            Some(Remains::UnusedCopy) => !is_restored,
+            Some(Remains::NewData) => is_restored,
+            Some(Remains::Unknown) => self.are_agents_old,
         };
         let bound =
             self.cluster.master.volumes.map.copies(PATH).iter().filter(|copy| !copy.workloads.is_empty());
@@ -356,6 +378,47 @@ fn an_operation_outlasts_a_failover() {
         let mut run = Run::begin(seed, Kind::Move, None);
         run.finish(phase, Fault::Failover).unwrap();
         assert_eq!(run.operation().failure, None, "{phase:?}");
+    }
+}
+
+#[test]
+fn the_result_is_true_or_unknown_if_an_agent_restarts_before_it_answers_an_install() {
+    for kind in [Kind::Move, Kind::RestoreElsewhere, Kind::RestoreInPlace] {
+        for seed in 0..4 {
+            let mut run = Run::begin(seed, kind, None);
+            run.lose_answer_to_install();
+            run.inject(Fault::AgentRestart).unwrap();
+            run.finish(Phase::Ended, Fault::Failover).unwrap();
+            let is_unknown = run.are_agents_old && kind == Kind::RestoreInPlace;
+            let expected = if is_unknown { Remains::Unknown } else { Remains::UnusedCopy };
+            let remains = run.operation().remains().pop();
+            assert_eq!(remains, run.are_agents_old.then_some(expected), "{kind:?}, seed {seed}");
+            assert_eq!(run.cluster.severity_of("volume_operation_incomplete").is_some(), is_unknown);
+        }
+    }
+}
+
+#[test]
+fn a_restore_in_place_waits_for_an_agent_that_goes_silent_in_its_install() {
+    for is_removed in [false, true] {
+        let mut run = Run::begin(0, Kind::RestoreInPlace, None);
+        run.lose_answer_to_install();
+        run.cluster.hosts[run.to].is_down = true;
+        run.inject(Fault::AgentRestart).unwrap();
+        (0..30).for_each(|_| run.cluster.pass(6));
+        assert_eq!(run.operation().phase, Phase::Install);
+        assert_eq!(run.cluster.severity_of("volume_operation_incomplete"), Some(Severity::Warning));
+        if is_removed {
+            let agent = run.cluster.hosts[run.to].id.clone().unwrap();
+            run.cluster.operate(OperatorAction::MarkAgentGone { agent });
+            run.cluster.settle().unwrap();
+            run.cluster.pass(6);
+            assert_eq!(run.operation().remains(), [Remains::Unknown]);
+        } else {
+            run.cluster.hosts[run.to].is_down = false;
+            run.finish(Phase::Ended, Fault::Failover).unwrap();
+            assert_eq!(run.operation().failure, None);
+        }
     }
 }
 

@@ -10,6 +10,7 @@
 //! <work_dir>/volumes/named/<path>/provisional marks the copy of a single file that no container has changed
 //! <work_dir>/volumes/named/<path>/sealed refuses launches while it moves to another agent
 //! <work_dir>/volumes/named/<path>/replaces the ids of the copies that restores and moves have replaced by this one
+//! <work_dir>/volumes/named/<path>/installed the receipt of the last restore, import or move to this agent
 //! <work_dir>/volumes/deleted/<id>        tells the master that a volume was deleted, not lost
 //! <work_dir>/volumes/users/<container>   the paths of a container's volumes, one on each line
 //! ```
@@ -23,6 +24,7 @@ mod project_source;
 #[cfg(test)]
 mod project_tests;
 mod provisional;
+mod receipt;
 mod replace;
 mod reports;
 mod tree;

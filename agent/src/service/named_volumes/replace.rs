@@ -12,6 +12,7 @@ use rustix::fs::{CWD, RenameFlags};
 use security::access::TeamId;
 
 use super::project_records::exchange;
+use super::receipt::{announce_data, announce_volume};
 use super::{ID_FILE, NamedVolumeError, NamedVolumes, lock_for_change};
 use crate::service::checkpoint::{Directories, failed, remove_tree, replace_bytes};
 use crate::service::random::random;
@@ -95,10 +96,12 @@ impl NamedVolumes {
     }
 
     /// Makes `staged/data` the data of a volume, in one rename. Returns the id, which an existing volume keeps.
+    /// [`Self::find_installed`] finds it again by `run`.
     pub(crate) fn install(
         &self,
         path: &VolumePath,
         staged: &Path,
+        run: &str,
         may_replace: bool,
         team: Option<TeamId>,
     ) -> Result<String, NamedVolumeError> {
@@ -123,12 +126,14 @@ impl NamedVolumes {
             }
             let id = hex::encode(random::<6>());
             Directories::write_in(staged, || replace_bytes(&staged.join(ID_FILE), id.as_bytes()))?;
+            announce_volume(staged, run)?;
             rename(staged, &directory)?;
             return Ok(id);
         }
         if data.exists() && !may_replace {
             return Err(NamedVolumeError::Exists(path.clone()));
         }
+        announce_data(&directory, &new_data, run)?;
         self.unseal(path)?;
         self.confirm(path)?;
         if data.exists() {
@@ -212,7 +217,7 @@ mod tests {
             fs::create_dir_all(staged.join("data")).unwrap();
             fs::write(staged.join("data/file"), text).unwrap();
             fs::write(staged.join("copied"), text).unwrap();
-            volumes.install(&path, &staged, may_replace, None)
+            volumes.install(&path, &staged, text, may_replace, None)
         };
         let id = install("first", false).unwrap();
         assert!(matches!(install("second", false), Err(NamedVolumeError::Exists(_))));

@@ -28,6 +28,8 @@ const CHUNK_TIME: Duration = Duration::from_secs(10);
 /// The same for a move, whose stream pauses until the volume is sealed.
 const MOVE_CHUNK_TIME: Duration = Duration::from_millis(200);
 const MAX_FOLLOWERS: usize = 16;
+/// The start of every run. Those of earlier versions, which keep no receipts of installs, are only hexadecimal digits.
+pub(super) const RUN_PREFIX: &str = "r";
 
 pub(crate) struct Job {
     step: Step,
@@ -59,9 +61,10 @@ impl Job {
             end.set_read_timeout(Some(timeout))?;
             end.set_write_timeout(Some(timeout))?;
         }
+        let run = format!("{RUN_PREFIX}{}", hex::encode(random::<8>()));
         let job = Job {
             step: transfer.step.clone(),
-            progress: watch::Sender::new(Progress { run: hex::encode(random::<8>()), ..Progress::default() }),
+            progress: watch::Sender::new(Progress { run, ..Progress::default() }),
             staged: Mutex::default(),
             requests: Mutex::new(VecDeque::from([transfer.request])),
             touched: Mutex::new(Instant::now()),

@@ -22,6 +22,7 @@ mod steps;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -29,15 +30,15 @@ use std::time::Duration;
 use crate::config::Config;
 use locking::lock;
 use model::volumes::operations::JOB_PREFIX;
-use model::volumes::transfers::{Order, Progress, Step, VolumeRef};
+use model::volumes::transfers::{Order, Progress, Step, Transfer, VolumeRef};
 use runtime::Runtime;
 
 use super::checkpoint::CheckpointError;
 use super::disk::TeamDisks;
-use super::named_volumes::NamedVolumeError;
+use super::named_volumes::{NamedVolumeError, NamedVolumes};
 use super::{AgentPolicy, Handle, Paths};
 use crate::config::MinFreeDisk;
-use job::Job;
+use job::{Job, RUN_PREFIX};
 
 /// Maximum number of running jobs of one top-level path.
 const MAX_JOBS: usize = 8;
@@ -192,8 +193,12 @@ impl Transfers {
         let job = Arc::new(job);
         let (transfers, running_job) = (self.clone(), job.clone());
         std::thread::Builder::new().name("transfer".to_owned()).spawn(move || {
-            let outcome = transfers.run(&order, &running_job, &stream);
+            // Without an outcome the job would run forever, and keep others of its name from starting.
+            let outcome = catch_unwind(AssertUnwindSafe(|| transfers.run(&order, &running_job, &stream)))
+                .unwrap_or_else(|_| Err(refused("the transfer has panicked; see the agent's log")));
+            let is_untouched = outcome.is_err() && transfers.has_installed_nothing(&order.transfer);
             running_job.progress.send_modify(|progress| {
+                progress.is_untouched = is_untouched;
                 progress.has_found_damage = outcome.as_ref().is_err_and(TransferError::is_damage);
             });
             let outcome = outcome.map_err(|error| error.describe());
@@ -207,6 +212,15 @@ impl Transfers {
         })?;
         jobs.insert(key, job.clone());
         Ok((job, true))
+    }
+
+    /// Whether a transfer installs a named volume, and the receipts show that its data is not in place.
+    fn has_installed_nothing(&self, transfer: &Transfer) -> bool {
+        let (Step::Install { staged, .. }, Some(path)) = (&transfer.step, transfer.volume.path()) else {
+            return false;
+        };
+        staged.starts_with(RUN_PREFIX)
+            && matches!(NamedVolumes::new(&self.paths).find_installed(&path, staged), Ok(None))
     }
 
     /// The job with this [run](Progress::run). Also keeps all jobs with the same name from expiring.

@@ -136,6 +136,7 @@ kinds! {
     VolumeMissing = "volume_missing",
     VolumeMoving = "volume_moving",
     VolumeNotRestored = "volume_not_restored",
+    VolumeOperationIncomplete = "volume_operation_incomplete",
     VolumeOperationUndone = "volume_operation_undone",
     VolumeOrphaned = "volume_orphaned",
     VolumePurgePending = "volume_purge_pending",

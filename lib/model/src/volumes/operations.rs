@@ -137,6 +137,23 @@ pub struct PartState {
     pub seal: String,
     /// The id of the new copy, or of its entry in the trash.
     pub installed: String,
+    /// Whether the destination has confirmed that a failed `Install` has changed nothing.
+    pub is_untouched: bool,
+    /// Whether an undo has moved the new copy to the trash.
+    pub is_retired: bool,
+}
+
+/// What a failed operation has left of a [`Part`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Remains {
+    /// The volume is as it was.
+    Nothing,
+    /// Its users are back on the old copy, but the destination may keep a new one.
+    UnusedCopy,
+    /// The new data is in place.
+    NewData,
+    /// The destination has not said whether the new data is in place.
+    Unknown,
 }
 
 /// The record of an operation. It is stored in the registry, so later versions may only add fields.
@@ -162,7 +179,7 @@ pub struct Operation {
     pub failure: Option<Failure>,
 }
 
-/// Why an operation was undone.
+/// Why an operation has failed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Failure {
     /// The phase in which that happened.
@@ -190,6 +207,61 @@ impl Operation {
     /// Whether the volume with this path or persistence id is one of its parts.
     pub fn concerns(&self, name: &str) -> bool {
         self.plan.parts.iter().any(|part| part.volume.name == name)
+    }
+
+    /// What is left of each part, if the operation has failed. An undo doesn't revert data that was put in place.
+    pub fn remains(&self) -> Vec<Remains> {
+        let Some(failure) = &self.failure else { return Vec::new() };
+        // The parts are installed in order, so only the first one without a result can have been interrupted.
+        let interrupted = self.states.iter().position(|state| state.installed.is_empty());
+        let mut remains = Vec::new();
+        for (index, (part, state)) in self.plan.parts.iter().zip(&self.states).enumerate() {
+            let is_in_doubt =
+                failure.phase == Phase::Install && interrupted == Some(index) && !state.is_untouched;
+            let is_installed = !state.installed.is_empty() && !state.is_retired;
+            // The data of a persistent volume reaches no instance before the switch.
+            remains.push(if part.successor.is_some() || !(is_installed || is_in_doubt) {
+                Remains::Nothing
+            } else if state.needs_seal {
+                Remains::UnusedCopy
+            } else if is_installed {
+                Remains::NewData
+            } else {
+                Remains::Unknown
+            });
+        }
+        remains
+    }
+
+    /// Whether it has failed, and the users of all its volumes are known to keep the old data.
+    pub fn is_undone(&self) -> bool {
+        self.failure.is_some()
+            && self.remains().iter().all(|left| matches!(left, Remains::Nothing | Remains::UnusedCopy))
+    }
+
+    /// What has become of a failed operation, such as "was undone".
+    pub fn describe_remains(&self) -> String {
+        let host = &self.host;
+        let remains = self.remains();
+        let mut details = Vec::new();
+        for (part, left) in self.plan.parts.iter().zip(&remains) {
+            let volume = &part.volume;
+            match left {
+                Remains::Nothing if self.is_undone() => {}
+                Remains::Nothing => details.push(format!("{volume} is unchanged")),
+                Remains::UnusedCopy => details.push(format!("{host} may keep an unused copy of {volume}")),
+                Remains::NewData => details.push(format!("{volume} on {host} has the new data")),
+                Remains::Unknown => details.push(format!("{volume} on {host} may have the new data")),
+            }
+        }
+        let verdict = if remains.contains(&Remains::Unknown) {
+            "has an unknown result"
+        } else if remains.contains(&Remains::NewData) {
+            "was not undone"
+        } else {
+            "was undone"
+        };
+        if details.is_empty() { verdict.to_owned() } else { format!("{verdict} ({})", details.join("; ")) }
     }
 }
 
@@ -224,4 +296,60 @@ pub struct Arrival {
     pub handover: Option<Handover>,
     /// Whether the switch is done. Until then the handover's volumes are only created.
     pub is_final: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A restore of `/a` and `/b` that has failed in a phase.
+    fn failed_in(phase: Phase, states: [PartState; 2]) -> Operation {
+        let part = |name: &str| Part {
+            volume: VolumeRef { role: "*".to_owned(), name: name.to_owned() },
+            source: Source::Upload { run: String::new() },
+            old: None,
+            successor: None,
+        };
+        let parts = vec![part("/a"), part("/b")];
+        Operation {
+            plan: Plan { id: String::new(), agent_id: String::new(), parts, handover: None },
+            host: "h".to_owned(),
+            author: String::new(),
+            phase: Phase::Ended,
+            since: 0,
+            step: 0,
+            states: states.into(),
+            stopped: Vec::new(),
+            failure: Some(Failure { phase, cause: String::new() }),
+        }
+    }
+
+    #[test]
+    fn a_failed_operation_is_undone_only_if_no_volume_may_have_the_new_data() {
+        let silent = PartState::default;
+        let untouched = || PartState { is_untouched: true, ..silent() };
+        let installed = || PartState { installed: "1".to_owned(), ..silent() };
+        let retired = || PartState { is_retired: true, ..installed() };
+        let moved = || PartState { needs_seal: true, ..installed() };
+        for (phase, states, expected) in [
+            (Phase::Stop, [silent(), silent()], "was undone"),
+            (Phase::Install, [untouched(), silent()], "was undone"),
+            (Phase::Switch, [retired(), retired()], "was undone"),
+            (Phase::Install, [moved(), untouched()], "was undone (h may keep an unused copy of /a)"),
+            (
+                Phase::Install,
+                [installed(), untouched()],
+                "was not undone (/a on h has the new data; /b is unchanged)",
+            ),
+            (
+                Phase::Install,
+                [silent(), silent()],
+                "has an unknown result (/a on h may have the new data; /b is unchanged)",
+            ),
+        ] {
+            let operation = failed_in(phase, states);
+            assert_eq!(operation.describe_remains(), expected);
+            assert_eq!(operation.is_undone(), expected.starts_with("was undone"));
+        }
+    }
 }

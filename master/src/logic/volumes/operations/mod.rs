@@ -32,6 +32,9 @@
 //! Two things keep an old copy from changing after its data was read: this master holds all launches on it, and its
 //! agent has sealed it. The seal also counts under a leader of an earlier version, which knows no operations.
 //!
+//! Data that has replaced a volume's in place is not reverted, so a failure says [what it has left](Operation::remains).
+//! Agents answer a repeated Install truly, also after a restart.
+//!
 //! No app is edited. Its tasks are killed, and its scheduler waits for the held volume as for a missing one.
 
 mod admission;
@@ -203,6 +206,9 @@ pub(super) fn on_result(state: &mut State, order: &OperationOrder, result: StepR
     let volume = operation.plan.parts[index].volume.clone();
     let part_state = &mut operation.states[index];
     match (order.phase, result) {
+        (Phase::Undo, StepResult::Done { .. }) if matches!(order.work, Work::Run(_, Step::Retire { .. })) => {
+            part_state.is_retired = true;
+        }
         // Agents report the seals and copies that these steps leave behind.
         (Phase::Undo | Phase::Retire, _) => {}
         (Phase::Copy, StepResult::TooOld) if matches!(order.work, Work::Pipe { .. }) => {
@@ -210,6 +216,10 @@ pub(super) fn on_result(state: &mut State, order: &OperationOrder, result: StepR
         }
         (_, StepResult::TooOld) => {
             return fail(state, operation, "an agent is too old to copy volumes; upgrade it".to_owned());
+        }
+        (_, StepResult::Untouched(why)) => {
+            part_state.is_untouched = true;
+            return fail(state, operation, format!("{volume}: {why}"));
         }
         (_, StepResult::Failed(why)) => return fail(state, operation, format!("{volume}: {why}")),
         (Phase::Seal, StepResult::Done { outcome, .. }) => part_state.seal = outcome,
@@ -290,7 +300,16 @@ fn examine(state: &mut State, operation: &Operation) -> Next {
     }
 }
 
-/// Waits for an agent that doesn't respond, and fails after [`AGENT_TIMEOUT`]. `None` if all of these agents respond.
+/// Whether an operation is putting data in place whose users have no other agent to go back to. Only the destination
+/// knows what they would find, so the operation waits for it.
+fn needs_answer(operation: &Operation) -> bool {
+    operation.phase == Phase::Install
+        && operation.plan.parts.iter().any(|part| part.successor.is_none())
+        && operation.states.iter().all(|part_state| !part_state.needs_seal)
+}
+
+/// Waits for an agent that doesn't respond, and fails after [`AGENT_TIMEOUT`] unless the operation [`needs_answer`].
+/// `None` if all of these agents respond.
 fn await_agents(state: &mut State, operation: &Operation, agents: &[&str]) -> Option<Next> {
     let away = agents.iter().find(|agent| !is_up(state, agent)).map(|agent| AgentId::from(*agent));
     let watch = state.volume_work.operations.get_mut(&operation.plan.id)?;
@@ -301,7 +320,7 @@ fn await_agents(state: &mut State, operation: &Operation, agents: &[&str]) -> Op
     let is_late = state.now.since(*watch.away_since.get_or_insert(state.now.instant)) > AGENT_TIMEOUT;
     Some(if !state.agents.is_member(&away) {
         Next::Fail(format!("the agent {away} has left the cluster"))
-    } else if is_late {
+    } else if is_late && !needs_answer(operation) {
         Next::Fail(format!("{} doesn't respond", state.agents.display_name(&away)))
     } else {
         Next::Wait
@@ -463,14 +482,28 @@ pub(super) fn arrivals(state: &State) -> Vec<Arrival> {
         .collect()
 }
 
-/// Reports the operations that were undone, since the commands that started them may have exited.
+/// Reports the operations that have failed or lack their result, since the commands that started them may have exited.
 pub(super) fn problems(state: &State) -> Vec<Problem> {
-    let problem = |operation: &Operation| {
-        let volume = &operation.plan.parts[0].volume;
-        let cause = format!("{operation} was undone: {}", operation.failure.as_ref()?.cause);
-        let advice =
-            Problem::advice(ProblemKind::VolumeOperationUndone, Subject::new("volume", volume), cause, "");
-        Some(advice.owned_by(Path::of_role(&volume.role, None)))
+    state.volumes.operations().filter_map(|operation| problem_of(state, operation)).collect()
+}
+
+fn problem_of(state: &State, operation: &Operation) -> Option<Problem> {
+    let Plan { agent_id, parts, .. } = &operation.plan;
+    let volume = &parts[0].volume;
+    let subject = Subject::new("volume", volume);
+    let problem = if needs_answer(operation) && !is_up(state, agent_id) {
+        let cause = format!("the result of {operation} is unknown until that agent responds");
+        let remedy = format!("start the agent, or run `tepui agents remove {agent_id} --force`");
+        Problem::warning(ProblemKind::VolumeOperationIncomplete, subject, cause, remedy)
+    } else {
+        let failure = operation.failure.as_ref()?;
+        let cause = format!("{operation} {}: {}", operation.describe_remains(), failure.cause);
+        if operation.is_undone() {
+            Problem::advice(ProblemKind::VolumeOperationUndone, subject, cause, "")
+        } else {
+            let remedy = "check the data; repeating the command replaces it, with what was written since";
+            Problem::warning(ProblemKind::VolumeOperationIncomplete, subject, cause, remedy)
+        }
     };
-    state.volumes.operations().filter_map(problem).collect()
+    Some(problem.owned_by(Path::of_role(&volume.role, None)))
 }

@@ -56,6 +56,8 @@ pub enum StepResult {
     },
     /// An agent doesn't know the step.
     TooOld,
+    /// An install has failed, and its agent knows that the volume is as it was.
+    Untouched(String),
     Failed(String),
 }
 
