@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use background::JoinSet;
+use background::{AbortHandle, JoinSet};
 use bytes::Bytes;
 use http::StatusCode;
 use locking::lock;
@@ -60,27 +60,28 @@ struct TrashEntry {
 
 /// Spawns a driver for each running operation while this master leads. Never returns.
 pub(super) async fn run(transfers: Transfers, board: OperationBoard) {
-    let mut drivers: JoinSet<String> = JoinSet::new();
-    let mut driven = Vec::new();
+    let mut drivers: JoinSet<()> = JoinSet::new();
+    let mut driven: BTreeMap<String, AbortHandle> = BTreeMap::new();
     loop {
         let _ = timeout(SEARCH_INTERVAL, board.begun.notified()).await;
-        while let Some(Ok(ended)) = drivers.try_join_next() {
-            driven.retain(|id| *id != ended);
-        }
+        while drivers.try_join_next().is_some() {}
+        // A driver that has panicked is replaced, too.
+        driven.retain(|_, driver| !driver.is_finished());
         if transfers.handle.epoch().is_none() {
             continue;
         }
         let Ok(view) = transfers.handle.view().await else { continue };
         for operation in view.volumes.operations().filter(|operation| operation.is_running()) {
-            let id = operation.plan.id.clone();
-            if !driven.contains(&id) {
-                driven.push(id.clone());
-                drivers.spawn(Driver { transfers: transfers.clone(), board: board.clone(), id }.drive());
-            }
+            let id = &operation.plan.id;
+            driven.entry(id.clone()).or_insert_with(|| {
+                let driver = Driver { transfers: transfers.clone(), board: board.clone(), id: id.clone() };
+                drivers.spawn(driver.drive())
+            });
         }
     }
 }
 
+#[derive(Clone)]
 struct Driver {
     transfers: Transfers,
     board: OperationBoard,
@@ -107,8 +108,8 @@ fn done() -> StepResult {
 }
 
 impl Driver {
-    /// Returns the id once the operation needs no further steps from this master.
-    async fn drive(self) -> String {
+    /// Returns once the operation needs no further steps from this master.
+    async fn drive(self) {
         while let Some(order) = self.current_order().await {
             let Some(order) = order else {
                 sleep(ORDER_INTERVAL).await;
@@ -120,7 +121,7 @@ impl Driver {
                 }
             };
             let result = tokio::select! {
-                result = Box::pin(self.carry_out(&order.work)) => result,
+                result = self.carry_out_isolated(order.work.clone()) => result,
                 () = withdrawn => continue,
             };
             self.show(0, 0);
@@ -129,7 +130,6 @@ impl Driver {
             }
         }
         lock(&self.board.progress).remove(&self.id);
-        self.id
     }
 
     /// `None` if the operation no longer runs or this master doesn't lead; `Some(None)` between two steps.
@@ -143,6 +143,18 @@ impl Driver {
     /// Publishes the progress of the current step for the API.
     fn show(&self, bytes: u64, total: u64) {
         lock(&self.board.progress).insert(self.id.clone(), (bytes, total));
+    }
+
+    /// Carries out a step in its own task, which stops when this future is dropped. A panic fails the step, since a
+    /// repetition would probably panic again while the volume's users wait.
+    async fn carry_out_isolated(&self, work: Work) -> StepResult {
+        let driver = self.clone();
+        let mut task: JoinSet<StepResult> = JoinSet::new();
+        task.spawn(async move { Box::pin(driver.carry_out(&work)).await });
+        match task.join_next().await {
+            Some(Ok(result)) => result,
+            _ => StepResult::Failed("the step has panicked; see the log of the leading server".to_owned()),
+        }
     }
 
     /// Retries while an agent is away. The logic decides when that has lasted too long.
