@@ -106,9 +106,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let mut selected =
             Box::pin(directories::find_all(flags, &master, &volumes, volume_of(matches))).await?;
         if selected.is_empty() {
-            let found =
-                find(flags, &master, &volumes, volume_of(matches), |volume| !is_live_named(volume)).await;
-            let hint = |why| anyhow::anyhow!("{why:#}\nTo restore a backup, give --backup=latest.");
+            let found = Box::pin(find_restorable(flags, &master, &volumes, volume_of(matches))).await;
+            let hint = |why| {
+                anyhow::anyhow!("{why:#}\n--backup restores a backup, if `tepui volume backups` lists one.")
+            };
             selected.push(found.map_err(hint)?);
         }
         let volume = selected[0];
@@ -121,12 +122,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 let name = visible(&volume.volume);
                 ensure!(
                     volume.state == VolumeState::Trashed,
-                    "{name} is not in the trash; for a backup, give --backup=latest"
+                    "{name} is not in the trash; --backup replaces its data with a backup, if `tepui \
+                     volume backups {name}` lists one"
                 );
                 ensure!(
                     !volume.is_kept || volume.id.eq_ignore_ascii_case(volume_of(matches)),
-                    "the trash has only a replaced copy of {name}; give --backup=latest for the last backup, or go \
-                     back to that copy with `tepui volume restore {}`",
+                    "the trash has only a replaced copy of {name}, which `tepui volume restore {}` brings back; \
+                     --backup restores a backup, if `tepui volume backups {name}` lists one",
                     visible(&volume.id)
                 );
                 ensure!(app.is_none(), "{name} is a named volume, which belongs to no app; omit the app");
@@ -166,6 +168,23 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(print::result(as_json, &json!({"restored": volume}), &visible(&text)))
 }
 
+/// The volume that `target` names. A name means a deleted named volume rather than the copies that it had replaced.
+async fn find_restorable<'a>(
+    flags: &Flags,
+    master: &Master,
+    volumes: &'a [Volume],
+    target: &str,
+) -> anyhow::Result<&'a Volume> {
+    match find(flags, master, volumes, target, is_deleted_named).await {
+        Ok(volume) if is_deleted_named(volume) => Ok(volume),
+        _ => find(flags, master, volumes, target, |volume| !is_live_named(volume)).await,
+    }
+}
+
+fn is_deleted_named(volume: &Volume) -> bool {
+    volume.kind == Kind::Named && volume.state == VolumeState::Trashed && !volume.is_kept
+}
+
 /// Warns about copies of a restored named volume on other agents.
 /// A deployment after the deletion may have created an empty volume on another agent, where its workloads stay.
 fn note_other_copies(volumes: &[Volume], restored: &Volume) {
@@ -174,8 +193,9 @@ fn note_other_copies(volumes: &[Volume], restored: &Volume) {
     };
     for Volume { volume, host, .. } in volumes.iter().filter(is_other) {
         print::note(visible(&format!(
-            "tepui: warning: workloads keep using the other copy of {volume}, on {host}. To switch to the restored one, \
-             stop them, run `tepui volume delete {volume}@{host}`, and start them again"
+            "tepui: warning: workloads keep using the other copy of {volume}, on {host}, which may have newer data. \
+             `tepui volume export {volume}@HOST FILE` saves either one. To switch, stop the workloads, run `tepui volume \
+             delete {volume}@{host}`, and start them again"
         )));
     }
 }
