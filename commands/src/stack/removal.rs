@@ -127,7 +127,7 @@ impl Removal {
                 && !self.volumes.iter().any(|volume| volume.path == *path && volume.agent_id == *agent_id)
             {
                 self.remarks.push(if record.is_lost() {
-                    format!("{}; {}", record.loss(), record.loss_remedy())
+                    format!("{}; {}", record.loss(), record.loss_remedy(None))
                 } else {
                     format!("volume {path} stays on {host}; delete the stack again when that is back, or run `tepui volume forget {id}`")
                 });

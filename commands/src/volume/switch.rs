@@ -113,7 +113,9 @@ impl<'a> Switch<'a> {
         let users =
             if users.is_empty() { String::new() } else { format!(" It affects {}.", users.join(", ")) };
         if !self.old.is_empty() && self.old.iter().all(|copy| copy.state == VolumeState::Missing) {
-            return format!("This takes the place of the missing volume, even if that returns.{users}");
+            return format!(
+                "This takes the place of the missing volume, even if that returns with later writes.{users}"
+            );
         }
         let to = &self.to.name;
         format!(

@@ -70,8 +70,8 @@ pub(crate) async fn probe_volumes(context: AgentContext, refusal: watch::Sender<
 fn report(refusal: &watch::Sender<Option<String>>, failures: &[(VolumeRef, String)]) {
     let problem = |(volume, why): &(VolumeRef, String)| {
         let remedy = format!(
-            "see the kernel's log there; if the disk is lost, stop the volume's users and try `tepui volume backup \
-             {volume}`, then run `tepui agents remove AGENT --force` and `tepui volume restore {volume} --to=OTHER`"
+            "see the kernel's log there; if the disk is lost, stop the volume's users, and try `tepui volume backup \
+             {volume}` or `tepui volume export`; then `tepui agents remove AGENT --force` says what can be restored"
         );
         let cause = format!("its disk fails to write: {why}");
         Problem::critical(ProblemKind::VolumeDiskFailed, Subject::new("volume", &volume.name), cause, remedy)

@@ -50,7 +50,7 @@ impl Unfit {
                 "Add agents without GPUs, or start Marathon with --gpu_scheduling_behavior=unrestricted."
             }
             Unfit::LacksVolumes => {
-                "The app stays with its data; see `tepui volume list`. If that is lost for good, `tepui volume restore` gets a backup, and `tepui volume forget` starts over."
+                "The app stays with its data; see `tepui volume list`. If that is missing, `tepui status` says what can be done."
             }
             Unfit::DiskFull => "Free space on the agent; `tepui status` names the disk.",
         }

@@ -136,7 +136,7 @@ fn find(config: &Config, paths: &Paths, volume: &Resource) -> Result<PersistentV
     if PersistentSeal::of(paths, volume.reserved_for().as_str(), id).is_set() {
         return Err(failed(format!(
             "The persistent volume '{id}' is being moved, or was replaced. Repeat an interrupted `tepui volume move`, \
-             or give the app its newer copy from `tepui volume list` with `tepui volume restore ID APP`"
+             or find the copy with your data in `tepui volume list`, and run `tepui volume restore ID APP`"
         )));
     }
     let directory = VolumeDir::of(paths, volume).and_then(|directory| directory.find()).map_err(|error| {
