@@ -77,7 +77,7 @@ pub(super) async fn note_volumes(
     findings: &mut Findings,
 ) {
     let mut paths: BTreeSet<String> =
-        stack.objects.iter().flat_map(|object| object.definition.named_volumes()).collect();
+        stack.objects.iter().flat_map(|object| snapshot.data_of(&object.definition)).collect();
     let mut fetched = Records::default();
     if records.is_none() && !paths.is_empty() {
         fetched = Records::fetch(master).await.unwrap_or_default();
@@ -134,11 +134,10 @@ fn advise_on_successor(old_path: &str, new_path: &str, holdings: &Holdings) -> S
 fn note_trashed(stack: &Stack, holdings: &Holdings, findings: &mut Findings) {
     let mut seen = BTreeSet::new();
     for object in &stack.objects {
-        let provisional = object.definition.provisional_volumes();
         for path in object.definition.named_volumes() {
             let Some(TrashedCopy { id, host }) = holdings.trashed.get(&path) else { continue };
-            // Anonymous volumes and copies of project files are meant to start over with their service.
-            if replica_of(&path).is_some() || provisional.contains(&path) || !seen.insert(path.clone()) {
+            // Anonymous volumes are meant to start over with their service.
+            if replica_of(&path).is_some() || !seen.insert(path.clone()) {
                 continue;
             }
             findings.notes.push(object.location.problem(format!(

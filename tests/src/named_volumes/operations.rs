@@ -162,7 +162,7 @@ impl Run {
                 self.host(&job.agent_id)?.seal(false);
                 done("", "")
             }
-            Step::Retire { id } => {
+            Step::Retire { id, .. } => {
                 self.host(&job.agent_id)?.retire(PATH, id);
                 done("", "")
             }

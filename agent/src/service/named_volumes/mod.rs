@@ -51,7 +51,7 @@ use wire::link::{HeldVolume, HeldVolumes};
 use super::checkpoint::{CheckpointError, Directories, failed, remove_tree, replace_bytes};
 use super::paths::Paths;
 use super::random::random;
-use super::trash::Trash;
+use super::trash::{Trash, TrashEntry};
 use super::volume_dirs::{DESTROYED, VOLUME_MODE};
 
 pub(crate) use project::ProjectCopy;
@@ -76,11 +76,13 @@ pub(crate) enum NamedVolumeError {
     )]
     Missing(VolumePath),
     #[error(
-        "The volume {0} is missing on this agent, or another directory has taken its place; mount its disk, or start \
-         over with `tepui volume forget {0}`"
+        "The volume {0} is missing on this agent, or another directory has taken its place; mount its disk, or if \
+         the data is gone, start over with `tepui volume forget {0}`"
     )]
     Lost(VolumePath),
-    #[error("The volume {0} exists on this agent; delete it first")]
+    #[error(
+        "The volume {0} exists on this agent, and may have newer data; to replace it, export and delete it first"
+    )]
     Exists(VolumePath),
     #[error("The volume {0} is in use; stop its tasks first")]
     InUse(VolumePath),
@@ -238,6 +240,7 @@ impl NamedVolumes {
         self.report_seals(listed.keys());
         let volumes = listed.into_iter().filter(|(path, _)| self.verify(path)).filter_map(describe).collect();
         let trash = Trash::new(&self.paths).list();
+        serving::problems::set("diverged volumes", trash.iter().filter_map(TrashEntry::divergence));
         // Deleted volumes are reported by their ids, and those in the trash also by their paths.
         let ids = entries(&self.deleted())?
             .into_iter()

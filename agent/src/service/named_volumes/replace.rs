@@ -185,6 +185,7 @@ impl NamedVolumes {
         path: &VolumePath,
         id: &str,
         team: Option<TeamId>,
+        is_diverged: bool,
     ) -> Result<(), NamedVolumeError> {
         let _guard = lock_for_change();
         if self.read_id(path)?.as_deref() != Some(id) {
@@ -193,7 +194,8 @@ impl NamedVolumes {
         self.require_unused(path)?;
         // A master that is restored to an earlier state then follows the newer copy.
         self.note_deletion(id)?;
-        let kept = Trash::new(&self.paths).keep(&VolumeRef::named(path), &self.directory(path), team)?;
+        let trash = Trash::new(&self.paths);
+        let kept = trash.keep_replaced(&VolumeRef::named(path), &self.directory(path), team, is_diverged)?;
         // With its old id it would be retired again as soon as it leaves the trash.
         Ok(remove_tree(&kept.path.join(ID_FILE))?)
     }
@@ -235,7 +237,7 @@ mod tests {
         volumes.succeed(&path, &id, &["0123456789ab".to_owned()]).unwrap();
         let held = volumes.scan().unwrap().volumes.remove(0);
         assert!(held.is_sealed && held.replaces == ["0123456789ab"]);
-        volumes.retire(&path, &id, None).unwrap();
+        volumes.retire(&path, &id, None, false).unwrap();
         let kept = Trash::new(&volumes.paths).list();
         for file in ["data/file", "copied"] {
             let texts: Vec<_> =

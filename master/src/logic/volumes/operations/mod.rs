@@ -358,7 +358,7 @@ fn is_skipped(state: &State, path: &str, work: &Work) -> bool {
         return true;
     }
     // A new copy that workloads have used is not moved to the trash.
-    let Step::Retire { id } = step else { return false };
+    let Step::Retire { id, .. } = step else { return false };
     state.volumes.map.copies(path).iter().any(|copy| copy.id == *id && !copy.workloads.is_empty())
 }
 

@@ -177,7 +177,8 @@ impl Item<'_> {
         let may_be_sealed =
             self.operation.failure.as_ref().is_some_and(|failure| failure.phase >= Phase::Seal);
         let sealing = |purpose, step| if may_be_sealed { self.at_source(purpose, step) } else { None };
-        let stray = replacement(self.part, self.state).map(|stray| Step::Retire { id: stray.new });
+        let stray = replacement(self.part, self.state)
+            .map(|stray| Step::Retire { id: stray.new, is_diverged: false });
         vec![
             sealing(SEAL, Step::Cancel),
             sealing("unseal", Step::Unseal),
