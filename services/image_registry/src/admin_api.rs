@@ -17,7 +17,7 @@ use serving::Json;
 use wire::query::Query;
 
 use crate::catalog::{Catalog, Entry};
-use crate::error::{Result, invalid};
+use crate::error::{Error, Result, invalid};
 use crate::{Registry, now};
 
 /// How long a list waits for a majority. After that it shows what this server knows.
@@ -39,6 +39,11 @@ async fn list(
 ) -> Result<Json<ImageList>> {
     registry.require(&caller, Action::ViewCluster, "/", "list images").await?;
     let _ = tokio::time::timeout(LIST_TIMEOUT, registry.refresh()).await;
+    if !registry.has_caught_up() {
+        return Err(Error::Unavailable(
+            "this server has not caught up with the images of the others".to_owned(),
+        ));
+    }
     let catalog = registry.catalog();
     let gaps = registry.gaps().await;
     let mut list = ImageList::default();
@@ -80,6 +85,10 @@ async fn missing(
     // A failed refresh is ignored: one of two servers can be removed without a majority.
     let _ = tokio::time::timeout(LIST_TIMEOUT, registry.refresh()).await;
     let mut visible = Vec::new();
+    // `tepui servers remove` ignores errors, so only an entry keeps it from removing the last copy.
+    if !registry.has_caught_up() {
+        visible.push("images that are not yet in this server's catalog".to_owned());
+    }
     for name in registry.missing().await {
         let repository: Repository = split(&name).unwrap_or_default().0.parse().map_err(invalid)?;
         if registry.require(&caller, Action::ViewApp, &repository.directory(), "list images").await.is_ok() {

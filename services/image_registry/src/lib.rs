@@ -8,6 +8,7 @@
 //! It has no leader. The [`Catalog`] lists manifests, tags and quotas; two copies merge entry by entry, and the later
 //! entry wins. A change first reads a majority of the servers and then writes to one, so it follows every acknowledged
 //! change. A manifest enters the catalog only when a majority has all its blobs. Pulls by digest need only one server.
+//! A new server counts for the majority of a read only once it has caught up.
 
 #![forbid(unsafe_code)]
 
@@ -16,6 +17,7 @@ mod backup;
 mod blobs;
 mod buffer;
 mod catalog;
+mod catch_up;
 mod distribution_api;
 mod error;
 mod eviction;
@@ -33,6 +35,7 @@ mod warnings;
 
 use std::borrow::Cow;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
@@ -51,6 +54,7 @@ pub use backup::Restic;
 use blobs::Blobs;
 pub use catalog::Catalog;
 use catalog::Records;
+pub use catch_up::mark_new;
 use error::{Error, Result};
 pub use uses::{Scope, Uses};
 
@@ -84,6 +88,8 @@ pub struct Registry {
     blobs: Blobs,
     /// The catalog that is on disk, and the digest of its JSON.
     stored: Mutex<(Arc<Catalog>, Digest)>,
+    /// False until a new server has read the catalogs of the others.
+    has_caught_up: AtomicBool,
     /// Held while the catalog is written.
     writing: Mutex<()>,
     /// Held from the check of a quota until the room is taken.
@@ -99,7 +105,15 @@ impl Registry {
     /// The directory is created with the first push. Blocks.
     pub fn open(dir: &Path, cluster: Arc<dyn Cluster>) -> io::Result<Arc<Registry>> {
         let blobs = Blobs::open(dir.join("blobs"))?;
-        let catalog = read_catalog(dir)?;
+        let intact = read_intact_catalog(dir)?;
+        let has_caught_up = intact.is_some() && !catch_up::is_marked_new(dir)?;
+        // The next merge overwrites a damaged catalog, so a restart needs the mark.
+        if intact.is_none()
+            && let Err(error) = mark_new(dir)
+        {
+            tracing::warn!("failed to record that the image catalog is incomplete: {error}");
+        }
+        let catalog = intact.unwrap_or_else(restored_catalog);
         let digest = Digest::of(Algorithm::Sha256, &serde_json::to_vec(&catalog)?);
         Ok(Arc::new(Registry {
             cluster,
@@ -107,6 +121,7 @@ impl Registry {
             blobs,
             stopwatch: Mutex::new(uptime::Stopwatch::starting_at(catalog.uptime)),
             stored: Mutex::new((Arc::new(catalog), digest)),
+            has_caught_up: AtomicBool::new(has_caught_up),
             writing: Mutex::default(),
             admitting: Mutex::default(),
             evicting: tokio::sync::Mutex::default(),
@@ -221,20 +236,30 @@ impl Registry {
 
 /// The catalog in a registry's directory. A damaged one counts as empty and restored, which pauses the collection. Blocks.
 pub fn read_catalog(dir: &Path) -> io::Result<Catalog> {
+    Ok(read_intact_catalog(dir)?.unwrap_or_else(restored_catalog))
+}
+
+/// The catalog in a registry's directory; `None` if it is damaged. Blocks.
+fn read_intact_catalog(dir: &Path) -> io::Result<Option<Catalog>> {
     let file = dir.join(CATALOG_FILE);
     let json = match fs::read(&file) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Catalog::default()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Some(Catalog::default())),
         read => read?,
     };
-    Ok(serde_json::from_slice(&json).unwrap_or_else(|error| {
+    let catalog = serde_json::from_slice::<Catalog>(&json).inspect_err(|error| {
         tracing::error!(
             "{} is damaged: {error}; images that no other server lists must be pushed again",
             file.display()
         );
-        let mut catalog = Catalog::default();
-        catalog.mark_restored(now());
-        catalog
-    }))
+    });
+    Ok(catalog.ok())
+}
+
+/// The empty catalog that replaces a damaged one.
+fn restored_catalog() -> Catalog {
+    let mut catalog = Catalog::default();
+    catalog.mark_restored(now());
+    catalog
 }
 
 /// Adds the catalog of a backup to the directory of a stopped registry, and pauses the collection. Blocks.

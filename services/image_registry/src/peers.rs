@@ -8,7 +8,7 @@ use std::time::Duration;
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::middleware::{Next, from_fn};
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 use background::JoinSet;
@@ -27,6 +27,7 @@ use tokio::time::timeout;
 use crate::blobs::Partial;
 use crate::buffer::FOR_WRITES;
 use crate::catalog::{Catalog, Image};
+use crate::catch_up::is_quorum;
 use crate::error::{Error, Result, invalid};
 use crate::uploads::WRITE_BYTES;
 use crate::{Registry, is_server, now};
@@ -36,6 +37,8 @@ const MERGE_PATH: &str = "/registry/merge";
 const COPY_PATH: &str = "/registry/copy";
 const BLOB_PATH: &str = "/registry/blob";
 const DISCARD_PATH: &str = "/registry/discard";
+/// Accompanies the catalog of a server that has not caught up.
+const CATCHING_UP_HEADER: &str = "tepui-catching-up";
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const COPY_TIMEOUT: Duration = Duration::from_secs(1500);
 const MAX_MESSAGE_BYTES: usize = 256 << 20;
@@ -67,9 +70,16 @@ async fn read<T: DeserializeOwned>(body: Body) -> Result<T> {
 }
 
 /// Responds with null if the query is the digest of this catalog.
-async fn send_catalog(State(registry): State<Arc<Registry>>, uri: http::Uri) -> Json<Option<Catalog>> {
+async fn send_catalog(State(registry): State<Arc<Registry>>, uri: http::Uri) -> Response {
+    // Read before the catalog, which otherwise could be from before the server caught up.
+    let has_caught_up = registry.has_caught_up();
     let (catalog, digest) = lock(&registry.stored).clone();
-    Json((uri.query() != Some(digest.hex())).then(|| Catalog::clone(&catalog)))
+    let mut response =
+        Json((uri.query() != Some(digest.hex())).then(|| Catalog::clone(&catalog))).into_response();
+    if !has_caught_up {
+        response.headers_mut().insert(CATCHING_UP_HEADER, http::HeaderValue::from_static("true"));
+    }
+    response
 }
 
 async fn discard(State(registry): State<Arc<Registry>>, body: Body) -> Result<()> {
@@ -110,12 +120,19 @@ fn request(path: &str, body: &Value) -> HttpRequest {
     HttpRequest { timeout: CALL_TIMEOUT, limit: MAX_MESSAGE_BYTES, ..post }
 }
 
+/// How another server has answered a call.
+enum Answer {
+    Counts,
+    /// With a catalog that may be incomplete, from this host.
+    CatchingUp(String),
+}
+
 /// Makes a call, and merges the catalog in its response if there is one.
 async fn call(
     registry: Arc<Registry>,
     peer: HostPort,
     request: HttpRequest,
-) -> std::result::Result<(), String> {
+) -> std::result::Result<Answer, String> {
     let host = &peer.host;
     let response = Box::pin(registry.cluster.client().send_request(&peer, &request)).await;
     let response = response.map_err(|_| format!("{host} doesn't answer"))?;
@@ -136,7 +153,8 @@ async fn call(
             registry.merge(catalog).await.map_err(|error| error.to_string())?;
         }
     }
-    Ok(())
+    let is_catching_up = response.headers.contains_key(CATCHING_UP_HEADER);
+    Ok(if is_catching_up { Answer::CatchingUp(host.clone()) } else { Answer::Counts })
 }
 
 async fn open(client: HttpClient, peer: HostPort, request: HttpRequest) -> Option<StreamingResponse> {
@@ -145,21 +163,31 @@ async fn open(client: HttpClient, peer: HostPort, request: HttpRequest) -> Optio
 }
 
 impl Registry {
-    /// Calls all other servers, and returns once they are a majority with this one. The remaining calls go on.
+    /// Calls all other servers, and returns once they are a quorum with this one. The remaining calls go on.
     async fn call_majority(self: &Arc<Self>, request: HttpRequest) -> Result<()> {
         let mut calls = JoinSet::new();
         for peer in self.cluster.peers() {
             calls.spawn(call(self.clone(), peer, request.clone()));
         }
-        // Half of the others, rounded up, are a majority together with this server.
-        let mut needed = calls.len().div_ceil(2);
+        let mut caught_up = usize::from(self.has_caught_up());
+        let mut silent = calls.len();
         let mut failures = Vec::new();
-        while needed > 0 {
+        while !is_quorum(caught_up, silent) {
             match calls.join_next().await {
-                Some(Ok(Ok(()))) => needed -= 1,
+                Some(Ok(Ok(answer))) => {
+                    silent -= 1;
+                    match answer {
+                        Answer::Counts => caught_up += 1,
+                        Answer::CatchingUp(host) => failures.push(format!("{host} has not caught up")),
+                    }
+                }
                 Some(Ok(Err(why))) => failures.push(why),
                 Some(Err(error)) => failures.push(error.to_string()),
                 None => {
+                    failures.sort();
+                    if !self.has_caught_up() {
+                        failures.push("this server has not caught up".to_owned());
+                    }
                     let why = failures.join(", and ");
                     return Err(Error::Unavailable(format!(
                         "this needs a majority of the servers, but {why}"
@@ -175,7 +203,8 @@ impl Registry {
     pub(crate) async fn refresh(self: &Arc<Self>) -> Result<()> {
         let local_digest = lock(&self.stored).1.clone();
         let get = HttpRequest::get(format!("{CATALOG_PATH}?{}", local_digest.hex()));
-        self.call_majority(HttpRequest { timeout: CALL_TIMEOUT, limit: MAX_MESSAGE_BYTES, ..get }).await
+        self.call_majority(HttpRequest { timeout: CALL_TIMEOUT, limit: MAX_MESSAGE_BYTES, ..get }).await?;
+        self.mark_caught_up().await
     }
 
     /// Frees the room of deleted images at once, and that of unfinished pushes below `path`.

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use background::JoinSet;
 use images::Digest;
 use locking::lock;
 use model::cluster_images::{Repository, split};
@@ -37,6 +38,8 @@ pub(crate) struct Gap {
 impl Registry {
     /// Runs the background rounds: syncs the catalog, fetches missing blobs, collects garbage, checks quotas. Never returns.
     pub async fn keep(self: Arc<Self>) {
+        let mut catching_up = JoinSet::new();
+        catching_up.spawn(self.clone().catch_up());
         let mut next_collection = Instant::now();
         let mut pause = None;
         let mut quotas = QuotaWatch::default();

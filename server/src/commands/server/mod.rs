@@ -27,7 +27,6 @@ use command_line::flags::FlagSet;
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed, provide_tls};
 use command_line::print;
 use command_line::process::ShutdownSignal;
-use image_registry::Registry;
 use model::flags::FlagValues;
 use serving::audit::{AuditLog, AuditSettings};
 use serving::client_limits::RateLimits;
@@ -206,10 +205,7 @@ async fn serve(
     let stores = Stores::default();
     let access = Access::default();
     let surroundings = Arc::new(registry::Surroundings { handle: OnceLock::new(), stores: stores.clone() });
-    let images = membership.layout.image_registry(&membership.view.id);
-    let registry = Registry::open(&images, surroundings.clone());
-    let registry =
-        registry.with_context(|| format!("failed to open {}", images.display())).map_err(failed)?;
+    let registry = registry::open(membership, surroundings.clone()).map_err(failed)?;
     let routes = routes(&stores, &access, &options.notifier).merge(registry.routes());
     let service = start_service(values, defaults, membership, routes)?;
     let handle = surroundings.handle.get_or_init(|| service.handle()).clone();

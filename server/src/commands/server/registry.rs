@@ -1,16 +1,31 @@
 //! Connects the image registry to its server: the other servers, the grants, and the images in use.
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
+use anyhow::Context as _;
 use client::Master;
-use cluster::Handle;
+use cluster::{Handle, Membership};
 use coordination::{HostPort, StoreContents};
-use image_registry::{BoxFuture, Cluster, Scope, Uses};
+use image_registry::{BoxFuture, Cluster, Registry, Scope, Uses};
 use sdk::http::HttpClient;
 use security::access::AccessPolicy;
 
 use super::stores::{Component, Stores};
 use crate::history::{Schedulers, Sources, find_image_uses};
+
+/// Opens this server's registry. At its first start beside other servers, it has yet to catch up with them. Blocks.
+pub(super) fn open(
+    membership: &Membership,
+    surroundings: Arc<Surroundings>,
+) -> anyhow::Result<Arc<Registry>> {
+    let Membership { layout, address, view, .. } = membership;
+    let dir = layout.image_registry(&view.id);
+    let failure = || format!("failed to open {}", dir.display());
+    if view.servers.len() > 1 && view.server(*address).is_some_and(|server| !server.has_started) {
+        image_registry::mark_new(&dir).with_context(failure)?;
+    }
+    Registry::open(&dir, surroundings).with_context(failure)
+}
 
 pub(super) struct Surroundings {
     /// Set as soon as the cluster service has started with the registry's routes.

@@ -11,6 +11,7 @@ use serving::{HttpFlags, HttpServer, HttpSettings};
 
 use super::*;
 
+mod catch_up;
 mod history;
 
 #[derive(Default)]
