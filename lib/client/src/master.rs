@@ -31,17 +31,6 @@ impl Masters {
     }
 }
 
-/// The reason for an error response. A gateway's own errors are JSON, and the master's are text.
-fn reason(reply: &HttpResponse) -> String {
-    if reply.status.is_server_error()
-        && let Ok(json) = serde_json::from_slice::<Value>(&reply.body)
-        && let Some(message) = json["message"].as_str()
-    {
-        return message.to_owned();
-    }
-    reply.message()
-}
-
 #[derive(Clone, Debug)]
 pub struct Master {
     http: HttpClient,
@@ -73,7 +62,7 @@ impl Master {
     pub async fn get<T: Response>(&self, path: &str) -> Result<T> {
         let reply = self.request(&HttpRequest::get(path)).await?;
         if !reply.status.is_success() {
-            let message = format!("{path} at {}: {} {}", reply.from, reply.status, reason(&reply));
+            let message = format!("{path} at {}: {} {}", reply.from, reply.status, reply.message());
             return Err(Error::refused(&reply, message));
         }
         parse(&reply.body).map_err(|why| Error::unexpected(format_args!("{path} at {}", reply.from), why))
@@ -86,7 +75,7 @@ impl Master {
             return Ok(reply);
         }
         let from = &reply.from;
-        let message = visible(&reason(&reply));
+        let message = visible(&reply.message());
         match reply.status {
             // A 404 without a message means that the master doesn't have the route at all.
             StatusCode::NOT_FOUND if message.is_empty() => {

@@ -1,6 +1,8 @@
 //! HTTP client for masters and agents. It limits the size and time of responses, and follows redirects to the leading
 //! master.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -124,8 +126,21 @@ impl HttpResponse {
     /// The reason of a refusal, or else the body as text, shortened for an error message.
     pub fn message(&self) -> String {
         let reason = self.headers.get(security::access::REASON_HEADER);
-        let text = String::from_utf8_lossy(reason.map_or(&self.body, HeaderValue::as_bytes));
+        let text = match reason {
+            Some(reason) => String::from_utf8_lossy(reason.as_bytes()),
+            None => self.json_message().map_or_else(|| String::from_utf8_lossy(&self.body), Cow::Owned),
+        };
         text.trim().chars().take(1000).collect()
+    }
+
+    /// The text of an error that is only `{"message": …}`, as the gateway sends it in place of any server.
+    fn json_message(&self) -> Option<String> {
+        if self.status.is_success() {
+            return None;
+        }
+        let mut fields: BTreeMap<String, String> = serde_json::from_slice(&self.body).ok()?;
+        let message = fields.remove("message")?;
+        fields.is_empty().then_some(message)
     }
 }
 
@@ -477,6 +492,20 @@ mod tests {
         assert!(sent.contains("authorization: basic other"), "{sent}");
         let refused = client.forward(&to, &request).await.unwrap_err();
         assert!(matches!(refused, HttpError::Connect { .. }) && !refused.is_timeout(), "{refused:?}");
+    }
+
+    #[test]
+    fn errors_in_json_are_unwrapped_unless_that_loses_fields() {
+        let message = |status, body: &'static str| {
+            let from = "m1:5050".parse().unwrap();
+            HttpResponse { status, headers: HeaderMap::new(), body: body.into(), from }.message()
+        };
+        let wrapped = r#"{"message": "The cluster has no leader"}"#;
+        assert_eq!(message(StatusCode::SERVICE_UNAVAILABLE, wrapped), "The cluster has no leader");
+        assert_eq!(message(StatusCode::OK, wrapped), wrapped);
+        for body in ["plain text", r#"{"message": "Invalid JSON", "details": "line 1"}"#] {
+            assert_eq!(message(StatusCode::BAD_REQUEST, body), body);
+        }
     }
 
     #[test]
