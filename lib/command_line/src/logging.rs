@@ -21,7 +21,8 @@ pub enum Level {
 pub fn start(format: &str, level: Level) -> Result<(), String> {
     let default = match level {
         Level::Service => "info,h2=warn,hyper=warn,tonic=warn,zookeeper_client=warn",
-        Level::Command => "warn",
+        // The ZooKeeper client warns of each attempt that it repeats. A command reports the outcome itself.
+        Level::Command => "warn,zookeeper_client=error",
     };
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(default));
     let initial = filter.to_string();

@@ -8,7 +8,6 @@ use std::{fs, io};
 use coordination::HostPort;
 
 use crate::logic::configuration::MemberSettings;
-use crate::logic::log_line::Severity;
 use crate::logic::{Answer, Settings};
 use crate::service::data_dir::{DATA, DataDir, has_data};
 use crate::service::java::{self, JavaProcess};
@@ -79,7 +78,8 @@ impl DataCopy {
             &OPTIONS.map(str::to_owned),
             &configuration,
         );
-        let mut process = JavaProcess::start(command, Severity::Error).await?;
+        // ZooKeeper also logs errors that it survives. The one that makes it exit is returned below.
+        let mut process = JavaProcess::start(command, None).await?;
         let server = HostPort { host: client.ip().to_string(), port: client.port() };
         let probe = Probe { tls: Some(tls.clone()) };
         while !matches!(probe.status(&server).await, Some(Answer::Serving(_))) {

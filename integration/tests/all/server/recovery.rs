@@ -193,7 +193,9 @@ mod system {
         assert_fails(&survivor, "tepui recover", "other servers are running");
         stop(&first);
         stop(&third);
-        assert!(survivor.run("tepui recover").starts_with("recovered 1 app"));
+        let recovered = survivor.try_run("tepui recover").expect(0);
+        assert!(recovered.stdout.starts_with("recovered 1 app"), "{}", recovered.stdout);
+        assert!(!recovered.stderr.contains("zookeeper"), "{}", recovered.stderr);
         start_first_server(&mut survivor, &printed.server);
         third.try_run("tepui server").expect(3);
 

@@ -14,6 +14,8 @@ use super::ensemble::Access;
 
 /// Timeout of the ZooKeeper sessions of a server.
 pub const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+const NO_QUORUM_REMEDY: &str =
+    "try again; if no majority of the servers returns, stop one and run `tepui backup` there as root";
 
 /// A component that keeps records.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -128,9 +130,14 @@ impl Stores {
             Source::Files(files) => Ok(Box::new(files.share(component))),
             Source::ZooKeeper(access) => {
                 let url = access.url(component).context("the cluster has no ZooKeeper ensemble")?;
-                let session = Session::open(&url, SESSION_TIMEOUT)
-                    .await
-                    .context("try again; if no majority of the servers returns, stop one and run `tepui backup` there as root")?;
+                let session = match Session::open(&url, SESSION_TIMEOUT).await {
+                    // The error names the tunnels' loopback ports, which tell the operator nothing.
+                    Err(error) if access.is_tunnelled() => {
+                        tracing::debug!("{}", model::error_chain(&error));
+                        bail!("ZooKeeper on the servers has no quorum, or doesn't answer; {NO_QUORUM_REMEDY}")
+                    }
+                    opened => opened.context(NO_QUORUM_REMEDY)?,
+                };
                 Ok(Box::new(ZooKeeperStore::new(session, &component.node())))
             }
         }

@@ -56,8 +56,8 @@ pub(crate) fn command(java: &Path, class_path: &str, options: &[String], configu
 }
 
 impl JavaProcess {
-    /// Starts a server. Lines of its log below `min_severity` are dropped.
-    pub(crate) async fn start(command: Command, min_severity: Severity) -> io::Result<JavaProcess> {
+    /// Starts a server. Lines of its log below `min_severity` are dropped; with `None`, all become debug messages.
+    pub(crate) async fn start(command: Command, min_severity: Option<Severity>) -> io::Result<JavaProcess> {
         let (started, start) = oneshot::channel();
         let (ended, end) = oneshot::channel();
         // The parent-death signal fires when the spawning thread exits, so that thread waits for the child.
@@ -140,7 +140,7 @@ struct LogReport {
 
 impl LogReport {
     /// Forwards log lines until the server exits.
-    fn forward(log: impl io::Read, min_severity: Severity) -> LogReport {
+    fn forward(log: impl io::Read, min_severity: Option<Severity>) -> LogReport {
         let (mut report, mut severity) = (LogReport::default(), Severity::Info);
         let (mut log, mut line) = (BufReader::new(log), Vec::new());
         loop {
@@ -159,8 +159,13 @@ impl LogReport {
                 None => text,
             };
             report.read(text, message, severity);
-            if severity >= min_severity && !message.is_empty() && !log_line::is_own_request(message) {
-                log_message(severity, message);
+            if message.is_empty() || log_line::is_own_request(message) {
+                continue;
+            }
+            match min_severity {
+                None => log_message(Severity::Debug, message),
+                Some(minimum) if severity >= minimum => log_message(severity, message),
+                Some(_) => {}
             }
         }
     }
@@ -208,11 +213,12 @@ mod tests {
     async fn exit_reason_is_found_in_the_log() {
         let log = "printf '%s\\n' 'ERROR QuorumPeer - Unable to load database on disk' 'java.io.IOException: outer' \
                    '\tat X' 'Caused by: java.io.IOException: CRC check failed' '\tat Y' 'ERROR Z - Exiting JVM with code 1'";
-        let mut process = JavaProcess::start(shell(&format!("{log}; exit 1")), Severity::Info).await.unwrap();
+        let mut process =
+            JavaProcess::start(shell(&format!("{log}; exit 1")), Some(Severity::Info)).await.unwrap();
         let exit = process.ended().await;
         assert!(exit.is_data_damaged);
         assert_eq!(exit.description, "exit status: 1: java.io.IOException: CRC check failed");
-        assert!(JavaProcess::start(Command::new("/no/java"), Severity::Info).await.is_err());
+        assert!(JavaProcess::start(Command::new("/no/java"), Some(Severity::Info)).await.is_err());
     }
 
     #[tokio::test]
@@ -224,7 +230,7 @@ mod tests {
             ended.display(),
             ready.display()
         );
-        let process = JavaProcess::start(shell(&script), Severity::Info).await.unwrap();
+        let process = JavaProcess::start(shell(&script), Some(Severity::Info)).await.unwrap();
         while !ready.exists() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }

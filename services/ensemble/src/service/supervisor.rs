@@ -142,7 +142,7 @@ impl Supervisor {
         options.extend(self.config.java_options.iter().cloned());
         let command = java::command(&java, &class_path, &options, &configuration);
         tracing::info!(id, address = %client, configuration = %configuration.display(), "starting ZooKeeper");
-        JavaProcess::start(command, self.config.log_level).await
+        JavaProcess::start(command, Some(self.config.log_level)).await
     }
 
     async fn contents(&self) -> io::Result<Contents> {

@@ -72,6 +72,13 @@ impl Access {
         self.url_text(component)?.parse().ok()
     }
 
+    /// Whether the servers run the ensemble, so that its URL has the loopback ports of tunnels.
+    pub fn is_tunnelled(&self) -> bool {
+        self.0
+            .get()
+            .is_some_and(|shared| matches!(shared.view().storage.ensemble(), Some(Ensemble::Own { .. })))
+    }
+
     /// Probes all members; none unless the servers run the ensemble.
     pub async fn status(&self) -> Option<EnsembleStatus> {
         let shared = self.0.get()?;
