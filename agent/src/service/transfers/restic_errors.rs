@@ -1,5 +1,7 @@
 //! Finds the cause in restic's error output. Exit codes name it only from version 0.17 on, and only some.
 
+use std::net::SocketAddr;
+
 use serde_json::Value;
 
 const MAX_DETAIL: usize = 400;
@@ -24,7 +26,15 @@ const SIGNS: [(Cause, &[&str]); 8] = [
     (Cause::Full, &["no space left", "quota exceeded", "Insufficient Storage", "minimum free"]),
     (
         Cause::Denied,
-        &["(401)", "(403)", "Access Denied", "Access Key Id", "request signature", "no credentials"],
+        &[
+            "(401)",
+            "(403)",
+            "Access Denied",
+            "not authorized to",
+            "Access Key Id",
+            "request signature",
+            "no credentials",
+        ],
     ),
     (
         Cause::Damaged,
@@ -50,6 +60,20 @@ const SIGNS: [(Cause, &[&str]); 8] = [
     ),
 ];
 
+/// Refusals of credentials that are valid, but lack a permission.
+const FORBIDDEN_SIGNS: [&str; 3] = ["(403)", "Access Denied", "not authorized to"];
+/// Operations that change the target.
+const WRITE_SIGNS: [&str; 8] = [
+    "Save(<",
+    "Remove(<",
+    "create repository",
+    "create key",
+    "create lock",
+    "unable to save",
+    "PutObject",
+    "RemoveObject",
+];
+
 /// A failed run of restic.
 #[derive(Debug, thiserror::Error)]
 #[error("{message}")]
@@ -69,6 +93,21 @@ pub(super) fn is_futile_retry(line: &str) -> bool {
         && (line.contains("(<config") || matches!(cause_of(line), Cause::Full | Cause::Denied))
 }
 
+/// Whether a line says that the credentials may not write or delete.
+fn is_forbidden_write(line: &str) -> bool {
+    let has_any = |signs: &[&str]| signs.iter().any(|sign| line.contains(sign));
+    has_any(&FORBIDDEN_SIGNS) && has_any(&WRITE_SIGNS)
+}
+
+/// Drops the local end from Go's `read tcp LOCAL->REMOTE`: its port is another one in each attempt.
+fn without_local_address(text: &str) -> String {
+    let words = text.split(' ').map(|word| match word.split_once("->") {
+        Some((local, remote)) if local.parse::<SocketAddr>().is_ok() => remote,
+        _ => word,
+    });
+    words.collect::<Vec<_>>().join(" ")
+}
+
 /// A line without its JSON wrapper and prefixes.
 fn detail_of(line: &str) -> String {
     let json: Value = serde_json::from_str(line).unwrap_or_default();
@@ -78,7 +117,7 @@ fn detail_of(line: &str) -> String {
     let prefixes =
         ["Fatal: ", "repository does not exist: ", "unable to open config file: ", "Stat: ", "ignoring "];
     let text = prefixes.into_iter().fold(retried.map_or(text, |(_, why)| why), str::trim_start_matches);
-    text.trim_end_matches('.').chars().take(MAX_DETAIL).collect()
+    without_local_address(text.trim_end_matches('.')).chars().take(MAX_DETAIL).collect()
 }
 
 impl ResticError {
@@ -117,6 +156,9 @@ impl ResticError {
                 "the agent's disk is full; free some space".to_owned()
             }
             Cause::Full => format!("the target {url} is full; free some space there"),
+            Cause::Denied if line.is_some_and(is_forbidden_write) => format!(
+                "the target {url} refuses changes, so its credentials are probably read-only: {detail}; give ones that may write and delete to `tepui volume target set`"
+            ),
             Cause::Denied => format!(
                 "the target {url} refuses the credentials: {detail}; give the right ones to `tepui volume target set`"
             ),
@@ -124,6 +166,14 @@ impl ResticError {
                 "the certificate of the target {url} is not trusted: {detail}; install its CA on the agents"
             ),
             Cause::Unreachable => format!("the target {url} is unreachable: {detail}"),
+            Cause::NoRepository if detail.contains("bucket does not exist") => {
+                format!(
+                    "the bucket of the target {url} does not exist; check its name, and whether it was deleted"
+                )
+            }
+            Cause::NoRepository if url.starts_with("s3:") || url.starts_with("rest:") => {
+                format!("the target {url} has lost its data, or its URL is wrong: {detail}")
+            }
             Cause::NoRepository => format!("the target {url} is not mounted, or has lost its data: {detail}"),
             Cause::Damaged => format!("data in the target {url} is damaged: {detail}"),
             Cause::Other => format!("restic has failed on {url}: {detail}"),
@@ -146,7 +196,7 @@ mod tests {
         };
         let retry = |why: &str| format!("Stat(<config/>) returned error, retrying after 1.18s: {why}\n");
         for (why, expected) in [
-            ("Stat: The specified bucket does not exist", "lost its data: The specified bucket"),
+            ("Stat: The specified bucket does not exist", "the bucket of the target T does not exist"),
             ("stat /t/root/config: no such file or directory", "not mounted"),
             ("unexpected HTTP response (401): 401 Unauthorized", "refuses the credentials"),
             (
@@ -181,5 +231,35 @@ mod tests {
                       anna (UID 1, GID 1)\nlock was created at 2026-01-01";
         assert_eq!(ResticError::explain(locked, "T").lock_holder(), Some("laptop"));
         assert!(!is_futile_retry("Save(<data/9e5b>) returned error, retrying after 1s: connection reset"));
+    }
+
+    #[test]
+    fn only_a_forbidden_write_blames_read_only_credentials() {
+        let is_read_only = |errors: &str| {
+            let error = ResticError::explain(errors, "T");
+            assert_eq!(error.cause, Cause::Denied, "{errors}");
+            error.to_string().contains("read-only")
+        };
+        for errors in [
+            "Save(<lock/31e7>) returned error, retrying after 1s: server response unexpected: 403 Forbidden (403)",
+            "Fatal: create repository at T failed: Fatal: server response unexpected: 403 Forbidden (403)",
+            "Fatal: create key in repository at T failed: client.PutObject: Access Denied.",
+            "Fatal: create repository at T failed: client.MakeBucket: Access Denied.",
+        ] {
+            assert!(is_read_only(errors), "{errors}");
+        }
+        assert!(!is_read_only("Fatal: unable to open config file: Stat: Access Denied."));
+        assert!(!is_read_only("Fatal: create repository at T failed: 401 Unauthorized (401)"));
+    }
+
+    #[test]
+    fn errors_of_a_remote_target_name_no_mount_and_no_local_port() {
+        let explain = |errors: &str| ResticError::explain(errors, "rest:T").to_string();
+        let missing = explain("Fatal: unable to open config file: <config/> does not exist");
+        assert!(missing.contains("its URL is wrong") && !missing.contains("mounted"), "{missing}");
+        assert_eq!(
+            explain("Fatal: read tcp 127.0.0.1:50312->127.0.0.1:8000: read: connection reset by peer"),
+            "the target rest:T is unreachable: read tcp 127.0.0.1:8000: read: connection reset by peer"
+        );
     }
 }
