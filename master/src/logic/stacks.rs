@@ -57,9 +57,6 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: StackR
     let is_deletion = matches!(request.change, StackChange::Delete(_));
     let is_start = matches!(request.change, StackChange::Acquire | StackChange::Seize);
     let user = call.caller.subject().name.unwrap_or_else(|| "anonymous".to_owned());
-    if let Some(deleted) = find_evicted(&state.stacks, &name) {
-        write(state, deleted, None, None);
-    }
     match decide(&state.stacks, state.now.wall, user, request) {
         Err(error) => state.answer(call.id, Err(error)),
         Ok(Some(record)) if is_renewal => {
@@ -67,6 +64,9 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: StackR
             state.answer(call.id, Ok(()));
         }
         Ok(mut record) => {
+            if let Some(deleted) = find_evicted(&state.stacks, &name) {
+                write(state, deleted, None, None);
+            }
             if is_start && let Some(record) = &mut record {
                 state.claims.table.keep_names(record);
             }
@@ -248,7 +248,7 @@ fn decide(
     Ok(Some(record))
 }
 
-/// An empty record for a new stack, if its name is valid and its top-level path has room.
+/// An empty record for a new stack, if its name is valid and its top-level path has room or can make it.
 fn new_record(table: &StackTable, name: &str) -> Result<StackRecord, CallError> {
     let is_segment = |segment: &str| {
         segment.starts_with(|first: char| first.is_ascii_alphanumeric())
@@ -262,6 +262,7 @@ fn new_record(table: &StackTable, name: &str) -> Result<StackRecord, CallError> 
     // '0' follows '/' in ASCII, so the range has exactly the names that start with `{top}/`.
     if let Some((top, _)) = name.split_once('/')
         && table.range(format!("{top}/")..format!("{top}0")).count() >= MAX_NESTED_STACKS
+        && find_evicted(table, name).is_none()
     {
         return Err(CallError::Invalid(format!("/{top} has {MAX_NESTED_STACKS} stacks already; delete one")));
     }
@@ -270,7 +271,10 @@ fn new_record(table: &StackTable, name: &str) -> Result<StackRecord, CallError> 
 
 #[cfg(test)]
 mod tests {
+    use security::Caller;
+
     use super::*;
+    use crate::logic::{Effect, Event, OperatorAction, fixture};
 
     fn send(table: &mut StackTable, second: f64, client: &str, change: StackChange) -> bool {
         let request = StackRequest { name: "shop".to_owned(), lease: client.to_owned(), change };
@@ -324,6 +328,39 @@ mod tests {
         assert_eq!(history[..3], ["ben  deleted", "user24 0000024 applied", "user23 0000023 not finished"]);
         assert_eq!(history[19..], ["user6 0000006 applied"]);
         assert_eq!(record.last_result, None);
+    }
+
+    /// Applies an event, and completes the writes that it starts.
+    fn step(state: &mut State, event: Event) {
+        let mut effects = Vec::new();
+        state.step(Moment::ZERO, event, &mut effects);
+        for effect in effects {
+            if let Effect::Persist { write_id, .. } = effect {
+                step(state, Event::Persisted { write_id, done: true });
+            }
+        }
+    }
+
+    #[test]
+    fn only_an_accepted_request_evicts_the_record_of_a_deleted_stack() {
+        let mut state = State::new(fixture::settings(), 1, Moment::ZERO);
+        step(&mut state, Event::Elected(Box::default()));
+        for number in 0..MAX_NESTED_STACKS {
+            let name = format!("shop/{number}");
+            state.stacks.insert(name.clone(), StackRecord { name, ..StackRecord::default() });
+        }
+        for (name, change, is_accepted) in [
+            ("shop/Invalid", StackChange::Acquire, false),
+            ("shop/new", StackChange::Renew, false),
+            ("shop/new", StackChange::Release, false),
+            ("shop/new", StackChange::Acquire, true),
+        ] {
+            let request = StackRequest { name: name.to_owned(), lease: "anna".to_owned(), change };
+            let action = OperatorAction::Stack(Box::new(request));
+            step(&mut state, Event::Operator { call: CallId(1), caller: Caller::default(), action });
+            assert_eq!(state.stacks.get(name).is_some(), is_accepted, "{name}");
+            assert_eq!(state.stacks.keys().count(), MAX_NESTED_STACKS, "{name}");
+        }
     }
 
     #[test]
