@@ -512,20 +512,29 @@ fn volumes_stay_apart(agent: &Agent, steps: &[Conversion]) -> Result<(), String>
     if moved.iter().map(|volume| volume.volume_id()).collect::<BTreeSet<_>>().len() < moved.len() {
         return Err("Volumes with the same id must have their reservations updated one at a time".to_owned());
     }
-    checkpoint_fits(agent, &total)
+    checkpoint_fits(CheckpointSize::of(&agent.total), CheckpointSize::of(&total))
+}
+
+/// The number of an agent's reservations and volumes, and the size of their descriptions.
+#[derive(Clone, Copy)]
+struct CheckpointSize {
+    count: usize,
+    bytes: usize,
+}
+
+impl CheckpointSize {
+    fn of(total: &Resources) -> CheckpointSize {
+        let checkpointed = || total.iter().filter(|resource| resource.is_checkpointed());
+        let bytes = checkpointed().map(|resource| resource.to_wire().encoded_len()).sum();
+        CheckpointSize { count: checkpointed().count(), bytes }
+    }
 }
 
 /// Limits the reservations and volumes of an agent. Operations that don't add to them are always allowed.
-fn checkpoint_fits(agent: &Agent, total: &Resources) -> Result<(), String> {
-    let size = |total: &Resources| {
-        let sizes = total
-            .iter()
-            .filter(|resource| resource.is_checkpointed())
-            .map(|resource| resource.to_wire().encoded_len());
-        sizes.fold((0, 0), |(count, bytes), more| (count + 1, bytes + more))
-    };
-    let (count, bytes) = size(total);
-    if count > MAX_CHECKPOINTED || (bytes > MAX_CHECKPOINTED_BYTES && bytes > size(&agent.total).1) {
+fn checkpoint_fits(before: CheckpointSize, after: CheckpointSize) -> Result<(), String> {
+    if after.count > MAX_CHECKPOINTED.max(before.count)
+        || after.bytes > MAX_CHECKPOINTED_BYTES.max(before.bytes)
+    {
         return Err(format!(
             "An agent can have at most {MAX_CHECKPOINTED} different reserved resources and volumes, whose descriptions \
              have {} MB; release some",
@@ -554,4 +563,19 @@ fn within_limits(
         ));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn agent_above_its_limit_refuses_only_more_reservations() {
+        let fits = |before: usize, after: usize| {
+            let size = |excess: usize| CheckpointSize { count: MAX_CHECKPOINTED + excess, bytes: 0 };
+            checkpoint_fits(size(before), size(after)).is_ok()
+        };
+        assert!(fits(5, 4) && fits(5, 5) && fits(0, 0));
+        assert!(!fits(5, 6) && !fits(0, 1));
+    }
 }
