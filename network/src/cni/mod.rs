@@ -13,6 +13,7 @@
 
 mod cleanup;
 mod config;
+mod leftovers;
 mod plugin;
 mod process;
 mod records;
@@ -40,6 +41,7 @@ use crate::config::CniSettings;
 use crate::error::{Context as _, Error};
 use crate::ports::PortMapping;
 use config::{Configuration, NetworkConfig};
+pub use leftovers::CniLeftovers;
 use plugin::{Call, Plugins};
 use records::{Attachment, Records};
 
@@ -92,22 +94,28 @@ impl CniNetworks {
     pub(crate) fn new(settings: &CniSettings, runtime_dir: &Path, work_dir: &Path) -> Result<Self, Error> {
         // With `persists`, the records are kept in the work directory only.
         let directories = [runtime_dir, work_dir];
-        let networks = CniNetworks {
-            config_dir: settings.config_dir.clone(),
-            plugins: Plugins::new(settings.plugins.clone()),
-            records: Records::new(if settings.persists { &directories[1..] } else { &directories[..] }),
+        let records = Records::new(if settings.persists { &directories[1..] } else { &directories[..] });
+        let networks =
+            CniNetworks::with_records(settings.config_dir.clone(), settings.plugins.clone(), records);
+        let loaded = networks.load();
+        loaded.map_err(|why| {
+            Error::Invalid(format!("{why}; create the directory, or correct --network_cni_config_dir"))
+        })?;
+        Ok(networks)
+    }
+
+    fn with_records(config_dir: PathBuf, plugin_dirs: Vec<PathBuf>, records: Records) -> Self {
+        CniNetworks {
+            config_dir,
+            plugins: Plugins::new(plugin_dirs),
+            records,
             namespaces: Mutex::default(),
             failed: Mutex::default(),
             retrying: Mutex::default(),
             commands: RwLock::default(),
             collected: Mutex::default(),
             warnings: Mutex::default(),
-        };
-        let loaded = networks.load();
-        loaded.map_err(|why| {
-            Error::Invalid(format!("{why}; create the directory, or correct --network_cni_config_dir"))
-        })?;
-        Ok(networks)
+        }
     }
 
     /// Names of all networks.

@@ -94,6 +94,25 @@ impl Host {
 }
 
 #[test]
+fn leftovers_of_a_stopped_agent_are_released_and_other_files_stay() {
+    let host = Host::new();
+    host.config(r#"{"name": "web", "type": "bridge"}"#);
+    host.plugin("bridge", OLD_RESULT);
+    host.connect(&host.networks(), "eth0").unwrap();
+    assert_eq!(host.call_names(), ["ADD bridge c1 eth0 open"]);
+    fs::remove_dir_all(host.path("config")).unwrap();
+    fs::create_dir(host.path("work/cni/networks")).unwrap();
+
+    assert!(CniLeftovers::new(vec![host.path("missing")]).release(&host.path("work")).is_err());
+    let leftovers = CniLeftovers::new(vec![host.path("plugins")]);
+    assert!(leftovers.release(&host.path("work")).unwrap());
+    assert_eq!(host.call_names(), ["DEL bridge c1 eth0 gone"]);
+    assert!(!host.path("work/cni/c1").exists() && host.path("work/cni/networks").exists());
+    assert!(leftovers.release(&host.path("run")).unwrap());
+    assert!(!host.path("run/cni").exists() && !leftovers.release(&host.path("run")).unwrap());
+}
+
+#[test]
 fn a_container_is_connected_and_disconnected() {
     let host = Host::new();
     host.config(r#"{"name": "web", "type": "bridge", "bridge": "b0"}"#);

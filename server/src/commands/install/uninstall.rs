@@ -14,6 +14,7 @@ use command_line::invocation::{CommandResult, Invocation, failed, usage};
 use command_line::legacy_arguments::read_variables;
 use command_line::logging::Level;
 use command_line::print;
+use network::CniLeftovers;
 use runtime::protocol::Command as KeeperCommand;
 use runtime::{Isolation, KeeperHandle, Runtime, RuntimeConfig};
 
@@ -31,6 +32,8 @@ const TASKS_SERVICE: &str = "tepui-tasks.service";
 const CONFIG_DIR: &str = "/etc/tepui";
 const DATA_DIR: &str = "/var/lib/tepui";
 const RUNTIME_DIR: &str = "/run/tepui";
+/// The usual directory of CNI plugins, which is searched last.
+const CNI_PLUGINS_DIR: &str = "/opt/cni/bin";
 /// Time for containers outside of [`TASKS_SERVICE`] to exit after SIGTERM, as in that unit.
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time for keepers to exit after their containers.
@@ -46,6 +49,8 @@ model::flags! {
         work_dir: Option<PathBuf>,
         /// Runtime directory of a server or agent that was started without --install.
         runtime_dir: Option<PathBuf>,
+        /// Colon-separated directories of the CNI plugins of an agent that was started without --install.
+        network_cni_plugins_dir: Option<String>,
     }
 }
 
@@ -89,16 +94,21 @@ fn uninstall(flags: &UninstallFlags, deletes_data: bool) -> anyhow::Result<()> {
         let why = format!("a server still runs on {}; stop it, and repeat this command", dir.display());
         ensure!(!is_serving(&Layout::new(dir)), why);
     }
+    let mut cni = CniLeftovers::new(cni_plugin_dirs(flags));
     // An agent links its runtime directory to its work directory.
     for dir in runtime_dirs.iter().filter(|dir| dir.join(WORK_DIR).is_symlink()) {
-        clean_up_after_agent(dir)?;
+        clean_up_after_agent(dir, &mut cni)?;
     }
-    let _ = fs::remove_dir(RUNTIME_DIR);
     runtime::wait_until(EXIT_TIMEOUT, || (!has_other_containers()).then_some(())).context(
         "another agent, such as that of `tepui dev`, still needs the network setup; stop it, and repeat this \
          command with its --runtime_dir",
     )?;
+    let released = release_cni(&cni, &runtime_dirs, &work_dirs);
+    // Closes the namespaces, whose devices go with them.
+    drop(cni);
+    let _ = fs::remove_dir(RUNTIME_DIR);
     network::clean_host()?;
+    released?;
     print::line("no services, containers or network setup of tepui are left on this host")?;
     for hint in work_dirs.iter().filter_map(|dir| removal_hint(dir)) {
         print::line(&hint)?;
@@ -136,6 +146,44 @@ fn configured(flag: &str) -> BTreeSet<PathBuf> {
     DAEMONS.iter().filter_map(find).collect()
 }
 
+/// The directories of CNI plugins: the given ones, those of the units, and the usual one.
+fn cni_plugin_dirs(flags: &UninstallFlags) -> Vec<PathBuf> {
+    let flag = &flags.network_cni_plugins_dir;
+    let mut directories = Vec::new();
+    for list in flag.non_empty().map(PathBuf::from).into_iter().chain(configured(flag.name())) {
+        directories.extend(std::env::split_paths(&list).filter(|dir| !dir.as_os_str().is_empty()));
+    }
+    directories.push(CNI_PLUGINS_DIR.into());
+    directories
+}
+
+/// Has the CNI plugins release the addresses and rules of all containers, which have exited.
+fn release_cni(
+    cni: &CniLeftovers,
+    runtime_dirs: &BTreeSet<PathBuf>,
+    work_dirs: &BTreeSet<PathBuf>,
+) -> anyhow::Result<()> {
+    let release = |dir: &Path| {
+        cni.release(dir).with_context(|| {
+            format!(
+                "failed to clean up a CNI network; repeat this command, or delete {} to skip that",
+                dir.join("cni").display()
+            )
+        })
+    };
+    for dir in runtime_dirs {
+        if release(dir)? {
+            // The records were its last entries.
+            let _ = fs::remove_dir(dir);
+        }
+    }
+    for dir in work_dirs {
+        release(dir)?;
+        release(&Layout::new(dir).agent())?;
+    }
+    Ok(())
+}
+
 /// Stops and disables all units, and removes those that `--install` has written. A package's units stay.
 fn remove_services() -> anyhow::Result<()> {
     let services = DAEMONS.map(|name| format!("tepui-{name}.service"));
@@ -168,7 +216,7 @@ fn remove_needrestart_rule() -> anyhow::Result<()> {
 }
 
 /// Stops the containers of a stopped agent, and removes their cgroups and the agent's runtime directory.
-fn clean_up_after_agent(runtime_dir: &Path) -> anyhow::Result<()> {
+fn clean_up_after_agent(runtime_dir: &Path, cni: &mut CniLeftovers) -> anyhow::Result<()> {
     let in_use =
         || format!("an agent still runs on {}; stop it, and repeat this command", runtime_dir.display());
     let _lock = agent::lock_runtime_dir(runtime_dir).ok().with_context(in_use)?;
@@ -176,6 +224,7 @@ fn clean_up_after_agent(runtime_dir: &Path) -> anyhow::Result<()> {
     let mut config = RuntimeConfig::new(runtime_dir);
     config.earlier_cgroups_roots.clone_from(&roots);
     let runtime = Runtime::new(config, Runtime::probe(&Isolation::default())?)?;
+    cni.hold_namespaces(&runtime, &[runtime_dir, runtime_dir.join(WORK_DIR).as_path()]);
     stop_containers(&runtime)?;
     remove_entries(runtime_dir, RUNTIME_DIR_ENTRIES)?;
     // The DNS daemons are in the keepers' cgroup, and exit only once their logs are gone.
