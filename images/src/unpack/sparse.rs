@@ -19,7 +19,8 @@ pub(super) type Parts = Vec<(u64, u64)>;
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct PaxSparse {
     /// Major and minor version of the format; older ones may leave it out.
-    version: (Option<u64>, Option<u64>),
+    major: Option<u64>,
+    minor: Option<u64>,
     /// The file's real name; the member's own name is a generated one.
     pub(super) name: Option<Vec<u8>>,
     size: Option<u64>,
@@ -31,9 +32,10 @@ impl PaxSparse {
     /// Stores the record `GNU.sparse.<key>`.
     pub(super) fn set(&mut self, key: &[u8], value: &[u8]) -> Result<(), UnpackError> {
         let parse_value = || digits(value).ok_or_else(|| invalid_map("has a bad number"));
+        let lacks_length = !self.numbers.len().is_multiple_of(2);
         match key {
-            b"major" => self.version.0 = Some(parse_value()?),
-            b"minor" => self.version.1 = Some(parse_value()?),
+            b"major" => self.major = Some(parse_value()?),
+            b"minor" => self.minor = Some(parse_value()?),
             b"name" => self.name = Some(value.to_vec()),
             b"size" | b"realsize" => {
                 let size = parse_value()?;
@@ -42,8 +44,8 @@ impl PaxSparse {
                 }
             }
             // Version 0.0 repeats these two; version 0.1 has them in one record.
-            b"offset" if self.numbers.len().is_multiple_of(2) => self.numbers.push(parse_value()?),
-            b"numbytes" if !self.numbers.len().is_multiple_of(2) => self.numbers.push(parse_value()?),
+            b"offset" if !lacks_length => self.numbers.push(parse_value()?),
+            b"numbytes" if lacks_length => self.numbers.push(parse_value()?),
             b"map" if self.numbers.is_empty() => {
                 let numbers = value.split(|b| *b == b',').map(digits).collect::<Option<Vec<u64>>>();
                 self.numbers = numbers.ok_or_else(|| invalid_map("has a bad number"))?;
@@ -64,7 +66,7 @@ impl<R: BufRead> TarStream<R> {
         stored_size: &mut u64,
     ) -> Result<(Parts, u64), UnpackError> {
         let real_size = sparse.size.ok_or_else(|| invalid_map("has no size"))?;
-        let numbers = match sparse.version {
+        let numbers = match (sparse.major, sparse.minor) {
             (Some(1), Some(0)) => self.map_before_data(stored_size)?,
             (Some(0) | None, Some(0 | 1) | None) => sparse.numbers,
             _ => return Err(invalid_map("is of an unknown version")),

@@ -146,16 +146,20 @@ impl<R: BufRead> TarStream<R> {
             None if flag == b'S' => Some(self.gnu_sparse(header, stored_size)?),
             None => None,
         };
-        let (parts, size) = sparse.map_or((None, stored_size), |(parts, size)| (Some(parts), size));
+        let (parts, size) = match sparse {
+            Some((parts, real_size)) => (Some(parts), real_size),
+            None => (None, stored_size),
+        };
+        self.left = stored_size;
         // The padding fills the last block.
-        (self.left, self.padding) = (stored_size, stored_size.wrapping_neg() % BLOCK_SIZE);
+        self.padding = stored_size.wrapping_neg() % BLOCK_SIZE;
         let fields = header.as_old();
         Ok(Entry {
             kind,
             link,
             mode: u32::try_from(number(&fields.mode)? & 0o7777).unwrap_or(0),
-            uid: owner(&path, pax.uid.map_or_else(|| number(&fields.uid), Ok)?)?,
-            gid: owner(&path, pax.gid.map_or_else(|| number(&fields.gid), Ok)?)?,
+            uid: owner(&path, pax_or_header(pax.uid, &fields.uid)?)?,
+            gid: owner(&path, pax_or_header(pax.gid, &fields.gid)?)?,
             mtime: match pax.mtime {
                 Some(mtime) => mtime,
                 None => (time(&fields.mtime)?, 0),
@@ -340,6 +344,14 @@ fn time(raw: &[u8; 12]) -> Result<i64, UnpackError> {
         return Ok(0);
     }
     Ok(i64::try_from(number(raw)?).unwrap_or(0))
+}
+
+/// The number of a PAX record. The header's field is parsed only without one.
+fn pax_or_header(record: Option<u64>, field: &[u8]) -> Result<u64, UnpackError> {
+    match record {
+        Some(value) => Ok(value),
+        None => number(field),
+    }
 }
 
 /// Checks a user or group ID. `u32::MAX` is refused, because `chown` takes it for "no change".

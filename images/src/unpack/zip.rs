@@ -173,40 +173,44 @@ impl Member {
         if !fixed.starts_with(b"PK\x01\x02") {
             return Err(UnpackError::malformed("its central directory is corrupt"));
         }
-        let mut read_variable_field = |at: usize| {
-            let mut bytes = vec![0; usize::try_from(field::<2>(&fixed, at)).unwrap_or_default()];
-            listing.read_exact(&mut bytes).map(|()| bytes).map_err(read_error)
-        };
-        // The name, extra field and comment follow the entry; these are the offsets of their lengths. The comment is skipped.
-        let (name, extra) = (read_variable_field(28)?, read_variable_field(30)?);
-        read_variable_field(32)?;
-        let path = with_slashes(name, fixed[5]);
-        if field::<2>(&fixed, 8) & 1 != 0 {
+        let system = fixed[5];
+        let flags = field::<2>(&fixed, 8);
+        let method = field::<2>(&fixed, 10);
+        let dos_time = field::<2>(&fixed, 12);
+        let dos_date = field::<2>(&fixed, 14);
+        let crc = field::<4>(&fixed, 16);
+        let attributes = field::<4>(&fixed, 38);
+
+        // Three fields of variable length follow the entry.
+        let name = read_bytes(listing, field::<2>(&fixed, 28))?;
+        let extra = read_bytes(listing, field::<2>(&fixed, 30))?;
+        let _comment = read_bytes(listing, field::<2>(&fixed, 32))?;
+        let path = with_slashes(name, system);
+        if flags & 1 != 0 {
             return Err(UnpackError::refuse(&path, "it is encrypted"));
         }
-        let mut zip64 = extra_field(&extra, 1).unwrap_or_default();
+
         // The Zip64 field has only the values that don't fit, in this order.
-        let mut read_size_or_offset = |at: usize| -> Result<u64, UnpackError> {
-            let short = field::<4>(&fixed, at);
-            if short != IN_ZIP64_FIELD {
-                return Ok(short);
-            }
-            let long = number::<8>(zip64, 0)
-                .ok_or_else(|| UnpackError::malformed("the size of a member is missing"))?;
-            zip64 = &zip64[8..];
-            Ok(long)
+        let mut zip64 = extra_field(&extra, 1).unwrap_or_default();
+        let size = size_or_offset(field::<4>(&fixed, 24), &mut zip64)?;
+        let compressed = size_or_offset(field::<4>(&fixed, 20), &mut zip64)?;
+        let header_at = size_or_offset(field::<4>(&fixed, 42), &mut zip64)?;
+
+        let (kind, mode) = kind_and_mode(&path, system, attributes);
+        let seconds = extended_mtime(&extra).unwrap_or_else(|| time(dos_date, dos_time));
+        let has_content = kind == Kind::Regular || kind == Kind::Symlink;
+        let entry = Entry {
+            kind,
+            path,
+            link: Vec::new(),
+            mode,
+            uid: 0,
+            gid: 0,
+            mtime: (seconds, 0),
+            size: if has_content { size } else { 0 },
+            parts: None,
+            xattrs: Vec::new(),
         };
-        let (size, compressed, header_at) =
-            (read_size_or_offset(24)?, read_size_or_offset(20)?, read_size_or_offset(42)?);
-        let (kind, mode) = kind_and_mode(&path, fixed[5], field::<4>(&fixed, 38));
-        let mtime = (
-            extended_mtime(&extra).unwrap_or_else(|| time(field::<2>(&fixed, 14), field::<2>(&fixed, 12))),
-            0,
-        );
-        let size = if kind == Kind::Regular || kind == Kind::Symlink { size } else { 0 };
-        let (link, parts, xattrs) = (Vec::new(), None, Vec::new());
-        let entry = Entry { kind, path, link, mode, uid: 0, gid: 0, mtime, size, parts, xattrs };
-        let (method, crc) = (field::<2>(&fixed, 10), field::<4>(&fixed, 16));
         Ok(Self { entry, method, crc, compressed, header_at })
     }
 
@@ -284,6 +288,23 @@ fn kind_and_mode(path: &[u8], made_by: u8, attributes: u64) -> (Kind, u32) {
     let default_mode = if kind == Kind::Directory { 0o755 } else { 0o644 };
     let mode = u32::try_from(mode & 0o7777).ok().filter(|mode| *mode != 0);
     (kind, mode.unwrap_or(default_mode))
+}
+
+fn read_bytes(listing: &mut impl Read, length: u64) -> Result<Vec<u8>, UnpackError> {
+    let mut bytes = vec![0; usize::try_from(length).unwrap_or_default()];
+    listing.read_exact(&mut bytes).map_err(read_error)?;
+    Ok(bytes)
+}
+
+/// Returns `short`, or takes the next value of the Zip64 field if `short` refers to that.
+fn size_or_offset(short: u64, zip64: &mut &[u8]) -> Result<u64, UnpackError> {
+    if short != IN_ZIP64_FIELD {
+        return Ok(short);
+    }
+    let long =
+        number::<8>(zip64, 0).ok_or_else(|| UnpackError::malformed("the size of a member is missing"))?;
+    *zip64 = &zip64[8..];
+    Ok(long)
 }
 
 /// The extra field with this id.
