@@ -61,6 +61,13 @@ fn split<'a>(variables: &'a Variables, name: &str, separator: &str) -> Vec<&'a s
     value.split(separator).map(str::trim).filter(|item| !item.is_empty()).collect()
 }
 
+/// The paths in `COMPOSE_FILE`.
+fn files_named_by(variables: &Variables) -> Vec<PathBuf> {
+    let separator = variables.get("COMPOSE_PATH_SEPARATOR").filter(|separator| !separator.is_empty());
+    let paths = split(variables, "COMPOSE_FILE", separator.map_or(":", String::as_str));
+    paths.into_iter().map(PathBuf::from).collect()
+}
+
 struct Loader<'a> {
     source: Source<'a>,
     /// The files whose includes are being loaded.
@@ -81,9 +88,7 @@ impl Loader<'_> {
         if requested_files.is_empty() {
             // The variables of the current directory can name the files.
             variables = self.variables(&variables, &options.directory);
-            let separator = variables.get("COMPOSE_PATH_SEPARATOR").filter(|separator| !separator.is_empty());
-            let paths = split(&variables, "COMPOSE_FILE", separator.map_or(":", String::as_str));
-            requested_files = paths.into_iter().map(PathBuf::from).collect();
+            requested_files = files_named_by(&variables);
         }
         let paths = self.find_files(&requested_files)?;
         let directory = paths.iter().find(|path| path.is_absolute()).and_then(|path| path.parent());
@@ -106,19 +111,25 @@ impl Loader<'_> {
             self.source.report.error(self.source.locate(&paths[0]).problem("the file defines no services"));
         }
 
+        let mut project = Project { name, directory: directory.to_owned(), ..Project::default() };
+        self.fill_and_validate(&mut project, model, variables);
+        Some(project)
+    }
+
+    /// Fills a project from its merged files.
+    fn fill_and_validate(&mut self, project: &mut Project, model: Node, variables: Variables) {
+        let options = self.source.options;
         let mut profiles: Vec<&str> = options.profiles.iter().map(String::as_str).collect();
         if profiles.is_empty() {
             profiles = split(&variables, "COMPOSE_PROFILES", ",");
         }
-        let mut project = Project { name, directory: directory.to_owned(), ..Project::default() };
-        normalize::fill(&mut project, model, &profiles, &variables, &mut self.source);
+        normalize::fill(project, model, &profiles, &variables, &mut self.source);
         project.secret_files.extend(self.source.variable_files.drain(..));
         project.environment = std::mem::take(&mut self.inherited);
         project.environment.extend(variables);
         if !self.source.report.is_incomplete {
-            validate::validate(&project, &mut self.source.report);
+            validate::validate(project, &mut self.source.report);
         }
-        Some(project)
     }
 
     /// Adds the variables of `--env-file`, or else of a directory's `.env`.

@@ -106,23 +106,32 @@ impl<'a> Reader<'a> {
 
     /// Builds the value that begins with `event`: expands an alias, applies `!reset` and `!override`, and records an anchor.
     fn node(&mut self, event: Event<'a>, at: &Location, depth: usize) -> Option<Node> {
-        // `Some(None)` is an alias whose anchor isn't complete yet.
-        let alias = event.alias_id().map(|id| self.anchors.get(&id));
-        if depth + alias.flatten().map_or(0, height) > MAX_DEPTH {
+        let aliased = event.alias_id().and_then(|id| self.anchors.get(&id));
+        if depth + aliased.map_or(0, height) > MAX_DEPTH {
             return self.fail(at, format!("values are nested more than {MAX_DEPTH} levels deep"));
         }
-        match alias {
-            Some(Some(node)) => {
-                return self.report.spend(at, node.size()).then(|| Node { at: at.clone(), ..node.clone() });
+        if let Some(node) = aliased {
+            if !self.report.spend(at, node.size()) {
+                return None;
             }
-            Some(None) => return self.fail(at, "an alias can't be used inside its own anchor".to_owned()),
-            None => self.report.spend(at, NODE_SIZE).then_some(())?,
+            return Some(Node { at: at.clone(), ..node.clone() });
+        }
+        if event.alias_id().is_some() {
+            // An anchor is recorded only once its value is complete.
+            return self.fail(at, "an alias can't be used inside its own anchor".to_owned());
+        }
+        if !self.report.spend(at, NODE_SIZE) {
+            return None;
         }
         let value = match &event {
             Event::Scalar { value, style, tag, .. } => scalar(value, *style, tag.as_deref()),
             Event::SequenceStart { .. } => self.sequence(depth)?,
-            _ if self.report.spend(at, MAP_SIZE) => self.mapping(depth)?,
-            _ => return None,
+            _ => {
+                if !self.report.spend(at, MAP_SIZE) {
+                    return None;
+                }
+                self.mapping(depth)?
+            }
         };
         let mut node = Node::new(at, value);
         match event.tag().filter(|tag| tag.is_custom()).map(YamlTag::suffix) {

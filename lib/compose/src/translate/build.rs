@@ -1,5 +1,6 @@
 //! Translates `build` into a description for a builder, and names the image that each service runs.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use model::cluster_images::HOST;
@@ -110,31 +111,12 @@ fn read(service: &Service<'_>) -> Option<Build> {
     for (key, value) in others(node, HANDLED) {
         service.warn(value, &format!("build.{key} has no effect"));
     }
-    let users =
-        context.project.services.iter().filter(|&(name, other)| {
-            maker(context, name, other).is_some_and(|(maker, _)| maker == service.name)
-        });
-    let text = |node: &Node, key: &str| node.text(key).filter(|text| !text.is_empty()).map(str::to_owned);
-    let mut inputs = BuildInputs {
-        context: text(node, "context").unwrap_or_default(),
-        dockerfile: text(node, "dockerfile").unwrap_or_else(|| "Dockerfile".to_owned()),
-        dockerfile_inline: text(node, "dockerfile_inline"),
-        platform: text(service.node, "platform"),
-        flags: flags(node),
-        ..BuildInputs::default()
-    };
-    inputs.flags.extend(ssh_flags(node, context.project));
-    for (name, source) in node.map("additional_contexts") {
-        add_context(service, name, source, &mut inputs);
-    }
-    for item in node.list("secrets") {
-        add_secret(service, item, &mut inputs);
-    }
+    let inputs = read_inputs(service, node);
     let build = Build {
         service: service.name.to_owned(),
-        users: users.map(|(name, _)| name.clone()).collect(),
+        users: image_users(service),
         repository: repository(context, service.name),
-        local_name: text(service.node, "image").filter(|name| !name.contains('@')),
+        local_name: non_empty_text(service.node, "image").filter(|name| !name.contains('@')),
         pull_failure: pull_failure(context, service.node).cloned(),
         platforms: texts(node, "platforms").map(|(platform, _)| platform.to_owned()).collect(),
         inputs,
@@ -146,6 +128,41 @@ fn read(service: &Service<'_>) -> Option<Build> {
         service.refuse(node, &format!("build.platforms lacks the service's platform, {platform}; add it"));
     }
     Some(build)
+}
+
+/// What the builder gets. `node` is the service's `build`.
+fn read_inputs(service: &Service<'_>, node: &Node) -> BuildInputs {
+    let mut inputs = BuildInputs {
+        context: non_empty_text(node, "context").unwrap_or_default(),
+        dockerfile: non_empty_text(node, "dockerfile").unwrap_or_else(|| "Dockerfile".to_owned()),
+        dockerfile_inline: non_empty_text(node, "dockerfile_inline"),
+        platform: non_empty_text(service.node, "platform"),
+        flags: flags(node),
+        ..BuildInputs::default()
+    };
+    inputs.flags.extend(ssh_flags(node, service.context.project));
+    for (name, source) in node.map("additional_contexts") {
+        add_context(service, name, source, &mut inputs);
+    }
+    for item in node.list("secrets") {
+        add_secret(service, item, &mut inputs);
+    }
+    inputs
+}
+
+/// The services that run the image which this one builds.
+fn image_users(service: &Service<'_>) -> BTreeSet<String> {
+    let mut users = BTreeSet::new();
+    for (name, node) in &service.context.project.services {
+        if maker(service.context, name, node).is_some_and(|(maker, _)| maker == service.name) {
+            users.insert(name.clone());
+        }
+    }
+    users
+}
+
+fn non_empty_text(node: &Node, key: &str) -> Option<String> {
+    node.text(key).filter(|text| !text.is_empty()).map(str::to_owned)
 }
 
 /// Translates the keys of `build` into flags of `docker build`.

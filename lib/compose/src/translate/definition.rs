@@ -118,18 +118,11 @@ impl<'a> Workload<'a> {
         let stops_first = !self.mounts.anonymous.is_empty()
             || !self.addresses.is_empty()
             || deploy::stops_first(self.service, replicas, exclusive);
-        let mut volumes = self.mounts.volumes.clone();
-        // Unless the old instance stops first, it and its replacement use a volume at the same time.
-        for external in volumes.iter_mut().filter_map(|volume| volume.external.get_mut()) {
-            external.shared = (!stops_first || external.is_provisional()).into();
-        }
-        volumes.extend(anonymous::volumes(self.service, &self.mounts));
+        let volumes = self.app_volumes(stops_first);
         let mut labels = self.labels();
         if !self.aliases.is_empty() {
-            labels.insert(
-                ALIASES_LABEL.to_owned(),
-                Vec::from_iter(self.aliases.iter().cloned()).join(",").into(),
-            );
+            let aliases: Vec<&str> = self.aliases.iter().map(String::as_str).collect();
+            labels.insert(ALIASES_LABEL.to_owned(), aliases.join(",").into());
         }
         let docker = Docker {
             image: build::image(self.service).into(),
@@ -160,6 +153,16 @@ impl<'a> Workload<'a> {
         self.ports.add_to(&mut app, &self.network);
         lifecycle::add_to(&mut app, self.service, stops_first);
         app
+    }
+
+    fn app_volumes(&self, stops_first: bool) -> Vec<Volume> {
+        let mut volumes = self.mounts.volumes.clone();
+        // Unless the old instance stops first, it and its replacement use a volume at the same time.
+        for external in volumes.iter_mut().filter_map(|volume| volume.external.get_mut()) {
+            external.shared = (!stops_first || external.is_provisional()).into();
+        }
+        volumes.extend(anonymous::volumes(self.service, &self.mounts));
+        volumes
     }
 
     fn job(&self, name: &str) -> JobDefinition {
@@ -214,20 +217,32 @@ impl<'a> Workload<'a> {
 
     /// The service's labels, followed by tepui's own, which win for the same key.
     fn labels(&self) -> Scalars {
-        let labels = self.labels.iter().map(|(key, value)| (*key, value.as_str().unwrap_or_default()));
-        let copied = (!self.mounts.copied.is_empty()).then(|| json!(self.mounts.copied).to_string());
-        let labels = labels.chain(copied.as_deref().map(|json| (COPIED_LABEL, json)));
-        let owners = (!self.mounts.owners.is_empty()).then(|| json!(self.mounts.owners).to_string());
-        let labels = labels.chain(owners.as_deref().map(|json| (OWNERS_LABEL, json)));
+        let mut labels = Scalars::new();
+        let mut set = |key: &str, value: &str| {
+            labels.insert(key.to_owned(), value.into());
+        };
+        for (key, value) in &self.labels {
+            set(key, value.as_str().unwrap_or_default());
+        }
+        if !self.mounts.copied.is_empty() {
+            set(COPIED_LABEL, &json!(self.mounts.copied).to_string());
+        }
+        if !self.mounts.owners.is_empty() {
+            set(OWNERS_LABEL, &json!(self.mounts.owners).to_string());
+        }
+        for (key, value) in network::labels(self) {
+            set(key, value);
+        }
         // Marathon and Chronos would set HOST and PORT to the agent's, which many servers bind to.
-        let fixed_labels = [(PORT_VARIABLES_LABEL, "false"), (LABEL, &self.service.context.stack)];
+        set(PORT_VARIABLES_LABEL, "false");
+        set(LABEL, &self.service.context.stack);
+        if self.service.is_current() {
+            set(ONE_HOST_LABEL, "true");
+        }
+        if !self.service.is_legacy() {
+            set(api::labels::STACK_FORMAT_LABEL, "2");
+        }
         labels
-            .chain(network::labels(self))
-            .chain(fixed_labels)
-            .chain(self.service.is_current().then_some((ONE_HOST_LABEL, "true")))
-            .chain((!self.service.is_legacy()).then_some((api::labels::STACK_FORMAT_LABEL, "2")))
-            .map(|(key, value)| (key.to_owned(), value.into()))
-            .collect()
     }
 
     /// `stop_grace_period` in whole seconds.

@@ -77,39 +77,41 @@ pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
     let image = of_image(service).cloned().unwrap_or_default();
     // Docker: 0 means the default.
     let setting_seconds = |key: &str, image_nanoseconds: u64| {
-        let configured = check.and_then(|check| check.get(key)?.duration());
-        configured
-            .into_iter()
-            .chain([Duration::from_nanos(image_nanoseconds)])
-            .map(seconds)
-            .find(|seconds| *seconds > 0)
+        let in_file = check.and_then(|check| check.get(key)?.duration()).unwrap_or_default();
+        let in_image = Duration::from_nanos(image_nanoseconds);
+        [in_file, in_image].into_iter().find(|duration| !duration.is_zero()).map(seconds)
     };
     let interval = setting_seconds("interval", image.interval).unwrap_or(DEFAULT_INTERVAL);
-    let retries = check.and_then(|check| check.get("retries")?.as_i64());
-    let retries = retries.into_iter().chain([i64::from(image.retries)]).find(|retries| *retries > 0);
-    // Compose never kills an unhealthy container, but Swarm does. Swarm-only keys in `deploy` show which one the file is for.
-    let is_swarm_key =
-        |key: &str| !matches!(key, "resources" | "labels" | "endpoint_mode") && !key.starts_with("x-");
-    let deploy = service.node.get("deploy");
-    let is_swarm = deploy
-        .is_some_and(|deploy| !service.is_current() || deploy.entries().any(|(key, _)| is_swarm_key(key)));
+    let timeout = setting_seconds("timeout", image.timeout).unwrap_or(DEFAULT_INTERVAL);
+    let start_interval =
+        setting_seconds("start_interval", image.start_interval).unwrap_or(DEFAULT_START_INTERVAL);
+    let start_period = setting_seconds("start_period", image.start_period).unwrap_or_default();
+    let retries = match check.and_then(|check| check.get("retries")?.as_i64()) {
+        Some(retries) if retries > 0 => retries,
+        _ if image.retries > 0 => i64::from(image.retries),
+        _ => DEFAULT_RETRIES,
+    };
+    // Compose never kills an unhealthy container, but Swarm does.
+    let max_failures = if is_written_for_swarm(service) { retries } else { 0 };
     Some(HealthCheck {
         protocol: "COMMAND".into(),
         command: command.into(),
         interval: interval.into(),
-        timeout: setting_seconds("timeout", image.timeout).unwrap_or(DEFAULT_INTERVAL).into(),
+        timeout: timeout.into(),
         // The first check is earlier than Docker's to speed up dependents, so its failure must not count.
-        delay: setting_seconds("start_interval", image.start_interval)
-            .unwrap_or(DEFAULT_START_INTERVAL)
-            .min(interval)
-            .into(),
-        grace_period: setting_seconds("start_period", image.start_period)
-            .unwrap_or_default()
-            .max(interval)
-            .into(),
-        max_failures: if is_swarm { retries.unwrap_or(DEFAULT_RETRIES) } else { 0 }.into(),
+        delay: start_interval.min(interval).into(),
+        grace_period: start_period.max(interval).into(),
+        max_failures: max_failures.into(),
         ..HealthCheck::default()
     })
+}
+
+/// Whether `deploy` has keys that only Swarm uses. In earlier formats, any `deploy` counts.
+fn is_written_for_swarm(service: &Service<'_>) -> bool {
+    let Some(deploy) = service.node.get("deploy") else { return false };
+    let is_swarm_key =
+        |key: &str| !matches!(key, "resources" | "labels" | "endpoint_mode") && !key.starts_with("x-");
+    !service.is_current() || deploy.entries().any(|(key, _)| is_swarm_key(key))
 }
 
 /// Whole seconds, rounded up.

@@ -34,28 +34,35 @@ pub(super) fn check(service: &Service<'_>) {
     if !has_image && !has_build {
         service.refuse(node, "it needs image or build");
     }
-    let text_for =
-        |table: &[(&str, &'static str)], key| table.iter().find(|row| row.0 == key).map(|row| row.1);
-    for (key, value) in others(node, HANDLED).filter(|(key, _)| !super::parameters::is_copied(key)) {
-        match (text_for(&REFUSED, key), text_for(&REASONS, key)) {
-            _ if key == "platform" && has_build => {}
-            (Some(advice), _) => service.refuse(value, &format!("{key} is not supported: {advice}")),
-            (_, Some(reason)) => service.warn(value, &format!("{key} has no effect: {reason}")),
-            _ => service.warn(value, &format!("{key} has no effect")),
+    for (key, value) in others(node, HANDLED) {
+        let is_for_build = key == "platform" && has_build;
+        if !super::parameters::is_copied(key) && !is_for_build {
+            report_unhandled(service, key, value);
         }
     }
-    // `always` and `missing` have their usual effect, and so does `build` if the service can be built.
-    if let Some(policy) = node.get("pull_policy")
-        && !matches!(
-            (policy.as_str(), has_build),
-            (Some("always" | "missing" | "if_not_present"), _) | (Some("build"), true)
-        )
-    {
-        service.warn(policy, "this pull_policy has no effect: an agent pulls the image if it is missing");
+    if let Some(policy) = node.get("pull_policy") {
+        let has_effect = match policy.as_str() {
+            Some("always" | "missing" | "if_not_present") => true,
+            Some("build") => has_build,
+            _ => false,
+        };
+        if !has_effect {
+            service.warn(policy, "this pull_policy has no effect: an agent pulls the image if it is missing");
+        }
     }
     let values = node.map("environment").map(|(_, value)| value).chain(node.get("hostname"));
     for value in values.filter(|value| value.as_str().is_some_and(has_template)) {
         service.warn(value, "Swarm's templates such as {{.Task.Slot}} are not expanded");
+    }
+}
+
+fn report_unhandled(service: &Service<'_>, key: &str, value: &Node) {
+    if let Some((_, advice)) = REFUSED.iter().find(|(name, _)| *name == key) {
+        service.refuse(value, &format!("{key} is not supported: {advice}"));
+    } else if let Some((_, reason)) = REASONS.iter().find(|(name, _)| *name == key) {
+        service.warn(value, &format!("{key} has no effect: {reason}"));
+    } else {
+        service.warn(value, &format!("{key} has no effect"));
     }
 }
 

@@ -61,22 +61,27 @@ pub(super) fn is_possible(service: &Service<'_>, source: &Path) -> bool {
 /// The relative paths of the files that stay in the secret store, since viewers may download an image.
 pub(super) fn secrets_in(service: &Service<'_>, source: &Path) -> BTreeSet<PathBuf> {
     let project = service.context.project;
-    let list = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten().collect::<Vec<_>>();
-    // Files named `.env` or `.env.*` are searched for in the top two levels only.
-    let top_entries = list(source);
-    let directories = top_entries.iter().filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    let nested_entries: Vec<_> = directories.flat_map(|entry| list(&entry.path())).collect();
-    let is_env = |name: &str| name == ".env" || name.starts_with(".env.");
-    let env_entries = top_entries
-        .iter()
-        .chain(&nested_entries)
-        .filter(|entry| entry.file_name().to_str().is_some_and(is_env));
-    let env_files: Vec<PathBuf> =
-        env_entries.map(fs::DirEntry::path).chain([project.directory.join(".env")]).collect();
+    let mut env_files = env_paths_in(source);
+    env_files.push(project.directory.join(".env"));
     let files = project.secret_files.iter().filter(|file| file.exists());
     // A directory named `.env` is a Python virtual environment, not a secret.
     let files = files.chain(env_files.iter().filter(|file| file.is_file()));
     files.filter_map(|file| file.strip_prefix(source).ok()).map(Path::to_owned).collect()
+}
+
+/// The paths named `.env` or `.env.*` in the top two levels of a directory.
+fn env_paths_in(source: &Path) -> Vec<PathBuf> {
+    let list = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten().collect::<Vec<_>>();
+    let mut entries = Vec::new();
+    for entry in list(source) {
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            entries.extend(list(&entry.path()));
+        }
+        entries.push(entry);
+    }
+    let is_env = |name: &str| name == ".env" || name.starts_with(".env.");
+    entries.retain(|entry| entry.file_name().to_str().is_some_and(is_env));
+    entries.iter().map(fs::DirEntry::path).collect()
 }
 
 #[cfg(test)]

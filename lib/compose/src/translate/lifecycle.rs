@@ -20,52 +20,64 @@ pub(super) fn add_to(app: &mut AppDefinition, service: &Service<'_>, must_stop_f
     if service.is_legacy() {
         return;
     }
-    let node = service.node;
-    let update_setting = |key| node.find(&["deploy", "update_config", key]);
-    let time = |node: Option<&Node>| node.and_then(Node::duration).map(|time| seconds(time).to_string());
-    let action = update_setting("failure_action").and_then(Node::as_str);
-    if let Some(action_node) = update_setting("failure_action")
-        && !matches!(action, Some("pause" | "rollback" | "continue"))
-    {
-        service.refuse(action_node, "failure_action must be pause, rollback or continue");
+    add_update_config(app, service, must_stop_first);
+    add_restart_policy(app, service);
+    add_label(app, STARTED_LABEL, started_dependencies(service));
+    add_label(app, HEALTH_RETRIES_LABEL, health_retries(service));
+}
+
+/// Adds a label that has a value. A label that the user has set takes precedence.
+fn add_label(app: &mut AppDefinition, name: &str, value: Option<String>) {
+    if let Some(value) = value {
+        app.labels.edit().entry(name.to_owned()).or_insert(value.into());
     }
-    let order = if must_stop_first { Some(STOP_FIRST) } else { update_setting("order").map(|_| START_FIRST) };
-    let parallelism = update_setting("parallelism").and_then(Node::as_i64).unwrap_or(1).max(0);
-    let started_dependencies = node
-        .map("depends_on")
-        .filter(|(_, dependency)| dependency.text("condition") == Some("service_started"));
-    let started_dependencies: Vec<String> = started_dependencies
-        .map(|(name, _)| super::ids(&service.context.stack, name))
-        .map(|[app, _]| app)
-        .collect();
-    let labels = [
-        (STARTED_LABEL, (!started_dependencies.is_empty()).then(|| started_dependencies.join(","))),
-        (RESTART_LABEL, restart(service)),
-        (
-            RESTART_WINDOW_LABEL,
-            time(node.find(&["deploy", "restart_policy", "window"])).filter(|time| time != "0"),
-        ),
-        (UPDATE_PARALLELISM_LABEL, Some(parallelism.to_string())),
-        (UPDATE_ORDER_LABEL, order.map(str::to_owned)),
-        (
-            READY_DELAY_LABEL,
-            if action == Some("continue") { Some("0".to_owned()) } else { time(update_setting("monitor")) },
-        ),
-        // Without a limit, Marathon pauses: old instances stay until new ones work.
-        (DEPLOYMENT_FAILURES_LABEL, (action == Some("rollback")).then(|| "0".to_owned())),
-        (HEALTH_RETRIES_LABEL, health_retries(service)),
-    ];
-    // A label that the user has set takes precedence.
-    for (name, value) in labels {
-        if let Some(value) = value {
-            app.labels.edit().entry(name.to_owned()).or_insert(value.into());
+}
+
+fn add_update_config(app: &mut AppDefinition, service: &Service<'_>, must_stop_first: bool) {
+    let setting = |key| service.node.find(&["deploy", "update_config", key]);
+    let parallelism = setting("parallelism").and_then(Node::as_i64).unwrap_or(1).max(0);
+    add_label(app, UPDATE_PARALLELISM_LABEL, Some(parallelism.to_string()));
+    if must_stop_first {
+        add_label(app, UPDATE_ORDER_LABEL, Some(STOP_FIRST.to_owned()));
+    } else if setting("order").is_some() {
+        add_label(app, UPDATE_ORDER_LABEL, Some(START_FIRST.to_owned()));
+    }
+    let mut ready_delay = setting("monitor").and_then(Node::duration).map(seconds);
+    if let Some(action) = setting("failure_action") {
+        match action.as_str() {
+            // Without a limit, Marathon pauses: old instances stay until new ones work.
+            Some("pause") => {}
+            Some("rollback") => add_label(app, DEPLOYMENT_FAILURES_LABEL, Some("0".to_owned())),
+            Some("continue") => ready_delay = Some(0),
+            _ => service.refuse(action, "failure_action must be pause, rollback or continue"),
         }
     }
-    let delay = node.find(&["deploy", "restart_policy", "delay"]).and_then(Node::duration);
-    if let Some(delay) = delay.filter(|delay| !delay.is_zero()) {
-        app.backoff = seconds(delay).into();
-        app.max_launch_delay = seconds(delay).into();
+    add_label(app, READY_DELAY_LABEL, ready_delay.map(|delay| delay.to_string()));
+}
+
+fn add_restart_policy(app: &mut AppDefinition, service: &Service<'_>) {
+    let positive_seconds = |key: &str| {
+        let duration = service.node.find(&["deploy", "restart_policy", key])?.duration()?;
+        (!duration.is_zero()).then(|| seconds(duration))
+    };
+    add_label(app, RESTART_LABEL, restart(service));
+    add_label(app, RESTART_WINDOW_LABEL, positive_seconds("window").map(|window| window.to_string()));
+    if let Some(delay) = positive_seconds("delay") {
+        app.backoff = delay.into();
+        app.max_launch_delay = delay.into();
     }
+}
+
+/// The ids of the dependencies that only have to be started, separated by commas.
+fn started_dependencies(service: &Service<'_>) -> Option<String> {
+    let mut apps = Vec::new();
+    for (name, dependency) in service.node.map("depends_on") {
+        if dependency.text("condition") == Some("service_started") {
+            let [app, _job] = super::ids(&service.context.stack, name);
+            apps.push(app);
+        }
+    }
+    (!apps.is_empty()).then(|| apps.join(","))
 }
 
 /// `healthcheck.retries`, or else that of the image; `None` if neither is above 0.
@@ -103,9 +115,8 @@ fn restart(service: &Service<'_>) -> Option<String> {
     };
     let max_attempts =
         policy.and_then(|policy| policy.get("max_attempts")?.as_i64()).or(attempts.map(i64::from));
-    Some(
-        max_attempts
-            .filter(|max_attempts| *max_attempts > 0)
-            .map_or_else(|| condition.to_owned(), |max_attempts| format!("{condition}:{max_attempts}")),
-    )
+    match max_attempts {
+        Some(max_attempts) if max_attempts > 0 => Some(format!("{condition}:{max_attempts}")),
+        _ => Some(condition.to_owned()),
+    }
 }

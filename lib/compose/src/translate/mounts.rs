@@ -314,17 +314,8 @@ impl Builder<'_> {
         let relative = relative_path(source, directory);
         let shown = quoted(&relative);
         let exists = source.exists();
-        if !exists && mount.node.find(&["bind", "create_host_path"]).and_then(Node::as_bool) == Some(false) {
-            return service.refuse(mount.node, &format!("{shown} doesn't exist"));
-        }
-        if !exists && self.has_deployed_content(mount.target) {
-            let message = format!(
-                "{shown} doesn't exist here, but the deployed service has it; bring it back, or remove the mount"
-            );
-            return service.refuse(mount.node, &message);
-        }
-        if !exists && (!is_written || source.extension().is_some()) {
-            service.warn(mount.node, &format!("{shown} doesn't exist, so an empty directory is mounted"));
+        if !exists && !self.check_missing_source(mount, source, &shown) {
+            return;
         }
         if is_written && source.is_file() && service.is_current() {
             return self.add_writable_file(mount, source, &relative);
@@ -355,25 +346,45 @@ impl Builder<'_> {
             }
             if !service.is_legacy() && !is_large {
                 self.mounts.copied.insert(mount.target.to_owned(), CopiedDirectory::default());
-                // The directory has added no files, so those of the deployed service are kept, if it has any.
                 if self.mounts.files.len() == file_count_before {
-                    self.keep_deployed_files(mount.target);
-                    if self.mounts.files.len() > file_count_before {
-                        let advice = "to remove them, put a file .keep into it and give --overwrite_files";
-                        service.note(
-                            mount.node,
-                            &format!("{shown} has no files here, so the deployed ones stay; {advice}"),
-                        );
-                    }
+                    self.keep_files_of_empty_directory(mount, &shown);
                 }
             }
         } else if !is_large {
             // The tmpfs hides the image's files, as a bind mount would. Agents mount it read-only if its mode is read-only.
-            self.add_tmpfs(
-                mount.node,
-                mount.target,
-                if service.is_legacy() { "mode=755" } else { "mode=555" },
+            let mode = if service.is_legacy() { "mode=755" } else { "mode=555" };
+            self.add_tmpfs(mount.node, mount.target, mode);
+        }
+    }
+
+    /// Reports a bind mount whose source doesn't exist. Returns whether an empty directory can take its place.
+    fn check_missing_source(&self, mount: Mount<'_>, source: &Path, shown: &str) -> bool {
+        let service = self.service;
+        if mount.node.find(&["bind", "create_host_path"]).and_then(Node::as_bool) == Some(false) {
+            service.refuse(mount.node, &format!("{shown} doesn't exist"));
+            return false;
+        }
+        if self.has_deployed_content(mount.target) {
+            let message = format!(
+                "{shown} doesn't exist here, but the deployed service has it; bring it back, or remove the mount"
             );
+            service.refuse(mount.node, &message);
+            return false;
+        }
+        if !self.storage.written.contains(source) || source.extension().is_some() {
+            service.warn(mount.node, &format!("{shown} doesn't exist, so an empty directory is mounted"));
+        }
+        true
+    }
+
+    /// Keeps the deployed files of a directory that has none here, and notes that if there are any.
+    fn keep_files_of_empty_directory(&mut self, mount: Mount<'_>, shown: &str) {
+        let file_count_before = self.mounts.files.len();
+        self.keep_deployed_files(mount.target);
+        if self.mounts.files.len() > file_count_before {
+            let advice = "to remove them, put a file .keep into it and give --overwrite_files";
+            let message = format!("{shown} has no files here, so the deployed ones stay; {advice}");
+            self.service.note(mount.node, &message);
         }
     }
 

@@ -179,9 +179,15 @@ pub(super) fn add_parameters(workload: &mut Workload<'_>) {
         }
     }
     let keeps_root_domain = !network.is_overlay() || !service.is_legacy();
-    let domains = texts(service.node, "dns_search").filter(|(domain, _)| *domain != "." || keeps_root_domain);
-    domains.for_each(|(domain, _)| parameters.add("dns-search", domain));
+    for (domain, _) in texts(service.node, "dns_search") {
+        if domain != "." || keeps_root_domain {
+            parameters.add("dns-search", domain);
+        }
+    }
+    add_dns_servers(service, network, parameters);
+}
 
+fn add_dns_servers(service: &Service<'_>, network: &Network, parameters: &mut Parameters) {
     // Without the resolver at 127.0.0.11, the servers in `dns` replace the cluster's DNS.
     let replaces_cluster_dns =
         network.is_overlay() && (service.is_legacy() || service.context.options.has_old_agents);

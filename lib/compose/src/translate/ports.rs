@@ -35,6 +35,19 @@ struct Mapping {
     at: Location,
 }
 
+impl Mapping {
+    fn labels(&self, network: &Network) -> Option<Scalars> {
+        let (key, value) = match self.published {
+            Some(published) => (PUBLISH_LABEL, published.to_string()),
+            None if self.host.is_none() && *network == Network::Bridge => {
+                (INGRESS_ONLY_LABEL, "true".to_owned())
+            }
+            None => return None,
+        };
+        Some(Scalars::from([(key.to_owned(), value.into())]))
+    }
+}
+
 /// The ports of a service. Ingress labels without a port mean the first one.
 #[derive(Default)]
 pub(super) struct Ports(Vec<Mapping>);
@@ -111,22 +124,10 @@ impl Ports {
                 return None;
             }
         };
-        let mut address = None;
-        if let Some(text) = port.text("host_ip").filter(|text| !matches!(*text, "" | "0.0.0.0" | "::")) {
-            address = text.parse::<Ipv4Addr>().ok();
-            let obstacle = match form {
-                _ if address.is_none() => Some("only IPv4 is supported"),
-                _ if options.is_host_forbidden => Some("the workload policy forbids addresses of the host"),
-                Form::HostPort => Some("the service has the host ports of an earlier version"),
-                Form::Published => None,
-            };
-            if let Some(why) = obstacle {
-                let text = quoted(text);
-                return Some(format!(
-                    "port {container} is not published on {text}, since {why}; use `tepui port-forward`"
-                ));
-            }
-        }
+        let address = match host_address(service, port, form) {
+            Ok(address) => address,
+            Err(warning) => return Some(warning),
+        };
         let requested = if options.dynamic_ports { "" } else { port.text("published").unwrap_or_default() };
         // 0 stands for any port.
         let first_port =
@@ -143,21 +144,30 @@ impl Ports {
             }
         };
         let host = published.is_none().then_some(first_port);
-        match self.0.iter_mut().find(|mapping| {
-            mapping.container == container && mapping.host == host && mapping.published == published
-        }) {
-            Some(mapping) if mapping.protocol != protocol => mapping.protocol = "udp,tcp",
-            Some(_) => {}
-            None => self.0.push(Mapping { container, host, published, protocol, at: port.at.clone() }),
-        }
+        self.merge(Mapping { container, host, published, protocol, at: port.at.clone() });
         if published.is_some() && port.text("host_ip") == Some("::") {
             return Some(format!(
                 "port {container} is published on all IPv4 addresses instead of [::], since only IPv4 is supported"
             ));
         }
-        requested
-            .contains('-')
-            .then(|| format!("port {container} is published on {first_port}, the first of its range"))
+        if requested.contains('-') {
+            return Some(format!("port {container} is published on {first_port}, the first of its range"));
+        }
+        None
+    }
+
+    /// Adds a mapping, or only its protocol if there is one with the same ports.
+    fn merge(&mut self, new: Mapping) {
+        let has_same_ports = |mapping: &Mapping| {
+            mapping.container == new.container
+                && mapping.host == new.host
+                && mapping.published == new.published
+        };
+        match self.0.iter_mut().find(|mapping| has_same_ports(mapping)) {
+            Some(mapping) if mapping.protocol != new.protocol => mapping.protocol = "udp,tcp",
+            Some(_) => {}
+            None => self.0.push(new),
+        }
     }
 
     /// Moves the ports to which Traefik's HTTP labels route to the front, and adds mappings for those that have none.
@@ -180,32 +190,28 @@ impl Ports {
         let mut ingress_ports: Vec<u16> =
             port_labels.filter_map(|(_, value)| value.as_str()?.trim().parse().ok()).collect();
         if ingress_ports.is_empty() {
-            ingress_ports.push(lowest_port(service.node).unwrap_or_else(|| {
-                let message = format!(
-                    "ingress goes to port {DEFAULT_INGRESS_PORT}, since an image's EXPOSE isn't used; name the port in \
-                     expose or in the label traefik.http.services.NAME.loadbalancer.server.port"
-                );
-                service.warn(rule, &message);
-                DEFAULT_INGRESS_PORT
-            }));
+            ingress_ports.push(implied_ingress_port(service, rule));
         }
         // Each port is inserted at the front, so going backwards keeps their order.
         for container in ingress_ports.into_iter().take(MAX_PORTS).rev() {
-            // Gateways don't reach a port that only its own host publishes.
-            let is_usable = |existing: &Mapping| {
-                existing.protocol != "udp"
-                    && existing.published.is_none_or(|publication| publication.address.is_none())
-            };
-            let existing =
-                self.0.iter().position(|existing| existing.container == container && is_usable(existing));
-            let mapping = match existing {
-                Some(index) => self.0.remove(index),
-                None => {
-                    Mapping { container, host: None, published: None, protocol: "tcp", at: rule.at.clone() }
-                }
-            };
-            self.0.insert(0, mapping);
+            self.move_to_front(container, rule);
         }
+    }
+
+    /// Makes the mapping of an ingress port the first, and creates it if there is none.
+    fn move_to_front(&mut self, container: u16, rule: &Node) {
+        // Gateways don't reach a port that only its own host publishes.
+        let is_usable = |existing: &Mapping| {
+            existing.protocol != "udp"
+                && existing.published.is_none_or(|publication| publication.address.is_none())
+        };
+        let existing =
+            self.0.iter().position(|existing| existing.container == container && is_usable(existing));
+        let mapping = match existing {
+            Some(index) => self.0.remove(index),
+            None => Mapping { container, host: None, published: None, protocol: "tcp", at: rule.at.clone() },
+        };
+        self.0.insert(0, mapping);
     }
 
     /// Whether a port is published only on its own host's loopback address.
@@ -228,16 +234,9 @@ impl Ports {
             app.require_ports = (!self.0.is_empty()).into();
             return;
         }
-        let label = |mapping: &Mapping| match mapping.published {
-            Some(published) => Some((PUBLISH_LABEL, published.to_string())),
-            None => (mapping.host.is_none() && *network == Network::Bridge)
-                .then(|| (INGRESS_ONLY_LABEL, "true".to_owned())),
-        };
         let port = |mapping: &Mapping| Port {
             protocol: mapping.protocol.into(),
-            labels: label(mapping)
-                .map(|(key, value)| Scalars::from_iter([(key.to_owned(), value.into())]))
-                .into(),
+            labels: mapping.labels(network).into(),
             ..Port::mapped(mapping.host, mapping.container, network.names())
         };
         app.container.edit().port_mappings = self.0.iter().map(port).collect();
@@ -247,6 +246,36 @@ impl Ports {
 /// The container's port in an item of `ports`.
 fn target(port: &Node) -> Option<u16> {
     u16::try_from(port.get("target")?.as_i64()?).ok()
+}
+
+/// The `host_ip` of an entry of `ports`; `None` for all addresses. The error is the warning that the port isn't published.
+fn host_address(service: &Service<'_>, port: &Node, form: Form) -> Result<Option<Ipv4Addr>, String> {
+    let text = port.text("host_ip").unwrap_or_default();
+    if matches!(text, "" | "0.0.0.0" | "::") {
+        return Ok(None);
+    }
+    let why = match (text.parse::<Ipv4Addr>(), form) {
+        (Err(_), _) => "only IPv4 is supported",
+        _ if service.context.options.is_host_forbidden => "the workload policy forbids addresses of the host",
+        (Ok(_), Form::HostPort) => "the service has the host ports of an earlier version",
+        (Ok(address), Form::Published) => return Ok(Some(address)),
+    };
+    let container = target(port).unwrap_or_default();
+    let text = quoted(text);
+    Err(format!("port {container} is not published on {text}, since {why}; use `tepui port-forward`"))
+}
+
+/// The port to which a router's `rule` leads if no label names one.
+fn implied_ingress_port(service: &Service<'_>, rule: &Node) -> u16 {
+    if let Some(port) = lowest_port(service.node) {
+        return port;
+    }
+    let message = format!(
+        "ingress goes to port {DEFAULT_INGRESS_PORT}, since an image's EXPOSE isn't used; name the port in \
+         expose or in the label traefik.http.services.NAME.loadbalancer.server.port"
+    );
+    service.warn(rule, &message);
+    DEFAULT_INGRESS_PORT
 }
 
 /// Traefik: without a label it routes to the lowest TCP port of the container.

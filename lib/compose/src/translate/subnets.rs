@@ -25,27 +25,34 @@ pub(super) fn network(context: &Context<'_>, key: &str) -> Option<Result<NewNetw
     if context.options.network.is_some() {
         return Some(Err("the workload policy decides the network".to_owned()));
     }
-    let text = |field| config.text(field).unwrap_or_default().trim();
-    // Docker accepts any address of the subnet before the slash.
-    let subnet = |text: &str| {
-        let (address, prefix) = text.split_once('/')?;
-        Some(Subnet::around(address.parse().ok()?, prefix.parse().ok().filter(|prefix| *prefix <= 32)?))
-    };
-    let request = OverlayNetwork {
-        name: format!("{}_{}", context.network(), id_segment(key).replace('.', "-")),
-        subnet: subnet(text("subnet")).map_or_else(|| text("subnet").to_owned(), |subnet| subnet.to_string()),
-        gateway: text("gateway").to_owned(),
-        range: subnet(text("ip_range"))
-            .map(|range| AddressRange { first: range.network(), last: range.broadcast() }.to_string())
-            .unwrap_or_default(),
-        ..OverlayNetwork::default()
-    };
+    let name = format!("{}_{}", context.network(), id_segment(key).replace('.', "-"));
+    let request = network_request(name, config);
     let attachments =
         context.project.services.values().filter_map(|service| service.find(&["networks", key]));
     let static_addresses =
         attachments.filter_map(|attachment| attachment.text("ipv4_address")?.trim().parse().ok()).collect();
     let parsed = NewNetwork::parse(&request).map_err(|why| why.to_string());
     Some(parsed.map(|network| NewNetwork { range: largest_gap(network.range, &static_addresses), ..network }))
+}
+
+/// Translates an item of `ipam.config`. An invalid subnet is passed on as it is, so that the error names it.
+fn network_request(name: String, config: &Node) -> OverlayNetwork {
+    let text = |field| config.text(field).unwrap_or_default().trim();
+    let subnet = match parse_subnet(text("subnet")) {
+        Some(subnet) => subnet.to_string(),
+        None => text("subnet").to_owned(),
+    };
+    let range = match parse_subnet(text("ip_range")) {
+        Some(range) => AddressRange { first: range.network(), last: range.broadcast() }.to_string(),
+        None => String::new(),
+    };
+    OverlayNetwork { name, subnet, gateway: text("gateway").to_owned(), range, ..OverlayNetwork::default() }
+}
+
+/// Docker accepts any address of the subnet before the slash.
+fn parse_subnet(text: &str) -> Option<Subnet> {
+    let (address, prefix) = text.split_once('/')?;
+    Some(Subnet::around(address.parse().ok()?, prefix.parse().ok().filter(|prefix| *prefix <= 32)?))
 }
 
 /// The largest part of a range without static addresses, from which the other containers get theirs.
