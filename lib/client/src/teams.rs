@@ -79,12 +79,15 @@ impl Team {
         };
         let other_grants =
             grants.rows.iter().filter(|row| path.covers(&row.path) && !(row.path == path && is_implied(row)));
+        let is_for_team = |row: &Grant| matches!(&row.who, Who::Team(team) if team == name);
+        let network = networks.networks.iter().find(|network| network.name == name);
+        let policy = match grants.restrictions_at(&path) {
+            Some(restrictions) => restrictions.policy.clone(),
+            None => WorkloadPolicy { allow: Rule::ALL.into(), ..WorkloadPolicy::default() },
+        };
         Team {
             id: grants.team_id(&path).cloned(),
-            has_grant: grants
-                .rows
-                .iter()
-                .any(|row| matches!(&row.who, Who::Team(team) if team == name) && row.path.covers(&path)),
+            has_grant: grants.rows.iter().any(|row| is_for_team(row) && row.path.covers(&path)),
             admins: grants.team_admins(name),
             grants: other_grants.cloned().collect(),
             name: name.to_owned(),
@@ -92,15 +95,8 @@ impl Team {
             quota: role.limit,
             used: role.consumed,
             stored_bytes: 0,
-            subnet: networks
-                .networks
-                .iter()
-                .find(|network| network.name == name)
-                .map(|network| network.subnet.clone()),
-            policy: grants.restrictions_at(&path).map_or_else(
-                || WorkloadPolicy { allow: Rule::ALL.into(), ..WorkloadPolicy::default() },
-                |restrictions| restrictions.policy.clone(),
-            ),
+            subnet: network.map(|network| network.subnet.clone()),
+            policy,
             path,
         }
     }

@@ -139,30 +139,8 @@ impl Invocation {
     pub fn flags(&self, table: &FlagSet, matches: &ArgMatches, level: Level) -> Result<Flags, CommandError> {
         let (directories, files) = legacy_places(self.legacy);
         let command = self.arguments.get(1).and_then(|command| command.to_str()).unwrap_or_default();
-        // Variables of schedulers begin with the scheduler's name, except one for its credentials. Names with CMD
-        // come from the start scripts of their packages.
-        let scheduler_prefix = ["marathon", "chronos"].contains(&command).then(|| command.to_uppercase());
-        let package_variables = match self.legacy {
-            Some(Legacy::Marathon) => legacy_arguments::read_variables("/etc/default/marathon")?,
-            Some(Legacy::Chronos) => legacy_arguments::read_variables("/etc/default/chronos")?,
-            _ => Vec::new(),
-        };
-        let scheduler_variable = |name: &str| {
-            variable_in_any_case(name).or_else(|| {
-                let assignment =
-                    package_variables.iter().rfind(|variable| variable.0.eq_ignore_ascii_case(name))?;
-                assignment.1.as_ref().map(OsString::from)
-            })
-        };
-        // For a scheduler, a lookup of `MESOS_X` reads `MARATHON_X` or `CHRONOS_X` instead.
-        let variable = |name: &str| match (name.strip_prefix("MESOS_"), &scheduler_prefix) {
-            (Some(flag), Some(prefix)) => scheduler_variable(&format!("{prefix}_{flag}"))
-                .or_else(|| scheduler_variable(&format!("{prefix}_CMD_{flag}")))
-                .or_else(|| {
-                    (flag == "HTTP_CREDENTIALS").then(|| scheduler_variable("MESOSPHERE_HTTP_CREDENTIALS"))?
-                }),
-            _ => variable_in_any_case(name),
-        };
+        let environment = Environment::read(command, self.legacy)?;
+        let variable = |name: &str| environment.variable(name);
         let mut flags = table.resolve_with(
             matches,
             &FlagSources { variable: &variable, directories: &directories, files: &files },
@@ -170,11 +148,7 @@ impl Invocation {
         )?;
         logging::start(flags.typed::<CommonFlags>().log_format.text(), level).map_err(usage)?;
         flags.log();
-        for (name, _) in package_variables.iter().filter(|(_, value)| value.is_none()) {
-            tracing::warn!(
-                "ignoring {name} in /etc/default: its value needs a shell; write the value itself"
-            );
-        }
+        environment.warn_of_unevaluated();
         warn_of_unread_defaults(self.legacy);
         if !self.not_flags.is_empty() {
             let ignored = self.not_flags.join(" ");
@@ -185,23 +159,77 @@ impl Invocation {
         if table.speaks_tls() {
             keep_certificate_renewed(&flags, level)?;
         }
-        // `login` creates its context. Completion and `context` must not wait for the network.
+        // `login` creates its context.
         if table.takes_context() && command != "login" {
-            let mut context = crate::context::select(&flags)?;
-            if !["complete", "context"].contains(&command)
-                && let Some(context) = &mut context
-            {
-                let credentials = Connection::new(&flags).given_credentials()?;
-                block_on(async { context.refresh(credentials).await.map_err(failed) })?;
-            }
-            flags.context = context;
-            flags.local_server = LocalServer::find(&flags);
-            if command != "complete" {
-                crate::context::warn_of_expiry(&flags);
-            }
+            add_context(&mut flags, command)?;
         }
         Ok(flags)
     }
+}
+
+/// The variables that set flags.
+struct Environment {
+    /// `MARATHON` or `CHRONOS`, if the command is that scheduler.
+    scheduler_prefix: Option<String>,
+    /// The variables in `/etc/default` of a scheduler's package.
+    package_variables: Vec<legacy_arguments::Variable>,
+}
+
+impl Environment {
+    fn read(command: &str, legacy: Option<Legacy>) -> Result<Environment, BadUsage> {
+        let scheduler_prefix = ["marathon", "chronos"].contains(&command).then(|| command.to_uppercase());
+        let package_variables = match legacy {
+            Some(Legacy::Marathon) => legacy_arguments::read_variables("/etc/default/marathon")?,
+            Some(Legacy::Chronos) => legacy_arguments::read_variables("/etc/default/chronos")?,
+            _ => Vec::new(),
+        };
+        Ok(Environment { scheduler_prefix, package_variables })
+    }
+
+    /// For a scheduler, a lookup of `MESOS_X` reads `MARATHON_X` or `CHRONOS_X` instead.
+    fn variable(&self, name: &str) -> Option<OsString> {
+        let (Some(flag), Some(prefix)) = (name.strip_prefix("MESOS_"), &self.scheduler_prefix) else {
+            return variable_in_any_case(name);
+        };
+        // Names with CMD come from the start scripts of the packages.
+        let mut candidates = vec![format!("{prefix}_{flag}"), format!("{prefix}_CMD_{flag}")];
+        if flag == "HTTP_CREDENTIALS" {
+            candidates.push("MESOSPHERE_HTTP_CREDENTIALS".to_owned());
+        }
+        candidates.iter().find_map(|name| variable_in_any_case(name).or_else(|| self.package_variable(name)))
+    }
+
+    fn package_variable(&self, name: &str) -> Option<OsString> {
+        let (_, value) =
+            self.package_variables.iter().rfind(|(assigned, _)| assigned.eq_ignore_ascii_case(name))?;
+        value.as_ref().map(OsString::from)
+    }
+
+    fn warn_of_unevaluated(&self) {
+        for (name, _) in self.package_variables.iter().filter(|(_, value)| value.is_none()) {
+            tracing::warn!(
+                "ignoring {name} in /etc/default: its value needs a shell; write the value itself"
+            );
+        }
+    }
+}
+
+/// Selects the context of a client command, and looks for a server on this host.
+fn add_context(flags: &mut Flags, command: &str) -> Result<(), CommandError> {
+    let mut context = crate::context::select(flags)?;
+    // Completion and `context` must not wait for the network.
+    if !["complete", "context"].contains(&command)
+        && let Some(context) = &mut context
+    {
+        let credentials = Connection::new(flags).given_credentials()?;
+        block_on(async { context.refresh(credentials).await.map_err(failed) })?;
+    }
+    flags.context = context;
+    flags.local_server = LocalServer::find(flags);
+    if command != "complete" {
+        crate::context::warn_of_expiry(flags);
+    }
+    Ok(())
 }
 
 /// Warns about `MESOS_*` variables that are in `/etc/default` but not in the environment.

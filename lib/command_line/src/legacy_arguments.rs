@@ -70,17 +70,21 @@ pub fn read_variables(path: &str) -> Result<Vec<Variable>, BadUsage> {
 
 /// Parses the lines of the form `[export ]NAME=VALUE`, with optional quotes around the value.
 fn variables(text: &str) -> Vec<Variable> {
-    let is_name = |name: &str| name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    let variable = |line: &str| {
-        let line = line.trim();
-        let (name, value) = line.strip_prefix("export ").unwrap_or(line).trim_start().split_once('=')?;
-        let quote = value.chars().next().filter(|c| matches!(c, '"' | '\''));
-        let ends_value = |c: char| quote.map_or(c.is_whitespace(), |quote| c == quote);
-        let value = value[quote.map_or(0, char::len_utf8)..].split(ends_value).next().unwrap_or_default();
-        let is_literal = quote == Some('\'') || !value.contains(['$', '`', '\\']);
-        is_name(name).then(|| (name.to_owned(), is_literal.then(|| value.to_owned())))
+    text.lines().filter_map(assignment).collect()
+}
+
+fn assignment(line: &str) -> Option<Variable> {
+    let line = line.trim();
+    let (name, rest) = line.strip_prefix("export ").unwrap_or(line).trim_start().split_once('=')?;
+    if !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
+        return None;
+    }
+    let value = match rest.chars().next() {
+        Some(quote @ ('"' | '\'')) => rest[1..].split(quote).next().unwrap_or_default(),
+        _ => rest.split(char::is_whitespace).next().unwrap_or_default(),
     };
-    text.lines().filter_map(variable).collect()
+    let is_literal = rest.starts_with('\'') || !value.contains(['$', '`', '\\']);
+    Some((name.to_owned(), is_literal.then(|| value.to_owned())))
 }
 
 /// The flags in a command line of Mesos-DNS. They have one dash or two, and without `-config` the file is in the

@@ -77,6 +77,20 @@ fn is_google(issuer: &str) -> bool {
     issuer == GOOGLE || Some(issuer) == GOOGLE.strip_prefix("https://")
 }
 
+/// The domain of the organization that manages an account, which Google sends as `hd`.
+fn organization_of(name: &str, claims: &Claims) -> Option<String> {
+    let text = |claim: &str| claims.get(claim).and_then(Value::as_str);
+    if let Some(domain) = text("hd") {
+        return Some(domain.to_owned());
+    }
+    if !text("iss").is_some_and(is_google) {
+        return None;
+    }
+    // A Google account without `hd` is private. Unless it is at gmail.com it gets "", which no listed domain admits.
+    let private_domain = if name.ends_with("@gmail.com") { "gmail.com" } else { "" };
+    Some(private_domain.to_owned())
+}
+
 /// The values of a claim that is a string or a list of strings.
 pub(crate) fn texts(claim: Option<&Value>) -> Vec<String> {
     match claim {
@@ -117,6 +131,16 @@ impl ClaimNames {
 
     /// Extracts the user from these claims. The error is a message for that user.
     pub(crate) fn person(&self, claims: &Claims) -> Result<Person, String> {
+        let name = self.checked_name(claims)?;
+        // Keycloak names groups by their paths.
+        let groups = texts(claims.get(&self.groups));
+        let groups = groups.iter().map(|group| group.trim_start_matches('/').to_owned()).collect();
+        let organization = organization_of(&name, claims);
+        Ok(Person { name, groups, organization })
+    }
+
+    /// The user's name as a principal. The error is a message for that user.
+    fn checked_name(&self, claims: &Claims) -> Result<String, String> {
         let Some(name) = claims.get(&self.name).and_then(Value::as_str) else {
             let claim_names: Vec<&str> = claims.keys().map(String::as_str).collect();
             return Err(format!(
@@ -143,16 +167,7 @@ impl ClaimNames {
         if is_email && !name.contains('@') {
             return Err(format!("The provider's claim 'email' is not a valid address: {name}"));
         }
-        let name = if is_email { name.to_ascii_lowercase() } else { name.to_owned() };
-        // Keycloak names groups by their paths.
-        let groups = texts(claims.get(&self.groups));
-        let groups = groups.iter().map(|group| group.trim_start_matches('/').to_owned()).collect();
-        let text = |claim: &str| claims.get(claim).and_then(Value::as_str);
-        // A Google account without `hd` is private. Unless it is at gmail.com it gets "", which no listed domain admits.
-        let private_domain = if name.ends_with("@gmail.com") { "gmail.com" } else { "" };
-        let organization =
-            text("hd").or(text("iss").is_some_and(is_google).then_some(private_domain)).map(str::to_owned);
-        Ok(Person { name, groups, organization })
+        Ok(if is_email { name.to_ascii_lowercase() } else { name.to_owned() })
     }
 }
 
@@ -180,23 +195,28 @@ impl Admission {
             .any(|listed| listed.eq_ignore_ascii_case(domain))
     }
 
+    fn has_domain_of(&self, person: &Person) -> bool {
+        let Some((_, domain)) = person.name.rsplit_once('@') else { return false };
+        // With Google, the organization that manages the account must be listed too: the address alone proves nothing.
+        let is_organization_listed = match &person.organization {
+            Some(organization) => !organization.is_empty() && self.has_domain(organization),
+            None => true,
+        };
+        self.has_domain(domain) && is_organization_listed
+    }
+
+    fn has_name(&self, name: &str) -> bool {
+        let mut names = self.0.iter().filter(|entry| !entry.starts_with("group:") && !entry.starts_with('@'));
+        names.any(|entry| {
+            if entry.contains('@') { entry.eq_ignore_ascii_case(name) } else { entry == "*" || entry == name }
+        })
+    }
+
     /// Whether `--oidc_allow` lists a user by domain, by name or by group.
     pub(crate) fn admits(&self, person: &Person) -> bool {
-        // With Google, the organization that manages the account must be listed too: the address alone proves nothing.
-        let is_in_domain = person.name.rsplit_once('@').is_some_and(|(_, domain)| self.has_domain(domain))
-            && person
-                .organization
-                .as_ref()
-                .is_none_or(|domain| !domain.is_empty() && self.has_domain(domain));
-        let mut names = self.0.iter().filter(|entry| !entry.starts_with("group:") && !entry.starts_with('@'));
-        let is_named = names.any(|entry| {
-            if entry.contains('@') {
-                entry.eq_ignore_ascii_case(&person.name)
-            } else {
-                entry == "*" || *entry == person.name
-            }
-        });
-        is_in_domain || is_named || person.groups.iter().any(|group| self.has_group(group))
+        self.has_domain_of(person)
+            || self.has_name(&person.name)
+            || person.groups.iter().any(|group| self.has_group(group))
     }
 }
 

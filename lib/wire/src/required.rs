@@ -94,14 +94,10 @@ impl Checker {
                     *count = u32::from(name(truncate(value)).is_some());
                 }
                 (Kind::Message(table), Wire::Bytes(inner)) => {
-                    let index = (entry.label == Label::Repeated).then_some(*count);
-                    self.charge(index.map_or(0, |_| table.size))?;
-                    self.message(
-                        inner,
-                        table,
-                        Some(&Path { up: path, name: entry.name, index }),
-                        decrement(depth)?,
-                    )?;
+                    let is_repeated = entry.label == Label::Repeated;
+                    self.charge(if is_repeated { table.size } else { 0 })?;
+                    let path = Path { up: path, name: entry.name, index: is_repeated.then_some(*count) };
+                    self.message(inner, table, Some(&path), decrement(depth)?)?;
                     *count = count.saturating_add(1);
                 }
                 (Kind::Map(table, _), Wire::Bytes(inner)) => {
@@ -114,13 +110,11 @@ impl Checker {
                 _ => *count = 1,
             }
         }
-        let absent = table
-            .fields
-            .iter()
-            .zip(counts)
-            .filter(|(entry, count)| *count == 0 && entry.label == Label::Required);
-        self.missing
-            .extend(absent.map(|(entry, _)| path_text(&Path { up: path, name: entry.name, index: None })));
+        for (entry, count) in table.fields.iter().zip(counts) {
+            if count == 0 && entry.label == Label::Required {
+                self.missing.push(path_text(&Path { up: path, name: entry.name, index: None }));
+            }
+        }
         if self.missing.len() >= MAX_MISSING {
             return Err(DecodeError::Missing(std::mem::take(&mut self.missing)));
         }

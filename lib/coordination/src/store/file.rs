@@ -180,6 +180,11 @@ fn builder() -> redb::Builder {
     builder
 }
 
+fn is_out_of_space(error: &redb::Error) -> bool {
+    let redb::Error::Io(cause) = error else { return false };
+    matches!(cause.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+}
+
 fn not_opened(path: &Path, error: DatabaseError) -> FencedStoreError {
     match error {
         DatabaseError::DatabaseAlreadyOpen => FencedStoreError::InUse { path: path.to_owned() },
@@ -202,7 +207,10 @@ impl File {
         let mut database = self.database.lock().unwrap_or_else(PoisonError::into_inner);
         let run = || -> Result<T, redb::Error> {
             // Opens the file again if a full disk has closed it.
-            let opened = database.take().map_or_else(|| builder().open(&self.path), Ok)?;
+            let opened = match database.take() {
+                Some(opened) => opened,
+                None => builder().open(&self.path)?,
+            };
             let transaction = database.insert(opened).begin_write()?;
             let output = work(&transaction)?;
             if commit {
@@ -215,13 +223,7 @@ impl File {
         let allocated_before =
             (commit && self.has_reserve).then(|| reserved_room::allocated_bytes(&self.path));
         let outcome = run();
-        let is_out_of_space = match &outcome {
-            Err(redb::Error::Io(cause)) => {
-                matches!(cause.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
-            }
-            _ => false,
-        };
-        if is_out_of_space {
+        if outcome.as_ref().is_err_and(is_out_of_space) {
             self.has_run_out_of_space.store(true, Ordering::Relaxed);
             *database = None;
         }

@@ -24,17 +24,20 @@ impl DeviceOption {
     #[must_use]
     pub fn parse(text: &str) -> Option<DeviceOption> {
         let text = text.trim();
-        if !text.starts_with('/') {
-            let (kind, name) = text.split_once('=')?;
-            let (vendor, class) = kind.split_once('/')?;
-            let is_word = |word: &str| {
-                !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "._-:".contains(c))
-            };
-            return [vendor, class, name]
-                .into_iter()
-                .all(is_word)
-                .then(|| DeviceOption::Cdi(text.to_owned()));
-        }
+        if text.starts_with('/') { DeviceOption::parse_node(text) } else { DeviceOption::parse_cdi(text) }
+    }
+
+    fn parse_cdi(text: &str) -> Option<DeviceOption> {
+        let (kind, name) = text.split_once('=')?;
+        let (vendor, class) = kind.split_once('/')?;
+        let is_word = |word: &str| {
+            !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "._-:".contains(c))
+        };
+        let is_valid = is_word(vendor) && is_word(class) && is_word(name);
+        is_valid.then(|| DeviceOption::Cdi(text.to_owned()))
+    }
+
+    fn parse_node(text: &str) -> Option<DeviceOption> {
         let is_path = |path: &str| {
             path.starts_with('/') && !path.contains('\0') && path.split('/').all(|part| part != "..")
         };

@@ -5,8 +5,8 @@
 //! any version all see the same network.
 
 use wire::v1;
-use wire::v1::container_info::Type;
 use wire::v1::container_info::docker_info::Network;
+use wire::v1::container_info::{DockerInfo, Type};
 use wire::v1::network_info::IpAddress;
 
 use super::{ParameterError, Parameters, option_name};
@@ -39,13 +39,7 @@ pub fn resolve_network(
         return Ok(());
     }
     let Some(docker) = &mut container.docker else { return Ok(()) };
-    let is_for_master =
-        |parameter: &v1::Parameter| matches!(option_name(&parameter.key).as_str(), "network" | "net" | "ip");
-    let mut network_options = Parameters::default();
-    for parameter in docker.parameters.iter().filter(|parameter| is_for_master(parameter)) {
-        network_options.add(&parameter.key, &parameter.value)?;
-    }
-    docker.parameters.retain(|parameter| !is_for_master(parameter));
+    let network_options = take_network_options(docker)?;
 
     let infos = &mut container.network_infos;
     if let Some(name) = network_options.network {
@@ -66,7 +60,9 @@ pub fn resolve_network(
     match docker.network.map(|_| docker.network()) {
         None | Some(Network::User) => {}
         Some(Network::Bridge) => {
-            infos.iter_mut().for_each(|info| drop(info.name.take_if(|name| name != BUILT_IN_NETWORK)));
+            for info in infos.iter_mut().filter(|info| info.name() != BUILT_IN_NETWORK) {
+                info.name = None;
+            }
         }
         Some(Network::Host | Network::None) if docker.port_mappings.is_empty() => infos.clear(),
         Some(Network::Host | Network::None) => return Err(NetworkError::PortMappings),
@@ -78,6 +74,18 @@ pub fn resolve_network(
             vec![IpAddress { protocol: None, ip_address: Some(address.to_string()) }];
     }
     Ok(())
+}
+
+/// Removes the parameters `network` and `ip`, and returns them parsed.
+fn take_network_options(docker: &mut DockerInfo) -> Result<Parameters, NetworkError> {
+    let is_for_master =
+        |parameter: &v1::Parameter| matches!(option_name(&parameter.key).as_str(), "network" | "net" | "ip");
+    let mut network_options = Parameters::default();
+    for parameter in docker.parameters.iter().filter(|parameter| is_for_master(parameter)) {
+        network_options.add(&parameter.key, &parameter.value)?;
+    }
+    docker.parameters.retain(|parameter| !is_for_master(parameter));
+    Ok(network_options)
 }
 
 /// Docker's built-in network with this name.

@@ -229,7 +229,8 @@ fn parse_ranges(message: &WireRanges) -> Option<Amount> {
     let mut pairs: Vec<_> = message.range.iter().map(|r| (r.begin, r.end)).collect();
     pairs.sort_unstable();
     let ordered = pairs.iter().all(|(begin, end)| begin <= end);
-    let are_disjoint = pairs.windows(2).all(|w| w[0].1 < w[1].0);
+    let are_disjoint =
+        pairs.iter().zip(pairs.iter().skip(1)).all(|((_, end), (next_begin, _))| end < next_begin);
     (ordered && are_disjoint).then(|| Amount::Ranges(Ranges::from_pairs(pairs)))
 }
 

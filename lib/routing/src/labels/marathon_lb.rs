@@ -106,11 +106,7 @@ fn own_port(
     is_tcp: bool,
     options: RouteOptions,
 ) -> Result<Option<TcpExposure>, Problem> {
-    let labeled_port = port.get("PORT").map(|text| {
-        let refused = || port.problem("PORT", format!("'{}' is not a valid port", text.escape_default()));
-        text.parse::<u16>().ok().filter(|listen| *listen > 0).ok_or_else(refused)
-    });
-    let labeled_port = labeled_port.transpose()?;
+    let labeled_port = port_in_label(port)?;
     let is_off = options.closed_by.is_some()
         || port.is_emptied("FRONTEND_HEAD")
         || port.is_emptied("FRONTEND_BACKEND_GLUE");
@@ -118,6 +114,26 @@ fn own_port(
         return Ok(None);
     }
     let Some(listen) = labeled_port.or(port.service_port) else { return Ok(None) };
+    check_restrictions(port, is_tcp)?;
+    let options = if is_tcp { RouteOptions { is_tcp, ..RouteOptions::default() } } else { options };
+    Ok(Some(TcpExposure {
+        listen,
+        port: PortChoice::Index(port.index),
+        is_named: labeled_port.is_some(),
+        options,
+    }))
+}
+
+fn port_in_label(port: &PortLabels<'_>) -> Result<Option<u16>, Problem> {
+    let Some(text) = port.get("PORT") else { return Ok(None) };
+    match text.parse::<u16>() {
+        Ok(listen) if listen > 0 => Ok(Some(listen)),
+        _ => Err(port.problem("PORT", format!("'{}' is not a valid port", text.escape_default()))),
+    }
+}
+
+/// Refuses the restrictions that the gateway can't enforce on a dedicated port.
+fn check_restrictions(port: &PortLabels<'_>, is_tcp: bool) -> Result<(), Problem> {
     if port.get("BIND_ADDR").is_some_and(|address| !is_any_address(address)) {
         return Err(
             port.problem("BIND_ADDR", "a service port can't be limited to one address; remove this label")
@@ -132,13 +148,7 @@ fn own_port(
     if is_tcp && let Some(name) = restriction {
         return Err(port.problem(name, "connections in TCP mode can't be restricted"));
     }
-    let options = if is_tcp { RouteOptions { is_tcp, ..RouteOptions::default() } } else { options };
-    Ok(Some(TcpExposure {
-        listen,
-        port: PortChoice::Index(port.index),
-        is_named: labeled_port.is_some(),
-        options,
-    }))
+    Ok(())
 }
 
 /// Builds the HTTP route of a port. `hosts` is the value of its label `VHOST`.

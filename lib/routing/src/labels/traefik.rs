@@ -66,24 +66,8 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
     if frontends.len() + router_names.len() > MAX_ROUTERS {
         return reader.found.exceed(MAX_ROUTERS, "routers");
     }
-    let frontends = frontends.into_iter().map(|prefix| Router {
-        label: format!("{PREFIX}{prefix}frontend"),
-        rule: labels.get(&format!("{prefix}frontend.rule")).unwrap_or_default(),
-        parse: |rule| traefik_rule::parse_first_version(rule).map(|rule| vec![rule]),
-        priority: labels.get(&format!("{prefix}frontend.priority")),
-        entry_points: labels
-            .get(&format!("{prefix}frontend.entrypoints"))
-            .or_else(|| labels.get("frontend.entrypoints")),
-        target: frontend(&labels, prefix),
-    });
-    let routers = router_names.into_iter().map(|name| Router {
-        label: format!("{PREFIX}http.routers.{name}"),
-        rule: labels.get(&format!("http.routers.{name}.rule")).unwrap_or_default(),
-        parse: traefik_rule::parse,
-        priority: labels.get(&format!("http.routers.{name}.priority")),
-        entry_points: labels.get(&format!("http.routers.{name}.entrypoints")),
-        target: router(&labels, name),
-    });
+    let frontends = frontends.into_iter().map(|prefix| Router::first_version(&labels, prefix));
+    let routers = router_names.into_iter().map(|name| Router::named(&labels, name));
     let mut ranks = Vec::new();
     let first_index = reader.found.http.len();
     for router in frontends.chain(routers) {
@@ -108,6 +92,34 @@ struct Router<'a> {
     priority: Option<&'a str>,
     entry_points: Option<&'a str>,
     target: Result<Target, String>,
+}
+
+impl<'a> Router<'a> {
+    /// Reads a frontend of Traefik 1. `prefix` is empty or `SEGMENT.`.
+    fn first_version(labels: &Labels<'a>, prefix: &str) -> Router<'a> {
+        Router {
+            label: format!("{PREFIX}{prefix}frontend"),
+            rule: labels.get(&format!("{prefix}frontend.rule")).unwrap_or_default(),
+            parse: |rule| traefik_rule::parse_first_version(rule).map(|rule| vec![rule]),
+            priority: labels.get(&format!("{prefix}frontend.priority")),
+            entry_points: labels
+                .get(&format!("{prefix}frontend.entrypoints"))
+                .or_else(|| labels.get("frontend.entrypoints")),
+            target: frontend(labels, prefix),
+        }
+    }
+
+    /// Reads the labels below `http.routers.NAME`.
+    fn named(labels: &Labels<'a>, name: &str) -> Router<'a> {
+        Router {
+            label: format!("{PREFIX}http.routers.{name}"),
+            rule: labels.get(&format!("http.routers.{name}.rule")).unwrap_or_default(),
+            parse: traefik_rule::parse,
+            priority: labels.get(&format!("http.routers.{name}.priority")),
+            entry_points: labels.get(&format!("http.routers.{name}.entrypoints")),
+            target: router(labels, name),
+        }
+    }
 }
 
 /// How a router handles the requests that match its rule.
@@ -188,27 +200,35 @@ fn close_outranked(first_index: usize, ranks: &[Rank], reader: &mut Reader) {
 
 /// Whether the gateway gives `exposure` some requests that match `other`, too.
 fn takes_requests(exposure: &Exposure, other: &Exposure) -> bool {
-    let points = [exposure.entry_points, other.entry_points];
-    if points[0] != points[1] && !points.contains(&EntryPoints::All) {
+    let shares_entry_point = exposure.entry_points == other.entry_points
+        || exposure.entry_points == EntryPoints::All
+        || other.entry_points == EntryPoints::All;
+    if !shares_entry_point {
         return false;
     }
     let any_paths = |test: fn(&PathPattern, &PathPattern) -> bool| {
         exposure.paths.iter().any(|path| other.paths.iter().any(|other| test(path, other)))
     };
-    let is_narrower = |host: &HostPattern, other: &HostPattern| match (host, other) {
+    let has_same_host = exposure.hosts.iter().any(|host| other.hosts.contains(host));
+    let has_narrower_host =
+        exposure.hosts.iter().any(|host| other.hosts.iter().any(|other| is_narrower(host, other)));
+    let is_more_specific =
+        |path: &PathPattern, other: &PathPattern| path != other && other.matches(path.text());
+    let overlaps =
+        |path: &PathPattern, other: &PathPattern| path.matches(other.text()) || other.matches(path.text());
+    // The gateway prefers the narrower host, and for the same host the more specific path.
+    (has_same_host && any_paths(is_more_specific)) || (has_narrower_host && any_paths(overlaps))
+}
+
+/// Whether `other` is a wildcard that covers `host` and more.
+fn is_narrower(host: &HostPattern, other: &HostPattern) -> bool {
+    match (host, other) {
         (HostPattern::Any, _) | (_, HostPattern::Exact(_)) => false,
         (_, HostPattern::Any) => true,
         (HostPattern::Exact(name) | HostPattern::Below(name), HostPattern::Below(domain)) => {
             name.strip_suffix(domain.as_str()).is_some_and(|rest| rest.ends_with('.'))
         }
-    };
-    let has_same_host = exposure.hosts.iter().any(|host| other.hosts.contains(host));
-    let has_narrower_host =
-        exposure.hosts.iter().any(|host| other.hosts.iter().any(|other| is_narrower(host, other)));
-    // The gateway prefers the narrower host, and for the same host the more specific path.
-    (has_same_host && any_paths(|path, other| path != other && other.matches(path.text())))
-        || (has_narrower_host
-            && any_paths(|path, other| path.matches(other.text()) || other.matches(path.text())))
+    }
 }
 
 /// Reads a frontend of Traefik 1. `prefix` is empty, or the name of a segment with a dot.

@@ -194,40 +194,36 @@ impl Reader {
         let principals = self.entity(place, "principals", fields);
         let objects = self.entity(place, row.objects, fields);
         let (principals, objects) = (principals?, objects?);
-        let objects_place = format!("{place}.{}", row.objects);
         if let Entity::Some(values) = &objects {
-            // Mesos: such values are accepted, and never match.
-            let is_impossible = |role: &&String| {
-                let role = role.strip_suffix("/%").unwrap_or(role);
-                role.contains('%') || role.split('/').any(str::is_empty)
-            };
-            if row.kind == ObjectKind::Roles
-                && let Some(role) = values.iter().find(is_impossible)
-            {
-                self.remark(
-                    &objects_place,
-                    format!("no role can be named {role}; eng/% covers all below eng"),
-                );
-            }
-            if action == Action::MarkAgentGone {
-                self.remark(
-                    &objects_place,
-                    "this rule never applies: this list applies to all agents together",
-                );
-            } else if row.kind == ObjectKind::Whole {
-                self.error(
-                    &objects_place,
-                    "only {\"type\": \"ANY\"} or {\"type\": \"NONE\"} is allowed here",
-                );
-            }
-            let is_unknown =
-                |path: &&String| action == Action::GetEndpoint && !ENDPOINTS.contains(&path.as_str());
-            for path in values.iter().filter(is_unknown) {
-                let known = ENDPOINTS.join(", ");
-                self.error(&objects_place, format!("{path} can't be protected by this list, only {known}"));
-            }
+            self.check_listed_objects(&format!("{place}.{}", row.objects), action, values);
         }
         Some(Rule { principals, objects })
+    }
+
+    /// Records the errors and remarks for a rule that lists its objects by name.
+    fn check_listed_objects(&mut self, place: &str, action: Action, values: &[String]) {
+        let kind = action.row().kind;
+        // Mesos: such values are accepted, and never match.
+        let is_impossible = |role: &&String| {
+            let role = role.strip_suffix("/%").unwrap_or(role);
+            role.contains('%') || role.split('/').any(str::is_empty)
+        };
+        if kind == ObjectKind::Roles
+            && let Some(role) = values.iter().find(is_impossible)
+        {
+            self.remark(place, format!("no role can be named {role}; eng/% covers all below eng"));
+        }
+        if action == Action::MarkAgentGone {
+            self.remark(place, "this rule never applies: this list applies to all agents together");
+        } else if kind == ObjectKind::Whole {
+            self.error(place, "only {\"type\": \"ANY\"} or {\"type\": \"NONE\"} is allowed here");
+        }
+        if action == Action::GetEndpoint {
+            for path in values.iter().filter(|path| !ENDPOINTS.contains(&path.as_str())) {
+                let known = ENDPOINTS.join(", ");
+                self.error(place, format!("{path} can't be protected by this list, only {known}"));
+            }
+        }
     }
 
     /// Reads the field `name` of a rule: its principals or its objects. `None` means that an error was recorded.

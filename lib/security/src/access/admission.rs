@@ -233,11 +233,11 @@ impl Restrictions<'_> {
         }
         let docker = container.docker.as_ref();
         let mode = docker.filter(|docker| docker.network.is_some()).map(|docker| docker.network());
-        let implies_bridge = docker.is_some_and(|docker| !docker.port_mappings.is_empty())
-            || container
-                .network_infos
-                .iter()
-                .any(|info| !info.port_mappings.is_empty() || info.name.as_deref() == Some(BUILT_IN_NETWORK));
+        let has_docker_ports = docker.is_some_and(|docker| !docker.port_mappings.is_empty());
+        let needs_bridge = |info: &v1::NetworkInfo| {
+            !info.port_mappings.is_empty() || info.name.as_deref() == Some(BUILT_IN_NETWORK)
+        };
+        let implies_bridge = has_docker_ports || container.network_infos.iter().any(needs_bridge);
         // An explicit mode counts even if a network is named too, whichever of the two the agent prefers.
         if mode == Some(DockerNetwork::Bridge) || (interfaces.is_empty() && implies_bridge) {
             let violation = "the container joins the bridge network".to_owned();
@@ -353,29 +353,30 @@ impl Restrictions<'_> {
             if escapes_sandbox { check_host_path(path) } else { Ok(()) }
         };
         // Mesos: a relative `host_path` is below the sandbox.
-        volume.host_path.as_deref().map_or(Ok(()), check_sandbox_path)?;
+        if let Some(path) = volume.host_path.as_deref() {
+            check_sandbox_path(path)?;
+        }
         let Some(source) = &volume.source else { return Ok(()) };
         match source.r#type() {
             SourceType::Secret => Ok(()),
-            SourceType::SandboxPath => {
-                source.sandbox_path.iter().try_for_each(|sandbox| check_sandbox_path(&sandbox.path))
-            }
+            SourceType::SandboxPath => match &source.sandbox_path {
+                Some(sandbox) => check_sandbox_path(&sandbox.path),
+                None => Ok(()),
+            },
             SourceType::HostPath => check_host_path(source.host_path.as_ref().map_or("", |host| &host.path)),
-            SourceType::DockerVolume => source.docker_volume.iter().try_for_each(|docker| {
-                match check_driver(docker.driver()) {
-                    // Docker: an absolute path in place of a name is a bind mount.
-                    Ok(()) if docker.name.starts_with('/') => check_host_path(&docker.name),
-                    // The agent keeps named volumes to their paths, and has no option that names a file.
-                    Ok(()) => Ok(()),
-                    Err(_) => {
-                        let what = format!(
-                            "the container mounts a volume of the driver {}",
-                            quoted(docker.driver())
-                        );
-                        self.require(Rule::HostPaths, what)
-                    }
+            SourceType::DockerVolume => match &source.docker_volume {
+                Some(docker) if check_driver(docker.driver()).is_err() => {
+                    let driver = quoted(docker.driver());
+                    self.require(
+                        Rule::HostPaths,
+                        format!("the container mounts a volume of the driver {driver}"),
+                    )
                 }
-            }),
+                // Docker: an absolute path in place of a name is a bind mount.
+                Some(docker) if docker.name.starts_with('/') => check_host_path(&docker.name),
+                // The agent keeps named volumes to their paths, and has no option that names a file.
+                _ => Ok(()),
+            },
             kind @ (SourceType::CsiVolume | SourceType::Unknown) => self.require(
                 Rule::HostPaths,
                 format_args!("the container mounts a volume of the type {}", kind.as_str_name()),

@@ -136,19 +136,17 @@ impl ServerTls {
 
     /// Waits for the client's first message, completes the handshake once a permit is free, and refuses revoked keys.
     async fn handshake(&self, stream: TcpStream) -> io::Result<(Stream, TlsPeer)> {
-        // The inner `Err` hands back an unencrypted stream, which is accepted with `--ssl_support_downgrade`.
-        let hello = async {
-            let mut first_byte = [0];
-            let plain = stream.peek(&mut first_byte).await? == 1 && first_byte[0] != HANDSHAKE_RECORD;
-            if plain && self.downgrade {
-                return Ok(Err(stream));
-            }
-            LazyConfigAcceptor::new(Acceptor::default(), stream).await.map(Ok)
-        };
-        let start = match tokio::time::timeout(CLIENT_HELLO_TIMEOUT, hello).await?? {
-            Ok(start) => start,
-            Err(plain) => return Ok((Stream::Plain(plain), TlsPeer::Unknown)),
-        };
+        let hello_deadline = tokio::time::Instant::now() + CLIENT_HELLO_TIMEOUT;
+        let mut first_byte = [0];
+        let peeked = tokio::time::timeout_at(hello_deadline, stream.peek(&mut first_byte)).await??;
+        let is_plain = peeked == 1 && first_byte[0] != HANDSHAKE_RECORD;
+        // An unencrypted stream is accepted with `--ssl_support_downgrade`.
+        if is_plain && self.downgrade {
+            return Ok((Stream::Plain(stream), TlsPeer::Unknown));
+        }
+        let start =
+            tokio::time::timeout_at(hello_deadline, LazyConfigAcceptor::new(Acceptor::default(), stream))
+                .await??;
         // The permit limits concurrent handshakes. Acquiring it can't fail, since the semaphore is never closed.
         let permit = self.permits.acquire().await;
         let mut config = self.hot_reload.now();
@@ -166,10 +164,10 @@ impl ServerTls {
                 return Err(error);
             }
         };
-        // `get_ref` returns the TCP stream and the TLS session.
-        let certificate = Certificate::of_peer(stream.get_ref().1);
+        let (socket, session) = stream.get_ref();
+        let certificate = Certificate::of_peer(session);
         if certificate.as_ref().is_some_and(|certificate| self.is_revoked(certificate)) {
-            let peer = stream.get_ref().0.peer_addr()?;
+            let peer = socket.peer_addr()?;
             tracing::warn!(%peer, "refused a host that `tepui ca remove` has removed; it needs a new token to join again");
             return Err(io::Error::other("its key is revoked"));
         }

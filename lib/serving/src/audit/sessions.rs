@@ -5,24 +5,30 @@ use std::collections::VecDeque;
 /// A session that is pushed out only gets more entries.
 const MAX_SESSIONS: usize = 1000;
 
-/// Users and ids of sessions, the most recently used one last.
+#[derive(Debug)]
+struct Session {
+    user: Option<String>,
+    id: String,
+}
+
+/// Sessions, the most recently used one last.
 #[derive(Debug, Default)]
-pub(super) struct Sessions(VecDeque<(Option<String>, String)>);
+pub(super) struct Sessions(VecDeque<Session>);
 
 impl Sessions {
     pub(super) fn open(&mut self, user: Option<&str>, id: &str) {
         if self.0.len() == MAX_SESSIONS {
             self.0.pop_front();
         }
-        self.0.push_back((user.map(str::to_owned), id.to_owned()));
+        self.0.push_back(Session { user: user.map(str::to_owned), id: id.to_owned() });
     }
 
     /// Returns whether the user has opened this session, and marks it as used.
     pub(super) fn touch(&mut self, user: Option<&str>, id: &str) -> bool {
-        let index = self.0.iter().rposition(|session| session.1 == id && session.0.as_deref() == user);
-        let session = index.and_then(|index| self.0.remove(index));
-        self.0.extend(session);
-        index.is_some()
+        let index = self.0.iter().rposition(|session| session.id == id && session.user.as_deref() == user);
+        let Some(session) = index.and_then(|index| self.0.remove(index)) else { return false };
+        self.0.push_back(session);
+        true
     }
 }
 

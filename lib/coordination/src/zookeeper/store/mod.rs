@@ -82,35 +82,13 @@ impl ZooKeeperStore {
         self.head = None;
         let deadline = Instant::now() + TAKE_OVER_TIMEOUT;
         while Instant::now() < deadline {
-            let previous = self.read_head().await?;
-            if previous.is_none() {
-                let created = self.session.make_node().await;
-                created.map_err(|source| self.error("write", self.session.path(), source))?;
-            }
-            let epoch = next_epoch(previous.as_ref().map_or(0, |known| known.head.epoch), least_epoch);
-            let was_private = previous.as_ref().is_some_and(|known| known.head.private);
-            let mut head = Head::new(epoch, &writer);
-            head.private = was_private;
-            // If another process wrote meanwhile, or the response was lost, the next attempt raises the epoch once
-            // more.
-            let Some(mut version) =
-                self.write_head(&head, previous.map(|known| known.version.version)).await?
-            else {
-                continue;
-            };
-            tracing::info!(epoch, zxid = version.zxid, "{} taken over", self.label);
-            let is_private = self.protect(was_private).await?;
-            if is_private != was_private {
-                head = head.next();
-                head.private = is_private;
-                match self.write_head(&head, Some(version.version)).await? {
-                    Some(written) => version = written,
-                    None => continue,
-                }
-            }
+            // If another process wrote meanwhile, or a response was lost, the next attempt raises the epoch once more.
+            let Some(raised) = self.raise_epoch(&writer, least_epoch).await? else { continue };
+            let epoch = raised.head.epoch;
+            tracing::info!(epoch, zxid = raised.version.zxid, "{} taken over", self.label);
+            let Some(mut head) = self.protect_and_record(raised).await? else { continue };
             let (records, known, unused_nodes) = self.read_all().await?;
             self.known = known;
-            let mut head = KnownHead { head, version };
             for nodes in unused_nodes.chunks(MAX_OPERATIONS) {
                 head = self.transaction(head, |transaction| transaction.remove_nodes(nodes)).await?;
             }
@@ -118,6 +96,36 @@ impl ZooKeeperStore {
             return Ok(StoreContents { epoch, records });
         }
         Err(self.fenced("too many concurrent writes"))
+    }
+
+    /// Writes a head with the next epoch. `None` if it isn't known to have been written.
+    async fn raise_epoch(
+        &self,
+        writer: &str,
+        least_epoch: u64,
+    ) -> Result<Option<KnownHead>, FencedStoreError> {
+        let previous = self.read_head().await?;
+        if previous.is_none() {
+            let created = self.session.make_node().await;
+            created.map_err(|source| self.error("write", self.session.path(), source))?;
+        }
+        let epoch = next_epoch(previous.as_ref().map_or(0, |known| known.head.epoch), least_epoch);
+        let mut head = Head::new(epoch, writer);
+        head.private = previous.as_ref().is_some_and(|known| known.head.private);
+        let written = self.write_head(&head, previous.map(|known| known.version.version)).await?;
+        Ok(written.map(|version| KnownHead { head, version }))
+    }
+
+    /// Sets the ACLs, and records in the head whether all nodes are private. `None` if that isn't known to have been written.
+    async fn protect_and_record(&self, known: KnownHead) -> Result<Option<KnownHead>, FencedStoreError> {
+        let is_private = self.protect(known.head.private).await?;
+        if is_private == known.head.private {
+            return Ok(Some(known));
+        }
+        let mut head = known.head.next();
+        head.private = is_private;
+        let written = self.write_head(&head, Some(known.version.version)).await?;
+        Ok(written.map(|version| KnownHead { head, version }))
     }
 
     /// Restricts the records to this session's users. Returns whether they are restricted.

@@ -137,44 +137,47 @@ impl State {
     /// Replaces the tables with a new leader's state. Agents that the leader still waits for are carried over from the former
     /// tables, together with their tasks and those tasks' frameworks.
     fn subscribed(&mut self, now: Instant, leader: SocketAddr, state: Snapshot) {
-        let former = &self.directory;
-        let mut kept = BTreeMap::<AgentId, FormerTasks>::new();
-        let mut kept_frameworks = BTreeSet::new();
-        let mut new_tables = Directory {
+        let Snapshot { agents, frameworks, tasks, recovered } = state;
+        let mut directory = Directory {
             leader: Some(leader),
-            agents: state.agents.into_iter().map(|(id, agent)| (id, Arc::new(agent))).collect(),
-            frameworks: state
-                .frameworks
-                .into_iter()
-                .map(|(id, framework)| (id, Arc::new(framework)))
-                .collect(),
-            virtual_addresses: former.virtual_addresses.clone(),
+            agents: agents.into_iter().map(|(id, agent)| (id, Arc::new(agent))).collect(),
+            frameworks: frameworks.into_iter().map(|(id, framework)| (id, Arc::new(framework))).collect(),
+            virtual_addresses: self.directory.virtual_addresses.clone(),
             ..Directory::default()
         };
-        state.tasks.into_iter().for_each(|(key, task)| new_tables.put_task(key, Arc::new(task)));
-        for (id, agent) in former.agents.iter().filter(|(id, _)| state.recovered.contains(*id)) {
-            new_tables.agents.insert_arc(id.clone(), agent.clone());
-            kept.insert(id.clone(), FormerTasks::default());
+        for (key, task) in tasks {
+            directory.put_task(key, Arc::new(task));
         }
-        let mut grace_end = None;
+        let changes = Changes { is_everything: true, ..Changes::default() };
+        let former = std::mem::replace(self, State { directory, changes, ..State::default() });
+        self.carry_over(now, &former.directory, &recovered);
+    }
+
+    /// Copies the `recovered` agents from the former tables, and those of their tasks and frameworks that are missing.
+    fn carry_over(&mut self, now: Instant, former: &Directory, recovered: &BTreeSet<AgentId>) {
+        for (id, agent) in former.agents.iter().filter(|(id, _)| recovered.contains(*id)) {
+            self.directory.agents.insert_arc(id.clone(), agent.clone());
+            self.kept.insert(id.clone(), FormerTasks::default());
+        }
         for (key, task) in former.tasks.iter() {
-            let Some(agent_tasks) = kept.get_mut(&task.agent) else { continue };
-            if new_tables.tasks.contains(key) {
+            let Some(agent_tasks) = self.kept.get_mut(&task.agent) else { continue };
+            if self.directory.tasks.contains(key) {
                 continue;
             }
             agent_tasks.tasks.insert(key.clone());
             // The grace period is needed only if a kept task has a published endpoint to demote.
-            grace_end = grace_end.or(task.published.map(|_| now + REREGISTRATION_GRACE));
-            new_tables.put_task(key.clone(), task.clone());
-            if !new_tables.frameworks.contains(&key.0)
-                && let Some(framework) = former.frameworks.get(&key.0)
+            if task.published.is_some() {
+                self.grace_end = Some(now + REREGISTRATION_GRACE);
+            }
+            self.directory.put_task(key.clone(), task.clone());
+            let (framework_id, _) = key;
+            if !self.directory.frameworks.contains(framework_id)
+                && let Some(framework) = former.frameworks.get(framework_id)
             {
-                new_tables.frameworks.insert_arc(key.0.clone(), framework.clone());
-                kept_frameworks.insert(key.0.clone());
+                self.directory.frameworks.insert_arc(framework_id.clone(), framework.clone());
+                self.kept_frameworks.insert(framework_id.clone());
             }
         }
-        let changes = Changes { is_everything: true, ..Changes::default() };
-        *self = State { directory: new_tables, changes, kept, kept_frameworks, grace_end };
     }
 
     fn add_agent(&mut self, now: Instant, id: AgentId, agent: Agent) {

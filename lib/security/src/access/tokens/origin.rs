@@ -140,12 +140,7 @@ impl AccessRecord {
         if is_team_gone {
             return Err(Lapse::TeamDeleted(path.clone()));
         }
-        // The invitation lapses if, since its creation, its name was revoked or has lost a role in this top-level path.
-        let is_for_path = invitation.role.is_some() || !path.is_root();
-        let demotions = self.tokens.demotions.iter().filter(|(at, _)| is_for_path && at.covers(path));
-        let removal = self.tokens.cutoffs.get(name).map(|cutoff| &cutoff.version);
-        let mut loss_versions = demotions.filter_map(|(_, names)| names.get(name)).chain(removal);
-        if loss_versions.any(|version| origin.version <= *version) {
+        if self.is_invitee_demoted(invitation) {
             return Err(Lapse::UserRemoved(name.clone()));
         }
         self.check_maker(origin, path, now)?;
@@ -162,6 +157,16 @@ impl AccessRecord {
             return Err(Lapse::ProgramName(name.clone()));
         }
         Ok(is_delegated.then(|| (Role::Admin, path.clone())))
+    }
+
+    /// Whether, since an invitation was created, its name was revoked or has lost a role in its top-level path.
+    fn is_invitee_demoted(&self, invitation: &Invitation) -> bool {
+        let Invitation { name, path, origin, .. } = invitation;
+        let is_for_path = invitation.role.is_some() || !path.is_root();
+        let demotions = self.tokens.demotions.iter().filter(|(at, _)| is_for_path && at.covers(path));
+        let removal = self.tokens.cutoffs.get(name).map(|cutoff| &cutoff.version);
+        let mut loss_versions = demotions.filter_map(|(_, names)| names.get(name)).chain(removal);
+        loss_versions.any(|version| origin.version <= *version)
     }
 
     /// Whether a name has a CI token, and no login.
