@@ -53,23 +53,24 @@ impl Allocator {
         let settings = &self.roles.settings;
         if account.has_gpus && settings.filter_gpus && !capabilities.gpus {
             return Err(Refusal::Gpus);
-        } else if account.is_remote && !capabilities.regions {
+        }
+        if account.is_remote && !capabilities.regions {
             return Err(Refusal::Region);
         }
         // Mesos: a filter hides an offer only if all of it was declined.
         let filters = self.filters.of(agent, member);
         let check_filters = |exclusive: &Resources, shared: &Resources| {
-            let mut unexpired = filters.iter().rev().take_while(|filter| filter.until > now);
-            let hiding = unexpired
-                .find(|filter| filter.refused.contains(exclusive) && filter.refused.contains(shared));
-            hiding.map_or(Ok(()), |filter| Err(Refusal::Declined(filter.until)))
+            for filter in filters.iter().rev().take_while(|filter| filter.until > now) {
+                if filter.refused.contains(exclusive) && filter.refused.contains(shared) {
+                    return Err(Refusal::Declined(filter.until));
+                }
+            }
+            Ok(())
         };
         // Fast path for the most frequent case: the framework has declined everything that is free.
         check_filters(&account.free, &account.shared)?;
-        if requirements
-            .constraints
-            .as_ref()
-            .is_some_and(|constraints| !constraints.accepts(account.described.info()))
+        if let Some(constraints) = &requirements.constraints
+            && !constraints.accepts(account.described.info())
         {
             return Err(Refusal::Constraints);
         }
@@ -82,13 +83,14 @@ impl Allocator {
         if account.is_low_on_disk && !capabilities.named_volumes && !has_persistent_volume() {
             return Err(Refusal::DiskFull);
         }
-        let fits_allowance = account.unreserved.fits_in(allowance);
+        let may_have_all = account.unreserved.fits_in(allowance) && account.free.iter().all(is_usable);
+        let has_reservation =
+            || account.free.iter().any(|resource| !is_unreserved(resource) && is_usable(resource));
+        let may_meet_minimum = || minimum.may_be_met(&account.unreserved.clone().at_most(allowance));
         // Either all that is free, without a copy, or the usable part reduced to the allowance, if that can be enough.
-        let exclusive = if fits_allowance && account.free.iter().all(is_usable) {
+        let exclusive = if may_have_all {
             Cow::Borrowed(&account.free)
-        } else if account.free.iter().any(|resource| !is_unreserved(resource) && is_usable(resource))
-            || minimum.may_be_met(&account.unreserved.clone().at_most(allowance))
-        {
+        } else if has_reservation() || may_meet_minimum() {
             Cow::Owned(cut(account.free.iter().filter(|resource| is_usable(resource)), allowance.clone()))
         } else {
             return Err(Refusal::TooLittle);

@@ -62,8 +62,7 @@ impl EventFilter {
                 self.shown_tasks.insert(key);
                 // The first task that is shown reveals its framework.
                 let is_first = self.shown_frameworks.insert(row.id.clone());
-                let first = is_first.then(|| added(visible, row));
-                first.into_iter().chain([unfiltered()]).collect()
+                if is_first { vec![added(visible, row), unfiltered()] } else { vec![unfiltered()] }
             }
             OperatorEvent::TaskUpdated { framework, state, status } => {
                 let key = TaskKey::new(framework, &status.task_id);
@@ -82,17 +81,21 @@ impl EventFilter {
                     return vec![added(visible, row)];
                 }
                 let mut event = unfiltered();
-                let added = event.framework_added.iter_mut().map(|added| &mut added.framework);
-                let updated = event.framework_updated.iter_mut().map(|updated| &mut updated.framework);
-                added.chain(updated).for_each(|message| hide_roles(visible, row, message));
+                if let Some(added) = &mut event.framework_added {
+                    hide_roles(visible, row, &mut added.framework);
+                }
+                if let Some(updated) = &mut event.framework_updated {
+                    hide_roles(visible, row, &mut updated.framework);
+                }
                 vec![event]
             }
             OperatorEvent::FrameworkRemoved(row) => {
                 self.frameworks.remove(&row.id);
                 self.shown_tasks.retain(|key| key.framework != row.id);
-                let removed =
-                    || message(&OperatorEvent::FrameworkRemoved(visible.framework_row(row).into()), None);
-                self.shown_frameworks.remove(&row.id).then(removed).into_iter().collect()
+                if !self.shown_frameworks.remove(&row.id) {
+                    return Vec::new();
+                }
+                vec![message(&OperatorEvent::FrameworkRemoved(visible.framework_row(row).into()), None)]
             }
         }
     }

@@ -43,16 +43,13 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         .map_err(|denied| refusals::refusal(&api.guard, &denied, READWRITE))?;
     // Clients poll, so only the requests that start a pull are recorded.
     audit::set_is_change(false);
-    // While no agent has the exact digest, agents that have pulled the tag count as holders: it is probably the same image.
-    let [exact, tag] = [key.image.as_str(), unpinned(&key.image)].map(ImageHash::of);
+    let exact = ImageHash::of(key.image.as_str());
+    let tag = ImageHash::of(unpinned(&key.image));
     let resolve_only = request.resolve_only;
     let prefer_stored = request.prefer_stored;
     let select = move |_: &_, view: &View| {
         let agents = select_agents(view, &request.agents)?;
-        let image = if view.agents.iter().any(|(_, row)| row.images.contains(exact)) { exact } else { tag };
-        let others =
-            view.agents.iter().filter(|(id, row)| row.images.contains(image) && !agents.contains(*id));
-        let holders: Vec<String> = others.take(MAX_HOLDERS).map(|(id, _)| id.to_string()).collect();
+        let holders = other_holders(view, exact, tag, &agents);
         Some((Vec::from_iter(agents), holders))
     };
     let (_, selected) = api.read_view(&api.small_encoders, select).await?;
@@ -67,6 +64,25 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         let resolution = resolve(api, ResolveRequest { key, agents, prefer_stored }).await?;
         return Ok(json_response(&serde_json::json!(resolution)));
     }
+    let response = pull(api, &key, &agents, holders).await?;
+    Ok(json_response(&serde_json::json!(response)))
+}
+
+/// The agents that have an image, except the `selected` ones.
+fn other_holders(view: &View, exact: ImageHash, tag: ImageHash, selected: &BTreeSet<AgentId>) -> Vec<String> {
+    // While no agent has the exact digest, agents that have pulled the tag count as holders: it is probably the same image.
+    let image = if view.agents.iter().any(|(_, row)| row.images.contains(exact)) { exact } else { tag };
+    let others = view.agents.iter().filter(|(id, row)| row.images.contains(image) && !selected.contains(*id));
+    others.take(MAX_HOLDERS).map(|(id, _)| id.to_string()).collect()
+}
+
+/// Starts or polls the pull on each agent.
+async fn pull(
+    api: &Api,
+    key: &PullKey,
+    agents: &[AgentId],
+    holders: Vec<String>,
+) -> Result<PullResponse, ErrorResponse> {
     let mut response = PullResponse { agents: Vec::new(), holders };
     for batch in agents.chunks(BATCH_SIZE) {
         let outcome = api.handle.pull_image(key.clone(), batch.to_vec()).await.map_err(stopped)?;
@@ -82,7 +98,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         }
         response.agents.extend(outcome.agents);
     }
-    Ok(json_response(&serde_json::json!(response)))
+    Ok(response)
 }
 
 /// Has one agent look up an image. Failures are reported in the [`Resolution`], which is empty if no agent can do this.

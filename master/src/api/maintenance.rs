@@ -152,13 +152,14 @@ pub fn status(view: &ClientView<'_>) -> ClusterStatus {
     for ((framework, agent), row) in view.inverse_offers.iter() {
         let machine = view.agents.get(agent).and_then(|agent| schedule.machine_of(&agent.facts));
         if let Some(machine) = machine
-            && let Some(answer) = row.answer
+            && let Some((status, at)) = row.answer
             && view.frameworks.contains(framework)
         {
-            let latest =
-                answers.entry(machine_key(&machine.id)).or_default().entry(framework).or_insert(answer);
-            // An answer is (status, time). The latest one among the machine's agents counts.
-            *latest = if answer.1 > latest.1 { answer } else { *latest };
+            // The latest answer among the machine's agents counts.
+            let machine_answers = answers.entry(machine_key(&machine.id)).or_default();
+            if machine_answers.get(framework).is_none_or(|(_, latest_at)| at > *latest_at) {
+                machine_answers.insert(framework, (status, at));
+            }
         }
     }
     let draining = schedule.machines().filter(|machine| !machine.is_down).map(|machine| {

@@ -41,10 +41,13 @@ impl State {
         if agents_changed || tasks_changed || executors_changed {
             for (id, agent) in self.agents.iter() {
                 let is_row_changed = checked.agents.get(id).is_none_or(|before| !Arc::ptr_eq(before, agent));
-                let sum_check = if is_row_changed { self.check_resource_sum(id, agent) } else { Ok(()) };
-                let is_checked = is_row_changed || tasks_changed || executors_changed;
-                let check_used = || if is_checked { self.check_used_resources(id, agent) } else { Ok(()) };
-                sum_check.and_then(|()| check_used()).map_err(|why| format!("agent {id}: {why}"))?;
+                let name_agent = |why| format!("agent {id}: {why}");
+                if is_row_changed {
+                    self.check_resource_sum(id, agent).map_err(name_agent)?;
+                }
+                if is_row_changed || tasks_changed || executors_changed {
+                    self.check_used_resources(id, agent).map_err(name_agent)?;
+                }
             }
         }
         if tasks_changed || unreachable_changed {

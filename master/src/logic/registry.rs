@@ -102,7 +102,9 @@ impl RegistryState {
             RegistryOperation::Admit(agent, info, owner) => {
                 self.unreachable.remove(agent);
                 self.admitted.insert(agent.clone(), info.clone());
-                self.owners.extend(owner.clone().map(|owner| (agent.clone(), owner)));
+                if let Some(owner) = owner {
+                    self.owners.insert(agent.clone(), owner.clone());
+                }
             }
             RegistryOperation::Remove(agent) => self.remove_agent(agent),
             RegistryOperation::MarkUnreachable(agent, lost) => {
@@ -125,15 +127,16 @@ impl RegistryState {
             RegistryOperation::ChangeRoles(changes) => apply_role_changes(&mut self.roles, changes),
             RegistryOperation::ChangeSecret(change) => change.apply(&mut self.secrets),
             RegistryOperation::SetStack(name, Some(record)) => {
-                drop(self.stacks.insert(name.clone(), (**record).clone()));
+                self.stacks.insert(name.clone(), (**record).clone());
             }
             RegistryOperation::SetStack(name, None) => drop(self.stacks.remove(name)),
             RegistryOperation::ChangeVolumes(changes) => self.volumes.apply(changes),
             RegistryOperation::ChangeClaims(changes) => {
-                // A change without a row only removes the record.
                 for (number, row) in changes {
-                    self.claims.remove(number);
-                    self.claims.extend(row.clone().map(|row| (*number, row)));
+                    match row {
+                        Some(row) => self.claims.insert(*number, row.clone()),
+                        None => self.claims.remove(number),
+                    };
                 }
             }
             RegistryOperation::ChangeNetworks(changes) => {

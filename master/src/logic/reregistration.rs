@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use model::cow_map::VacantEntry;
 use model::{AgentId, FrameworkId, Resources, TaskState};
 use wire::link;
 use wire::v1;
@@ -150,10 +151,10 @@ fn add_reported_tasks(
             // All tasks of a framework share one id string.
             task.key.framework = framework.id.clone();
         }
-        if let Some((key, was_unreachable)) = add_reported_task(state, agent, absence, task, &mut uncounted)
-            && (absence == Absence::Disconnected || was_unreachable)
+        if let Some(added) = add_reported_task(state, agent, absence, task, &mut uncounted)
+            && (absence == Absence::Disconnected || added.was_unreachable)
         {
-            announce(state, &key);
+            announce(state, &added.key);
         }
     }
     state.count_resources(agent, &mut uncounted);
@@ -172,14 +173,20 @@ fn put_newest_first(tasks: &mut [ReportedTask]) {
     }
 }
 
-/// Adds or updates one reported task. Returns its key if it is new to the table, and whether it was unreachable before.
+/// A reported task that is new to the table.
+struct AddedTask {
+    key: TaskKey,
+    was_unreachable: bool,
+}
+
+/// Adds or updates one reported task.
 fn add_reported_task(
     state: &mut State,
     agent: &AgentId,
     absence: Absence,
     report: ReportedTask,
     uncounted: &mut UncountedResources,
-) -> Option<(TaskKey, bool)> {
+) -> Option<AddedTask> {
     let key = &report.key;
     let latest_state = report.latest_state;
     if state.frameworks.is_completed(&key.framework) {
@@ -230,13 +237,7 @@ fn add_reported_task(
             // The agent has not received the acknowledgement.
             state.add_stale_task(agent, report.launch_key(), Resources::none());
         } else if end_state == latest_state && report.unacknowledged == Some(end_state) {
-            // The terminal update was sent, but maybe not received: the agent sends it again, and until then the task
-            // counts as terminal but unacknowledged.
-            state.frameworks.reopen_task(agent, &report.launch_key());
-            let key = key.clone();
-            state.add_task_at(vacant, reported_task(agent, report, None), uncounted);
-            // The task may come from an agent's history, about which operators get no events.
-            state.publish_added_task(&key);
+            reopen_ended_task(state, agent, report, vacant, uncounted);
         } else {
             // The task was declared terminal while the agent was disconnected, and stays so.
             kill_stale_task(state, agent, report);
@@ -251,7 +252,23 @@ fn add_reported_task(
     } else {
         state.publish_added_task(&key);
     }
-    Some((key, was_unreachable))
+    Some(AddedTask { key, was_unreachable })
+}
+
+/// Puts a completed task back into the table. Its terminal update was sent, but maybe not received: the agent sends it
+/// again, and until then the task counts as terminal but unacknowledged.
+fn reopen_ended_task(
+    state: &mut State,
+    agent: &AgentId,
+    report: ReportedTask,
+    vacant: VacantEntry,
+    uncounted: &mut UncountedResources,
+) {
+    state.frameworks.reopen_task(agent, &report.launch_key());
+    let key = report.key.clone();
+    state.add_task_at(vacant, reported_task(agent, report, None), uncounted);
+    // The task may come from an agent's history, about which operators get no events.
+    state.publish_added_task(&key);
 }
 
 /// Whether a reported task is a later launch than the one in the table, which has terminated on another agent. Its
@@ -354,42 +371,34 @@ fn complete_missing_tasks(
     drops_missing: bool,
     ends: &ReportedEnds<'_>,
 ) {
-    // The tasks to reconcile, by framework: their task ids, and their launch ids in the same order.
-    let mut missing: BTreeMap<FrameworkId, (Vec<String>, Vec<String>)> = BTreeMap::new();
+    let mut requests: BTreeMap<FrameworkId, link::ReconcileTasks> = BTreeMap::new();
     for key in state.tasks.keys_on(agent) {
         let Some(task) = state.tasks.get(&key) else { continue };
+        let is_reported_with = |id| reported_launches.contains(&LaunchKey { task: key.clone(), id });
         // Older agents report no launch ids.
-        if [task.launch, None]
-            .into_iter()
-            .any(|id| reported_launches.contains(&LaunchKey { task: key.clone(), id }))
-        {
+        if is_reported_with(task.launch) || is_reported_with(None) {
             continue;
         }
-        let end = ends.of_launch(&key, task).or_else(|| {
+        let end = if let Some(end) = ends.of_launch(&key, task) {
+            end
+        } else if task.latest_state.is_terminal() {
             let message = "The task has terminated, and its agent no longer has a record of it";
-            task.latest_state
-                .is_terminal()
-                .then(|| StatusUpdate::new(task.latest_state, Reason::Reconciliation, message))
-        });
-        let dropped = || {
+            StatusUpdate::new(task.latest_state, Reason::Reconciliation, message)
+        } else if drops_missing {
             StatusUpdate::new(TaskState::Dropped, Reason::Reconciliation, "The agent does not know the task")
+        } else {
+            let launch_id = launch_field(task.launch);
+            let request = requests.entry(key.framework).or_default();
+            request.task_ids.push(key.id.to_string());
+            request.launch_ids.push(launch_id);
+            continue;
         };
-        match end.or_else(|| drops_missing.then(dropped)) {
-            Some(end) => {
-                let Some(task) = state.drop_task(&key) else { continue };
-                complete_task(state, task, end);
-            }
-            None => {
-                let launch_id = launch_field(task.launch);
-                let (task_ids, launch_ids) = missing.entry(key.framework).or_default();
-                task_ids.push(key.id.to_string());
-                launch_ids.push(launch_id);
-            }
+        if let Some(task) = state.drop_task(&key) {
+            complete_task(state, task, end);
         }
     }
-    for (framework, (task_ids, launch_ids)) in missing {
-        let framework_id = framework.to_string();
-        state.send_to_agent(agent, link::ReconcileTasks { framework_id, task_ids, launch_ids });
+    for (framework, request) in requests {
+        state.send_to_agent(agent, link::ReconcileTasks { framework_id: framework.to_string(), ..request });
     }
 }
 

@@ -27,20 +27,24 @@ pub(super) fn add(snapshot: &mut Snapshot, view: &View) {
     }
     let types: Vec<Type> =
         known_types().filter(|kind| !matches!(kind, Type::Launch | Type::LaunchGroup)).collect();
-    // `None` stands for all types, and below for all states.
-    for kind in [None].into_iter().chain(types.iter().copied().map(Some)) {
-        let type_segment =
-            kind.map(|kind| format!("{}/", kind.as_str_name().to_lowercase())).unwrap_or_default();
-        let states = STATES.map(|(state, name)| (Some(state), name));
-        for (state, name) in [(None, "total")].into_iter().chain(states) {
-            let is_counted = |key: &(Type, OperationState)| {
-                types.contains(&key.0)
-                    && kind.is_none_or(|wanted| wanted == key.0)
-                    && state.is_none_or(|wanted| wanted == key.1)
-            };
-            let count: u64 = counts.iter().filter(|(key, _)| is_counted(key)).map(|(_, count)| count).sum();
-            let count = usize::try_from(count).unwrap_or(usize::MAX);
-            snapshot.gauge_count(format!("master/operations/{type_segment}{name}"), count);
+    // Adds the total of some types, and their number in each state.
+    let mut add_gauges = |prefix: &str, counted_types: &[Type]| {
+        let count = |wanted_state: Option<OperationState>| {
+            let mut sum: u64 = 0;
+            for ((kind, state), count) in &counts {
+                if counted_types.contains(kind) && wanted_state.is_none_or(|wanted| wanted == *state) {
+                    sum += count;
+                }
+            }
+            usize::try_from(sum).unwrap_or(usize::MAX)
+        };
+        snapshot.gauge_count(format!("{prefix}/total"), count(None));
+        for (state, name) in STATES {
+            snapshot.gauge_count(format!("{prefix}/{name}"), count(Some(state)));
         }
+    };
+    add_gauges("master/operations", &types);
+    for kind in &types {
+        add_gauges(&format!("master/operations/{}", kind.as_str_name().to_lowercase()), &[*kind]);
     }
 }

@@ -30,7 +30,7 @@ use super::handle::{Handle, LinkFeatures};
 use super::link_reader::{LinkReader, MAX_LARGE};
 use super::link_watch::{LinkWatch, OpenLink};
 use super::outbox::OutboxReceiver;
-use super::registration::{self, RegistrationMessage};
+use super::registration::{self, RegistrationError, RegistrationMessage};
 use crate::config::Config;
 use crate::leader_readiness;
 use crate::logic::{AgentRegistration, Event, Identity, LinkId, PeerAuthentication};
@@ -226,7 +226,7 @@ impl LinkServer {
         connection: ConnectionHandle,
     ) -> Result<MessagesToAgent, Status> {
         let peer = connection.peer();
-        let mut proof = match self.authenticator.admit(connection.tls_peer(), request.headers()) {
+        let proof = match self.authenticator.admit(connection.tls_peer(), request.headers()) {
             Ok(proof) => proof,
             Err(why) => {
                 tracing::warn!(%peer, why, "refused an agent");
@@ -235,13 +235,7 @@ impl LinkServer {
         };
         leader_readiness::wait(&self.about, &self.leading, &self.leader).await;
         let epoch = self.handle.epoch().ok_or_else(|| self.not_leading())?;
-        let features = LinkFeatures {
-            has_tunnels: request.headers().contains_key(link::TUNNELS),
-            resolves_images: request.headers().contains_key(link::IMAGE_DIGESTS),
-            pulls_images: request.headers().contains_key(link::IMAGE_PULLS),
-            has_grants: request.headers().contains_key(link::GRANTS),
-            shares_images: request.headers().contains_key(link::IMAGE_SHARING),
-        };
+        let features = link_features(request.headers());
         let has_heartbeats = request.headers().contains_key(link::HEARTBEATS);
         let credentials = match request.headers().get(AUTHORIZATION) {
             Some(header) if proof.identity.principal.is_some() => header.to_str().ok().map(str::to_owned),
@@ -251,17 +245,7 @@ impl LinkServer {
         let first = tokio::time::timeout(REGISTRATION_TIMEOUT, incoming.first(&self.large_registrations))
             .await
             .map_err(|_| Status::deadline_exceeded("the agent did not register in time"))??;
-        let message = registration::parse(&first).and_then(|mut message| {
-            let registration = &mut message.report.registration;
-            registration::locate(registration, peer.ip(), serving::address::is_own);
-            if let TlsPeer::Certified(certificate) = connection.tls_peer() {
-                proof.identity.names =
-                    registration::certificate_names(certificate, peer.ip(), &registration.address)?;
-                proof.certificate = Some(certificate.clone());
-            }
-            registration.proof = proof;
-            Ok(message)
-        });
+        let message = read_registration(&first, &connection, proof);
         drop(first);
         let mut message = match message {
             Ok(message) => message,
@@ -330,6 +314,35 @@ async fn is_for_host(certificate: &Certificate, registration: &AgentRegistration
     // A lookup that times out or fails yields no addresses.
     let mut lookup = lookup.into_iter().flatten().flatten();
     lookup.any(|resolved| resolved.ip().to_canonical() == address.ip().to_canonical())
+}
+
+/// The features that an agent announces in the headers of its request.
+fn link_features(headers: &HeaderMap) -> LinkFeatures {
+    LinkFeatures {
+        has_tunnels: headers.contains_key(link::TUNNELS),
+        resolves_images: headers.contains_key(link::IMAGE_DIGESTS),
+        pulls_images: headers.contains_key(link::IMAGE_PULLS),
+        has_grants: headers.contains_key(link::GRANTS),
+        shares_images: headers.contains_key(link::IMAGE_SHARING),
+    }
+}
+
+/// Parses the first message of a link, and adds what its connection tells about the agent.
+fn read_registration(
+    bytes: &[u8],
+    connection: &ConnectionHandle,
+    mut proof: PeerAuthentication,
+) -> Result<RegistrationMessage, RegistrationError> {
+    let mut message = registration::parse(bytes)?;
+    let peer_ip = connection.peer().ip();
+    let registration = &mut message.report.registration;
+    registration::locate(registration, peer_ip, serving::address::is_own);
+    if let TlsPeer::Certified(certificate) = connection.tls_peer() {
+        proof.identity.names = registration::certificate_names(certificate, peer_ip, &registration.address)?;
+        proof.certificate = Some(certificate.clone());
+    }
+    registration.proof = proof;
+    Ok(message)
 }
 
 /// Checks a registration by the ACL file. Mesos: an agent's static reservations need `reserve_resources`.

@@ -28,18 +28,17 @@ impl Resolutions {
         while self.0.first_key_value().is_some_and(|(_, (_, waiting))| waiting.is_closed()) {
             self.0.pop_first();
         }
-        match state.resolve_image(request, &|link| {
-            links.get(&link).is_some_and(|agent| agent.features.resolves_images)
-        }) {
+        let can_resolve = |link: LinkId| links.get(&link).is_some_and(|agent| agent.features.resolves_images);
+        let outcome = match state.resolve_image(request, &can_resolve) {
             Ok(Some((link, message))) => {
                 self.0.insert(message.id, (link, answer));
-                Some((link, message))
+                return Some((link, message));
             }
-            other => {
-                let _ = answer.send(other.map(|_| None));
-                None
-            }
-        }
+            Ok(None) => Ok(None),
+            Err(error) => Err(error),
+        };
+        let _ = answer.send(outcome);
+        None
     }
 
     /// Whether a status answers a request that was sent over this link.

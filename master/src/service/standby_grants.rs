@@ -36,10 +36,11 @@ impl StandbyGrants {
             && let Some(url) = &config.zk
             && last_attempt.is_none_or(|at| at.elapsed() > MAX_AGE)
         {
-            if let Ok(Some(grants)) = tokio::time::timeout(READ_TIMEOUT, Box::pin(read(url))).await {
-                // The cached grants stay if they override those just read, as after a loss of the registry.
-                *cached =
-                    cached.take().filter(|copy| copy.overrides(&grants)).or_else(|| Some(grants.into()));
+            // The cached grants stay if they override those just read, as after a loss of the registry.
+            if let Ok(Some(grants)) = tokio::time::timeout(READ_TIMEOUT, Box::pin(read(url))).await
+                && !cached.as_ref().is_some_and(|copy| copy.overrides(&grants))
+            {
+                *cached = Some(grants.into());
             }
             *last_attempt = Some(Instant::now());
         }

@@ -54,20 +54,17 @@ pub(super) async fn handle(
         }
     };
     let requested_id = subscription.info.id.as_ref().map(FrameworkId::from);
-    match (&old_session, &requested_id) {
-        // Mesos: the driver has not got the first reply yet.
-        (Some(session), None) => {
-            return drivers
-                .send(peer, &registered(&(&session.framework).into(), &about.master_info(), false))
-                .await;
-        }
-        (Some(session), Some(requested_id)) if session.framework != *requested_id => {
+    if let Some(session) = &old_session {
+        let Some(requested_id) = &requested_id else {
+            // Mesos: the driver has not got the first reply yet.
+            let reply = registered(&(&session.framework).into(), &about.master_info(), false);
+            return drivers.send(peer, &reply).await;
+        };
+        if session.framework != *requested_id {
             return Err("the driver is subscribed with another framework id".to_owned());
         }
-        (None, _) if lock(&drivers.sessions).len() >= MAX_SESSIONS => {
-            return Err(format!("{MAX_SESSIONS} drivers are subscribed already"));
-        }
-        _ => {}
+    } else if lock(&drivers.sessions).len() >= MAX_SESSIONS {
+        return Err(format!("{MAX_SESSIONS} drivers are subscribed already"));
     }
     let Known { is_connected, has_subscribed, rescinds } = known(drivers, requested_id.as_ref()).await?;
     // Mesos: a driver that comes back doesn't get its framework back from a newer one.
@@ -86,7 +83,9 @@ pub(super) async fn handle(
     let (token, framework, events) = match opened {
         Ok(opened) => opened,
         Err(refusal) => {
-            old_session.inspect(|session| session.set_replaced(false));
+            if let Some(session) = old_session {
+                session.set_replaced(false);
+            }
             let why = refusal.ok_or("this master is no longer the leader")?;
             return link.send_last(&error(&why)).await.map_err(|why| why.to_string());
         }

@@ -60,26 +60,32 @@ fn row(view: &View, framework: &Framework, index: &Index<'_>) -> overview::Frame
     }
 }
 
+#[derive(Default)]
+struct RoleTotals {
+    used: Amounts,
+    frameworks: usize,
+}
+
 /// Used resources, number of frameworks and dominant share of each role.
 fn roles(view: &View) -> Vec<RoleShare> {
-    // By role: (used resources, number of frameworks).
-    let mut roles: BTreeMap<&str, (Amounts, usize)> = BTreeMap::new();
+    let mut roles: BTreeMap<&str, RoleTotals> = BTreeMap::new();
     for framework in view.frameworks.values() {
         for role in &framework.roles {
-            roles.entry(role.as_str()).or_default().1 += 1;
+            roles.entry(role.as_str()).or_default().frameworks += 1;
         }
     }
     let total = Amounts::sum(view.agents.values().map(|agent| &agent.total));
     for agent in view.agents.values() {
         for resource in agent.used.values().flat_map(|used| used.iter()) {
             let role = resource.kind.allocated_to.as_ref().map_or("*", |role| role.as_str());
-            roles.entry(role).or_default().0.add_one(resource);
+            roles.entry(role).or_default().used.add_one(resource);
         }
     }
-    let row = |(name, (used, frameworks)): (&str, (Amounts, usize))| {
-        let shares = [("cpus", share(used.cpus, total.cpus)), ("mem", share(used.mem, total.mem))];
+    let row = |(name, RoleTotals { used, frameworks }): (&str, RoleTotals)| {
+        let cpus_share = share(used.cpus, total.cpus);
+        let mem_share = share(used.mem, total.mem);
         // The dominant share is the larger one, and `by` names its resource.
-        let (by, share) = if shares[0].1 > shares[1].1 { shares[0] } else { shares[1] };
+        let (by, share) = if cpus_share > mem_share { ("cpus", cpus_share) } else { ("mem", mem_share) };
         RoleShare { name: name.to_owned(), frameworks, used: used.as_f64(), share, by: by.to_owned() }
     };
     roles.into_iter().map(row).collect()

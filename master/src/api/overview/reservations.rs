@@ -44,12 +44,12 @@ pub fn list(view: &ClientView<'_>, query: &Query) -> Reservations {
     });
     let (offset, page) = list_query.page(&matches);
     let users = users(view, page);
-    let row = |group: &Group<'_>| {
+    let row_with_users = |group: &Group<'_>| {
         let users = users.get(&group.agent.facts.id).into_iter().flatten();
         let users = users.filter(|(_, resources)| resources.iter().any(|resource| group.has(resource)));
         Reservation { used_by: users.map(|(id, _)| (*id).to_owned()).collect(), ..row(view, group) }
     };
-    Reservations { found: matches.len(), offset, reservations: page.iter().map(row).collect() }
+    Reservations { found: matches.len(), offset, reservations: page.iter().map(row_with_users).collect() }
 }
 
 /// Groups the reserved resources of an agent by reservation and volume.

@@ -111,17 +111,18 @@ fn generation_if_due(state: &State, key: &Key) -> Option<u64> {
 /// Forgets removed frameworks, and rescinds inverse offers that have expired or whose agent is disconnected. Inverse
 /// offers for tasks that must move don't expire, because their frameworks hold them while they move.
 fn remove_outdated(state: &mut State) {
-    // Iterates over a copy, since rows are removed on the way. A key is (framework, agent).
+    // Iterates over a copy, since rows are removed on the way.
     let table = state.maintenance.inverse_offers.clone();
     for (key, row) in table.iter() {
-        if !state.frameworks.contains(&key.0) {
+        let (framework, agent) = key;
+        if !state.frameworks.contains(framework) {
             remove(state, key);
         } else if let Some(offer) = &row.outstanding
-            && !is_moving(state, &key.1)
+            && !is_moving(state, agent)
         {
             let has_expired =
                 state.settings.offer_timeout.is_some_and(|timeout| offer.sent + timeout <= state.now);
-            if has_expired || state.agents.get(&key.1).is_none_or(|agent| !agent.is_active()) {
+            if has_expired || state.agents.get(agent).is_none_or(|agent| !agent.is_active()) {
                 rescind(state, key);
             }
         }

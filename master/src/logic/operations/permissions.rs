@@ -75,17 +75,22 @@ pub(super) fn check(
         require(action, name, role.as_str(), resource)?;
     }
     // A RESERVE with a source removes the reservations that only the source has, and adds those of the target.
-    for (source, target) in
-        sources.iter().flat_map(|source| targets.iter().map(move |target| (source, target)))
-    {
-        let before = &source.kind.reservations;
-        let after = &target.kind.reservations;
-        let common = before.iter().zip(after).take_while(|(before, after)| before == after).count();
-        for removed in &before[common..] {
-            require(Action::UnreserveResources, removed.principal.as_deref(), removed.role.as_str(), source)?;
-        }
-        for added in &after[common..] {
-            require(Action::ReserveResources, Some(added.role.as_str()), added.role.as_str(), target)?;
+    for source in sources {
+        for target in targets {
+            let before = &source.kind.reservations;
+            let after = &target.kind.reservations;
+            let common = before.iter().zip(after).take_while(|(before, after)| before == after).count();
+            for removed in &before[common..] {
+                require(
+                    Action::UnreserveResources,
+                    removed.principal.as_deref(),
+                    removed.role.as_str(),
+                    source,
+                )?;
+            }
+            for added in &after[common..] {
+                require(Action::ReserveResources, Some(added.role.as_str()), added.role.as_str(), target)?;
+            }
         }
     }
     Ok(())

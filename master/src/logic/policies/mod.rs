@@ -143,19 +143,14 @@ fn check_discovery(
     let has_no_address = container
         .and_then(|info| info.docker.as_ref())
         .is_some_and(|docker| docker.network() == DockerNetwork::None);
-    let executor_resources = workload.executor.iter().flat_map(|executor| &executor.resources);
-    let resources = workload.tasks.iter().flat_map(|task| &task.resources).chain(executor_resources);
-    let ports =
-        resources.filter(|resource| resource.name == "ports" && resource.r#type() == v1::value::Type::Ranges);
-    let allocated: Vec<&v1::value::Range> =
-        ports.flat_map(|resource| &resource.ranges).flat_map(|ranges| &ranges.range).collect();
+    let allocated = allocated_ports(workload);
     for port in task.discovery.iter().flat_map(|info| &info.ports).flat_map(|list| &list.ports) {
         let mut labels = port.labels.iter().flat_map(|list| &list.labels);
         let is_on_host =
             has_no_address || labels.any(|label| label.key == "network-scope" && label.value() == "host");
-        if is_on_host
-            && !allocated.iter().any(|range| (range.begin..=range.end).contains(&port.number.into()))
-        {
+        let is_allocated =
+            || allocated.iter().any(|range| (range.begin..=range.end).contains(&port.number.into()));
+        if is_on_host && !is_allocated() {
             // Only a policy that allows access to the cluster permits such a port.
             let violation =
                 format!("the task announces the host port {} but has not been allocated it", port.number);
@@ -163,6 +158,15 @@ fn check_discovery(
         }
     }
     Ok(())
+}
+
+/// The port resources of a workload's tasks and executor.
+fn allocated_ports<'a>(workload: &'a Workload<'_>) -> Vec<&'a v1::value::Range> {
+    let executor_resources = workload.executor.iter().flat_map(|executor| &executor.resources);
+    let resources = workload.tasks.iter().flat_map(|task| &task.resources).chain(executor_resources);
+    let ports =
+        resources.filter(|resource| resource.name == "ports" && resource.r#type() == v1::value::Type::Ranges);
+    ports.flat_map(|resource| &resource.ranges).flat_map(|ranges| &ranges.range).collect()
 }
 
 /// Requires that each path label names the task's path. An invalid path would count as `/` and so escape its policy.

@@ -9,7 +9,7 @@ use model::{AgentId, FrameworkId, Instant, Milli, Role};
 
 use crate::allocator::{Obstacle, Quantities, counted};
 use crate::logic::state::State;
-use crate::logic::tables::{Agent, Framework};
+use crate::logic::tables::{Agent, Framework, Offer};
 
 /// Maximum number of pairs of an agent and a framework in one part of an explanation, so that the main loop isn't held
 /// up.
@@ -155,7 +155,7 @@ impl State {
         now: Instant,
     ) -> OfferObstacle {
         let id = &agent.facts.id;
-        let row = |framework: Option<&Framework>, (word, message): (&str, String)| OfferObstacle {
+        let row = |framework: Option<&Framework>, word: &str, message: String| OfferObstacle {
             agent_id: id.to_string(),
             hostname: agent.facts.info.hostname.clone(),
             role: role.to_string(),
@@ -164,7 +164,7 @@ impl State {
             message,
         };
         if let Err(why) = self.available_on(id) {
-            return row(None, ("agent", why.into_owned()));
+            return row(None, "agent", why.into_owned());
         }
         // `min_by_key` with `Reverse` picks the first of the closest frameworks; `max_by_key` would pick the last.
         let obstacles = frameworks
@@ -173,7 +173,7 @@ impl State {
         let Some((framework, obstacle)) =
             obstacles.min_by_key(|(_, obstacle)| std::cmp::Reverse(closeness(obstacle)))
         else {
-            return row(None, ("disconnected", "no framework has the role".to_owned()));
+            return row(None, "disconnected", "no framework has the role".to_owned());
         };
         let offers = self.offers.on(agent);
         let (role_offers, other_offers): (Vec<_>, Vec<_>) = offers.partition(|offer| {
@@ -183,20 +183,13 @@ impl State {
         let lacks_free_resources =
             matches!(obstacle, Obstacle::NothingFree | Obstacle::Minimum(..) | Obstacle::Reserved(_));
         // If too little is free, the message mentions another offer that holds resources of the agent.
-        let mut competitor = String::new();
-        if lacks_free_resources && let Some(other_offer) = other_offers.first() {
-            let name = self.frameworks.get(&other_offer.framework).map_or("", |row| &row.info.name);
-            if request.shows_framework(&other_offer.framework) && request.shows_role(&other_offer.role) {
-                competitor = format!("; {name} holds an offer for role {}", other_offer.role);
-            } else {
-                competitor += "; another framework holds an offer";
-            }
-        }
+        let competitor = match other_offers.first() {
+            Some(offer) if lacks_free_resources => self.competitor_clause(request, offer),
+            _ => String::new(),
+        };
         let Some(role_offer) = role_offers.first() else {
-            return row(
-                (obstacle != Obstacle::NothingFree).then_some(framework),
-                (word, message + &competitor),
-            );
+            let affected = if obstacle == Obstacle::NothingFree { None } else { Some(framework) };
+            return row(affected, word, message + &competitor);
         };
         // The role already has an offer on this agent, so the row is about the framework that holds it.
         let holder = frameworks
@@ -210,10 +203,19 @@ impl State {
             .flat_map(|offer| &offer.resources);
         let held = format!("{} holds an offer of {}", holder.info.name, text_of(&counted(held)));
         if lacks_free_resources {
-            row(Some(holder), ("offered", held + &competitor))
+            row(Some(holder), "offered", held + &competitor)
         } else {
-            row(Some(holder), (word, format!("{held}; for the rest, {message}")))
+            row(Some(holder), word, format!("{held}; for the rest, {message}"))
         }
+    }
+
+    /// The end of a message that tells who holds an offer, as far as the client may know that.
+    fn competitor_clause(&self, request: &ExplainRequest, offer: &Offer) -> String {
+        if !request.shows_framework(&offer.framework) || !request.shows_role(&offer.role) {
+            return "; another framework holds an offer".to_owned();
+        }
+        let name = self.frameworks.get(&offer.framework).map_or("", |row| &row.info.name);
+        format!("; {name} holds an offer for role {}", offer.role)
     }
 }
 

@@ -120,16 +120,24 @@ fn has_port(resources: &Resources, port: u16) -> bool {
 /// Refuses a launch by which a published port would get the traffic of another workload. The error is the message of its
 /// status.
 pub(in crate::logic) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<(), String> {
-    let state = context.state;
-    let services = &state.networks.services;
     let publications: Vec<_> = Publication::of_task(task.discovery.as_ref()).collect();
-    if services.publishers.is_empty() && publications.is_empty() {
+    if context.state.networks.services.publishers.is_empty() && publications.is_empty() {
         return Ok(());
     }
+    check_published_ports(context, task, &publications)?;
+    check_host_ports(context, task, &publications)
+}
+
+/// Refuses the ports that other workloads publish. The same app or stack may share a port.
+fn check_published_ports(
+    context: LaunchContext<'_>,
+    task: &v1::TaskInfo,
+    publications: &[(Publication, &v1::Port)],
+) -> Result<(), String> {
+    let services = &context.state.networks.services;
     let path = context.path_of(task).to_string();
     let stack = verified_stack(task.labels.as_ref(), &path);
     let resources = Resources::from_wire(&task.resources).unwrap_or_default();
-    // First, conflicts with ports that other workloads publish. The same app or stack may share a port.
     let rows = services.publishers.iter().filter_map(|key| services.rows.get(key));
     let others = rows.filter(|row| row.path != path && Some(row.stack.as_str()) != stack);
     for other in others.flat_map(|row| &row.ports) {
@@ -143,7 +151,17 @@ pub(in crate::logic) fn check_launch(context: LaunchContext<'_>, task: &v1::Task
             return Err(format!("Port {port} is published by another service; choose another port"));
         }
     }
-    // A task on the host's network doesn't bind its ports until it listens, so the allocated ports are checked.
+    Ok(())
+}
+
+/// Refuses to publish a host port of another team's task. A task on the host's network doesn't bind its ports until it
+/// listens, so the allocated ports are checked.
+fn check_host_ports(
+    context: LaunchContext<'_>,
+    task: &v1::TaskInfo,
+    publications: &[(Publication, &v1::Port)],
+) -> Result<(), String> {
+    let state = context.state;
     let owner = context.path_of(task).top_level();
     let is_foreign = |other: &Task| {
         let framework = state.frameworks.get(&other.framework);

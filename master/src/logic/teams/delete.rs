@@ -10,6 +10,15 @@ use crate::logic::state::State;
 
 /// Requires that a team has no tasks, reservations or volumes, and unless `force` that all agents have confirmed it.
 pub(super) fn require_idle(state: &State, name: &str, force: bool) -> Result<(), CallError> {
+    require_nothing_left(state, name)?;
+    require_no_backups(state, name, force)?;
+    if !force {
+        require_responding_agents(state, name)?;
+    }
+    Ok(())
+}
+
+fn require_nothing_left(state: &State, name: &str) -> Result<(), CallError> {
     let path = Path::of(name);
     let volumes = state
         .volumes
@@ -23,6 +32,12 @@ pub(super) fn require_idle(state: &State, name: &str, force: bool) -> Result<(),
         let why = format!("the team {name} still has {}; remove them first", named(&remaining));
         return Err(CallError::Conflict(why));
     }
+    Ok(())
+}
+
+/// `force` overrides this only if no backup target is set.
+fn require_no_backups(state: &State, name: &str, force: bool) -> Result<(), CallError> {
+    let path = Path::of(name);
     let statuses =
         state.volumes.statuses().filter(|entry| path.covers(&Path::of_role(&entry.volume.role, None)));
     let mut backed_up: Vec<String> = statuses.map(|entry| entry.volume.to_string()).collect();
@@ -39,6 +54,10 @@ pub(super) fn require_idle(state: &State, name: &str, force: bool) -> Result<(),
             named(&backed_up)
         )));
     }
+    Ok(())
+}
+
+fn require_responding_agents(state: &State, name: &str) -> Result<(), CallError> {
     let agents = &state.agents;
     let silent = agents.values().filter(|agent| agent.link.is_none() || agent.silent_since.is_some());
     let absent = silent
@@ -46,7 +65,7 @@ pub(super) fn require_idle(state: &State, name: &str, force: bool) -> Result<(),
         .chain(agents.recovered().keys())
         .chain(agents.unreachable().keys());
     let absent: Vec<String> = absent.map(|agent| agents.display_name(agent)).collect();
-    if !absent.is_empty() && !force {
+    if !absent.is_empty() {
         return Err(CallError::Conflict(format!(
             "the team {name} may have tasks or volumes on agents that don't respond: {}. Wait for them, remove them \
              with `tepui agents remove`, or give --force",

@@ -215,9 +215,8 @@ fn resources(owner: &str, messages: &[v1::Resource], role: &Role) -> Result<Reso
     }
     let invalid = |bad: model::resources::BadResource| format!("{owner} uses invalid resources: {bad}");
     let parsed = messages.iter().map(Resource::from_wire).collect::<Result<Vec<_>, _>>().map_err(invalid)?;
-    if let Some(other) =
-        parsed.iter().filter_map(|r| r.kind.allocated_to.as_ref()).find(|other| *other != role)
-    {
+    let mut allocations = parsed.iter().filter_map(|resource| resource.kind.allocated_to.as_ref());
+    if let Some(other) = allocations.find(|other| *other != role) {
         return Err(format!(
             "{owner} uses resources allocated to role '{other}', the offers are for '{role}'"
         ));
@@ -229,15 +228,24 @@ fn resources(owner: &str, messages: &[v1::Resource], role: &Role) -> Result<Reso
     if used.scalar("gpus").millis() % 1000 != 0 {
         return Err("The 'gpus' resource must be an unsigned integer".to_owned());
     }
-    let revocable: BTreeSet<_> = used.iter().filter(|r| r.kind.revocable).map(|r| &r.name).collect();
-    if let Some(mixed) = used.iter().find(|r| !r.kind.revocable && revocable.contains(&r.name)) {
+    check_uniform(owner, &used)?;
+    Ok(used)
+}
+
+/// Refuses a mix of revocable and other resources of one name, and of several resource providers.
+fn check_uniform(owner: &str, used: &Resources) -> Result<(), String> {
+    let revocable: BTreeSet<_> =
+        used.iter().filter(|resource| resource.kind.revocable).map(|resource| &resource.name).collect();
+    if let Some(mixed) =
+        used.iter().find(|resource| !resource.kind.revocable && revocable.contains(&resource.name))
+    {
         return Err(format!("{owner} uses both revocable and non-revocable '{}'", mixed.name));
     }
-    let providers: BTreeSet<_> = used.iter().map(|r| &r.kind.provider).collect();
+    let providers: BTreeSet<_> = used.iter().map(|resource| &resource.kind.provider).collect();
     if providers.len() > 1 {
         return Err(format!("{owner} uses resources of more than one resource provider"));
     }
-    Ok(used)
+    Ok(())
 }
 
 /// Requires that no volume is listed twice. `owner` is "Task" or "Executor", for the error.

@@ -173,14 +173,15 @@ impl Swarm {
     ) -> Option<Candidate> {
         let mut rank_start = Candidate { load: 0, stage: Stage::Complete, order: 0, link: LinkId(0) };
         loop {
-            let entries =
-                self.ranking.range((zone.clone(), rank_start)..).take_while(|entry| entry.0 == *zone);
-            let mut candidates = entries.map(|entry| entry.1).peekable();
+            let entries = self.ranking.range((zone.clone(), rank_start)..);
+            let in_zone = entries.take_while(|(entry_zone, _)| entry_zone == zone);
+            let mut candidates = in_zone.map(|(_, candidate)| *candidate).peekable();
             let first = *candidates.peek()?;
-            let same_rank = candidates
-                .take_while(|candidate| candidate.load == first.load && candidate.stage == first.stage);
-            let allowed = same_rank
-                .take_while(|candidate| candidate.stage != Stage::Pulling || candidate.order < child_order);
+            let has_same_rank =
+                |candidate: &Candidate| candidate.load == first.load && candidate.stage == first.stage;
+            let is_ahead_of_child =
+                |candidate: &Candidate| candidate.stage != Stage::Pulling || candidate.order < child_order;
+            let allowed = candidates.take_while(has_same_rank).take_while(is_ahead_of_child);
             if let Some(found) = allowed.take(MAX_EXAMINED).find(is_usable) {
                 return Some(found);
             }

@@ -110,10 +110,7 @@ fn of_agent(
     agent: &AgentId,
     old_entries: Option<&BTreeSet<Entry>>,
 ) -> Option<BTreeSet<Entry>> {
-    let registered = state.agents.get(agent).map(|row| vec![&row.facts.address, &row.facts.info.hostname]);
-    let lost = || state.agents.unreachable().get(agent).map(|row| vec![&row.address, &row.hostname]);
-    let recovered = || state.agents.recovered().get(agent).map(|info| vec![&info.hostname]);
-    let mut names = registered.or_else(lost).or_else(recovered)?;
+    let mut names = addresses_and_hostnames(state, agent)?;
     let stated = stated_needs(state, agent);
     let mut entries = BTreeSet::new();
     if stated.is_none() {
@@ -127,6 +124,18 @@ fn of_agent(
     let usable = parsed.chain(stated).filter(|address| !address.is_loopback() && !address.is_unspecified());
     entries.extend(usable.map(Entry::Blocked));
     Some(entries)
+}
+
+/// What the master's tables have of an agent's address and host name; `None` if the agent is unknown.
+fn addresses_and_hostnames<'a>(state: &'a State, agent: &AgentId) -> Option<Vec<&'a String>> {
+    if let Some(row) = state.agents.get(agent) {
+        return Some(vec![&row.facts.address, &row.facts.info.hostname]);
+    }
+    if let Some(row) = state.agents.unreachable().get(agent) {
+        return Some(vec![&row.address, &row.hostname]);
+    }
+    let info = state.agents.recovered().get(agent)?;
+    Some(vec![&info.hostname])
 }
 
 /// The mapped ports of a task. They are open only while it runs: afterwards its keeper releases them, and another
