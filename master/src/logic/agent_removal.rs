@@ -1,9 +1,11 @@
 //! Removal of agents that are unreachable, unregistered or marked gone. Each removal takes effect only when the
 //! registry has stored it.
 
+use core::net::IpAddr;
 use std::sync::Arc;
 
 use model::{AgentId, TaskState, Timestamp};
+use security::tls::HOST_URI;
 use wire::link;
 use wire::v1::task_status::Reason;
 
@@ -14,6 +16,7 @@ use super::effect::{Effect, SchedulerEvent};
 use super::ids::{CallId, LinkId};
 use super::pending_writes::{AgentChange, AgentWrite, RemovalReason};
 use super::registry::RegistryOperation;
+use super::report::AgentRegistration;
 use super::state::State;
 use super::status::StatusUpdate;
 use super::tables::{LostAgent, Task};
@@ -76,6 +79,40 @@ pub(super) fn resume_unregistration(state: &mut State, agent: &AgentId) {
 pub(super) fn remove_from_down_machine(state: &mut State, agent: &AgentId) {
     if state.agents.is_member(agent) && !state.writes.is_changing(agent) {
         persist_removal(state, agent, RemovalReason::MachineDown);
+    }
+}
+
+/// Removes the entries that a restored registry has for the host of an agent that it doesn't know. That agent has taken
+/// their place after the backup, so they never return, and workloads would wait for their volumes.
+pub(super) fn remove_predecessors(state: &mut State, agent: &AgentId, registration: &AgentRegistration) {
+    if state.restored_at() == 0 {
+        return;
+    }
+    let silent =
+        state.volumes.unlisted.keys().filter(|other| *other != agent && !state.writes.is_changing(other));
+    let predecessors: Vec<AgentId> =
+        silent.filter(|other| is_in_place_of(state, registration, other)).cloned().collect();
+    for predecessor in predecessors {
+        tracing::info!(agent_id = %predecessor, successor = %agent, "removing an agent that was replaced after the backup");
+        persist_removal(state, &predecessor, RemovalReason::Replaced);
+    }
+}
+
+/// Whether a registration has the hostname and port of an absent agent, and its verified address or host id. Hostnames
+/// alone are not unique.
+fn is_in_place_of(state: &State, registration: &AgentRegistration, absent: &AgentId) -> bool {
+    let Some(owner) = state.agents.owners().get(absent) else { return false };
+    let names_host = |name: &String| name.starts_with(HOST_URI) || name.parse::<IpAddr>().is_ok();
+    if !registration.proof.identity.names.iter().any(|name| names_host(name) && owner.names.contains(name)) {
+        return false;
+    }
+    let info = &registration.info;
+    match (state.agents.recovered().get(absent), state.agents.unreachable().get(absent)) {
+        (Some(known), _) => known.hostname == info.hostname && known.port() == info.port(),
+        (None, Some(lost)) => {
+            lost.hostname == info.hostname && lost.address.ends_with(&format!(":{}", info.port()))
+        }
+        (None, None) => false,
     }
 }
 
@@ -248,5 +285,58 @@ fn announce_failure(state: &mut State, agent: &AgentId) {
     for stream in state.frameworks.by_stream().keys() {
         let event = SchedulerEvent::Failure { agent: agent.clone(), executor: None };
         state.effects.push(Effect::ToFramework { stream: *stream, event });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::Moment;
+
+    use super::*;
+    use crate::logic::identity::Identity;
+    use crate::logic::registry::RegistryState;
+    use crate::logic::report::AgentReport;
+    use crate::logic::{Event, fixture};
+
+    /// Whether the agent `old` stays a member when another one, with a certificate for this address, returns.
+    fn is_kept(is_restored: bool, address: &str, port: i32) -> bool {
+        let old = AgentId::new("old");
+        let identity = |address: &str| Identity { principal: None, names: vec![address.to_owned()] };
+        let mut registration = fixture::registration(1);
+        registration.info.port = Some(5051);
+        let mut contents = RegistryState::default();
+        contents.admitted.insert(old.clone(), registration.info.clone().into());
+        contents.owners.insert(old.clone(), identity("10.9.0.1").into());
+        if is_restored {
+            contents.prepare_restore(Timestamp::from_micros(1_000_000));
+        }
+        let mut state = State::new(fixture::settings(), 1, Moment::ZERO);
+        registration.info.port = Some(port);
+        registration.proof.identity = identity(address);
+        registration.proof.has_agent_credentials = true;
+        let report = Box::new(AgentReport::new(registration));
+        let mut events = vec![
+            Event::AgentReregisters { link: LinkId(1), agent: AgentId::new("new"), report },
+            Event::Elected(Box::new(contents)),
+        ];
+        while let Some(event) = events.pop() {
+            let mut effects = Vec::new();
+            state.step(Moment::ZERO, event, &mut effects);
+            for effect in effects {
+                if let Effect::Persist { write_id, .. } = effect {
+                    events.insert(0, Event::Persisted { write_id, done: true });
+                }
+            }
+        }
+        assert!(state.agents.contains(&AgentId::new("new")));
+        state.agents.is_member(&old) || state.volumes.unlisted.contains(&old)
+    }
+
+    #[test]
+    fn a_restored_entry_goes_when_its_host_returns_with_a_later_id() {
+        assert!(!is_kept(true, "10.9.0.1", 5051));
+        assert!(is_kept(true, "10.9.0.2", 5051));
+        assert!(is_kept(true, "10.9.0.1", 5052));
+        assert!(is_kept(false, "10.9.0.1", 5051));
     }
 }

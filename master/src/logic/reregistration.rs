@@ -96,6 +96,9 @@ fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, repor
     } else {
         Absence::Failover
     };
+    if absence == Absence::Unknown {
+        super::agent_removal::remove_predecessors(state, agent, &report.registration);
+    }
     add_reported_tasks(state, agent, &report.frameworks, report.tasks, absence);
     executors::update_reported(state, agent, report.executors);
     operations::on_report(state, agent, report.operations);
