@@ -43,7 +43,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let agent = agents::find(flags, &master, name).await?;
         let paths = paths_for(&master, volume_of(matches)).await;
         let [path] = &paths[..] else { bail!("you are in several teams; write {}", paths.join(" or ")) };
-        for copy in Records::fetch(&master).await?.all().filter(|copy| copy.path == *path) {
+        let records = Records::fetch(&master).await?;
+        if records.list.awaits_scan {
+            print::note(visible(&format!(
+                "{path} may have backups in the target, which has not been scanned since the cluster was restored"
+            )));
+        }
+        for copy in records.all().filter(|copy| copy.path == *path) {
             if copy.is_lost() {
                 bail!("{}", visible(&format!("{}; {}", copy.loss(), copy.loss_remedy())));
             } else if copy.agent_id != agent.id && !copy.workloads.is_empty() {

@@ -38,11 +38,13 @@ impl Records {
         })
     }
 
-    /// Also waits for the agents that are reconnecting after an upgrade or a restore. No volume is created before that.
+    /// Also waits for the agents that are reconnecting after an upgrade or a restore, and for the first scan of the
+    /// backup target. No volume is created before that.
     pub async fn fetch_complete(master: &Master) -> anyhow::Result<Records> {
         loop {
             let records = Records::fetch(master).await?;
-            if records.list.unlisted.is_empty() || !records.list.expects_reports {
+            let is_complete = records.list.unlisted.is_empty() && !records.list.awaits_scan;
+            if is_complete || !records.list.expects_reports {
                 return Ok(records);
             }
             sleep(POLL_INTERVAL * 5).await;
@@ -55,7 +57,10 @@ impl Records {
 
     pub fn to_map(&self) -> VolumeMap {
         let unlisted = self.list.unlisted.values().next().cloned();
-        VolumeMap::of(self.all().cloned(), MapContext { unlisted, ..MapContext::default() })
+        VolumeMap::of(
+            self.all().cloned(),
+            MapContext { unlisted, awaits_scan: self.list.awaits_scan, ..MapContext::default() },
+        )
     }
 }
 

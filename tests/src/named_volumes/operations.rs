@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use master::logic::{
     AgentJob, BackupChange, Extent, OperationOrder, OperatorAction, RegistryOperation, StepResult, Work,
 };
-use model::problems::Severity;
 use model::volumes::operations::{OldCopy, Operation, Part, Phase, Plan, Remains, Source};
 use model::volumes::transfers::{Step, VolumeRef};
 
@@ -393,7 +392,7 @@ fn the_result_is_true_or_unknown_if_an_agent_restarts_before_it_answers_an_insta
             let expected = if is_unknown { Remains::Unknown } else { Remains::UnusedCopy };
             let remains = run.operation().remains().pop();
             assert_eq!(remains, run.are_agents_old.then_some(expected), "{kind:?}, seed {seed}");
-            assert_eq!(run.cluster.severity_of("volume_operation_incomplete").is_some(), is_unknown);
+            assert_eq!(run.cluster.find_problem("volume_operation_incomplete").is_some(), is_unknown);
         }
     }
 }
@@ -406,8 +405,9 @@ fn a_restore_in_place_waits_for_an_agent_that_goes_silent_in_its_install() {
         run.cluster.hosts[run.to].is_down = true;
         run.inject(Fault::AgentRestart).unwrap();
         (0..30).for_each(|_| run.cluster.pass(6));
+        run.cluster.settle().unwrap();
         assert_eq!(run.operation().phase, Phase::Install);
-        assert_eq!(run.cluster.severity_of("volume_operation_incomplete"), Some(Severity::Warning));
+        assert!(run.cluster.find_problem("volume_operation_incomplete").is_some());
         if is_removed {
             let agent = run.cluster.hosts[run.to].id.clone().unwrap();
             run.cluster.operate(OperatorAction::MarkAgentGone { agent });

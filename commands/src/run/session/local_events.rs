@@ -103,7 +103,9 @@ impl Run {
         };
         let placement = match self.placement() {
             Ok(placement) => placement,
-            Err(why @ Obstacle::Unlisted { .. }) if since.elapsed() < self.options.wait.max(REPORT_WAIT) => {
+            Err(why @ (Obstacle::Unlisted { .. } | Obstacle::Unscanned { .. }))
+                if since.elapsed() < self.options.wait.max(REPORT_WAIT) =>
+            {
                 self.note_once(&format!("waiting: {why}"));
                 return Ok(None);
             }

@@ -75,6 +75,17 @@ fn new_volumes_go_to_the_agent_with_the_most_room() {
 }
 
 #[test]
+fn no_volume_is_created_until_a_restored_cluster_has_scanned_its_target() {
+    for (held, expected) in [(&["/a"][..], "the volume /b may have backups"), (&["/a", "/b"][..], "a1 +0")] {
+        let agents = [agent("a1", 256, held)];
+        let mut records = records(&agents);
+        records.list.awaits_scan = true;
+        let text = placed_by(&records, &agents, None, false);
+        assert!(text.starts_with(expected), "{text}");
+    }
+}
+
+#[test]
 fn replacement_of_a_volume_is_created_beside_it() {
     let agents = [agent("a1", 256, &["/shop/old"]), agent("a2", 512, &[])];
     let deployed =

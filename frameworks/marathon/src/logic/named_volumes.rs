@@ -259,7 +259,10 @@ impl State {
         }
         let has_takeover = update.paths.values().flatten().any(|copy| !copy.taken_over_by.is_empty());
         let old_context = self.volumes.known.map.context.clone();
-        if update.context.held != old_context.held || update.context.backed_up != old_context.backed_up {
+        if update.context.held != old_context.held
+            || update.context.backed_up != old_context.backed_up
+            || update.context.awaits_scan != old_context.awaits_scan
+        {
             let resident =
                 self.apps.keys().filter(|id| self.desired(id).is_some_and(|goal| goal.spec.is_resident()));
             self.dirty.extend(Vec::from_iter(resident.cloned()));

@@ -399,6 +399,8 @@ impl State {
         let to_u32 = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         let new_count = launches.saturating_sub(to_u32(reservations.len()));
         let new_count = new_count.min(count.saturating_sub(to_u32(active.len() + awaited)));
+        // The scan may find backups of instances that this scheduler has no record of.
+        let new_count = if context.awaits_scan && goal.count.number().is_some() { 0 } else { new_count };
         let previous = self.reserved_launches.remove(app);
         if launches > 0 && !reservations.is_empty() {
             if previous.is_none_or(|previous| !previous.reservations.is_superset(&reservations)) {

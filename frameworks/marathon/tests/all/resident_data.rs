@@ -211,6 +211,19 @@ fn an_instance_waits_for_a_lost_volume_that_has_backups_until_that_is_given_up()
 }
 
 #[test]
+fn only_instances_without_volumes_wait_for_the_scan_of_the_backup_target() {
+    let (mut fixture, launched) = Fixture::running(2, 1);
+    send_context(&mut fixture, MapContext { awaits_scan: true, ..MapContext::default() });
+    let restarted = fixture.update(json!({"cmd": "other"}));
+    assert_eq!(restarted.iter().map(volume).collect::<Vec<_>>(), [volume(&launched[0])]);
+    assert!(fixture.update(json!({"instances": 2})).is_empty());
+    assert!(fixture.explanation().contains("tepui volume target remove"));
+    send_context(&mut fixture, MapContext::default());
+    fixture.run();
+    assert_eq!(fixture.run().len(), 1);
+}
+
+#[test]
 fn an_instance_waits_for_a_move_and_takes_the_new_volumes_only_after_the_switch() {
     let (mut fixture, launched) = Fixture::running(2, 1);
     let other = fixture.scheduler.one_offer(1 - agent(&launched[0]), "").agent;

@@ -3,7 +3,7 @@
 use model::named_volumes::VolumePath;
 use model::problems::{Problem, ProblemKind, Subject};
 use model::project_files::is_project_volume;
-use model::volumes::{Origin, Presence, VolumeRecord};
+use model::volumes::{Origin, Presence, SCAN_REMEDY, VolumeRecord};
 use security::access::{Grant, Grants, Path};
 
 use crate::logic::state::State;
@@ -34,6 +34,10 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
             let problem = problem.owned_by(directory);
             problems.push(if copy.is_only_backed_up() { problem } else { problem.on_agent(&copy.agent_id) });
         }
+    }
+    if state.volumes.map.context.awaits_scan {
+        let cause = "the backup target has not been scanned since the restore, so workloads that need new volumes wait";
+        problems.push(Problem::warning(ProblemKind::VolumesUnknown, Subject::cluster(), cause, SCAN_REMEDY));
     }
     let away = state.volumes.unlisted.iter().filter(|(agent, _)| !state.agents.is_connected(agent));
     problems.extend(away.map(|(agent, host)| {
@@ -78,6 +82,18 @@ fn shared_volumes(state: &State) -> Vec<Problem> {
 
 /// The problem of a lost copy: advice if only a backup has the volume, and otherwise critical.
 fn missing(state: &State, copy: &VolumeRecord) -> Problem {
+    if let Some(host) = state.volumes.map.find_possible_holder(copy) {
+        let cause = format!(
+            "its workloads wait for {host}, which may have it and has not reported since the restore"
+        );
+        let remedy = "start that agent, or remove it with `tepui agents remove`";
+        let subject = Subject::new("volume", &copy.path);
+        return if copy.is_only_backed_up() {
+            Problem::advice(ProblemKind::VolumeNotRestored, subject, cause, remedy)
+        } else {
+            Problem::critical(ProblemKind::VolumeMissing, subject, cause, remedy)
+        };
+    }
     if copy.is_only_backed_up() {
         let cause = "only the backup target has it, and workloads that mount it wait";
         return Problem::advice(

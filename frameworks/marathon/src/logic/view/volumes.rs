@@ -3,6 +3,7 @@
 use api::{InstanceId, PathId};
 use model::overview::VolumeRow;
 use model::overview::VolumeState;
+use model::volumes::SCAN_REMEDY;
 use model::volumes::transfers::VolumeRef;
 use model::{Milli, Moment, Resource};
 use sdk::explanation::Explanation;
@@ -175,23 +176,16 @@ impl View {
         active.filter(|(id, reservation)| !self.instances.contains(&reservation.instance_id(id)))
     }
 
-    /// The first volume that an app lacks an instance for, because it is gone and has backups.
-    pub(super) fn awaited_backup(&self, app: &PathId, spec: &Spec) -> Option<String> {
-        if !spec.is_resident() {
-            return None;
-        }
-        let count = self.run_spec(app)?.1.count.number()?;
+    /// Whether an app with a fixed number of instances has fewer reservations than that.
+    fn lacks_reservations(&self, app: &PathId, spec: &Spec) -> bool {
+        let Some(count) = self.run_spec(app).and_then(|(_, goal)| goal.count.number()) else { return false };
         let active = self
             .reservations_of(app)
             .filter(|(_, reservation)| reservation.is_usable(spec) && !reservation.suspended);
-        if active.count() >= count as usize {
-            return None;
-        }
-        let awaited = awaited_backups(&self.volumes.known.map.context.backed_up, &self.reservations, app);
-        awaited.into_iter().next()
+        spec.is_resident() && active.count() < count as usize
     }
 
-    /// Explains that an instance waits for an operation of the master, or for a restore.
+    /// Explains that an instance waits for an operation of the master, a scan of the backup target, or a restore.
     fn without_data(&self, app: &PathId, spec: &Spec) -> Option<Explanation> {
         let context = &self.volumes.known.map.context;
         if let Some(hold) = self
@@ -200,7 +194,17 @@ impl View {
         {
             return Some(Explanation::new(format!("Its volumes wait for {}.", hold.operation)));
         }
-        let volume = self.awaited_backup(app, spec)?;
+        if !self.lacks_reservations(app, spec) {
+            return None;
+        }
+        if context.awaits_scan {
+            let headline = "An instance's volumes may have backups in the target, which has not been scanned since the \
+                            cluster was restored.";
+            return Some(
+                Explanation::new(headline).with_remedy(format!("It waits for that scan: {SCAN_REMEDY}.")),
+            );
+        }
+        let volume = awaited_backups(&context.backed_up, &self.reservations, app).into_iter().next()?;
         let headline = format!("An instance waits for its volume {volume}, which is gone and has backups.");
         Some(Explanation::new(headline).with_remedy(format!(
             "`tepui volume restore {app} --missing --to=AGENT` brings the data back, and `tepui volume forget {volume}` \
