@@ -157,41 +157,11 @@ pub fn improve(mut error: clap::Error, program: &Command, words: &[String]) -> c
     let tip = match error.kind() {
         ErrorKind::UnknownArgument => {
             let Some(flag) = context_text(ContextKind::InvalidArg) else { return error };
-            // Names with a component's prefix are hidden aliases.
-            let is_candidate = |arg: &&clap::Arg| !arg.is_hide_set() || flag.contains('.');
-            let flag_names = command.get_arguments().filter(is_candidate).filter_map(|arg| arg.get_long());
-            let typed = flag.trim_start_matches('-');
-            if let Some(tip) = misplaced(&path, &flag) {
-                Some(tip.to_owned())
-            } else if !flag.starts_with('-') {
-                None
-            } else if path.is_empty() {
-                Some(format!("flags go after the command, as in `tepui ps {flag}`"))
-            } else if flag.starts_with("--") {
-                nearest(typed, flag_names).map(|name| format!("a similar flag exists: '--{name}'"))
-            } else {
-                None
-            }
+            argument_tip(command, &path, &flag)
         }
         ErrorKind::InvalidSubcommand => {
             let Some(typed) = context_text(ContextKind::InvalidSubcommand) else { return error };
-            let full_command = format!("{path} {typed}");
-            let shown = command
-                .get_subcommands()
-                .filter(|subcommand| !subcommand.is_hide_set())
-                .map(Command::get_name);
-            let shortcuts = if path.is_empty() { SHORT } else { &[] };
-            let short = shortcuts.iter().map(|(short, _)| *short);
-            // An empty path leaves a double space, which is removed.
-            let similar = || {
-                nearest(&typed, shown.chain(short))
-                    .map(|name| format!("`tepui {path} {name}`").replace("  ", " "))
-            };
-            EQUIVALENTS
-                .iter()
-                .find(|(name, _)| *name == full_command.trim())
-                .map(|(_, tip)| (*tip).to_owned())
-                .or_else(similar)
+            subcommand_tip(command, &path, &typed)
         }
         _ => return error,
     };
@@ -207,6 +177,38 @@ pub fn improve(mut error: clap::Error, program: &Command, words: &[String]) -> c
         error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![StyledStr::from(tip)]));
     }
     error
+}
+
+/// The tip for an argument that the command at `path` doesn't take.
+fn argument_tip(command: &Command, path: &str, argument: &str) -> Option<String> {
+    if let Some(tip) = misplaced(path, argument) {
+        return Some(tip.to_owned());
+    }
+    if path.is_empty() && argument.starts_with('-') {
+        return Some(format!("flags go after the command, as in `tepui ps {argument}`"));
+    }
+    if !argument.starts_with("--") {
+        return None;
+    }
+    // Names with a component's prefix are hidden aliases.
+    let has_prefix = argument.contains('.');
+    let flags = command.get_arguments().filter(|flag| has_prefix || !flag.is_hide_set());
+    let name = nearest(argument.trim_start_matches('-'), flags.filter_map(|flag| flag.get_long()))?;
+    Some(format!("a similar flag exists: '--{name}'"))
+}
+
+/// The tip for a subcommand that the command at `path` doesn't have: its equivalent, or else a similar name.
+fn subcommand_tip(command: &Command, path: &str, typed: &str) -> Option<String> {
+    let full_command = format!("{path} {typed}");
+    if let Some((_, tip)) = EQUIVALENTS.iter().find(|(name, _)| *name == full_command.trim()) {
+        return Some((*tip).to_owned());
+    }
+    let shown =
+        command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()).map(Command::get_name);
+    let shortcuts = if path.is_empty() { SHORT } else { &[] };
+    let name = nearest(typed, shown.chain(shortcuts.iter().map(|(short, _)| *short)))?;
+    // An empty path leaves a double space, which is removed.
+    Some(format!("`tepui {path} {name}`").replace("  ", " "))
 }
 
 /// The command that the words name, and its path after the program's name, such as `app create`.

@@ -124,11 +124,12 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         check_name(&api, name, &old_tokens, force).await?;
         // Tokens are adopted before the removal, so that running pipelines aren't interrupted. Suspended tokens are left
         // out, since they may be a thief's.
-        let is_adopted = |token: &&Token| {
-            let is_theirs = token.kind == "ci" && token.maker.as_deref() == Some(name);
-            adopts && is_theirs && !token.is_of(name) && !token.is_suspended() && !token.is_dead()
+        let is_made_for_others = |token: &Token| token.maker.as_deref() == Some(name) && !token.is_of(name);
+        let is_adoptable = |token: &&Token| {
+            token.kind == "ci" && is_made_for_others(token) && !token.is_suspended() && !token.is_dead()
         };
-        let adopted: Vec<&Token> = old_tokens.iter().filter(is_adopted).collect();
+        let adopted: Vec<&Token> =
+            if adopts { old_tokens.iter().filter(is_adoptable).collect() } else { Vec::new() };
         for token in &adopted {
             api.adopt(token).await?;
         }
@@ -137,9 +138,8 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         api.revoke_invitations(name).await?;
         let mut ended = api.ended_since(&old_tokens, &[name]).await;
         // These were suspended earlier, as when the user left a team.
-        let earlier =
-            old_tokens.iter().filter(|token| token.is_suspended() && token.maker.as_deref() == Some(name));
-        ended.suspended.extend(earlier.filter(|token| !token.is_of(name)).cloned());
+        let earlier = old_tokens.iter().filter(|token| token.is_suspended() && is_made_for_others(token));
+        ended.suspended.extend(earlier.cloned());
         let mut lines = vec![visible(&format!("{name}: removed"))];
         lines.extend(adopted.iter().map(|token| token.line("taken over")).chain(ended.lines()));
         if name.contains('@') {

@@ -19,34 +19,9 @@ pub enum Candidates {
 /// The candidates for the last of `words`, which follow the program's name.
 pub fn candidates(program: &Command, words: &[String]) -> Candidates {
     let Some((typed, earlier_words)) = words.split_last() else { return Candidates::Files };
-    let mut earlier_words: Vec<&str> = earlier_words.iter().map(String::as_str).collect();
-    // Expand a shortcut such as `logs` to `task logs`.
-    if let Some((_, subcommand)) = SHORT.iter().find(|(short, _)| earlier_words.first() == Some(short)) {
-        earlier_words[0] = "task";
-        earlier_words.insert(1, subcommand);
-    }
-    // Walk the earlier words to find the subcommand, count its positional arguments, and see if a flag awaits its value.
-    let mut command = program;
-    let mut positional_count = 0;
-    let mut expects_value = false;
-    for word in earlier_words {
-        if expects_value {
-            expects_value = false;
-        } else if word == "--" {
-            return Candidates::Files;
-        } else if word.len() > 1 && word.starts_with('-') {
-            expects_value = flag(command, word).is_some_and(takes_next_word);
-        } else if positional_count == 0
-            && let Some(subcommand) = command.find_subcommand(word)
-        {
-            command = subcommand;
-        } else {
-            positional_count += 1;
-        }
-    }
-    if expects_value {
+    let Some(Position { command, positional_count }) = position_after(program, earlier_words) else {
         return Candidates::Files;
-    }
+    };
     let mut positionals = command.get_positionals();
     // Words beyond the last positional argument count as further values of it.
     let positional = positionals.nth(positional_count).or_else(|| command.get_positionals().last());
@@ -74,6 +49,43 @@ pub fn candidates(program: &Command, words: &[String]) -> Candidates {
         Some("NETWORK") => Candidates::Networks,
         _ => Candidates::Files,
     }
+}
+
+/// A place in a command line.
+struct Position<'a> {
+    /// The innermost subcommand so far.
+    command: &'a Command,
+    /// The number of its positional arguments so far.
+    positional_count: usize,
+}
+
+/// The position of the word that follows `words`. None if that word is a flag's value, or comes after `--`.
+fn position_after<'a>(program: &'a Command, words: &[String]) -> Option<Position<'a>> {
+    let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
+    // Expand a shortcut such as `logs` to `task logs`.
+    if let Some((_, subcommand)) = SHORT.iter().find(|(short, _)| words.first() == Some(short)) {
+        words[0] = "task";
+        words.insert(1, subcommand);
+    }
+    let mut command = program;
+    let mut positional_count = 0;
+    let mut expects_value = false;
+    for word in words {
+        if expects_value {
+            expects_value = false;
+        } else if word == "--" {
+            return None;
+        } else if word.len() > 1 && word.starts_with('-') {
+            expects_value = flag(command, word).is_some_and(takes_next_word);
+        } else if positional_count == 0
+            && let Some(subcommand) = command.find_subcommand(word)
+        {
+            command = subcommand;
+        } else {
+            positional_count += 1;
+        }
+    }
+    if expects_value { None } else { Some(Position { command, positional_count }) }
 }
 
 /// The flag that a word such as `--work-dir` names, or the one with a value at the end of a word such as `-itm`. Its

@@ -89,9 +89,8 @@ pub struct Changes {
 impl Changes {
     pub fn read(flags: &Flags, matches: &ArgMatches) -> Result<Changes, CommandError> {
         let definition_flags: DefinitionFlags = flags.typed();
-        let (networks, ports) =
-            (definition_flags.network.non_empty().map(ports::networks), definition_flags.ports.text());
-        let ports = ports.map(Ports::parse).transpose()?;
+        let networks = definition_flags.network.non_empty().map(ports::networks);
+        let ports = definition_flags.ports.text().map(Ports::parse).transpose()?;
         if networks.as_deref().is_some_and(ports::are_own) && matches!(ports, Some(Ports::Host(_))) {
             return Err(usage("--ports: with --network=NAME give pairs such as 8080:80 or 0:80"));
         }
@@ -100,15 +99,9 @@ impl Changes {
         let (persistent, mounts): (Vec<_>, Vec<_>) =
             volumes.partition(|text| text.contains(',') || !text.contains(':'));
         let named_paths = crate::volume::sources::named_paths(&mounts, async || {
-            Some(
-                command_line::connection::Connection::new(flags)
-                    .marathon()
-                    .ok()?
-                    .registration(None)
-                    .await
-                    .ok()?
-                    .master,
-            )
+            let marathon = command_line::connection::Connection::new(flags).marathon().ok()?;
+            let registration = marathon.registration(None).await.ok()?;
+            Some(registration.master)
         })?;
         Ok(Changes {
             image: definition_flags.image.text().map(|image| image.trim().to_owned()),

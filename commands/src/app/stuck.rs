@@ -7,7 +7,7 @@ use anyhow::bail;
 use api::PathId;
 use api::labels::DEPLOYMENT_FAILURES_LABEL;
 use api::labels::DEPLOYMENT_TIMEOUT_LABEL;
-use client::{App, Marathon, app_path};
+use client::{App, Failure, Marathon, app_path};
 use command_line::print::visible;
 use serde_json::json;
 use tokio::time::Instant;
@@ -92,21 +92,7 @@ impl StuckApps {
             let at_most_half_serve = 2 * serving as u64 <= app.instances;
             let limit = if progress.is_slow(now) { 1 } else { MAX_FAILURES };
             if at_most_half_serve && progress.failures.len() >= limit {
-                if failure.is_pull() {
-                    let why = format!(
-                        "{id}: no agent can pull its image; on {}: {}",
-                        failure.host, failure.message
-                    );
-                    bail!("{}. {}", visible(&why), describe_rollback(id, old_count));
-                }
-                // The output of an instance that was killed for its health check doesn't explain the failure.
-                let has_exited_by_itself = failure.state != "TASK_KILLED";
-                let line = if has_exited_by_itself { last_line(marathon, failure).await } else { None };
-                let printed = line.map(|line| format!(" ({line})")).unwrap_or_default();
-                let task = &failure.task_id;
-                let why = format!(
-                    "{id}: its new instances fail: {failure}{printed}; `tepui task logs {task}` shows what the last one printed"
-                );
+                let why = describe_failure(marathon, id, failure).await;
                 bail!("{}. {}", visible(&why), describe_rollback(id, old_count));
             }
         }
@@ -126,6 +112,21 @@ impl StuckApps {
         }
         Ok(())
     }
+}
+
+/// Describes why the new instances of an app fail, with the last line that one has printed.
+async fn describe_failure(marathon: &Marathon, id: &PathId, failure: &Failure) -> String {
+    if failure.is_pull() {
+        return format!("{id}: no agent can pull its image; on {}: {}", failure.host, failure.message);
+    }
+    // The output of an instance that was killed for its health check doesn't explain the failure.
+    let has_exited_by_itself = failure.state != "TASK_KILLED";
+    let line = if has_exited_by_itself { last_line(marathon, failure).await } else { None };
+    let printed = line.map(|line| format!(" ({line})")).unwrap_or_default();
+    let task = &failure.task_id;
+    format!(
+        "{id}: its new instances fail: {failure}{printed}; `tepui task logs {task}` shows what the last one printed"
+    )
 }
 
 /// Describes which instances still run, and how to undo the change.

@@ -97,14 +97,14 @@ impl StackLogs {
             let active = replicas(tasks);
             // The last terminated task counts as current if it failed or no replica runs, unless `earlier` has it already.
             let last_terminated = tasks.iter().rfind(|task| task.is_terminal());
-            let last_terminated =
-                last_terminated.filter(|task| active.is_empty() || task.state == "TASK_FAILED");
-            let last_terminated = last_terminated.filter(|task| !self.earlier.contains(&task.id));
+            let current_terminated = last_terminated.filter(|task| {
+                (active.is_empty() || task.state == "TASK_FAILED") && !self.earlier.contains(&task.id)
+            });
             for &task in tasks.iter().filter(|task| task.container_id().is_some()) {
                 let index = active.iter().position(|replica| replica.id == task.id);
                 let name = format!("{}-{}", visible(service), index.unwrap_or_default() + 1);
-                let is_current = index.is_some()
-                    || last_terminated.is_some_and(|last_terminated| last_terminated.id == task.id);
+                let is_current =
+                    index.is_some() || current_terminated.is_some_and(|current| current.id == task.id);
                 let prefix = self.has_prefix.then(|| format!("{name:width$} | "));
                 sources.push(Source { task, prefix, is_current });
             }

@@ -1,6 +1,6 @@
 //! Converts the definition of a service, as an app or a job, into a task of `tepui run`. Pure.
 
-use api::definition::{Container, Definition, External, JobDefinition, JobSecret, Parameter};
+use api::definition::{AppDefinition, Container, Definition, External, JobDefinition, JobSecret, Parameter};
 use compose::stack::Object;
 use model::named_volumes::NamedVolume;
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
@@ -22,26 +22,21 @@ pub(super) fn as_job(service: &Object) -> JobDefinition {
         return service.definition.job().cloned().unwrap_or_default();
     };
     let docker = app.docker().cloned().unwrap_or_default();
-    let secret = |name: &str| JobSecret {
-        source: app
-            .secrets
-            .get()
-            .and_then(|secrets| secrets.get(name))
-            .map(|secret| secret.source.clone())
-            .unwrap_or_default(),
-        ..JobSecret::default()
-    };
-    let (files, mut volumes): (Vec<_>, Vec<_>) =
-        app.container.volumes().iter().cloned().partition(|volume| volume.secret.is_set());
-    // Docker: a one-off container doesn't share the anonymous volumes of a replica.
-    volumes.retain(|volume| volume.external_name().and_then(model::replicas::replica_of).is_none());
-    let files = files.into_iter().map(|file| JobSecret {
-        file: file.container_path,
-        file_mode: file.file_mode,
-        ..secret(file.secret.as_str())
-    });
-    let secrets =
-        files.chain(docker.pull_config.get().map(|config| secret(config.secret.as_str()))).collect();
+    let mut secrets = Vec::new();
+    let mut volumes = Vec::new();
+    for volume in app.container.volumes().iter().cloned() {
+        // Docker: a one-off container doesn't share the anonymous volumes of a replica.
+        let is_of_replica = volume.external_name().and_then(model::replicas::replica_of).is_some();
+        if volume.secret.is_set() {
+            let secret = job_secret(&app, volume.secret.as_str());
+            secrets.push(JobSecret { file: volume.container_path, file_mode: volume.file_mode, ..secret });
+        } else if !is_of_replica {
+            volumes.push(volume);
+        }
+    }
+    if let Some(config) = docker.pull_config.get() {
+        secrets.push(job_secret(&app, config.secret.as_str()));
+    }
     let mut container = Container {
         image: docker.image,
         parameters: docker.parameters,
@@ -54,15 +49,13 @@ pub(super) fn as_job(service: &Object) -> JobDefinition {
         Some("container/bridge") => "BRIDGE",
         _ => "HOST",
     };
-    container.set_job_networks(
-        mode,
-        &networks.iter().filter_map(|network| network.name.get()).collect::<Vec<_>>(),
-    );
+    let names: Vec<_> = networks.iter().filter_map(|network| network.name.get()).collect();
+    container.set_job_networks(mode, &names);
     let mut job = JobDefinition {
         arguments: app.args,
         labels: app.labels,
         container: container.into(),
-        secrets,
+        secrets: secrets.into(),
         ..JobDefinition::default()
     };
     job.set_env(app.env.get().cloned().unwrap_or_default());
@@ -73,6 +66,15 @@ pub(super) fn as_job(service: &Object) -> JobDefinition {
         set_parameter(&mut job, "privileged", "true");
     }
     job
+}
+
+/// A job's secret with the source of the app's secret of this name.
+fn job_secret(app: &AppDefinition, name: &str) -> JobSecret {
+    let secret = app.secrets.get().and_then(|secrets| secrets.get(name));
+    JobSecret {
+        source: secret.map(|secret| secret.source.clone()).unwrap_or_default(),
+        ..JobSecret::default()
+    }
 }
 
 /// Sets a Docker parameter of the job's container, replacing any with the same key.
@@ -100,22 +102,12 @@ pub(super) fn task(job: &JobDefinition, definition: &Definition) -> anyhow::Resu
     // Network aliases are dropped: the service's names must resolve to the service, not to this container.
     let (options, parameters) =
         model::docker::split(pairs.filter(|(key, _)| !["network-alias", "tty"].contains(key)));
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let variables = job.env.items().iter();
-    let app = definition.app();
-    let limits = app.map_or(&job.resource_limits, |app| &app.resource_limits).get();
-    let limits =
-        limits.into_iter().flat_map(|limits| [("cpus", limits.cpus.get()), ("mem", limits.mem.get())]);
-    let resolved = app.and_then(|app| app.resolved_image(job.image())).unwrap_or_default();
+    let resolved = definition.app().and_then(|app| app.resolved_image(job.image())).unwrap_or_default();
     let mut base = CommandTask {
         command: Command::Arguments(job.arguments.items().to_vec()),
         image: Some(resolved.pin(job.image())),
-        environment: variables
-            .filter_map(|variable| Some((variable.name.get()?.clone(), text(variable.value.get()?))))
-            .collect(),
-        limits: limits
-            .filter_map(|(name, limit)| Some((name.to_owned(), limit?.as_f64().unwrap_or(f64::INFINITY))))
-            .collect(),
+        environment: task_environment(job),
+        limits: task_limits(job, definition),
         ..CommandTask::default()
     };
     for name in ["cpus", "mem", "gpus"] {
@@ -124,19 +116,58 @@ pub(super) fn task(job: &JobDefinition, definition: &Definition) -> anyhow::Resu
             base.resources.add_one(&Resource::scalar(name, amount));
         }
     }
-    let labels =
-        job.labels.get().into_iter().flatten().filter(|(key, _)| KEPT_LABELS.contains(&key.as_str()));
-    let files = job.secrets.items().iter();
-    let modes = files.filter_map(|secret| {
-        Some(secret.file_mode.get()?.parse::<FileMode>().ok()?.label(secret.file.get()?))
-    });
     Ok(TaskDescription {
         base,
         options,
         container: Some(container_info(&container, parameters)?),
-        labels: labels.map(|(key, value)| (key.clone(), text(value))).chain(modes).collect(),
+        labels: task_labels(job),
         ..TaskDescription::default()
     })
+}
+
+fn task_environment(job: &JobDefinition) -> Vec<(String, String)> {
+    let mut environment = Vec::new();
+    for variable in job.env.items() {
+        if let (Some(name), Some(value)) = (variable.name.get(), variable.value.get()) {
+            environment.push((name.clone(), text_of(value)));
+        }
+    }
+    environment
+}
+
+/// The limits of the service, by resource. A limit that is not a number means unlimited.
+fn task_limits(job: &JobDefinition, definition: &Definition) -> Vec<(String, f64)> {
+    let field = definition.app().map_or(&job.resource_limits, |app| &app.resource_limits);
+    let Some(declared) = field.get() else { return Vec::new() };
+    let mut limits = Vec::new();
+    for (name, limit) in [("cpus", declared.cpus.get()), ("mem", declared.mem.get())] {
+        if let Some(limit) = limit {
+            limits.push((name.to_owned(), limit.as_f64().unwrap_or(f64::INFINITY)));
+        }
+    }
+    limits
+}
+
+/// The job's [`KEPT_LABELS`], and a label for the mode of each secret file.
+fn task_labels(job: &JobDefinition) -> Vec<(String, String)> {
+    let mut labels = Vec::new();
+    for (key, value) in job.labels.get().into_iter().flatten() {
+        if KEPT_LABELS.contains(&key.as_str()) {
+            labels.push((key.clone(), text_of(value)));
+        }
+    }
+    for secret in job.secrets.items() {
+        if let (Some(file), Some(mode)) = (secret.file.get(), secret.file_mode.get())
+            && let Ok(mode) = mode.parse::<FileMode>()
+        {
+            labels.push(mode.label(file));
+        }
+    }
+    labels
+}
+
+fn text_of(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
 }
 
 /// Converts a job's container to Mesos' `ContainerInfo`: its volumes, networks and Docker `parameters`.

@@ -178,15 +178,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     let mut rows = with_clients(flags, async |clients| {
         scope.check_origin(&clients.master).await?;
         let mut rows = rows(clients, &scope).await?;
-        // The scheduler learns of a lost agent only after the master's timeout.
-        let silent = silent_agents(&clients.master).await;
-        for row in &mut rows {
-            if let Some(agent) = silent.get(&row.agent) {
-                row.state = "dead";
-                row.health = "";
-                row.status = format!("Unreachable ({})", agent.problem);
-            }
-        }
+        mark_unreachable(clients, &mut rows).await;
         Ok(rows)
     })?;
     if rows.is_empty() && scope.selected.is_empty() && std::io::stderr().is_terminal() {
@@ -201,6 +193,23 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     } else {
         rows.retain(|row| states.iter().any(|state| state == row.state));
     }
+    print_rows(rows, matches)
+}
+
+/// Marks the instances on agents that don't respond. Their scheduler learns of that only after the master's timeout.
+async fn mark_unreachable(clients: &Clients, rows: &mut [Row]) {
+    let silent = silent_agents(&clients.master).await;
+    for row in rows {
+        if let Some(agent) = silent.get(&row.agent) {
+            row.state = "dead";
+            row.health = "";
+            row.status = format!("Unreachable ({})", agent.problem);
+        }
+    }
+}
+
+/// Prints the rows in the form that the flags ask for.
+fn print_rows(rows: Vec<Row>, matches: &ArgMatches) -> CommandResult {
     let lines: Vec<String> = if matches.get_flag("services") {
         rows.iter().map(|row| visible(&row.service)).collect::<BTreeSet<_>>().into_iter().collect()
     } else if matches.get_flag("quiet") {

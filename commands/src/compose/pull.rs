@@ -11,7 +11,7 @@ use command_line::flags::{Flags, all_values};
 use command_line::invocation::{CommandResult, failed};
 use command_line::print::{self, visible};
 use compose::{Options, Project};
-use model::image_pull::{ALL_AGENTS, PullRequest, PullState, digest_for, is_tag};
+use model::image_pull::{ALL_AGENTS, AgentPull, PullRequest, PullState, digest_for, is_tag};
 
 use super::project::Scope;
 use super::services::Services;
@@ -69,32 +69,8 @@ async fn pull(
 ) -> anyhow::Result<usize> {
     let deployed = Services::fetch(clients, scope).await?;
     let stack_record = clients.master.find_stacks(&scope.stack).await?.and_then(|mut records| records.pop());
-    let mut services_by_image = BTreeMap::<&str, BTreeSet<String>>::new();
-    for (name, service) in &project.services {
-        if let Some(image) = service.text("image") {
-            services_by_image.entry(image).or_default().insert(name.clone());
-        }
-    }
     let secret = stack_record.as_ref().and_then(|record| record.settings.pull_secret.as_ref());
-    let mut lookups = Vec::new();
-    for (image, services) in services_by_image {
-        let apps = deployed.apps.iter().filter(|app| services.contains(&scope.name_of(&app.id)));
-        let agents: BTreeSet<String> =
-            apps.flat_map(|app| &app.tasks).map(|instance| instance.slave_id.clone()).collect();
-        lookups.push(PullRequest {
-            image: image.to_owned(),
-            force: true,
-            secret: secret.cloned(),
-            path: format!("/{}", scope.stack),
-            agents: if agents.is_empty() {
-                vec![ALL_AGENTS.to_owned()]
-            } else {
-                agents.into_iter().collect()
-            },
-            resolve_only: true,
-            prefer_stored: false,
-        });
-    }
+    let lookups = image_lookups(project, scope, &deployed, secret);
     let apps = kept_images::fetch_apps(clients, &scope.stack).await?;
     let mut pinned_images =
         stack_record.as_ref().map(|record| record.settings.images.clone()).unwrap_or_default();
@@ -120,23 +96,15 @@ async fn pull(
             if is_quiet {
                 print::note(visible(&format!("tepui: {image} on {}: {}", failure.hostname, failure.message)));
             }
-        } else {
-            pulled.insert(image.clone());
-            if !is_quiet
-                && is_tag(image)
-                && resolution.message.is_empty()
-                && let Some(resolved) = resolution.image
-            {
-                let has_new_layers = results.iter().any(|pull| pull.total_bytes > 0);
-                let note = if has_new_layers { "" } else { ", whose layers were present" };
-                let mut old_digests = pinned_images.values().filter_map(|pinned| digest_for(image, pinned));
-                let line = if old_digests.any(|digest| digest != resolved.digest) {
-                    format!("{image}: new image {}{note}; the next `up` deploys it", resolved.digest)
-                } else {
-                    format!("{image}: up to date, {}", resolved.digest)
-                };
-                print::line(&visible(&line))?;
-            }
+            continue;
+        }
+        pulled.insert(image.clone());
+        if !is_quiet
+            && is_tag(image)
+            && resolution.message.is_empty()
+            && let Some(resolved) = resolution.image
+        {
+            print::line(&visible(&describe_pulled_tag(image, &resolved.digest, &results, &pinned_images)))?;
         }
     }
     let stack_exists = stack_record.is_some() || !deployed.names(scope).is_empty();
@@ -144,4 +112,54 @@ async fn pull(
         record::mark_pulled(&clients.master, &scope.stack, pulled).await?;
     }
     Ok(failures)
+}
+
+/// For each image of the project, a request that resolves it on the agents of its services, or on all if none runs.
+fn image_lookups(
+    project: &Project,
+    scope: &Scope,
+    deployed: &Services,
+    secret: Option<&String>,
+) -> Vec<PullRequest> {
+    let mut services_by_image = BTreeMap::<&str, BTreeSet<String>>::new();
+    for (name, service) in &project.services {
+        if let Some(image) = service.text("image") {
+            services_by_image.entry(image).or_default().insert(name.clone());
+        }
+    }
+    let mut lookups = Vec::new();
+    for (image, services) in services_by_image {
+        let apps = deployed.apps.iter().filter(|app| services.contains(&scope.name_of(&app.id)));
+        let mut agents: BTreeSet<String> =
+            apps.flat_map(|app| &app.tasks).map(|instance| instance.slave_id.clone()).collect();
+        if agents.is_empty() {
+            agents.insert(ALL_AGENTS.to_owned());
+        }
+        lookups.push(PullRequest {
+            image: image.to_owned(),
+            force: true,
+            secret: secret.cloned(),
+            path: format!("/{}", scope.stack),
+            agents: agents.into_iter().collect(),
+            resolve_only: true,
+            prefer_stored: false,
+        });
+    }
+    lookups
+}
+
+/// Says whether a pulled tag has another digest than the stack uses for it.
+fn describe_pulled_tag(
+    image: &str,
+    digest: &str,
+    results: &[AgentPull],
+    pinned_images: &BTreeMap<String, String>,
+) -> String {
+    let mut old_digests = pinned_images.values().filter_map(|pinned| digest_for(image, pinned));
+    if old_digests.all(|old_digest| old_digest == digest) {
+        return format!("{image}: up to date, {digest}");
+    }
+    let has_new_layers = results.iter().any(|pull| pull.total_bytes > 0);
+    let note = if has_new_layers { "" } else { ", whose layers were present" };
+    format!("{image}: new image {digest}{note}; the next `up` deploys it")
 }

@@ -172,22 +172,18 @@ async fn describe_replacement(chronos: &Chronos, name: &str, path: &str, job: &V
 /// The job to create, or a list of jobs.
 fn read(flags: &Flags, matches: &ArgMatches) -> Result<Value, CommandError> {
     let definition = read_file(matches)?;
-    definition.iter().try_for_each(|definition| refuse_unknown(definition, &JOB))?;
+    if let Some(definition) = &definition {
+        refuse_unknown(definition, &JOB)?;
+    }
     let has_file = definition.is_some();
     let changes = changes(flags, matches)?;
     let create_flags: CreateFlags = flags.typed();
     let networks = create_flags.network.text();
     let mounts = all_values(matches, "volume");
     let named_paths = crate::volume::sources::named_paths(&mounts, async || {
-        Some(
-            command_line::connection::Connection::new(flags)
-                .chronos()
-                .ok()?
-                .registration(None)
-                .await
-                .ok()?
-                .master,
-        )
+        let chronos = Connection::new(flags).chronos().ok()?;
+        let registration = chronos.registration(None).await.ok()?;
+        Some(registration.master)
     })?;
     let mounts = Mount::parse_all(&mounts, &named_paths)?;
     let has_flags = changes != JobDefinition::default() || networks.is_some() || !mounts.is_empty();
@@ -211,20 +207,26 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Value, CommandError> {
         job.container.edit().kind.clear();
     }
     if !has_file {
-        if !job.command.is_set() && !job.container.is_set() {
-            return Err(usage(
-                "nothing to run: give FILE, --image=IMAGE, --command=LINE or `-- program arguments`",
-            ));
-        }
-        if !job.name.is_set() {
-            return Err(usage("--name is missing: the job needs a name, such as --name=nightly"));
-        }
-        if !job.schedule.is_set() && !job.parents.is_set() {
-            return Err(usage("the job needs a trigger: give --schedule='30 2 * * *' or --parents=JOB"));
-        }
+        check_required_flags(&job)?;
     }
     container::apply(&mut job, networks, &mounts)?;
     Ok(job.to_json())
+}
+
+/// Fails if a job that is made only of flags lacks a program, a name or a trigger.
+fn check_required_flags(job: &JobDefinition) -> Result<(), CommandError> {
+    if !job.command.is_set() && !job.container.is_set() {
+        return Err(usage(
+            "nothing to run: give FILE, --image=IMAGE, --command=LINE or `-- program arguments`",
+        ));
+    }
+    if !job.name.is_set() {
+        return Err(usage("--name is missing: the job needs a name, such as --name=nightly"));
+    }
+    if !job.schedule.is_set() && !job.parents.is_set() {
+        return Err(usage("the job needs a trigger: give --schedule='30 2 * * *' or --parents=JOB"));
+    }
+    Ok(())
 }
 
 /// The fields of a job that flags set.

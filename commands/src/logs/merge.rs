@@ -4,6 +4,9 @@ use std::collections::VecDeque;
 
 pub use model::sandbox::{FILES, Mark};
 
+/// Index of standard output in [`FILES`].
+const STDOUT: usize = 0;
+
 /// A part of the output.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Part {
@@ -58,17 +61,16 @@ impl Merge {
     /// The next part of the output. None if the files must be read first.
     pub fn next(&mut self) -> Option<Part> {
         while let Some(&Mark { file, millis, offset }) = self.marks.front() {
-            // The current mark's output ends where the next mark of the same file begins.
-            let end = self.marks.iter().skip(1).find(|mark| mark.file == file).map(|mark| mark.offset);
+            let remaining_bytes = self.bytes_left_of_mark(file);
             let buffer = &self.files[file];
-            let remaining_bytes = end.unwrap_or(u64::MAX).saturating_sub(buffer.offset);
             if buffer.is_shown && remaining_bytes > 0 {
                 if !buffer.data.is_empty() {
-                    return Some(match offset.saturating_sub(buffer.offset) {
-                        0 => self.take(file, remaining_bytes, Some(millis)),
+                    let unmarked_bytes = offset.saturating_sub(buffer.offset);
+                    if unmarked_bytes > 0 {
                         // The marks of this older output are lost.
-                        unmarked => self.take(file, unmarked.min(remaining_bytes), None),
-                    });
+                        return Some(self.take(file, unmarked_bytes.min(remaining_bytes), None));
+                    }
+                    return Some(self.take(file, remaining_bytes, Some(millis)));
                 }
                 // A file has no more data before the next mark only if it was read to its end after that mark was
                 // written.
@@ -79,20 +81,33 @@ impl Merge {
             }
             if self.marks.len() == 1 {
                 // Output without a mark: the disk was full, or the task removed the marks.
-                let (other, is_drained) = (1 - file, !buffer.is_shown || buffer.is_at_end);
-                let has_more = is_drained && !self.files[other].data.is_empty();
-                return has_more.then(|| self.take(other, u64::MAX, Some(millis)));
+                return self.take_from_other_file(file, Some(millis));
             }
             self.marks.pop_front();
             self.known = self.known.saturating_sub(1);
         }
         // There are no marks, so all of standard output comes before standard error.
-        let [output, errors] = &self.files;
-        match (output.data.is_empty(), errors.data.is_empty()) {
-            (false, _) => Some(self.take(0, u64::MAX, None)),
-            (true, false) if !output.is_shown || output.is_at_end => Some(self.take(1, u64::MAX, None)),
-            _ => None,
+        if self.files[STDOUT].data.is_empty() {
+            return self.take_from_other_file(STDOUT, None);
         }
+        Some(self.take(STDOUT, u64::MAX, None))
+    }
+
+    /// The bytes of the current mark that are not printed yet. They end where the next mark of the same file begins.
+    fn bytes_left_of_mark(&self, file: usize) -> u64 {
+        let next_mark = self.marks.iter().skip(1).find(|mark| mark.file == file);
+        let end = next_mark.map_or(u64::MAX, |mark| mark.offset);
+        end.saturating_sub(self.files[file].offset)
+    }
+
+    /// Takes all buffered data of the other file, once `file` is read to its end or isn't shown.
+    fn take_from_other_file(&mut self, file: usize, millis: Option<i64>) -> Option<Part> {
+        let is_drained = !self.files[file].is_shown || self.files[file].is_at_end;
+        let other = 1 - file;
+        if !is_drained || self.files[other].data.is_empty() {
+            return None;
+        }
+        Some(self.take(other, u64::MAX, millis))
     }
 
     /// Removes up to `limit` bytes from the front of a file's buffer, and returns them as a part written at `millis`.

@@ -47,8 +47,10 @@ impl LogPrinter {
         has_ended: bool,
     ) -> anyhow::Result<LogPrinter> {
         let mut sizes = [None; 2];
-        for ((size, file), _) in sizes.iter_mut().zip(FILES).zip(options.shown).filter(|(_, shown)| *shown) {
-            *size = sandbox.size(file).await?;
+        for (index, file) in FILES.into_iter().enumerate() {
+            if options.shown[index] {
+                sizes[index] = sandbox.size(file).await?;
+            }
         }
         if has_ended && sizes == [None; 2] {
             bail!(
@@ -56,13 +58,11 @@ impl LogPrinter {
                 sandbox.agent
             );
         }
-        let (has_output, needs_times) = (sizes != [None; 2], options.since.is_some() || options.has_times);
-        let times_size = if needs_times || options.shown == [true; 2] {
-            sandbox.size(model::sandbox::OUTPUT_TIMES).await?
-        } else {
-            None
-        };
-        let has_data = has_output && sizes.iter().flatten().any(|size| *size > 0);
+        let needs_times = options.since.is_some() || options.has_times;
+        // The times also give the order in which both files were written.
+        let reads_times = needs_times || options.shown == [true; 2];
+        let times_size = if reads_times { sandbox.size(model::sandbox::OUTPUT_TIMES).await? } else { None };
+        let has_data = sizes.iter().flatten().any(|size| *size > 0);
         if needs_times && has_data && times_size.is_none() {
             bail!(
                 "agent {} has no timestamps for this output, because it has --container_logger=logrotate \
@@ -74,12 +74,14 @@ impl LogPrinter {
         let mut printer = LogPrinter {
             sandbox,
             merge: Merge::default(),
-            times: (needs_times || options.shown == [true; 2]).then(TimesReader::default),
+            times: reads_times.then(TimesReader::default),
             sizes: [0; 2],
             covered: [0; 2],
             writer: Writer::new(options, label),
         };
-        printer.merge.files.iter_mut().zip(options.shown).for_each(|(file, shown)| file.is_shown = shown);
+        for (file, is_shown) in printer.merge.files.iter_mut().zip(options.shown) {
+            file.is_shown = is_shown;
+        }
         printer.skip(options, sizes, times_size.unwrap_or_default()).await?;
         Ok(printer)
     }

@@ -70,17 +70,8 @@ impl Clusters {
         selection: &Selection,
         adds_docker_defaults: bool,
     ) -> anyhow::Result<Vec<Verdict>> {
-        let mut existing = BTreeMap::new();
-        if !selection.apps.is_empty() {
-            let Listed { apps } = self.marathon.get("/v2/apps").await?;
-            for app in apps {
-                // The list presents a pod as an app.
-                let listed = Exported::of(app.get("pod").cloned().unwrap_or(app)).workloads.into_values();
-                existing.extend(
-                    listed.map(|workload| (workload.definition.id().to_owned(), workload.definition)),
-                );
-            }
-        }
+        let mut existing =
+            if selection.apps.is_empty() { BTreeMap::new() } else { self.fetch_workloads().await? };
         let jobs: Vec<Definition> =
             selection.families.iter().flatten().filter_map(|name| inventory.job(name)).collect();
         if !jobs.is_empty() {
@@ -112,6 +103,20 @@ impl Clusters {
             }
         }
         Ok(verdicts)
+    }
+
+    /// The apps and pods that tepui has, by their ids.
+    async fn fetch_workloads(&self) -> anyhow::Result<BTreeMap<String, Definition>> {
+        let Listed { apps } = self.marathon.get("/v2/apps").await?;
+        let mut definitions = BTreeMap::new();
+        for app in apps {
+            // The list presents a pod as an app.
+            let app_or_pod = app.get("pod").cloned().unwrap_or(app);
+            for workload in Exported::of(app_or_pod).workloads.into_values() {
+                definitions.insert(workload.definition.id().to_owned(), workload.definition);
+            }
+        }
+        Ok(definitions)
     }
 }
 

@@ -10,29 +10,10 @@ const NO_NEW_PRIVILEGES: &str = "no-new-privileges";
 /// A copy of the definition with each of Docker's default privileges that it neither adds nor drops itself.
 /// `None` if there is nothing to add, as for a privileged container or one that isn't Docker's.
 pub(super) fn add(definition: &Definition) -> Option<Definition> {
-    let values_for = |key: &'static str| {
-        let parameters =
-            definition.parameters().iter().filter(move |parameter| parameter.key.as_str().trim() == key);
-        parameters.map(|parameter| parameter.value.text().trim().to_ascii_uppercase())
-    };
-    let docker = definition.app().and_then(|app| app.docker());
-    let is_privileged = docker.is_some_and(|docker| docker.privileged.get() == Some(&true))
-        || values_for("privileged").any(|value| value != "FALSE");
-    if !definition.is_docker() || is_privileged {
+    if !definition.is_docker() || is_privileged(definition) {
         return None;
     }
-    let is_mentioned = |name: &&str| {
-        let mut capabilities = values_for("cap-add").chain(values_for("cap-drop"));
-        capabilities.any(|value| value == "ALL" || value.trim_start_matches("CAP_") == *name)
-    };
-    let mut missing: Vec<Parameter> = CAPABILITIES
-        .into_iter()
-        .filter(|name| !is_mentioned(name))
-        .map(|name| parameter("cap-add", name))
-        .collect();
-    if !values_for("security-opt").any(|value| value.to_ascii_lowercase().starts_with(NO_NEW_PRIVILEGES)) {
-        missing.push(parameter("security-opt", &format!("{NO_NEW_PRIVILEGES}:false")));
-    }
+    let missing = missing_defaults(definition);
     if missing.is_empty() {
         return None;
     }
@@ -44,6 +25,35 @@ pub(super) fn add(definition: &Definition) -> Option<Definition> {
         None => return None,
     }
     Some(widened)
+}
+
+/// The values of a Docker parameter, in upper case.
+fn values_of(definition: &Definition, key: &str) -> Vec<String> {
+    let parameters = definition.parameters().iter().filter(|parameter| parameter.key.as_str().trim() == key);
+    parameters.map(|parameter| parameter.value.text().trim().to_ascii_uppercase()).collect()
+}
+
+fn is_privileged(definition: &Definition) -> bool {
+    let docker = definition.app().and_then(|app| app.docker());
+    docker.is_some_and(|docker| docker.privileged.get() == Some(&true))
+        || values_of(definition, "privileged").iter().any(|value| value != "FALSE")
+}
+
+/// The parameters for those of Docker's default privileges that the definition doesn't mention.
+fn missing_defaults(definition: &Definition) -> Vec<Parameter> {
+    let mut mentioned = values_of(definition, "cap-add");
+    mentioned.extend(values_of(definition, "cap-drop"));
+    let mut missing = Vec::new();
+    for name in CAPABILITIES {
+        if !mentioned.iter().any(|value| value == "ALL" || value.trim_start_matches("CAP_") == name) {
+            missing.push(parameter("cap-add", name));
+        }
+    }
+    let security_options = values_of(definition, "security-opt");
+    if !security_options.iter().any(|value| value.to_ascii_lowercase().starts_with(NO_NEW_PRIVILEGES)) {
+        missing.push(parameter("security-opt", &format!("{NO_NEW_PRIVILEGES}:false")));
+    }
+    missing
 }
 
 fn parameter(key: &str, value: &str) -> Parameter {

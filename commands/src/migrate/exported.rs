@@ -95,8 +95,9 @@ impl Exported {
     fn add_group(&mut self, mut group: Map<String, Value>, parent: &PathId) {
         let id =
             group.get("id").and_then(Value::as_str).map_or_else(|| parent.clone(), |id| parent.resolve(id));
-        let (apps, groups, pods) =
-            (take(&mut group, "apps"), take(&mut group, "groups"), take(&mut group, "pods"));
+        let apps = take(&mut group, "apps");
+        let groups = take(&mut group, "groups");
+        let pods = take(&mut group, "pods");
         let dependencies = absolute(group.get("dependencies"), &id);
         let enforce_role = group.get("enforceRole") == Some(&Value::Bool(true));
         let is_empty = apps.is_empty() && groups.is_empty();

@@ -147,20 +147,21 @@ impl Server {
         ensure!(!is_tls || tls.is_some(), "{shown}: https needs {tls_flags}");
         let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let address = HostPort { host, port: url.port_u16().unwrap_or(if is_tls { 443 } else { 80 }) };
-        let login = url.authority().and_then(|authority| authority.as_str().rsplit_once('@'));
-        let authorization = login.map(|(login, _)| {
+        let mut authorization = None;
+        if let Some(authority) = url.authority()
+            && let Some((login, _)) = authority.as_str().rsplit_once('@')
+        {
             let login = wire::query::decode(login, false).and_then(|login| parse_login(&login).ok());
-            login
-                .map(|login| login.basic())
-                .with_context(|| format!("{shown}: expected user:password before the @"))
-        });
+            let login = login.with_context(|| format!("{shown}: expected user:password before the @"))?;
+            authorization = Some(login.basic());
+        }
         let path = url.path_and_query().map_or("", |path| path.as_str());
         Ok(Server {
             http: HttpClient::secured(if is_tls { tls } else { None }, None),
             address,
             // A URL that was copied from Marathon's UI ends with `/ui`.
             path: path.trim_end_matches('/').trim_end_matches("/ui").to_owned(),
-            authorization: authorization.transpose()?,
+            authorization,
         })
     }
 

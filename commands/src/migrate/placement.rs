@@ -110,13 +110,14 @@ fn places(definition: &Definition, agent: &Agent, resource: &str) -> f64 {
     ((room + 0.0005) / amount).floor()
 }
 
+const RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
+
 /// The agents that could run an instance, or the first requirement that leaves none. `count` instances must fit.
 pub(super) fn candidates<'a>(
     definition: &Definition,
     count: u32,
     agents: &'a [Agent],
 ) -> Result<Vec<&'a Agent>, String> {
-    const RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
     let mut remaining: Vec<&Agent> = agents.iter().collect();
     // Drops the agents that fail a requirement, and fails if none is left.
     let mut narrow = |keeps: &dyn Fn(&Agent) -> bool, requirement: &str, remedy: &str| {
@@ -149,20 +150,26 @@ pub(super) fn candidates<'a>(
             "add an agent",
         )?;
     }
-    let is_unique = |constraint: &Vec<String>| match constraint.as_slice() {
-        [field, rule, ..] => is_hostname(field) && rule == "UNIQUE",
-        _ => false,
-    };
-    let is_one_per_agent = !ports.is_empty() || definition.constraints().iter().any(is_unique);
-    let max_per_agent = if is_one_per_agent { 1.0 } else { f64::INFINITY };
-    let places_on = |agent: &&Agent| {
-        RESOURCES.map(|name| places(definition, agent, name)).into_iter().fold(max_per_agent, f64::min)
-    };
-    let total: f64 = remaining.iter().map(places_on).sum();
+    let total = count_places(definition, &remaining);
     if total < f64::from(count) {
         return Err(format!("only {total} of its {count} instances fit on the agents; add more"));
     }
     Ok(remaining)
+}
+
+/// The number of instances that fit on these agents together.
+fn count_places(definition: &Definition, agents: &[&Agent]) -> f64 {
+    let is_unique = |constraint: &Vec<String>| match constraint.as_slice() {
+        [field, rule, ..] => is_hostname(field) && rule == "UNIQUE",
+        _ => false,
+    };
+    let is_one_per_agent =
+        !fixed_ports(definition).is_empty() || definition.constraints().iter().any(is_unique);
+    let max_per_agent = if is_one_per_agent { 1.0 } else { f64::INFINITY };
+    let places_on = |agent: &&Agent| {
+        RESOURCES.map(|name| places(definition, agent, name)).into_iter().fold(max_per_agent, f64::min)
+    };
+    agents.iter().map(places_on).sum()
 }
 
 #[cfg(test)]

@@ -57,24 +57,11 @@ impl Workloads {
 
     /// Warns about tasks that started before the policy at `path` changed, and that it would refuse.
     pub fn warn_about_violations(&self, grants: &AccessRecord, path: &Path) {
-        let policy_networks =
-            grants.policies.get(path).map(|policy| policy.networks.as_slice()).unwrap_or_default();
         let mut refused = Vec::new();
-        // The reason is the first of: a network of the policy that the task may not join, a rule that a task
-        // within `path` breaks, or a role within `path` that a task from outside uses.
         for placed in self.tasks() {
-            let executor = self.executor_of(placed.task);
-            let container = executor.map_or(placed.task.container.as_deref(), |info| info.container.as_ref());
-            let mut networks = wanted(container).into_iter().map(|interface| interface.network);
-            let forbidden_network = networks.find(|name| {
-                policy_networks.contains(name) && grants.check_network(&placed.path, name).is_err()
-            });
-            let why = forbidden_network.map(|name| format!("network {name}"));
-            let is_covered = path.covers(&placed.path);
-            let why = why.or_else(|| if is_covered { violation(grants, &placed, executor) } else { None });
-            let uses_role_from_outside = path.covers(&Path::of(placed.role)) && !is_covered;
-            let why = why.or_else(|| uses_role_from_outside.then(|| format!("role {}", placed.role)));
-            refused.extend(why.map(|why| format!("{} ({why})", placed.task.task_id.value)));
+            if let Some(why) = self.refusal(grants, path, &placed) {
+                refused.push(format!("{} ({why})", placed.task.task_id.value));
+            }
         }
         if !refused.is_empty() {
             print::note(format_args!(
@@ -83,6 +70,28 @@ impl Workloads {
                 named(&refused)
             ));
         }
+    }
+
+    /// The first reason for which the policy at `path` would refuse a task: a network of the policy that the task may not
+    /// join, a rule that a task within `path` breaks, or a role within `path` that a task from outside uses.
+    fn refusal(&self, grants: &AccessRecord, path: &Path, placed: &PlacedTask<'_>) -> Option<String> {
+        let policy_networks =
+            grants.policies.get(path).map(|policy| policy.networks.as_slice()).unwrap_or_default();
+        let executor = self.executor_of(placed.task);
+        let container = executor.map_or(placed.task.container.as_deref(), |info| info.container.as_ref());
+        for interface in wanted(container) {
+            let name = &interface.network;
+            if policy_networks.contains(name) && grants.check_network(&placed.path, name).is_err() {
+                return Some(format!("network {name}"));
+            }
+        }
+        if path.covers(&placed.path) {
+            return violation(grants, placed, executor);
+        }
+        if path.covers(&Path::of(placed.role)) {
+            return Some(format!("role {}", placed.role));
+        }
+        None
     }
 
     fn executor_of(&self, task: &v1::Task) -> Option<&v1::ExecutorInfo> {

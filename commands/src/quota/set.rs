@@ -125,39 +125,37 @@ fn weight(text: &str) -> Result<f64, BadFlag> {
 
 /// Parses the values of `--guarantee` or `--limit`.
 fn changes(flag: &str, values: &[String]) -> Result<Vec<Change>, BadFlag> {
-    let change = |item: &str| {
-        let invalid = |why: &str| invalid_flag(flag, item, why);
-        let Some((name, value)) =
-            item.split_once([':', '=']).map(|(name, value)| (name.trim(), value.trim()))
-        else {
-            let is_none = item.eq_ignore_ascii_case("none");
-            return is_none
-                .then_some(Change::RemoveAll)
-                .ok_or_else(|| invalid("expected amounts such as cpus:4,mem:8GiB"));
-        };
-        let name = match name.to_ascii_lowercase().as_str() {
-            "cpu" | "cpus" => "cpus",
-            "mem" | "memory" => "mem",
-            "disk" => "disk",
-            "gpu" | "gpus" => "gpus",
-            _ => name,
-        };
-        if value.eq_ignore_ascii_case("none") || value.eq_ignore_ascii_case("unlimited") {
-            return Ok(Change::Remove(name.to_owned()));
-        }
-        let (amount, expected) = match name {
-            "mem" | "disk" => (megabytes(value), "expected MiB, or a size such as 512MiB or 1.5GiB"),
-            _ => (value.parse().ok(), "expected a number, such as 0.5"),
-        };
-        let amount = amount.filter(|amount: &f64| amount.is_finite() && *amount >= 0.0);
-        amount.map(|amount| Change::Set(name.to_owned(), amount)).ok_or_else(|| invalid(expected))
+    let items = values.iter().flat_map(|value| value.trim().trim_end_matches([',', ';']).split([',', ';']));
+    items.map(|item| parse_change(flag, item.trim())).collect()
+}
+
+/// Parses one item, such as `cpus:4`, `mem:none` or `none`.
+fn parse_change(flag: &str, item: &str) -> Result<Change, BadFlag> {
+    if item.eq_ignore_ascii_case("none") {
+        return Ok(Change::RemoveAll);
+    }
+    let Some((name, value)) = item.split_once([':', '=']) else {
+        return Err(invalid_flag(flag, item, "expected amounts such as cpus:4,mem:8GiB"));
     };
-    values
-        .iter()
-        .flat_map(|value| value.trim().trim_end_matches([',', ';']).split([',', ';']))
-        .map(str::trim)
-        .map(change)
-        .collect()
+    let name = match name.trim().to_ascii_lowercase().as_str() {
+        "cpu" | "cpus" => "cpus",
+        "mem" | "memory" => "mem",
+        "disk" => "disk",
+        "gpu" | "gpus" => "gpus",
+        _ => name.trim(),
+    };
+    let value = value.trim();
+    if value.eq_ignore_ascii_case("none") || value.eq_ignore_ascii_case("unlimited") {
+        return Ok(Change::Remove(name.to_owned()));
+    }
+    let (amount, expected) = match name {
+        "mem" | "disk" => (megabytes(value), "expected MiB, or a size such as 512MiB or 1.5GiB"),
+        _ => (value.parse::<f64>().ok(), "expected a number, such as 0.5"),
+    };
+    match amount {
+        Some(amount) if amount.is_finite() && amount >= 0.0 => Ok(Change::Set(name.to_owned(), amount)),
+        _ => Err(invalid_flag(flag, item, expected)),
+    }
 }
 
 /// Parses a number of MiB, or a size with a unit. Unlike the size of a task it may have a fraction.

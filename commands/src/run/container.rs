@@ -89,16 +89,23 @@ pub fn read(
     let bounding = capabilities(&flags.bounding_capabilities)?;
     if effective.is_some() || bounding.is_some() {
         let linux = task.container_mut().linux_info.get_or_insert_default();
-        (linux.effective_capabilities, linux.bounding_capabilities) = (effective, bounding);
+        linux.effective_capabilities = effective;
+        linux.bounding_capabilities = bounding;
     }
-    let (is_interactive, has_terminal) = (flags.interactive.get()?, flags.tty.get()?);
-    if has_terminal {
+    let is_interactive = flags.interactive.get()?;
+    if flags.tty.get()? {
         task.container_mut().tty_info = Some(TtyInfo { window_size: terminal::size() });
+    } else if is_interactive {
+        add_label(task, task_input::LABEL);
     }
-    let input = (is_interactive && !has_terminal).then_some(task_input::LABEL);
-    let labels = input.into_iter().chain(flags.detach.get()?.then_some(detached::LABEL));
-    task.labels.extend(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    if flags.detach.get()? {
+        add_label(task, detached::LABEL);
+    }
     Ok(())
+}
+
+pub(super) fn add_label(task: &mut TaskDescription, (key, value): (&str, &str)) {
+    task.labels.push((key.to_owned(), value.to_owned()));
 }
 
 /// Reads `--networks`: one of Docker's own networks, or the names of others.

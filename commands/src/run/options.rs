@@ -170,19 +170,26 @@ fn may_be_program(image: &str) -> bool {
     !has_registry && !image.contains(':')
 }
 
+/// The hint for a user whose image may have been meant as a program.
+fn program_hint(positionals: &Positionals) -> Option<String> {
+    let image = positionals.image.as_deref()?;
+    if !may_be_program(image) {
+        return None;
+    }
+    let program = format!("{image} {}", positionals.argv.join(" "));
+    Some(format!("to run a program without an image: tepui run -- {}", program.trim_end()))
+}
+
 impl RunOptions {
     /// Validates the command line, and builds the task and the options of its session.
     pub fn read(flags: &Flags, matches: &ArgMatches, positionals: Positionals) -> Result<Self, CommandError> {
         let run_flags: RunFlags = flags.typed();
-        let (environment, mut task) = (variables(matches)?, docker::read(&run_flags.docker, matches)?);
-        let mut seed = [0; 8];
-        getrandom::fill(&mut seed).map_err(|error| failed(anyhow::anyhow!("no random bytes: {error}")))?;
+        let environment = variables(matches)?;
+        let mut task = docker::read(&run_flags.docker, matches)?;
+        let seed = getrandom::u64().map_err(|error| failed(anyhow::anyhow!("no random bytes: {error}")))?;
         let image = run_flags.image.text().or(positionals.image.as_deref());
         let image = image.map(|image| image.strip_prefix("docker://").unwrap_or(image).to_owned());
-        let hint = positionals.image.as_ref().filter(|image| may_be_program(image)).map(|image| {
-            let program = format!("{image} {}", positionals.argv.join(" "));
-            format!("to run a program without an image: tepui run -- {}", program.trim_end())
-        });
+        let hint = program_hint(&positionals);
         // The default memory limit applies only to `tepui run IMAGE` without `--mem` and `--resources`.
         let has_size =
             run_flags.mem.is_given() || run_flags.resources.text() != run_flags.resources.default_text();
@@ -204,23 +211,22 @@ impl RunOptions {
         let default_timeout = if detach { DETACHED_FAILOVER_TIMEOUT } else { FAILOVER_TIMEOUT };
         let failover_timeout = run_flags.failover_timeout.get()?.unwrap_or(default_timeout);
         let reconnect_timeout = if detach { FAILOVER_TIMEOUT } else { failover_timeout };
-        let (ports, volumes) = (all_values(matches, "publish"), all_values(matches, "volume"));
+        let ports = all_values(matches, "publish");
         let ports = ports.iter().map(|text| PublishedPort::read(text)).collect::<Result<Vec<_>, _>>()?;
         let mut resources = requested_resources(&run_flags)?;
         resources.add(&publish::fixed(&ports));
-        let (ulimits, addresses) = (all_values(matches, "ulimit"), all_values(matches, "ip"));
-        container::read(&mut task, &run_flags, &ulimits, &addresses)?;
+        container::read(&mut task, &run_flags, &all_values(matches, "ulimit"), &all_values(matches, "ip"))?;
         if container::has_no_ports(&task) && !ports.is_empty() {
             return Err(usage("--publish needs a network of its own for the task: leave --network out"));
         }
         let secrets = read_secrets(matches, &mut task, image.as_deref())?;
-        let volumes = super::volumes::read(&mut task, &volumes)?;
+        let volumes = super::volumes::read(&mut task, &all_values(matches, "volume"))?;
         super::volumes::read_images(&mut task, &all_values(matches, "image_volume"), run_flags.pull.get()?)?;
         if as_docker {
             container::use_docker_type(&mut task);
         }
         if !detach && !std::io::stdout().is_terminal() {
-            task.labels.push((api::labels::PIPED_OUTPUT_LABEL.to_owned(), "true".to_owned()));
+            container::add_label(&mut task, (api::labels::PIPED_OUTPUT_LABEL, "true"));
         }
         task.uris = all_values(matches, "uri").into_iter().map(uri).collect();
         let mut options = RunOptions {
@@ -262,7 +268,7 @@ impl RunOptions {
             is_service: false,
             hostname: None,
             quiet: run_flags.quiet.get()?,
-            seed: u64::from_le_bytes(seed),
+            seed,
         };
         options.set_attempt(0);
         Ok(options)

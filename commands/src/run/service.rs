@@ -11,6 +11,7 @@ use sdk::launch::TaskDescription;
 use wire::media::ContentType;
 use wire::v1::TtyInfo;
 
+use super::container::add_label;
 use super::detached;
 use super::options::{DETACHED_FAILOVER_TIMEOUT, FAILOVER_TIMEOUT, RunFlags, RunOptions};
 use crate::container_io::attach::{Input, Streams};
@@ -26,15 +27,14 @@ impl RunOptions {
         let has_terminal = streams.is_terminal && !detach;
         if has_terminal {
             task.container_mut().tty_info = Some(TtyInfo { window_size: terminal::size() });
+        } else if is_interactive {
+            add_label(&mut task, task_input::LABEL);
         }
-        let labels = [
-            (is_interactive && !has_terminal).then_some(task_input::LABEL),
-            detach.then_some(detached::LABEL),
-            (!detach && !std::io::stdout().is_terminal())
-                .then_some((api::labels::PIPED_OUTPUT_LABEL, "true")),
-        ];
-        task.labels
-            .extend(labels.into_iter().flatten().map(|(key, value)| (key.to_owned(), value.to_owned())));
+        if detach {
+            add_label(&mut task, detached::LABEL);
+        } else if !std::io::stdout().is_terminal() {
+            add_label(&mut task, (api::labels::PIPED_OUTPUT_LABEL, "true"));
+        }
         let connection = Connection::new(flags);
         let mut options = RunOptions {
             master: connection.master_locator()?,

@@ -54,32 +54,40 @@ pub(crate) fn rounded_duration(seconds: f64) -> String {
 
 /// Published or host ports with the container ports that they lead to: `8000->80, 31001->53/udp`.
 fn ports(task: &Task) -> String {
-    let networks = task.container.network_infos.iter().chain([&task.container.docker]);
-    let mapped: Vec<String> = networks
-        .flat_map(|network| &network.port_mappings)
-        .map(|mapping| {
+    let mut shown = Vec::new();
+    for network in task.container.network_infos.iter().chain([&task.container.docker]) {
+        for mapping in &network.port_mappings {
             let protocol = if mapping.protocol.eq_ignore_ascii_case("udp") { "/udp" } else { "" };
-            let discovery_ports =
-                task.discovery.ports.ports.iter().filter(|port| port.number == mapping.host_port);
-            let published =
-                discovery_ports.flat_map(|port| &port.labels.labels).find(|label| label.key == PUBLISH_LABEL);
-            let outer = published.map_or_else(|| mapping.host_port.to_string(), |label| label.value.clone());
-            format!("{outer}->{}{protocol}", mapping.container_port)
-        })
-        .collect();
-    if !mapped.is_empty() {
-        return mapped.join(", ");
+            shown.push(format!(
+                "{}->{}{protocol}",
+                outer_port(task, mapping.host_port),
+                mapping.container_port
+            ));
+        }
     }
-    // Without mappings, the allocated host ports are shown, and a range of one port as a number.
+    if shown.is_empty() {
+        shown = allocated_ports(task);
+    }
+    if shown.is_empty() { "-".to_owned() } else { shown.join(", ") }
+}
+
+/// The port under which a host port is published, or else the host port itself.
+fn outer_port(task: &Task, host_port: u64) -> String {
+    let ports = task.discovery.ports.ports.iter().filter(|port| port.number == host_port);
+    let published = ports.flat_map(|port| &port.labels.labels).find(|label| label.key == PUBLISH_LABEL);
+    published.map_or_else(|| host_port.to_string(), |label| label.value.clone())
+}
+
+/// The task's ranges of host ports. A range of one port is shown as a number.
+fn allocated_ports(task: &Task) -> Vec<String> {
     let allocated = task.resources.ports();
     let ranges =
         allocated.trim_matches(['[', ']']).split(',').map(str::trim).filter(|range| !range.is_empty());
-    let ports: Vec<&str> = ranges
-        .map(|range| {
-            range.split_once('-').filter(|(begin, end)| begin == end).map_or(range, |(port, _)| port)
-        })
-        .collect();
-    if ports.is_empty() { "-".to_owned() } else { ports.join(", ") }
+    let shorten = |range: &str| match range.split_once('-') {
+        Some((begin, end)) if begin == end => begin.to_owned(),
+        _ => range.to_owned(),
+    };
+    ranges.map(shorten).collect()
 }
 
 #[cfg(test)]

@@ -86,34 +86,43 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 "warning: the team {name} already existed; the new members can use its data"
             ));
         }
-        if !is_namesake && old_grants.policies.get(&path).is_none_or(|policy| policy.role.is_none()) {
-            let warnings = match schedulers.definitions(&workloads, &path).await {
-                Ok(older) => migration_warnings(name, &older),
-                Err(why) => {
-                    vec![format!("warning: failed to look for older apps and jobs at {path}: {why:#}")]
-                }
-            };
-            for warning in warnings {
-                print::note(visible(&warning));
-            }
+        let had_role = old_grants.policies.get(&path).is_some_and(|policy| policy.role.is_some());
+        if !is_namesake && !had_role {
+            warn_of_older_definitions(&schedulers, &workloads, name).await;
         }
         workloads.warn_about_violations(&grants, &path);
         if old_grants.is_open() {
             report_closing(&old_grants, &grants);
         }
-        for grant in unrestricted_grants(&grants, name) {
-            print::note(visible(&format!(
-                "warning: by the grant '{grant}' members can run tasks without a workload policy. Revoke it, or: tepui \
-                 policy set {}",
-                grant.path
-            )));
-        }
+        warn_of_unrestricted_grants(&grants, name);
         if let Some(quota) = &images {
             Box::pin(image_quota::set(flags, &master, quota)).await?;
         }
         fetch_team(&master, name).await
     })?;
     finish(print::result(as_json, &json!(team), &super::summary(&team)))
+}
+
+/// Warns of the apps and jobs that were at the team's path before it had a role.
+async fn warn_of_older_definitions(schedulers: &Schedulers<'_>, workloads: &Workloads, team: &str) {
+    let path = Path::of(team);
+    let warnings = match schedulers.definitions(workloads, &path).await {
+        Ok(older) => migration_warnings(team, &older),
+        Err(why) => vec![format!("warning: failed to look for older apps and jobs at {path}: {why:#}")],
+    };
+    for warning in warnings {
+        print::note(visible(&warning));
+    }
+}
+
+fn warn_of_unrestricted_grants(grants: &AccessRecord, team: &str) {
+    for grant in unrestricted_grants(grants, team) {
+        print::note(visible(&format!(
+            "warning: by the grant '{grant}' members can run tasks without a workload policy. Revoke it, or: tepui \
+             policy set {}",
+            grant.path
+        )));
+    }
 }
 
 /// The grants of a closed cluster by which a team's members, other than its admins, can edit a path without a policy.

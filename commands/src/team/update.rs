@@ -1,12 +1,14 @@
 //! `tepui team update`: changes the members, quota or rules of a team.
 
+use std::collections::BTreeSet;
+
 use clap::{ArgMatches, Command};
 use command_line::connection::{self, Connection, with_master};
 use command_line::flags::{FlagSet, Flags, repeatable};
 use command_line::invocation::{CommandResult, finish, usage};
 use command_line::print::{self, visible};
 use sdk::http::HttpRequest;
-use security::access::{Path, Subject, TeamChange, TeamSettings};
+use security::access::{AccessRecord, Path, Subject, TeamChange, TeamSettings};
 use serde_json::{Value, json};
 use wire::query::encode;
 
@@ -68,11 +70,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let team = with_master(flags, async |master| {
         let old_grants = fetch_grants(&master).await?;
         let users = old_grants.team_users(name);
-        for user in remove.difference(&users) {
-            if let Some(similar) = users.difference(remove).find(|member| member.eq_ignore_ascii_case(user)) {
-                anyhow::bail!(visible(&format!("{user} is not a member of {name}; did you mean {similar}?")));
-            }
-        }
+        refuse_removals_in_wrong_case(&settings.team, &users)?;
         let administered = Box::pin(api.administered_paths()).await;
         if !force {
             let caller: Value = Box::pin(api.send(&HttpRequest::get("/access/may"))).await?;
@@ -99,19 +97,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if !grants.team_records.contains_key(name) {
             return Ok(None);
         }
-        if let Some(members) = &settings.team.members {
-            for user in (&users - members).difference(&grants.team_users(name)) {
-                print::note(visible(&format!("removed {user} from {name}")));
-            }
-        }
-        let leavers =
-            settings.team.members.as_ref().map_or_else(|| remove.clone(), |members| &users - members);
-        for user in &leavers - &settings.team.admins.clone().unwrap_or_default() {
-            let rows = grants.rows.iter().filter(|row| row.path.covers(&path) || path.covers(&row.path));
-            for row in rows.filter(|row| grants.includes(&row.who, &Subject::named(&user))) {
-                print::note(visible(&format!("warning: {user} keeps access by the grant '{row}'")));
-            }
-        }
+        let leavers = report_leavers(&settings.team, &users, &grants);
         let leavers: Vec<&str> = leavers.iter().map(String::as_str).collect();
         Box::pin(api.note_lost_access(&tokens, &leavers)).await;
         for user in old_grants.team_admins(name).difference(&grants.team_admins(name)) {
@@ -124,6 +110,49 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     })?;
     let text = team.as_ref().map_or_else(|| format!("{path}: you have left the team"), super::summary);
     finish(print::result(as_json, &json!(team), &text))
+}
+
+/// Fails if a user to remove is not among the team's `users`, but one whose name differs only in case is.
+fn refuse_removals_in_wrong_case(change: &TeamSettings, users: &BTreeSet<String>) -> anyhow::Result<()> {
+    let TeamSettings { name, remove, .. } = change;
+    for user in remove.difference(users) {
+        if let Some(similar) = users.difference(remove).find(|member| member.eq_ignore_ascii_case(user)) {
+            anyhow::bail!(visible(&format!("{user} is not a member of {name}; did you mean {similar}?")));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the users whom a change has removed. Names those that `--members` has left out, and warns of the grants by
+/// which they keep access. `grants` are those after the change.
+fn report_leavers(
+    change: &TeamSettings,
+    old_users: &BTreeSet<String>,
+    grants: &AccessRecord,
+) -> BTreeSet<String> {
+    let name = &change.name;
+    let leavers = match &change.members {
+        Some(members) => old_users - members,
+        None => change.remove.clone(),
+    };
+    if change.members.is_some() {
+        for user in leavers.difference(&grants.team_users(name)) {
+            print::note(visible(&format!("removed {user} from {name}")));
+        }
+    }
+    let path = Path::of(name);
+    for user in &leavers {
+        if change.admins.as_ref().is_some_and(|admins| admins.contains(user)) {
+            continue;
+        }
+        for row in &grants.rows {
+            let concerns_team = row.path.covers(&path) || path.covers(&row.path);
+            if concerns_team && grants.includes(&row.who, &Subject::named(user)) {
+                print::note(visible(&format!("warning: {user} keeps access by the grant '{row}'")));
+            }
+        }
+    }
+    leavers
 }
 
 /// Warns if a new member's login is limited to another path, and so won't work at the team's `path`.

@@ -65,17 +65,7 @@ impl Status {
 
 /// The state and last failure of an app that should have `count` instances.
 fn of_app(app: &App, counts: &AppCounts, count: u32, deployments: &[Deployment]) -> (State, Option<Failure>) {
-    // A group's deployment that is working on another member doesn't count, because it may wait there forever.
-    let is_elsewhere = |app_deployment: &client::IdOnly| {
-        let affects_app_now = |deployment: &Deployment| {
-            deployment.affected().count() == 1
-                || deployment.current_actions.iter().any(|action| action.app.as_ref() == Some(&app.id))
-        };
-        deployments
-            .iter()
-            .any(|deployment| deployment.id == app_deployment.id && !affects_app_now(deployment))
-    };
-    let is_deploying = !app.deployments.iter().all(is_elsewhere);
+    let is_deploying = app.deployments.iter().any(|listed| !is_working_elsewhere(listed, app, deployments));
     let has_task = app.tasks.iter().any(|task| LIVE_STATES.contains(&task.state.as_str()));
     let working = if app.health_checks.is_empty() { app.tasks_running } else { app.tasks_healthy };
     let state = State {
@@ -83,12 +73,17 @@ fn of_app(app: &App, counts: &AppCounts, count: u32, deployments: &[Deployment])
         may_run: is_deploying || has_task || app.tasks_running + counts.tasks_staged > 0,
         is_ready: !is_deploying && working >= u64::from(count),
     };
-    (
-        state,
-        app.last_task_failure
-            .as_ref()
-            .map(|failure| Failure { text: failure.to_string(), time: failure.timestamp.clone() }),
-    )
+    let failure = app.last_task_failure.as_ref();
+    (state, failure.map(|failure| Failure { text: failure.to_string(), time: failure.timestamp.clone() }))
+}
+
+/// Whether one of the app's deployments belongs to a group and is working on another member, where it may wait forever.
+fn is_working_elsewhere(listed: &client::IdOnly, app: &App, deployments: &[Deployment]) -> bool {
+    let affects_app_now = |deployment: &Deployment| {
+        deployment.affected().count() == 1
+            || deployment.current_actions.iter().any(|action| action.app.as_ref() == Some(&app.id))
+    };
+    deployments.iter().any(|deployment| deployment.id == listed.id && !affects_app_now(deployment))
 }
 
 /// The state of a pod that should have `count` instances. Its latest termination counts as the last failure.

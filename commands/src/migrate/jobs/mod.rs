@@ -36,6 +36,30 @@ pub(super) struct JobSides<'a> {
     pub new: ChronosApi<'a>,
 }
 
+/// A job as one Chronos reports it.
+struct ObservedJob {
+    definition: JobDefinition,
+    state: State,
+}
+
+/// A job of a family that is being moved, on the side that it leaves and on the other one.
+struct MovingJob<'a> {
+    name: &'a str,
+    source: &'a ObservedJob,
+    /// None until the job is created there.
+    target: Option<&'a ObservedJob>,
+}
+
+impl MovingJob<'_> {
+    fn states(&self) -> Pair {
+        Pair { source: self.source.state, target: self.target.map(|target| target.state) }
+    }
+
+    fn note(&self, text: &str) {
+        print::note(format_args!("{}: {text}", visible(self.name)));
+    }
+}
+
 /// Reads a response to `/jobs` in any common encoding.
 pub(super) fn read_list(bytes: &[u8]) -> anyhow::Result<Vec<JobDefinition>> {
     let values = api::read_values(bytes).map_err(|why| anyhow!("{why}"))?;
@@ -118,7 +142,7 @@ impl<'a> ChronosApi<'a> {
     }
 
     /// The jobs by their names, each with its state.
-    async fn observe(&self) -> anyhow::Result<BTreeMap<String, (JobDefinition, State)>> {
+    async fn observe(&self) -> anyhow::Result<BTreeMap<String, ObservedJob>> {
         // The list is read before the graph, so a run that starts in between counts as busy, or as about to run.
         let jobs = self.list().await?;
         let graph = self.send(Method::GET, "/graph/csv", None).await?.body;
@@ -134,7 +158,7 @@ impl<'a> ChronosApi<'a> {
                 && interval(&job).is_some_and(|interval| interval.is_about_to_run(now, self.is_version_2()));
             let is_busy = is_due || busy.contains(job.name.as_str());
             let state = State { is_enabled, is_marked: is_marked(&job), is_busy };
-            (job.name.text(), (job, state))
+            (job.name.text(), ObservedJob { definition: job, state })
         };
         Ok(jobs.into_iter().map(observe).collect())
     }
@@ -181,7 +205,8 @@ impl JobSides<'_> {
         definitions: &[Definition],
         timeout: Duration,
     ) -> anyhow::Result<()> {
-        let (source, target) = (self.side(to.other()), self.side(to));
+        let source = self.side(to.other());
+        let target = self.side(to);
         let deadline = Instant::now() + timeout;
         let mut outage = Patience::default();
         let mut has_waited = false;
@@ -191,70 +216,52 @@ impl JobSides<'_> {
                 sleep(POLL_INTERVAL).await;
                 continue;
             };
-            let is_lost = |name: &&String| {
-                !sources.contains_key(*name)
-                    && targets.get(*name).is_some_and(|(_, state)| state.is_marked && !state.is_enabled)
-            };
-            if let Some(name) = family.iter().find(is_lost) {
-                bail!(
-                    "{} has no job {} that you may see; if it was deleted there, enable it on {} by hand",
-                    to.other().name(),
-                    visible(name),
-                    to.name()
-                );
-            }
-            // A move that was interrupted early has created only some of the jobs.
-            let jobs: Vec<_> = family
-                .iter()
-                .filter_map(|name| Some((name, sources.get(name)?, targets.get(name))))
-                .collect();
-            let pairs: Vec<Pair> = jobs
-                .iter()
-                .map(|(_, source, target)| Pair { source: source.1, target: target.map(|(_, state)| *state) })
-                .collect();
-            let note =
-                |index: usize, text: &str| print::note(format_args!("{}: {text}", visible(jobs[index].0)));
+            let jobs = moving_jobs(family, &sources, &targets, to)?;
+            let pairs: Vec<Pair> = jobs.iter().map(MovingJob::states).collect();
             match steps::next(&pairs) {
                 Step::Prepare { index, is_marked } => {
-                    let (name, _, existing) = jobs[index];
-                    let find_definition = || {
-                        definitions.iter().filter_map(Definition::job).find(|job| job.name.as_str() == name)
+                    let job = &jobs[index];
+                    let name = job.name;
+                    let definition = match job.target {
+                        Some(existing) => &existing.definition,
+                        None => {
+                            find_job(definitions, name).with_context(|| format!("{name} no longer exists"))?
+                        }
                     };
-                    let job = existing
-                        .map(|(job, _)| job)
-                        .or_else(find_definition)
-                        .with_context(|| format!("{name} no longer exists"))?;
-                    target.put(&switched(job, false, is_marked), "").await.with_context(|| visible(name))?;
-                    note(index, &format!("prepared on {}, disabled", to.name()));
+                    target
+                        .put(&switched(definition, false, is_marked), "")
+                        .await
+                        .with_context(|| visible(name))?;
+                    job.note(&format!("prepared on {}, disabled", to.name()));
                 }
                 Step::AwaitIdle(index) if Instant::now() >= deadline => {
                     let is_held = pairs.iter().any(|pair| pair.source.is_marked && !pair.source.is_enabled);
                     let held = if is_held { ", and jobs of its family stay disabled until then" } else { "" };
                     bail!(
                         "{} was not idle within --timeout; repeat this command{held}",
-                        visible(jobs[index].0)
+                        visible(jobs[index].name)
                     );
                 }
                 Step::AwaitIdle(index) => {
-                    if !std::mem::replace(&mut has_waited, true) {
-                        note(index, "waiting until no run is due or in progress");
+                    if !has_waited {
+                        jobs[index].note("waiting until no run is due or in progress");
+                        has_waited = true;
                     }
                     sleep(POLL_INTERVAL).await;
                 }
                 Step::Disable(index) => {
-                    source.put(&switched(&jobs[index].1.0, false, true), "").await?;
-                    note(index, &format!("disabled on {}", to.other().name()));
+                    let job = &jobs[index];
+                    source.put(&switched(&job.source.definition, false, true), "").await?;
+                    job.note(&format!("disabled on {}", to.other().name()));
                 }
                 Step::Enable(index) => {
-                    let (_, (source_job, _), existing) = jobs[index];
+                    let job = &jobs[index];
+                    let prepared = job.target.unwrap_or(job.source);
                     // The original Chronos always starts an overdue run, and ignores `resume`.
                     target
-                        .put(
-                            &resumed(existing.map_or(source_job, |(job, _)| job), source_job),
-                            "?resume=true",
-                        )
+                        .put(&resumed(&prepared.definition, &job.source.definition), "?resume=true")
                         .await?;
-                    note(index, &format!("enabled on {}", to.name()));
+                    job.note(&format!("enabled on {}", to.name()));
                 }
                 Step::Done => {
                     let place = if to == Side::New { "moved to tepui" } else { "back on the old cluster" };
@@ -267,6 +274,35 @@ impl JobSides<'_> {
             }
         }
     }
+}
+
+/// The jobs of a family that the source has: a move that was interrupted early has created only some of them.
+/// Fails if the source lacks one that waits, disabled, on the side `to`.
+fn moving_jobs<'a>(
+    family: &'a [String],
+    sources: &'a BTreeMap<String, ObservedJob>,
+    targets: &'a BTreeMap<String, ObservedJob>,
+    to: Side,
+) -> anyhow::Result<Vec<MovingJob<'a>>> {
+    let mut jobs = Vec::new();
+    for name in family {
+        let target = targets.get(name);
+        if let Some(source) = sources.get(name) {
+            jobs.push(MovingJob { name, source, target });
+        } else if target.is_some_and(|target| target.state.is_marked && !target.state.is_enabled) {
+            bail!(
+                "{} has no job {} that you may see; if it was deleted there, enable it on {} by hand",
+                to.other().name(),
+                visible(name),
+                to.name()
+            );
+        }
+    }
+    Ok(jobs)
+}
+
+fn find_job<'a>(definitions: &'a [Definition], name: &str) -> Option<&'a JobDefinition> {
+    definitions.iter().filter_map(Definition::job).find(|job| job.name.as_str() == name)
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use background::JoinHandle;
 use client::{AgentClient, Sandbox};
 use command_line::terminal::RawMode;
 use coordination::HostPort;
-use model::TaskState;
 use model::random::SeededRng;
+use model::{Resources, TaskState};
 use sdk::launch;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch};
@@ -97,20 +97,7 @@ impl Run {
     /// Launches the task on the first suitable offer if it is waiting for one, and declines all other offers.
     pub(super) async fn offers(&mut self, offers: Vec<Offer>) {
         let needs_offer = matches!(self.phase, Phase::WaitingForOffer(_)) && self.killing.is_none();
-        let options = &self.options;
-        let mut random = SeededRng::new(options.seed.wrapping_add(self.tries.into()));
-        let placement = self.placement();
-        let usable = offers
-            .iter()
-            .filter(|offer| options.hostname.as_ref().is_none_or(|name| *name == offer.hostname))
-            .filter(|offer| {
-                placement.as_ref().is_ok_and(|placement| placement.allows(&offer.agent_id.value))
-            });
-        let chosen = if needs_offer {
-            offers::choose(usable, &options.task.base.resources, &options.ports, &mut random)
-        } else {
-            None
-        };
+        let chosen = if needs_offer { self.choose_offer(&offers) } else { None };
         let accepted_id = chosen.as_ref().map(|(offer, ..)| offer.id.clone());
         // Declined offers return soon only while the task still needs one.
         let refuse_for = if accepted_id.is_some() || !needs_offer {
@@ -119,40 +106,64 @@ impl Run {
             Duration::from_secs(2)
         };
         if let Some((offer, resources, ports)) = chosen {
-            let mut task = options.task.clone();
-            task.labels.extend(self.volume_demand().label());
-            self.note_copies(&offer.hostname);
-            publish::apply(&ports, &mut task);
-            let mut task = task.into_task_info(&offer.agent_id, &resources);
-            options.secrets.iter().for_each(|secret| secret.add_to(&mut task));
-            let address = address(offer);
-            let shows_pull = options.task.base.image.is_some() && !options.quiet;
-            let pull = if shows_pull && let Some(address) = address.clone() {
-                let http = self.options.http.clone();
-                let agent = AgentClient::new(http, self.detector.leader(), &offer.agent_id.value, address);
-                Some(PullProgress::start(agent, options.task.base.id.clone()))
-            } else {
-                None
-            };
-            self.scheduler.call(launch::accept(offer, vec![task])).await;
-            self.scheduler.call(launch::call_of_type(call::Type::Suppress)).await;
-            self.last_reconcile = Instant::now();
-            self.phase = Phase::Launched(LaunchedTask {
-                agent: offer.agent_id.clone(),
-                address,
-                ports,
-                pull,
-                seen: false,
-                running_since: None,
-                output: None,
-                answer: None,
-            });
+            self.launch_on(offer, &resources, ports).await;
         }
         let declined_ids: Vec<_> =
             offers.into_iter().map(|offer| offer.id).filter(|id| Some(id) != accepted_id.as_ref()).collect();
         if !declined_ids.is_empty() {
             self.scheduler.call(launch::decline(declined_ids, refuse_for)).await;
         }
+    }
+
+    /// Chooses among the offers of the agents that the host name and the task's volumes allow, as [`offers::choose`] does.
+    fn choose_offer<'a>(&self, offers: &'a [Offer]) -> Option<(&'a Offer, Resources, Vec<PortMapping>)> {
+        let options = &self.options;
+        let placement = self.placement().ok()?;
+        let usable = offers.iter().filter(|offer| {
+            options.hostname.as_ref().is_none_or(|name| *name == offer.hostname)
+                && placement.allows(&offer.agent_id.value)
+        });
+        let mut random = SeededRng::new(options.seed.wrapping_add(self.tries.into()));
+        offers::choose(usable, &options.task.base.resources, &options.ports, &mut random)
+    }
+
+    /// Accepts an offer for the task, and suppresses further ones.
+    async fn launch_on(&mut self, offer: &Offer, resources: &Resources, ports: Vec<PortMapping>) {
+        let options = &self.options;
+        let mut task = options.task.clone();
+        task.labels.extend(self.volume_demand().label());
+        self.note_copies(&offer.hostname);
+        publish::apply(&ports, &mut task);
+        let mut task = task.into_task_info(&offer.agent_id, resources);
+        for secret in &options.secrets {
+            secret.add_to(&mut task);
+        }
+        let address = address(offer);
+        let shows_pull = options.task.base.image.is_some() && !options.quiet;
+        let pull = if shows_pull && let Some(address) = address.clone() {
+            let agent = AgentClient::new(
+                options.http.clone(),
+                self.detector.leader(),
+                &offer.agent_id.value,
+                address,
+            );
+            Some(PullProgress::start(agent, options.task.base.id.clone()))
+        } else {
+            None
+        };
+        self.scheduler.call(launch::accept(offer, vec![task])).await;
+        self.scheduler.call(launch::call_of_type(call::Type::Suppress)).await;
+        self.last_reconcile = Instant::now();
+        self.phase = Phase::Launched(LaunchedTask {
+            agent: offer.agent_id.clone(),
+            address,
+            ports,
+            pull,
+            seen: false,
+            running_since: None,
+            output: None,
+            answer: None,
+        });
     }
 
     /// Acknowledges and handles a status update. Returns an outcome once the task has exited, or runs with `--detach`.
