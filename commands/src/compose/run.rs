@@ -10,6 +10,7 @@ use command_line::print;
 use compose::stack::LABEL;
 use compose::translate::ids;
 use compose::{Location, Options};
+use model::volumes::ONE_OFF_SUFFIX;
 use security::access::PATH_LABEL;
 
 use super::exec::{describe_process, service_and_command, streams};
@@ -104,7 +105,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         .environment
         .retain(|(name, _)| variables.iter().all(|(override_name, _)| override_name != name));
     task.base.environment.extend(variables);
-    task.labels.push((PATH_LABEL.to_owned(), format!("{path}-one-off")));
+    task.labels.push((PATH_LABEL.to_owned(), format!("{path}{ONE_OFF_SUFFIX}")));
     task.labels.push((ONE_OFF_LABEL.0.to_owned(), ONE_OFF_LABEL.1.to_owned()));
     let options = RunOptions {
         secrets: one_off::secrets(&job),

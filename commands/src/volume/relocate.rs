@@ -1,5 +1,7 @@
 //! `tepui volume move`: moves a volume to another agent, with the volumes and workloads that are tied to it.
 
+use std::collections::BTreeSet;
+
 use anyhow::{Context as _, ensure};
 use clap::{ArgMatches, Command};
 use command_line::connection::ChronosFlag;
@@ -16,7 +18,7 @@ use super::lookup::Host;
 use super::named::Records;
 use super::session::{Session, with_session};
 use super::switch::Switch;
-use super::users::group_of;
+use super::users::{group_of, workloads};
 use super::{Kind, Volume, follow, volume_argument, volume_of};
 use crate::agents;
 
@@ -54,6 +56,24 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     })?;
     let result = json!({"moved": {"volumes": names, "agent_id": to.id, "host": to.name}});
     finish(print::result(as_json, &result, &visible(&format!("{}: now on {}", names.join(", "), to.name))))
+}
+
+/// Names the volumes that stay behind, since a rollback would wait for them.
+fn note_former_volumes(volumes: &[Volume], group: &[Volume]) {
+    let moved_workloads: BTreeSet<&str> = group.iter().flat_map(workloads).collect();
+    let stays = |volume: &&Volume| {
+        group.iter().all(|moved| moved.agent_id == volume.agent_id && moved.id != volume.id)
+    };
+    for record in volumes.iter().filter(stays).filter_map(|volume| volume.record.as_ref()) {
+        if let Some(user) =
+            record.former_workloads.iter().find(|user| moved_workloads.contains(user.as_str()))
+        {
+            print::note(visible(&format!(
+                "{} stays on {}, because {user} no longer mounts it; move it too before a rollback",
+                record.path, record.host
+            )));
+        }
+    }
 }
 
 /// Moves a volume with those that are tied to it, and returns their names. If a move of it is under way, this follows it,
@@ -100,6 +120,7 @@ async fn relocate(session: &Session<'_>, target: &str, to: &Host) -> anyhow::Res
         "{} belongs to no app; use `tepui volume export`",
         first.reference()
     );
+    note_former_volumes(&volumes, &group);
     let sources = group.iter().map(|copy| (copy.reference(), Source::OldCopy)).collect();
     let bytes = group.iter().filter_map(|copy| copy.used_bytes).sum();
     let switch = Switch::plan(session, &volumes, group, to.clone()).await?;

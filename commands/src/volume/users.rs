@@ -6,6 +6,7 @@ use std::time::Duration;
 use api::PathId;
 use client::{App, Error, Marathon, Outage, WithJson};
 use model::overview::VolumeState;
+use model::volumes::VolumeRecord;
 use tokio::time::{Instant, sleep};
 
 use super::Volume;
@@ -18,10 +19,10 @@ pub(super) struct Users<'a> {
     ids: Vec<PathId>,
 }
 
-/// The apps and jobs of a volume. Tasks of `tepui run` have only the path of their team.
+/// The apps and jobs that still mount a volume. Tasks of `tepui run` have only the path of their team.
 pub(super) fn workloads(volume: &Volume) -> BTreeSet<&str> {
     let paths =
-        volume.record.iter().flat_map(|record| &record.workloads).chain(&volume.app).map(String::as_str);
+        volume.record.iter().flat_map(VolumeRecord::tied_workloads).chain(&volume.app).map(String::as_str);
     paths
         .filter(|path| *path != "/" && (volume.app.is_some() || path.trim_start_matches('/') != volume.role))
         .collect()
@@ -106,13 +107,11 @@ impl<'a> Users<'a> {
 
 #[cfg(test)]
 mod tests {
-    use model::volumes::VolumeRecord;
-
     use super::*;
 
     #[test]
     fn apps_tie_volumes_together_but_one_off_tasks_do_not() {
-        let all = ["/shop/a /shop", "/shop/b", "/shop/a /shop/b", "/shop"].map(|paths| {
+        let mut all = ["/shop/a /shop", "/shop/b", "/shop/a /shop/b", "/shop"].map(|paths| {
             let record = VolumeRecord {
                 workloads: paths.split(' ').map(str::to_owned).collect(),
                 ..VolumeRecord::default()
@@ -125,5 +124,7 @@ mod tests {
             }
         });
         assert_eq!([0, 3].map(|first| group_of(&all, &all[first]).len()), [3, 1]);
+        all[2].record.as_mut().unwrap().former_workloads.insert("/shop/a".to_owned());
+        assert_eq!([0, 1].map(|first| group_of(&all, &all[first]).len()), [1, 2]);
     }
 }

@@ -50,6 +50,14 @@ pub fn for_replica(volume: &str, replica: u32) -> String {
     }
 }
 
+/// A volume's path without the number of its replica, if it has one.
+pub fn without_replica(volume: &str) -> &str {
+    match volume.rsplit_once('.') {
+        Some((stem, _)) if replica_of(volume).is_some() => stem,
+        _ => volume,
+    }
+}
+
 /// The mount point of an image's VOLUME, normalized; `None` where containers have filesystems of their own.
 pub fn mount_point(declared: &str) -> Option<String> {
     let parts: Vec<&str> = declared.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
@@ -69,6 +77,8 @@ mod tests {
         let first = volume_path("/shop/db", "/var/lib/db/");
         assert_eq!(for_replica(&first, 12), "/shop/anon.db_var.lib.db.12");
         assert_eq!(for_replica("/shop/data.1", 2), "/shop/data.1");
+        assert_eq!(without_replica(&first), without_replica(&for_replica(&first, 12)));
+        assert_eq!(without_replica("/shop/data.1"), "/shop/data.1");
         assert!(is_of_app(&first, "/shop/db") && !is_of_app(&first, "/shop/d"));
         let long = "a".repeat(200);
         let targets = ["/a/b", "/a.b", "/a_b", "/aüb", &long, &long[1..]];

@@ -55,6 +55,7 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
     let row = row.clone();
     let has_launch_ids = agent.facts.runs_executors;
     demands.iter().for_each(|demand| volumes::bind(state, &offer.agent, demand, &mut info));
+    volumes::on_launched(state, &row, offer, std::slice::from_ref(&info), &demands);
     if let (Some(executor), Some(executor_info)) = (executor, info.executor.clone()) {
         let tasks = vec![(info, resources)];
         let launch = ExecutorLaunch { info: executor_info, executor, tasks, group: false };
@@ -100,6 +101,7 @@ pub(super) fn group(state: &mut State, framework: &FrameworkId, offer: &mut Offe
     for (task, demand) in launch.task_group.tasks.iter_mut().zip(&demands) {
         volumes::bind(state, &offer.agent, demand, task);
     }
+    volumes::on_launched(state, &row, offer, &launch.task_group.tasks, &demands);
     let tasks = launch.task_group.tasks.into_iter().zip(resources).collect();
     let launch = ExecutorLaunch { info: launch.executor, executor, tasks, group: true };
     into_executor(state, &row, offer, launch);

@@ -10,6 +10,7 @@ mod host;
 mod operations;
 mod protection;
 mod replacements;
+mod unmounted;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -201,9 +202,13 @@ impl Cluster {
     }
 
     fn launch_task(&mut self, volume: usize, follows_rule: bool, keeps_running: bool) {
+        let workload = format!("/app{}", self.pick(2));
+        self.launch_workload(workload, volume, follows_rule, keeps_running);
+    }
+
+    fn launch_workload(&mut self, workload: String, volume: usize, follows_rule: bool, keeps_running: bool) {
         self.pass(1);
         let named = NamedVolume::new(&format!("v{volume}")).expect("a valid name");
-        let workload = format!("/app{}", self.pick(2));
         let demand = self.known.map.demand(&workload, "*", std::slice::from_ref(&named), Terms::single());
         let placement = self.known.map.place(&demand);
         let mut offers: Vec<_> = self.master.offers.values().cloned().collect();

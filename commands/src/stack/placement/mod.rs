@@ -53,9 +53,9 @@ enum PlacementError {
     #[error(transparent)]
     Obstacle(#[from] Obstacle),
     #[error(
-        "services that share a volume run on one agent, but their volumes are on different agents: {0}. Fetch what you \
-         need with `tepui cp`; then `tepui compose down SERVICE` moves a service's anonymous volumes to the trash, and \
-         `tepui volume delete` a named one"
+        "services that share a volume run on one agent, but their volumes are on different agents: {0}. Bring them \
+         together with `tepui volume move VOLUME AGENT`; `tepui compose down SERVICE` instead moves a service's anonymous \
+         volumes to the trash"
     )]
     Scattered(String),
     #[error("the volumes are on {0}, which the placement constraints exclude")]

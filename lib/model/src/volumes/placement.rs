@@ -14,6 +14,8 @@ use super::{Origin, Presence, TERMS_LABEL, VolumeMap, VolumeRecord};
 
 /// Maximum number of workloads that a record remembers. Further ones follow these.
 pub const MAX_WORKLOADS: usize = 64;
+/// Follows the path of a Compose service in that of its one-off tasks.
+pub const ONE_OFF_SUFFIX: &str = "-one-off";
 /// Maximum number of hosts that a message names.
 const MAX_NAMED_HOSTS: usize = 10;
 
@@ -76,6 +78,7 @@ impl Demand {
         if self.terms.copies.is_some() && copy.origin == Origin::PerHost {
             copy.origin = Origin::Created;
         }
+        copy.former_workloads.remove(&self.workload);
         // Nothing else changes if the record is full, or if the workload was already bound to this copy.
         if copy.workloads.len() >= MAX_WORKLOADS || !copy.workloads.insert(self.workload.clone()) {
             return;
@@ -89,7 +92,24 @@ impl Demand {
         });
         for i in other_indexes.into_iter().skip(needed.saturating_sub(1)) {
             copies[i].workloads.remove(&self.workload);
+            copies[i].former_workloads.remove(&self.workload);
         }
+    }
+}
+
+impl VolumeRecord {
+    /// The workloads that tie this copy to their other volumes, so that those are frozen and moved with it.
+    pub fn tied_workloads(&self) -> impl Iterator<Item = &String> {
+        self.workloads.iter().filter(|workload| {
+            let service = workload.strip_suffix(ONE_OFF_SUFFIX).unwrap_or(workload);
+            let has_left =
+                self.former_workloads.contains(*workload) || self.former_workloads.contains(service);
+            // Unrelated tasks of `tepui run` share the root path, or that of the volume's directory. One of them may have
+            // copied the data of a former volume to its successor.
+            let is_directory = workload.strip_prefix('/') == Some(self.role());
+            let is_unrelated = *workload == "/" || (is_directory && !self.former_workloads.is_empty());
+            !has_left && !is_unrelated
+        })
     }
 }
 

@@ -89,6 +89,19 @@ fn a_moved_workload_does_not_return_to_its_stale_copy() {
 }
 
 #[test]
+fn a_former_workload_ties_nothing_but_returns_to_its_copy() {
+    let mut map = map("/a@h1=/db /a@h2=/job");
+    let mut copies = map.copies("/a").to_vec();
+    copies[0].workloads.extend(["/", "/db-one-off", "/web"].map(str::to_owned));
+    copies[0].former_workloads.insert("/db".to_owned());
+    assert_eq!(Vec::from_iter(copies[0].tied_workloads()), ["/web"]);
+    map.set("/a".to_owned(), copies.clone());
+    assert_eq!(placed(&map, &demand(&map, 1, "")), "on h1.");
+    demand(&map, 1, "").bind(&mut copies, 0);
+    assert_eq!(Vec::from_iter(copies[0].tied_workloads()), ["/db", "/db-one-off", "/web"]);
+}
+
+#[test]
 fn a_directory_has_only_the_volumes_below_it() {
     let map = map("/shop@h /shop/a@h /shop/eu/a@h /shopping/a@h");
     assert_eq!([map.below("/shop").count(), map.below("/").count()], [2, 4]);

@@ -16,8 +16,10 @@ mod protection;
 mod removed_writers;
 mod replacements;
 mod reports;
+mod sources;
 mod table;
 mod takeovers;
+mod unmounted;
 mod watchers;
 
 use core::net::Ipv4Addr;
@@ -53,8 +55,10 @@ pub(super) use protection::on_team_created;
 pub(super) use removed_writers::before_removal;
 pub(super) use replacements::replace;
 pub(super) use reports::on_report;
+pub use sources::BackupSource;
 pub use table::{Inventory, StoredVolumes, VolumeChanges, VolumeTable};
 pub(super) use takeovers::on_tasks_reported;
+pub(super) use unmounted::on_launched;
 pub(super) use watchers::{on_subscribed, watched_paths};
 
 /// Interval at which volumes that no launch has created are looked for.
@@ -93,6 +97,8 @@ pub(super) struct VolumeWork {
     gates: BTreeMap<LinkId, u64>,
     /// The new records that no task needed at the last review.
     idle: BTreeSet<u64>,
+    /// The volumes that workloads give up, while tasks of their earlier versions still mount them.
+    departures: Vec<unmounted::Departure>,
     is_review_due: bool,
     /// Whether a [`BackupEntry`] has changed in this step.
     has_new_entries: bool,
@@ -290,6 +296,7 @@ fn plan_review(state: &mut State) {
 pub(super) fn on_timer(state: &mut State) {
     state.volume_work.is_review_due = false;
     state.volume_work.returning_until.take_if(|until| *until <= state.now);
+    unmounted::on_timer(state);
     let was_idle = take(&mut state.volume_work.idle);
     let map = state.volumes.map.clone();
     let mut demands = BTreeMap::new();

@@ -142,6 +142,7 @@ fn hand_over(copies: &mut Vec<VolumeRecord>, replacement: &Replacement) -> Optio
     new.origin = Origin::Created;
     new.is_restored |= old.is_restored;
     new.workloads.extend(old.workloads);
+    new.former_workloads.extend(old.former_workloads);
     for id in old.replaces.iter().chain([&old.id]) {
         remember(&mut new.replaces, id);
     }

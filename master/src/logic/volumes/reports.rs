@@ -14,7 +14,7 @@ use model::volumes::{Origin, Presence, VolumeRecord};
 use wire::link::{HeldVolume, HeldVolumes};
 
 use super::replacements::{adopt_claims, is_replaced, note_outdated};
-use super::{Inventory, RETURN_TIME, demands_on, is_up, plan_review, takeovers};
+use super::{Inventory, RETURN_TIME, demands_on, is_up, plan_review, takeovers, unmounted};
 use crate::logic::ids::LinkId;
 use crate::logic::state::State;
 
@@ -199,6 +199,7 @@ fn drop_recreated(copies: &mut Vec<VolumeRecord>, last_restored: u64, is_being_r
 fn adopt_workloads(state: &mut State, agent: &AgentId, is_first: bool) {
     for demand in demands_on(state, agent) {
         for path in demand.mounts.keys() {
+            unmounted::on_mounted(state, agent, &demand.workload, path);
             let copies = state.volumes.map.copies(path);
             let is_mounted = |copy: &VolumeRecord| copy.agent_id == agent.as_str() && copy.containers > 0;
             let Some(index) = copies.iter().position(|copy| is_mounted(copy) && !demand.has_used(copy))
