@@ -25,6 +25,7 @@ mod event_loop;
 mod external_volume;
 pub mod flags;
 mod full_disk;
+pub mod host_paths;
 pub mod json;
 mod known_volumes;
 mod leader;

@@ -1,11 +1,23 @@
 //! Tests that jobs follow their named volumes.
 
-use chronos::logic::Event;
+use chronos::logic::{Event, Time};
 use model::volumes::operations::Arrival;
 use model::volumes::{MapContext, Presence, VolumeRecord, VolumeUpdate};
 use serde_json::json;
 
 use crate::scheduler::Scheduler;
+
+#[test]
+fn a_writable_host_path_is_advice_before_the_first_run() {
+    let mut scheduler = Scheduler::new();
+    let parameters =
+        ["/srv/dumps:/out", "/srv/db:/in:ro"].map(|mount| json!({"key": "volume", "value": mount}));
+    let container = json!({"type": "DOCKER", "image": "db", "parameters": parameters});
+    scheduler.put("dump", json!({"schedule": "R/2026-07-02T09:00:00Z/P1D", "container": container}));
+    let problems = scheduler.view().problems(Time::from_millis(scheduler.now));
+    let [advice] = &problems[..] else { panic!("{problems:?}") };
+    assert!(advice.is_advice() && advice.cause.ends_with("host path /srv/dumps"), "{advice}");
+}
 
 #[test]
 fn a_host_pin_follows_a_moved_volume_after_the_switch() {

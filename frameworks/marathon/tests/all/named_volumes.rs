@@ -121,6 +121,27 @@ fn app_waits_for_a_volume_that_it_may_not_create() {
 }
 
 #[test]
+fn writable_host_paths_of_apps_and_pods_are_advice_until_they_need_no_backups() {
+    let mut scheduler = Scheduler::new();
+    let volume = |path: &str, mode: &str| json!({"containerPath": path, "hostPath": path, "mode": mode});
+    let volumes = [volume("/srv/db", "RW"), volume("/srv/seed", "RO"), volume("/var/log", "RW")];
+    scheduler.put("/shop/db", json!({"container": {"docker": {"image": "db"}, "volumes": volumes}}));
+    let mut pod = crate::pods::pod();
+    pod["volumes"][0]["host"] = json!("/srv/pages");
+    scheduler.put_pod(&pod);
+    let advised = |scheduler: &Scheduler| -> Vec<String> {
+        let problems = scheduler.view().problems(scheduler.now);
+        let advice = problems.iter().filter(|problem| problem.kind.as_str() == "host_path_unprotected");
+        advice.map(|problem| problem.subject.to_string()).collect()
+    };
+    assert_eq!(advised(&scheduler), ["app /shop/db", "pod /shop/web"]);
+    let needs_backups = [("/shop/db/@host".to_owned(), false)].into();
+    let context = MapContext { needs_backups, ..MapContext::default() };
+    scheduler.step(Event::Volumes(VolumeUpdate { context, ..VolumeUpdate::default() }.into()));
+    assert_eq!(advised(&scheduler), ["pod /shop/web"]);
+}
+
+#[test]
 fn apps_find_the_volume_of_a_deleted_app_and_share_its_host() {
     for (id, name, constraints, expected) in [
         ("/shop/db", "data", json!([]), ["a0", "a0"]),

@@ -9,7 +9,7 @@ use model::volumes::{MapContext, VolumeUpdate, WATCH_LABEL};
 use model::{AgentId, FrameworkId};
 use security::access::{Action, Object, Path};
 
-use super::operations;
+use super::{BackupEntry, VolumeTable, operations};
 use crate::logic::effect::{Effect, SchedulerEvent};
 use crate::logic::ids::StreamId;
 use crate::logic::offers;
@@ -97,6 +97,7 @@ fn update_orders(state: &mut State) -> bool {
         held: operations::holds(state),
         arrivals: operations::arrivals(state),
         backed_up: if awaits_backups { state.volumes.backed_up() } else { BTreeMap::new() },
+        needs_backups: needs_backups(&state.volumes),
         ..MapContext::clone(&state.volumes.map.context)
     };
     let has_changed = context != *state.volumes.map.context;
@@ -104,6 +105,25 @@ fn update_orders(state: &mut State) -> bool {
         state.volumes.map.context = context.into();
     }
     has_changed
+}
+
+/// See [`MapContext::needs_backups`].
+fn needs_backups(table: &VolumeTable) -> BTreeMap<String, bool> {
+    let mut marks = BTreeMap::<String, bool>::new();
+    // The entries are sorted by path, so each comes after those above it.
+    for entry in table.entries_of("schedule") {
+        match entry {
+            BackupEntry::Unneeded { path } => _ = marks.insert(path.clone(), false),
+            BackupEntry::Schedule { path, .. } => {
+                let mut above = path.match_indices('/').map(|(end, _)| &path[..end.max(1)]);
+                if above.any(|parent| marks.contains_key(parent)) {
+                    marks.insert(path.clone(), true);
+                }
+            }
+            _ => {}
+        }
+    }
+    marks
 }
 
 /// A host that may have volumes without a record.
@@ -155,6 +175,7 @@ fn updates<'a>(
     context.restricted.retain(|path| path == "/" || may_view(path));
     context.held.retain(|_, hold| may_view(hold.role.trim_start_matches('*')));
     if !sees_all {
+        context.needs_backups.retain(|path, _| path == "/" || may_view(path));
         context.backed_up.retain(|name, _| may_view(&VolumeRef::app_of(name).unwrap_or_default()));
         context.arrivals.retain_mut(|arrival| {
             arrival.paths.retain(|path| may_view(path.rsplit_once('/').unwrap_or_default().0));
