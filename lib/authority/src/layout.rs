@@ -149,6 +149,14 @@ impl Keys {
         })
     }
 
+    /// New keys for a rehearsal, so that neither cluster accepts the other's hosts and logins. Only the key of the stored
+    /// secrets stays.
+    pub fn for_rehearsal(&self, now: u64) -> Result<Keys, ClusterError> {
+        let mut keys = Keys::generate(now)?;
+        keys.0.insert(KeyFile::Secrets.name().to_owned(), self.get(KeyFile::Secrets).to_owned());
+        Ok(keys)
+    }
+
     pub fn read(layout: &Layout) -> Result<Keys, ClusterError> {
         let mut keys = Keys::collect(|file| Ok(files::read(&layout.key(file))?))?;
         for name in OPTIONAL_FILES {

@@ -60,7 +60,7 @@ pub use revocations::{follow_removals, store_revoked};
 pub use settings::{Defaults, Ports, Settings};
 pub use signer::{HostIdentity, HostKey, KeyAndCertificate, Signer, Subject, certified_key};
 pub use token::{JoinToken, TokenKind, UnknownKind};
-pub use view::{Backup, ClusterView, Ensemble, EnsembleMember, Server, Storage};
+pub use view::{Backup, ClusterView, Ensemble, EnsembleMember, Rehearsal, Server, Storage};
 
 /// Default port of the cluster service. The view has the actual [`Ports`].
 pub const CLUSTER_PORT: u16 = 5055;

@@ -26,6 +26,17 @@ pub struct ClusterView {
     pub former_servers: Vec<IpAddr>,
     #[serde(default, skip_serializing_if = "KeyState::is_empty")]
     pub keys: KeyState,
+    /// Set for the whole life of a cluster that `tepui restore --rehearsal` has made.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rehearsal: Option<Rehearsal>,
+}
+
+/// The settings of a rehearsal: a restored copy of a cluster that runs beside the original, and must not affect it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Rehearsal {
+    /// Whether containers may connect to other hosts than those of the rehearsal.
+    pub allows_egress: bool,
 }
 
 impl ClusterView {
@@ -40,6 +51,15 @@ impl ClusterView {
     /// Whether the cluster has a single server, with the records in its files.
     pub fn is_standalone(&self) -> bool {
         self.servers.len() == 1 && matches!(self.storage, Storage::Embedded { .. })
+    }
+
+    pub fn is_rehearsal(&self) -> bool {
+        self.rehearsal.is_some()
+    }
+
+    /// Whether this is a rehearsal whose containers reach only its own hosts.
+    pub fn blocks_egress(&self) -> bool {
+        self.rehearsal.is_some_and(|rehearsal| !rehearsal.allows_egress)
     }
 
     pub fn is_newer_than(&self, other: &ClusterView) -> bool {

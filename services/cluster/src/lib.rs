@@ -16,6 +16,8 @@
 //!   therefore starts without a leader, and no request can obtain the marker without the keys.
 //! - After a [`restore`], agents find the cluster at any of its former addresses, or else by a new token. Those that
 //!   joined after the backup are adopted by their certificates.
+//! - A [`Rehearsal`] has its own CA and token key. So no TLS handshake succeeds between its hosts and those of the
+//!   original cluster, whatever their version.
 //!
 //! [`standalone`] is `tepui ca`: the same ledger of hosts and tokens in a directory, for separate daemons.
 
@@ -34,15 +36,15 @@ pub use api_error::ApiError;
 pub use authority::{
     AGENT_DIR, Backup, CLUSTER_PORT, ClusterError, ClusterView, CreatedToken, Defaults, Ensemble,
     EnsembleMember, GATEWAY_PORT, HostInfo, HostKind, JoinToken, KeyFile, Keys, Layout, Login, Membership,
-    NewToken, Ports, Reason, Refusal, SERVER_DIR, Server, ServerAddress, ServerInfo, Settings, Storage,
-    TokenInfo, TokenKind, User,
+    NewToken, Ports, Reason, Refusal, Rehearsal, SERVER_DIR, Server, ServerAddress, ServerInfo, Settings,
+    Storage, TokenInfo, TokenKind, User,
 };
 use authority::{DAY, host_port, messages, token};
 pub use host::{
     Follower, HostOptions, change_settings, open_agent, open_server, replace_state, report_stopped, restore,
     state_entries,
 };
-pub use logic::{record_own_backup, stored_view};
+pub use logic::{record_own_backup, stored_addresses, stored_view};
 pub use service::{Backend, Handle, Service, ServiceConfig};
 
 /// Name of the cluster's records in ZooKeeper.

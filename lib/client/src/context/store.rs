@@ -241,6 +241,7 @@ mod tests {
             last_backup: None,
             former_servers: Vec::new(),
             keys: Default::default(),
+            rehearsal: None,
             settings: authority::Settings::default(),
         };
         let preferred = Some(server(2).address);

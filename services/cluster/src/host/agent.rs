@@ -61,7 +61,8 @@ pub async fn open_agent(
     match (outcome, token) {
         (Ok(admission), token) => {
             let stored = store_certificate(layout, &admission);
-            if admission.view.is_newer_than(&member.view) {
+            // An equal version counts too: an earlier release has cached the view without the fields that it doesn't know.
+            if !member.view.is_newer_than(&admission.view) {
                 member.view = admission.view;
             }
             if let Some(token) = token {

@@ -12,7 +12,7 @@ use super::{applicant, choose_address, join, rejoin, resolve};
 use crate::logic::State;
 use crate::{
     CERTIFICATE_LIFETIME, ClusterError, ClusterView, HostKind, JoinToken, KeyFile, Keys, Layout, Membership,
-    Settings,
+    Rehearsal, Settings,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -93,11 +93,13 @@ pub(super) async fn join_as_server(
 
 /// Makes this host the only server of a cluster with these keys and records. Call it after the other stores are
 /// written, since it completes the restore. The former servers are revoked, and the agents stay members.
+/// A rehearsal gets neither the agents nor the keys, except for that of the secrets.
 pub async fn restore(
     layout: &Layout,
     host: &HostOptions,
     keys: &Keys,
     records: &BTreeMap<String, Vec<u8>>,
+    rehearsal: Option<Rehearsal>,
 ) -> Result<Membership, ClusterError> {
     files::create_dir(layout.root())?;
     let _lock = files::lock(layout.root())?;
@@ -107,10 +109,17 @@ pub async fn restore(
     let mut state = State::load(records)?;
     let former_servers = state.view().addresses();
     let address = choose_address(host.ip, &former_servers)?;
-    state.restore(applicant(address, HostKind::Server, &new_key(layout)?), now());
+    let server = applicant(address, HostKind::Server, &new_key(layout)?);
+    let keys = if let Some(rehearsal) = rehearsal {
+        state.rehearse(server, rehearsal, now());
+        keys.for_rehearsal(now())?
+    } else {
+        state.restore(server, now());
+        keys.clone()
+    };
     let copies = records.clone().into_iter().map(|(key, value)| RecordChange::Put { key, value });
     write_store(layout, copies.chain(state.take_changes()).collect()).await?;
-    commit(layout, host, address, keys, state.view().clone())
+    commit(layout, host, address, &keys, state.view().clone())
 }
 
 /// Stores new settings, before the service of a [standalone](ClusterView::is_standalone) server starts.

@@ -91,6 +91,7 @@ impl State {
     /// Refuses an unusable address, a token older than the host's removal, a revoked key, and a known key that may not move.
     fn check_applicant(&self, applicant: &Applicant, token: &str, token_version: u64) -> Result<(), Refusal> {
         let address = applicant.address;
+        self.refuse_production_host(address)?;
         let is_local_cluster = self.view.servers.iter().all(|server| server.address.is_loopback());
         let is_special =
             address.is_unspecified() || address.is_multicast() || address != address.to_canonical();
@@ -197,6 +198,7 @@ impl State {
         issued_at: u64,
         now: u64,
     ) -> Result<Accepted, Refusal> {
+        self.refuse_production_host(address)?;
         let has_signed = |key: &PublicKey| key.has_signed(&renew_message(&address.to_string()), signature);
         if let Some(key) = certified_key.filter(has_signed) {
             self.adopt(address, key, issued_at, now);

@@ -43,6 +43,9 @@ pub(super) struct RemovedHost {
     /// Whether it has only lost its address. Its key is valid again once it has one.
     #[serde(default)]
     pub(super) may_return: bool,
+    /// In a rehearsal: whether it belongs to the cluster whose backup was restored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_production: bool,
     /// The response to a repeated removal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) info: Option<HostInfo<String>>,
@@ -111,6 +114,7 @@ impl Ledger {
                 version,
                 keep_until,
                 may_return: false,
+                is_production: false,
                 info: Some(info),
             },
         );

@@ -15,6 +15,7 @@ mod keys;
 mod ledger;
 mod moves;
 pub(crate) mod named;
+mod rehearsal;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -38,6 +39,7 @@ use crate::{
 };
 pub(crate) use keys::KeyCall;
 pub(crate) use ledger::Ledger;
+pub use rehearsal::stored_addresses;
 use table::{Table, put};
 pub(crate) use tokens::CheckedLogin;
 
@@ -152,6 +154,7 @@ impl State {
             last_backup: None,
             former_servers: Vec::new(),
             keys: Default::default(),
+            rehearsal: None,
             settings: Settings { defaults: Defaults::Production, ..Settings::default() },
         };
         let mut state = State::empty(view);
@@ -254,6 +257,7 @@ impl State {
             Call::RemoveHost { address, kind, seen } => json!(self.remove_host(address, kind, seen, now)?),
             Call::RevokedKeys => json!(self.ledger.revoked_keys(now)),
             Call::CreateToken { hash, token, origin } => {
+                self.refuse_server_in_rehearsal(token.kind)?;
                 self.ledger.create_token(hash, token, origin, self.view.version, now)?;
                 json!(self.view)
             }

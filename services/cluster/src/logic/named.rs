@@ -101,6 +101,7 @@ impl Records {
                     version: 0,
                     keep_until,
                     may_return: false,
+                    is_production: false,
                     info: None,
                 },
             );

@@ -99,6 +99,7 @@ mod tests {
             last_backup: None,
             former_servers: Vec::new(),
             keys: Default::default(),
+            rehearsal: None,
             settings: cluster::Settings::default(),
         }
     }

@@ -7,7 +7,7 @@ use authority::{HostKey, renew_message};
 use security::access::SERVER_PRINCIPAL;
 
 use super::*;
-use crate::{DAY, Ensemble, User};
+use crate::{DAY, Ensemble, Rehearsal, User};
 
 const START: u64 = 1_000_000;
 
@@ -284,6 +284,36 @@ fn a_restore_keeps_agents_and_adopts_those_that_joined_later() {
     cluster.renew(4, &early, false).unwrap();
     assert_refused(cluster.renew(5, &late, false), "was removed");
     cluster.renew(5, &late, true).unwrap();
+}
+
+#[test]
+fn a_rehearsal_has_only_its_server_and_new_agents() {
+    let mut cluster = Cluster::new();
+    let agent = key();
+    cluster.join("server", 2, HostKind::Server, &key()).unwrap();
+    cluster.join("agent", 4, HostKind::Agent, &agent).unwrap();
+    assert_eq!(stored_addresses(&cluster.records).unwrap(), [ip(1), ip(2), ip(4)]);
+    let mut state = cluster.state();
+    state.view.former_servers.push(ip(7));
+    state.view.keys.retired.push("fingerprint".to_owned());
+    state.rehearse(host(9, HostKind::Server, &key()), Rehearsal::default(), START);
+    cluster.store(state);
+    let view = cluster.state().view;
+    assert!(view.blocks_egress() && view.former_servers.is_empty() && view.keys.is_empty());
+    assert_eq!((view.addresses(), stored_addresses(&cluster.records).unwrap()), (vec![ip(9)], vec![ip(9)]));
+    assert_eq!(cluster.renew(4, &agent, true).unwrap_err().reason, Reason::Denied);
+    assert_refused(cluster.join("agent", 5, HostKind::Agent, &key()), "is unknown");
+    assert_refused(cluster.token("more", NewToken::server(2)), "only one server");
+    cluster.token("new", NewToken::agent()).unwrap();
+    for last in [1, 4] {
+        assert_refused(cluster.join("new", last, HostKind::Agent, &key()), "a host of production");
+    }
+    let admission = cluster.join("new", 5, HostKind::Agent, &key()).unwrap();
+    assert_eq!(admission["view"]["rehearsal"], json!({"allows_egress": false}));
+
+    let mut state = cluster.state();
+    state.restore(host(8, HostKind::Server, &key()), START + DAY);
+    assert!(state.view.is_rehearsal(), "no restore makes it production");
 }
 
 #[test]
