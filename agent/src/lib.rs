@@ -124,9 +124,9 @@ pub enum AgentError {
     /// The policy or one of its keys is unreadable or invalid.
     #[error("--image_policy can't be used")]
     ImagePolicy(#[source] images::PolicyError),
-    /// The configuration of CNI networks can't be read.
+    /// The configuration of CNI networks can't be read, or the rules of a rehearsal can't be written.
     #[error("{0}")]
-    Cni(String),
+    Networks(String),
     /// The GPUs that the agent is to offer are not there.
     #[error("can't offer GPUs: {0}")]
     Gpus(String),

@@ -4,6 +4,7 @@ use rustix::io::Errno;
 
 use crate::bridge::forwarding;
 use crate::error::{Error, lacks_nftables};
+use crate::isolation::egress;
 use crate::kernel::links::{self, DEVICES};
 use crate::kernel::netlink::{Netlink, route_socket};
 use crate::kernel::nftables::{self, BRIDGE, INET, IPV4, IPV6};
@@ -37,7 +38,10 @@ fn remove_rules() -> Result<(), Errno> {
     let filter = Netlink::netfilter()?;
     for family in [INET, IPV4, IPV6, BRIDGE] {
         for table in nftables::tables(&filter, family)? {
-            if table.starts_with(nat::TABLES) || table.starts_with(port_filter::TABLES) {
+            if [nat::TABLES, port_filter::TABLES, egress::TABLES]
+                .iter()
+                .any(|prefix| table.starts_with(prefix))
+            {
                 nftables::delete_table(&filter, family, &table)?;
             }
         }

@@ -38,6 +38,8 @@ pub struct NetworkSettings {
     pub servers: ServerList,
     /// The clients of internal ports besides the cluster's hosts. None: these ports are open to all.
     pub internal_clients: Option<Vec<Subnet>>,
+    /// Whether containers reach nothing but each other and the cluster's hosts, as in a rehearsal of a restore.
+    pub blocks_egress: bool,
     /// DNS settings of containers of type MESOS.
     pub dns_of_mesos: Option<Dns>,
     /// DNS settings of containers of type DOCKER.

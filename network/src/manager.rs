@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use model::problems::{Problem, ProblemKind, Subject};
 use model::services::PortReport;
 use model::{ContainerId, error_chain};
 use runtime::Runtime;
@@ -21,10 +22,11 @@ use crate::config::Config;
 use crate::connections::Connections;
 use crate::error::{Context as _, Error};
 use crate::firewall;
+use crate::isolation::egress::{EgressRules, EgressTable};
 use crate::isolation::{EgressFilter, Isolation};
 use crate::overlay::{Overlay, is_overlay_container};
 use crate::port_filter::PortFilter;
-use crate::request::Request;
+use crate::request::{Mode, Request};
 use crate::services::Services;
 use crate::stale_tables::remove_stale_tables;
 use crate::vip::Vips;
@@ -55,6 +57,7 @@ pub(crate) struct Networks {
     pub services: Services,
     pub ports: PortFilter,
     fence: crate::FenceTable,
+    egress: EgressTable,
     /// Locked during a trial of the host check, which must leave nothing behind.
     pub is_shut_down: Mutex<bool>,
     /// Receives the sockets of custom executors.
@@ -67,7 +70,7 @@ impl NetworkManager {
     /// has the workload policies. Blocks.
     ///
     /// # Errors
-    /// The CNI configuration can't be read.
+    /// The CNI configuration can't be read, or the egress of containers must be blocked and can't be.
     pub fn new(
         config: Config,
         runtime: Arc<Runtime>,
@@ -95,7 +98,8 @@ impl NetworkManager {
         let ports = PortFilter::new(config.clone());
         let sockets = OnceLock::new();
         let diagnoses = Arc::new(Semaphore::new(MAX_DIAGNOSES));
-        Ok(Self(Arc::new(Networks {
+        let egress = EgressTable::new(&config.runtime_dir);
+        let networks = Networks {
             config,
             runtime,
             bridge,
@@ -107,20 +111,34 @@ impl NetworkManager {
             services,
             ports,
             fence: Default::default(),
+            egress,
             is_shut_down: Mutex::new(false),
             sockets,
             diagnoses,
-        })))
+        };
+        networks.block_egress()?;
+        Ok(Self(Arc::new(networks)))
     }
 
     /// Refuses a request that is invalid, or that the container's workload policy forbids.
     pub fn check(&self, request: &Request<'_>) -> Result<(), Error> {
+        if self.0.config.settings.blocks_egress
+            && let Mode::Named(wanted) = request.mode()
+            && wanted.iter().any(|interface| self.0.overlay.is_cni_network(&interface.network))
+        {
+            let why = "The container joins a CNI network, where a rehearsal can't keep it from reaching other hosts; \
+                rehearse with --allow_egress";
+            return Err(Error::Invalid(why.to_owned()));
+        }
         request.check(|name| self.0.overlay.is_cni_network(name))
     }
 
     /// Subjects a container to network isolation, now or when a policy is set later. For an isolated one it waits for the
     /// addresses of the cluster, until `cancelled` is ready. So it must precede any download for the container.
     pub async fn register(&self, request: &Request<'_>, cancelled: impl Future) -> Result<(), Error> {
+        if self.0.config.settings.blocks_egress {
+            self.blocking(Networks::block_egress).await??;
+        }
         let is_isolated = self.0.isolation.applies_at(request.path);
         // A nested container is covered by its parent. Others are recorded if they are isolated, or could be later.
         if request.parent.is_some() || !(request.mode().has_addresses() || is_isolated) {
@@ -165,6 +183,10 @@ impl NetworkManager {
     /// been detached before. Blocks.
     pub fn recover(&self) {
         self.0.overlay.recover();
+        // The table of an earlier rehearsal stays as long as its containers may run.
+        if !self.0.config.settings.blocks_egress && !self.0.has_containers() {
+            self.0.egress.remove();
+        }
         if let Err(error) = remove_stale_tables(&self.0.vips.table_name()) {
             tracing::warn!("ports and VIPs may still route to removed containers: {}", error_chain(&error));
         }
@@ -238,8 +260,9 @@ impl NetworkManager {
         self.0.isolate();
         isolation.remove_empty();
         // VIPs keep working without the agent, so their rules stay as long as any container runs.
-        if !runtime.containers().iter().any(|id| runtime.has_keeper(id)) {
+        if !self.0.has_containers() {
             vips.shut_down();
+            self.0.egress.remove();
         }
     }
 
@@ -315,9 +338,43 @@ impl NetworkManager {
 }
 
 impl Networks {
+    /// Whether any container runs. Blocks.
+    fn has_containers(&self) -> bool {
+        self.runtime.containers().iter().any(|id| self.runtime.has_keeper(id))
+    }
+
+    /// In a rehearsal, confines all containers to the cluster's hosts. Blocks.
+    fn block_egress(&self) -> Result<(), Error> {
+        let settings = &self.config.settings;
+        if !settings.blocks_egress {
+            return Ok(());
+        }
+        let cgroup =
+            self.runtime.root_cgroup_id().context("can't confine the containers of this rehearsal")?;
+        let mut hosts = self.ports.hosts();
+        hosts.extend(settings.servers.ipv4().iter().map(|server| *server.ip()));
+        self.egress.maintain(EgressRules { cgroup, hosts, ranges: settings.ranges.clone() })
+    }
+
+    /// Repairs the rules of a rehearsal, and lists a failure as a problem. Blocks.
+    fn maintain_egress(&self) {
+        let problem = self.block_egress().err().map(|error| {
+            let remedy =
+                "stop the rehearsal's apps, since they may reach production; new tasks fail meanwhile";
+            Problem::critical(
+                ProblemKind::ContainerNetworkFailed,
+                Subject::this_host(),
+                error_chain(&error),
+                remedy,
+            )
+        });
+        serving::problems::set("egress of a rehearsal", problem);
+    }
+
     /// Restores what other programs have removed, and looks for changes of the CNI configuration. Blocks.
     fn repair(&self) {
-        // After a flush, ports are filtered before they are mapped again.
+        // After a flush, egress and ports are filtered before addresses are translated again.
+        self.maintain_egress();
         self.maintain_port_filter();
         self.bridge.maintain();
         if let Some(cni) = &self.cni {
@@ -350,6 +407,7 @@ impl Networks {
 
     /// Applies a change of a policy or a message of the master. Blocks.
     fn update_filters(&self) {
+        self.maintain_egress();
         self.isolate();
         self.maintain_port_filter();
     }

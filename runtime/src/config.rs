@@ -16,6 +16,9 @@ pub struct RuntimeConfig {
     /// Other cgroups in which containers of this runtime directory may still run, because `cgroups_root` was changed.
     #[serde(default)]
     pub earlier_cgroups_roots: Vec<String>,
+    /// Cgroup for the host programs that the agent runs, if they must not be below `cgroups_root`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub programs_root: Option<String>,
     /// The program whose `main` calls [`crate::supervise_main`]. Default: the running executable,
     /// `/proc/self/exe`.
     pub executable: PathBuf,
@@ -30,6 +33,7 @@ impl RuntimeConfig {
             runtime_dir: runtime_dir.into(),
             cgroups_root: "mesos".to_owned(),
             earlier_cgroups_roots: Vec::new(),
+            programs_root: None,
             executable: PathBuf::from("/proc/self/exe"),
             supervise_args: vec!["supervise".to_owned()],
         }

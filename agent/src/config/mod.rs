@@ -134,6 +134,8 @@ pub struct Config {
     pub reconfiguration: Reconfiguration,
     /// Whether a key identifies the host, so that its name may change.
     pub has_host_id: bool,
+    /// Whether the agent belongs to a rehearsal of a restore.
+    pub is_rehearsal: bool,
     /// `--host_check`.
     pub checks_host: bool,
     pub images: Images,
@@ -277,6 +279,7 @@ impl Config {
             domain: flags.domain.parse(model::domain::parse)?,
             reconfiguration: reconfiguration(flags)?,
             has_host_id: false,
+            is_rehearsal: false,
             checks_host: flags.host_check.get()?,
             images: images::images(flags)?,
             fetcher: fetcher::fetcher(flags)?,

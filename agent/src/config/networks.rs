@@ -42,6 +42,7 @@ pub(super) fn networks(flags: &Flags) -> Result<NetworkSettings, BadFlag> {
         splits_dns: false,
         servers: network::ServerList::default(),
         internal_clients: internal_clients(flags)?,
+        blocks_egress: false,
         dns_of_mesos: mesos_dns,
         dns_of_docker: docker_dns,
         dns_of_named: defaults.of_named()?,

@@ -19,6 +19,10 @@ pub(super) fn runtime(config: &Config) -> Result<Runtime, AgentError> {
     let mut runtime = RuntimeConfig::new(&config.runtime_dir);
     runtime.cgroups_root.clone_from(&config.cgroups_root);
     runtime.earlier_cgroups_roots = host::earlier_cgroups_roots(&config.runtime_dir, &config.cgroups_root)?;
+    if config.networks.blocks_egress {
+        // Nothing below the containers' cgroup reaches other hosts, but restic has to read the backup target.
+        runtime.programs_root = Some(format!("{}-programs", config.cgroups_root));
+    }
     let (executable, arguments) = &config.keeper_command;
     runtime.executable.clone_from(executable);
     runtime.supervise_args = arguments.iter().map(|a| a.to_string_lossy().into_owned()).collect();

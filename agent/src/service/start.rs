@@ -397,6 +397,10 @@ async fn settings(config: &Config, recovered: &Recovered) -> Settings {
         id: None,
         domain: config.domain.clone(),
     };
+    let mut capabilities = CAPABILITIES.map(str::to_owned).to_vec();
+    if config.is_rehearsal {
+        capabilities.push(wire::link::REHEARSAL_CAPABILITY.to_owned());
+    }
     Settings {
         info,
         total,
@@ -404,7 +408,7 @@ async fn settings(config: &Config, recovered: &Recovered) -> Settings {
         host_ip: config.host_ip.unwrap_or(endpoint.ip()).to_string(),
         version: VERSION.to_owned(),
         release: serving::version::with_commit(),
-        capabilities: CAPABILITIES.map(str::to_owned).to_vec(),
+        capabilities,
         incarnation: uuid_text(&uuid_v4(random())),
         reconfiguration: config.reconfiguration,
         has_host_id: config.has_host_id,

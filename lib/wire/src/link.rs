@@ -15,6 +15,9 @@ pub use crate::generated::tepui::link::v1::*;
 /// Label of frameworks that get [`TaskFacts`].
 pub const ADOPTS_TASKS_LABEL: &str = "TEPUI_ADOPTS_TASKS";
 
+/// The capability of an agent that knows that its cluster is a rehearsal, and keeps the rules of one.
+pub const REHEARSAL_CAPABILITY: &str = "TEPUI_REHEARSAL";
+
 /// Initial buffer size in bytes for each direction of a link. Most messages are pings; larger ones make it grow.
 const INITIAL_BUFFER_SIZE: usize = 512;
 /// Messages that are ready at the same time are sent together, up to this many bytes.

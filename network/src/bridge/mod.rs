@@ -434,6 +434,7 @@ mod tests {
             splits_dns: false,
             servers: crate::ServerList::default(),
             internal_clients: None,
+            blocks_egress: false,
             dns_of_mesos: None,
             dns_of_docker: None,
             dns_of_named: Vec::new(),

@@ -7,6 +7,7 @@
 //! Only an operator lifts isolation. If a policy is lost with a restore, its containers stay isolated until they exit.
 
 mod cluster;
+pub(crate) mod egress;
 mod rules;
 pub(crate) mod table;
 
@@ -244,7 +245,8 @@ impl Isolation {
     /// Passes on what the master has to know: this host's addresses and the teams of its isolated containers. Blocks.
     pub(crate) fn report_needs(&self, report: impl FnOnce(Option<link::IsolationNeeds>)) {
         let grants = self.grants();
-        let wants_hosts = self.config.settings.internal_clients.is_some();
+        let wants_hosts =
+            self.config.settings.internal_clients.is_some() || self.config.settings.blocks_egress;
         let is_used = wants_hosts || grants.policies.keys().any(|path| is_isolated(&grants, path));
         let mut addresses = if is_used { serving::address::own_addresses() } else { BTreeSet::new() };
         // Addresses of the bridge network come and go, and other hosts block these ranges anyway.

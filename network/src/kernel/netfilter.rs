@@ -179,6 +179,10 @@ pub(crate) const NFTA_SET_ELEM_LIST_SET: u16 = 2;
 pub(crate) const NFTA_SET_ELEM_LIST_ELEMENTS: u16 = 3;
 pub(crate) const NFTA_SET_ELEM_LIST_SET_ID: u16 = 4;
 
+pub(crate) const NFTA_SOCKET_KEY: u16 = 1;
+pub(crate) const NFTA_SOCKET_DREG: u16 = 2;
+pub(crate) const NFTA_SOCKET_LEVEL: u16 = 3;
+
 pub(crate) const NFTA_TABLE_NAME: u16 = 1;
 pub(crate) const NFTA_TABLE_HANDLE: u16 = 4;
 
@@ -194,6 +198,8 @@ pub(crate) const NFT_OBJECT_COUNTER: u32 = 1;
 pub(crate) const NFT_OBJECT_CT_HELPER: u32 = 3;
 
 pub(crate) const NFT_SET_ELEM_CATCHALL: u32 = 2;
+
+pub(crate) const NFT_SOCKET_CGROUPV2: u32 = 3;
 
 pub(crate) const XT_CONNTRACK_STATE: u16 = 1;
 pub(crate) const XT_CONNTRACK_STATE_ALIAS: u16 = 0x2000;

@@ -139,6 +139,11 @@ impl PortFilter {
         lock(&self.state).containers.keys().cloned().collect()
     }
 
+    /// The addresses of the cluster's hosts; empty until a master has sent them.
+    pub(crate) fn hosts(&self) -> BTreeSet<Ipv4Addr> {
+        lock(&self.hosts).clone().unwrap_or_default()
+    }
+
     /// Updates the addresses of the cluster's hosts, for the next [`maintain`](Self::maintain).
     pub(crate) fn receive(&self, message: &link::ClusterHosts) {
         let mut hosts = lock(&self.hosts);

@@ -1,8 +1,10 @@
-//! Moves keepers into their own cgroup.
+//! The root cgroup of all containers, and the keepers' own cgroup below it.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
 use super::{Error, KEEPERS, Layout, files, relative};
+use crate::launch::Runtime;
 
 /// v1 controllers whose cgroup a keeper leaves, so that the agent's limits don't apply to it.
 const V1_OF_KEEPERS: [&str; 5] = ["cpu", "cpuacct", "memory", "pids", "freezer"];
@@ -46,6 +48,16 @@ impl Layout {
             }
         }
         Ok(())
+    }
+}
+
+impl Runtime {
+    /// The kernel's id of the v2 cgroup below which all containers and keepers run. Creates that cgroup if it is missing.
+    pub fn root_cgroup_id(&self) -> Result<u64, Error> {
+        let path = self.host.layout.unified.join(relative(&self.config.cgroups_root)?);
+        let metadata = std::fs::create_dir_all(&path).and_then(|()| path.metadata());
+        // The id of a cgroup is the inode number of its directory.
+        Ok(metadata.map_err(|source| Error::Create { path, source })?.ino())
     }
 }
 

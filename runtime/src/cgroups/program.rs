@@ -14,6 +14,10 @@ fn id_of(program: &str) -> Result<ContainerId, Error> {
 }
 
 impl Runtime {
+    fn programs_root(&self) -> &str {
+        self.config.programs_root.as_ref().unwrap_or(&self.config.cgroups_root)
+    }
+
     /// Moves a process into its program's cgroup, whose processes share `memory_bytes`.
     ///
     /// # Errors
@@ -21,7 +25,7 @@ impl Runtime {
     pub fn confine_program(&self, program: &str, pid: u32, memory_bytes: u64) -> Result<Cgroups, Error> {
         let _guard = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let layout = &self.host.layout;
-        let root = &self.config.cgroups_root;
+        let root = self.programs_root();
         let id = id_of(program)?;
         let limits = Limits { memory_limit_bytes: Some(memory_bytes), ..Limits::default() };
         let isolation = Isolation { controllers: [Controller::Memory].into(), ..Isolation::default() };
@@ -39,9 +43,13 @@ impl Runtime {
     /// Removes a program's cgroup unless it still has processes.
     pub fn release_program(&self, program: &str) {
         let _guard = LOCK.lock().unwrap_or_else(PoisonError::into_inner);
-        let open = |id: ContainerId| Cgroups::open(&self.host.layout, &self.config.cgroups_root, &id);
+        let open = |id: ContainerId| Cgroups::open(&self.host.layout, self.programs_root(), &id);
         if let Ok(cgroups) = id_of(program).and_then(open) {
             cgroups.remove_empty();
+        }
+        if let Some(root) = &self.config.programs_root {
+            // This fails only for an invalid name, under which no cgroup exists.
+            let _ = self.host.layout.remove_root(root);
         }
     }
 }

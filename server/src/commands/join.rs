@@ -75,6 +75,8 @@ pub fn agent_config(
         membership.external.clone(),
     ));
     config.has_host_id = true;
+    config.is_rehearsal = membership.view.is_rehearsal();
+    config.networks.blocks_egress = membership.view.blocks_egress();
     // An agent outside the servers' network can't reach their DNS service, and keeps its host's resolvers.
     if flags.dns.text().is_none() && membership.external.is_empty() {
         let master = master.leader();

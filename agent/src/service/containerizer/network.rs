@@ -35,7 +35,7 @@ pub(super) fn manager(
         sandboxes: paths.sandboxes(),
     };
     NetworkManager::new(config, runtime, policy.subscribe())
-        .map_err(|error| AgentError::Cni(error_chain(&error)))
+        .map_err(|error| AgentError::Networks(error_chain(&error)))
 }
 
 /// Describes a starting container to the network manager, including whether its executor needs a socket to the agent.

@@ -186,6 +186,16 @@ impl Expressions<'_, '_> {
         self.meta(NFT_META_IIFNAME, NFT_REG_1).compare(false, DEVICES.as_bytes())
     }
 
+    /// Matches packets from a socket of this host whose v2 cgroup has the one with this id as its ancestor at `level`.
+    pub(crate) fn sent_by_cgroup(&mut self, level: u32, id: u64) -> &mut Self {
+        self.push("socket", |to| {
+            to.big(NFTA_SOCKET_KEY, NFT_SOCKET_CGROUPV2)
+                .big(NFTA_SOCKET_DREG, NFT_REG_1)
+                .big(NFTA_SOCKET_LEVEL, level);
+        })
+        .compare(false, &id.to_ne_bytes())
+    }
+
     /// Matches packets to a container.
     pub(crate) fn sent_to_container(&mut self) -> &mut Self {
         self.meta(NFT_META_OIFNAME, NFT_REG_1).compare(false, DEVICES.as_bytes())
