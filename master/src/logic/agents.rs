@@ -338,6 +338,15 @@ fn check(state: &State, agent: Option<&AgentId>, registration: &AgentRegistratio
     if registration.info.hostname.is_empty() || registration.address.is_empty() {
         return Err("the agent reported no hostname or no address".to_owned());
     }
+    if settings.is_rehearsal
+        && !registration.capabilities.iter().any(|name| name == link::REHEARSAL_CAPABILITY)
+    {
+        return Err(
+            "this cluster is a rehearsal, which this version of the agent can't keep apart from production; \
+                    upgrade the agent"
+                .to_owned(),
+        );
+    }
     check_right(state, agent, registration)
 }
 
@@ -435,7 +444,20 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use super::is_semver;
+    use model::Moment;
+
+    use super::*;
+    use crate::logic::{Settings, fixture};
+
+    #[test]
+    fn a_rehearsal_refuses_agents_that_do_not_know_its_rules() {
+        let settings = Settings { is_rehearsal: true, ..fixture::settings() };
+        let state = State::new(settings, 1, Moment::from_micros(1));
+        let mut registration = fixture::registration(1);
+        assert!(check(&state, None, &registration).unwrap_err().contains("upgrade the agent"));
+        registration.capabilities.push(link::REHEARSAL_CAPABILITY.to_owned());
+        assert_eq!(check(&state, None, &registration), Ok(()));
+    }
 
     #[test]
     fn agent_versions_must_be_semver() {

@@ -10,10 +10,10 @@ use wire::link::{ADOPTS_TASKS_LABEL, TaskFacts};
 use wire::v1;
 
 use super::maintenance::Schedule;
-use super::registry::RegistryState;
+use super::registry::{RegistryOperation, RegistryState};
 use super::state::State;
 use super::tables::{ExecutorKey, Framework, Task};
-use super::volumes::demand_of;
+use super::volumes::{BackupEntry, demand_of};
 
 /// How long after a restore agents are expected back. With a new server address each needs a restart by hand.
 const RETURN_PERIOD: Duration = Duration::from_secs(86_400);
@@ -31,6 +31,15 @@ impl RegistryState {
         self.volumes.records.values_mut().for_each(|record| record.taken_over_by.clear());
         let seconds = now.micros().unsigned_abs() / 1_000_000;
         Arc::make_mut(&mut self.grants).mark_restored(seconds);
+    }
+
+    /// Marks all agents gone, since they stay with production. Their tasks can't write to the volumes of a rehearsal, so
+    /// no host is fenced.
+    pub(crate) fn prepare_rehearsal(&mut self, now: Timestamp) {
+        for agent in Vec::from_iter(self.admitted.keys().chain(self.unreachable.keys()).cloned()) {
+            self.apply(&RegistryOperation::MarkGone(agent, now));
+        }
+        self.volumes.backups.retain(|_, entry| !matches!(entry, BackupEntry::RemovedWriter(_)));
     }
 }
 
@@ -99,8 +108,28 @@ fn image_of(task: &v1::Task) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use model::volumes::RemovedWriter;
+
     use super::*;
     use crate::logic::{Deactivation, Drain, DrainPhase};
+
+    #[test]
+    fn a_rehearsal_has_no_former_agent_and_fences_no_host() {
+        let mut contents = RegistryState::default();
+        contents.admitted.insert("up".into(), Arc::default());
+        contents.unreachable.insert("down".into(), Arc::default());
+        let writer = BackupEntry::RemovedWriter(RemovedWriter {
+            agent_id: "removed".to_owned(),
+            host: "a3".to_owned(),
+            address: Some([10, 0, 0, 3].into()),
+            volumes: Vec::new(),
+        });
+        contents.volumes.backups.insert(writer.key(), writer);
+        contents.prepare_rehearsal(Timestamp::from_micros(5));
+        assert!(contents.admitted.is_empty() && contents.unreachable.is_empty());
+        assert_eq!(Vec::from_iter(contents.gone.keys().map(|agent| agent.as_str())), ["down", "up"]);
+        assert!(contents.volumes.backups.is_empty());
+    }
 
     #[test]
     fn restore_keeps_only_maintenance_that_has_not_begun() {

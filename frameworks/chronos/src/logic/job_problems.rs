@@ -67,7 +67,7 @@ impl View {
         } else if job.record.errors_since_success > 0 {
             let remedy = format!("see `tepui job logs {name}`, and repeat it with `tepui job run {name}`");
             Some(problem(ProblemKind::JobFailed, &job.failure_cause(), remedy))
-        } else if job.has_missed() && !job.is_off() {
+        } else if job.has_missed() && !job.is_off() && !self.settings.is_rehearsal {
             let remedy = format!("see `tepui job history {name}`, and start it with `tepui job run {name}`");
             Some(problem(ProblemKind::JobMissed, "its last run was not started in time", remedy))
         } else {

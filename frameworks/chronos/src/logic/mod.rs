@@ -224,10 +224,15 @@ impl State {
         }
     }
 
+    /// Whether the job's schedule or parents make runs due.
+    fn is_triggered(&self, job: &JobState) -> bool {
+        !job.record.disabled && !self.settings.is_rehearsal
+    }
+
     /// The number of the first run of the current series that isn't due yet.
     pub(super) fn due_end(&self, now: Time, job: &JobState) -> u64 {
         match &job.spec.trigger {
-            _ if job.record.disabled => job.record.next,
+            _ if !self.is_triggered(job) => job.record.next,
             Trigger::Schedule(schedule) => schedule.due_end(now),
             Trigger::Parents(parents) => {
                 // A run is due each time that all parents have completed once more since the series began.
@@ -244,7 +249,7 @@ impl State {
     fn close_windows(&self, now: Time, due_end: u64, job: &mut JobState) {
         let spec = job.spec.clone();
         let Trigger::Schedule(schedule) = &spec.trigger else { return };
-        if job.record.disabled {
+        if !self.is_triggered(job) {
             return;
         }
         // The clock was set back. Runs that aren't due yet can't have been missed.
@@ -319,7 +324,7 @@ impl State {
     fn job_wakeup(&self, now: Time, due_end: u64, job: &JobState) -> Option<Time> {
         let record = &job.record;
         let next_due = match &job.spec.trigger {
-            Trigger::Schedule(schedule) if !record.disabled => {
+            Trigger::Schedule(schedule) if self.is_triggered(job) => {
                 schedule.next(due_end).and_then(|run| schedule.due(run))
             }
             _ => None,

@@ -30,6 +30,8 @@ pub struct Settings {
     pub lost_after: Duration,
     /// How many outcomes of each job are kept.
     pub history_limit: usize,
+    /// In a rehearsal of a restore no run becomes due. Only those start that a user requests there.
+    pub is_rehearsal: bool,
 }
 
 impl Default for Settings {
@@ -41,6 +43,7 @@ impl Default for Settings {
             disable_after_failures: 0,
             lost_after: Duration::from_secs(600),
             history_limit: 100,
+            is_rehearsal: false,
         }
     }
 }

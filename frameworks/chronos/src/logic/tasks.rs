@@ -66,7 +66,13 @@ impl State {
                 out.push(Effect::Store(RecordChange::Spec(name.clone(), *config, None)));
             }
         }
-        for (name, record) in jobs {
+        for (name, mut record) in jobs {
+            // Until a user has run or submitted a job in a rehearsal, its active and requested runs are production's.
+            if self.settings.is_rehearsal && record.confirmed_after != restore_point.map(|point| point.epoch)
+            {
+                record.runs.clear();
+                record.requested.clear();
+            }
             // Always there: [`StoredState::read`] has checked it.
             let Some(spec) = specs.get(&(name.clone(), record.config)).cloned() else { continue };
             let older = Arc::new(older.remove(&name).unwrap_or_default());

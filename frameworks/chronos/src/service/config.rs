@@ -39,6 +39,7 @@ impl Config {
             disable_after_failures: flags.disable_after_failures.get()?,
             lost_after: duration_flag(&flags.lost_after, Duration::from_secs(1))?,
             history_limit: flags.job_history_limit.get()?,
+            is_rehearsal: false,
         };
         let defaults = Defaults {
             cpus: flags.mesos_task_cpu.parse(amount)?,
@@ -46,6 +47,12 @@ impl Config {
             disk: flags.mesos_task_disk.parse(amount)?,
         };
         Ok(Config { webhooks: Webhooks::from_flags(flags)?, service, defaults, settings })
+    }
+
+    /// Turns off schedules, dependencies and notifications, for a rehearsal of a restore.
+    pub fn make_rehearsal(&mut self) {
+        self.settings.is_rehearsal = true;
+        self.webhooks = Webhooks::default();
     }
 }
 
@@ -102,6 +109,15 @@ mod tests {
         ] {
             assert_eq!(with(&[(name, value)]).unwrap_err().flag, name, "{name}={value}");
         }
+    }
+
+    #[test]
+    fn a_rehearsal_has_no_webhooks() {
+        let mut config = with(&[("slack_url", "https://chat.example/hook")]).unwrap();
+        let has_webhook = |config: &Config| format!("{:?}", config.webhooks).contains("chat.example");
+        assert!(has_webhook(&config));
+        config.make_rehearsal();
+        assert!(config.settings.is_rehearsal && !has_webhook(&config));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Tests that each due run starts once within its window, or is reported as missed.
 
-use chronos::logic::{Event, Request, RequestError};
+use chronos::logic::{Event, Request, RequestError, Time};
 use model::TaskState;
 use serde_json::json;
 
@@ -221,4 +221,27 @@ fn unscheduled_job_runs_once_per_submission() {
     assert_eq!(shown["disabled"], true);
     chronos.send(&shown).unwrap();
     assert!(chronos.offer().is_empty(), "an answer that is sent back changes nothing");
+}
+
+#[test]
+fn a_rehearsal_starts_only_the_runs_that_are_requested_there() {
+    let mut chronos = Scheduler::new();
+    chronos.put("a", json!({"schedule": "R/2026-07-01T10:01:00Z/PT1M"}));
+    chronos.put("b", json!({"parents": ["a"]}));
+    chronos.wait(60);
+    let in_production = chronos.launch();
+    chronos.request(Request::Run(job("b"), None)).0.unwrap();
+    chronos.rehearse();
+    chronos.report(&in_production.task, TaskState::GoneByOperator);
+    chronos.wait(180);
+    assert!(chronos.offer().is_empty());
+
+    chronos.request(Request::Run(job("a"), None)).0.unwrap();
+    chronos.fail_over();
+    chronos.run();
+    chronos.wait(60);
+    assert!(chronos.offer().is_empty());
+    assert_eq!(chronos.outcomes("a"), ["succeeded"]);
+    assert!(chronos.outcomes("b").is_empty());
+    assert!(chronos.view().problems(Time::from_millis(chronos.now)).is_empty());
 }

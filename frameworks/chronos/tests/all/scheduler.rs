@@ -72,6 +72,15 @@ impl Scheduler {
         self.fail_over();
     }
 
+    /// `tepui restore --rehearsal` has written a backup of the current records.
+    pub fn rehearse(&mut self) {
+        self.epoch += 1;
+        let point = RestorePoint { epoch: self.epoch, backup_millis: self.now };
+        self.disk.insert(RestorePoint::KEY.to_owned(), scheduling::records::encode(&point));
+        self.settings.is_rehearsal = true;
+        self.fail_over();
+    }
+
     pub fn step(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
         let now = Moment { instant: self.instant, wall: Timestamp::from_micros(self.now * 1000) };

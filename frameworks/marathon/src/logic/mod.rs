@@ -243,6 +243,7 @@ impl State {
             survivors: self.survivors.clone(),
             held_addresses: self.held_addresses.clone(),
             agents_known_at: self.offer_demand.agents_known_at,
+            restore_point: self.restore_point,
         }
     }
 

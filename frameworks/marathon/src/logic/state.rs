@@ -70,6 +70,8 @@ pub struct Settings {
     pub env_vars_prefix: Option<String>,
     /// Agents with GPUs run only apps that request some.
     pub restricts_gpu_agents: bool,
+    /// In a rehearsal of a restore, the instances of the backup run in production.
+    pub is_rehearsal: bool,
 }
 
 impl Default for Settings {
@@ -88,6 +90,7 @@ impl Default for Settings {
             maintenance_lead: Duration::ZERO,
             env_vars_prefix: None,
             restricts_gpu_agents: true,
+            is_rehearsal: false,
         }
     }
 }
@@ -518,4 +521,5 @@ pub struct View {
     pub held_addresses: HeldAddresses,
     /// All agents that existed at this time are known. While no app waits, there are no offers from new agents.
     pub agents_known_at: Instant,
+    pub(crate) restore_point: Option<RestorePoint>,
 }

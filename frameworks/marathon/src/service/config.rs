@@ -78,6 +78,7 @@ impl Config {
             service_ports: service_ports(flags)?,
             random_ports: None,
             restricts_gpu_agents: restricts_gpu_agents(flags)?,
+            is_rehearsal: false,
         };
         Ok(Config {
             service,

@@ -72,7 +72,7 @@ pub(super) async fn run(
             continue;
         }
         let snapshot = view.borrow_and_update().clone();
-        for (id, instance) in snapshot.instances.iter() {
+        for (id, instance) in snapshot.instances.iter().filter(|(id, _)| !runs_in_production(&snapshot, id)) {
             for check in needed_checks(instance) {
                 let key = (id.clone(), check);
                 if active_keys.insert(key.clone()) {
@@ -163,6 +163,11 @@ impl Check {
         };
         if is_good { Ok(()) } else { Err(format!("the answer was HTTP {}", status.unwrap_or_default())) }
     }
+}
+
+/// Whether a rehearsal has an instance from its backup. That counts as running until the master has reported it gone.
+fn runs_in_production(view: &View, id: &InstanceId) -> bool {
+    view.settings.is_rehearsal && view.restore_point.is_some_and(|point| id.uuid.epoch() < point.epoch)
 }
 
 /// The checks that Marathon itself must run for an instance now; none unless it is running and not being stopped.

@@ -81,6 +81,16 @@ fn health_checks_use_the_reachable_address_of_a_port() {
     check(&json!({"container": mapped, "networks": named}), [Some("127.0.0.1:31000"), None]);
 }
 
+#[test]
+fn a_rehearsal_checks_only_its_own_instances() {
+    let (id, mut view) = running(&json!({"id": "/web", "cmd": "sleep 1000"}), 31_000);
+    for (is_rehearsal, restored_epoch, is_skipped) in [(true, 2, true), (true, 0, false), (false, 2, false)] {
+        view.settings = Arc::new(Settings { is_rehearsal, ..Settings::default() });
+        view.restore_point = Some(scheduling::RestorePoint { epoch: restored_epoch, backup_millis: 0 });
+        assert_eq!(runs_in_production(&view, &id), is_skipped);
+    }
+}
+
 /// Checks an instance at this port every second, until the view is dropped.
 fn start_checks(
     port: u16,
