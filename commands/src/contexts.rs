@@ -277,14 +277,20 @@ fn create(
     let Login { name: user, jwt, until, view } =
         login.inspect_err(|_| drop(std::fs::remove_file(&ca_file)))?;
     // Without --context, only the same user's credentials for the same cluster are replaced.
-    let same_login =
-        known.iter().find(|context| context.profile.view.id == view.id && context.profile.user == user);
+    let same_login = known
+        .iter()
+        .find(|context| is_same_cluster(&context.profile.view, &view) && context.profile.user == user);
     let name = wanted.or_else(|| same_login.map(|context| context.name.clone()));
     let name = name.unwrap_or_else(|| free_name(&taken_names, view.addresses().first().copied()));
     let external = view.external_addresses(&gateways, view.settings.ports.gateway);
     let profile =
         Profile { user, until, token_id: token_id.unwrap_or_default(), view, preferred: None, external };
     store.insert(name, profile, &jwt, &ca_file).map_err(failed)
+}
+
+/// A rehearsal has the id of the cluster whose backup it has restored, but must not take over its context.
+fn is_same_cluster(known: &authority::ClusterView, view: &authority::ClusterView) -> bool {
+    known.id == view.id && known.is_rehearsal() == view.is_rehearsal()
 }
 
 /// `default`, else the server's address, else `default-2` and so on.
@@ -301,6 +307,17 @@ fn free_name(taken: &[ContextName], server: Option<IpAddr>) -> ContextName {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rehearsal_is_another_cluster_than_production() {
+        let storage = json!({"phase": "embedded", "server": "10.0.0.1"});
+        let view = json!({"id": "c", "generation": 1, "version": 1, "servers": [], "storage": storage});
+        let production: authority::ClusterView = serde_json::from_value(view).unwrap();
+        let mut restored = authority::ClusterView { generation: 2, ..production.clone() };
+        assert!(is_same_cluster(&production, &restored));
+        restored.rehearsal = Some(authority::Rehearsal::default());
+        assert!(!is_same_cluster(&production, &restored));
+    }
 
     #[test]
     fn new_context_never_overwrites_an_existing_one() {

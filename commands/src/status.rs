@@ -78,6 +78,9 @@ fn test_receivers(cluster: &ClusterApi, as_json: bool) -> CommandResult {
         table.row([test.server.clone(), format!("--{}", test.flag), result]);
     }
     print::result(as_json, &json!({"tests": tests}), table.text(usize::MAX).trim_end()).map_err(failed)?;
+    if cluster.view().is_rehearsal() {
+        return Err(failed(anyhow!("this cluster is a rehearsal, which sends no notifications")));
+    }
     if tests.iter().all(|test| test.outcome == TestOutcome::Unset) {
         return Err(failed(anyhow!(
             "no server has a receiver; run `tepui server --install --notify_url=URL` on each"
@@ -94,6 +97,9 @@ pub fn screen(status: &Status) -> String {
     } else {
         summary(status)
     };
+    if status.rehearsal.is_some() {
+        lines.insert(0, "REHEARSAL: this is a restored copy of the cluster, not production.\n".to_owned());
+    }
     let problems = [status.problems.as_slice(), &status.advice].concat();
     if problems.is_empty() {
         lines.push("\nNothing needs attention.".to_owned());

@@ -100,6 +100,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             Some(name) => vec![name.to_owned()],
             None => Vec::from_iter(Records::fetch_complete(&master).await?.list.down),
         };
+        if names.is_empty()
+            && removal.membership.as_ref().is_some_and(|cluster| cluster.view().is_rehearsal())
+        {
+            print::note("this cluster is a rehearsal, and the restore has removed the former agents from it");
+            return Ok(());
+        }
         ensure!(!names.is_empty(), "all agents respond; nothing was removed");
         for name in names {
             let (result, text) = Box::pin(removal.remove(&name)).await?;

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use authority::{Backup, HostKind, Storage};
+use authority::{Backup, HostKind, Rehearsal, Storage};
 use model::problems::Problem;
 use serde::{Deserialize, Serialize};
 
@@ -41,6 +41,9 @@ pub struct Status {
     /// Whether the status is limited to the user's own workloads.
     #[serde(default)]
     pub is_restricted: bool,
+    /// Set if the cluster is a rehearsal of a restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rehearsal: Option<Rehearsal>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

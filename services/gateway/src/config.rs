@@ -90,6 +90,13 @@ impl Config {
         }
     }
 
+    /// Turns ACME off, whatever the flags say.
+    pub fn order_no_certificates(&mut self) {
+        if let Some(ingress) = &mut self.ingress {
+            ingress.disable_acme();
+        }
+    }
+
     /// Gives the operators' port the certificates of the ingress for these host names, which commas separate.
     pub fn certify_console_for(&mut self, names: &str) {
         if let Some(ingress) = &mut self.ingress {

@@ -4,6 +4,7 @@ pub mod adopt;
 mod api;
 pub mod framework_ids;
 pub mod recover;
+mod rehearsal;
 pub mod restore;
 mod schedule;
 mod snapshot;

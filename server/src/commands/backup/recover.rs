@@ -17,7 +17,7 @@ use commands::backup::ZooKeeperFlags;
 use coordination::{FencedStore as _, FileStore};
 use serde_json::json;
 
-use super::restore::{next_steps, restore};
+use super::restore::{Goal, next_steps, restore};
 use super::stopped::{self, Damage};
 use crate::commands::join::not_opened;
 
@@ -63,7 +63,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         require_stopped(&former).await?;
         let snapshot = stopped::read(&former, &recover_flags.stopped, damage).await?;
         let summary = snapshot.summary()?;
-        let member = restore(&snapshot, &layout, &host).await?;
+        let member = restore(&snapshot, &layout, &host, Goal::Production).await?;
         let mut json = summary.to_json();
         json["address"] = json!(member.address);
         Ok(print::result(as_json, &json, &format!("recovered {summary}\n{}", next_steps(&member)))?)

@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use clap::{ArgMatches, Command};
-use cluster::{AGENT_DIR, HostOptions, Layout, Membership, SERVER_DIR};
+use cluster::{AGENT_DIR, HostOptions, KeyFile, Layout, Membership, Rehearsal, SERVER_DIR};
 use command_line::flags::{FlagSet, JsonFlag};
 use command_line::invocation::{CommandError, CommandResult, Invocation, failed, run_async, usage};
 use command_line::local_server::server_dir;
@@ -19,8 +19,10 @@ use model::volumes::backups::Target;
 use scheduling::RestorePoint;
 use serde_json::json;
 
+use super::rehearsal;
 use super::snapshot::Snapshot;
 use super::staging::{Staging, link_agent};
+use super::target::Choice;
 use crate::commands::server::Component;
 
 model::flags! {
@@ -32,6 +34,13 @@ model::flags! {
         env_file: Option<PathBuf>,
         /// ID of the cluster, if the target has the state of several.
         cluster: Option<String>,
+        /// ID of the line to restore, if the target has the state of several.
+        line: Option<String>,
+        /// Test the backups on a spare host, beside the running cluster. The copy has its own keys, only reads the backup
+        /// target, and runs no schedules.
+        rehearsal: bool,
+        /// Let the containers of a rehearsal reach other hosts, including production. They have their real secrets.
+        allow_egress: bool,
         /// Work directory of the new server. Default: that of the installed service, or /var/lib/tepui/server.
         work_dir: Option<PathBuf>,
         /// Address of the new server. Default: the source address of the route to the former servers.
@@ -50,6 +59,17 @@ const AFTER_LOSS: &str = "\nIf the agents are lost too, join new ones, and bring
                           tepui agents remove --all_down --force --powered_off\n  \
                           tepui volume restore / --missing --to=AGENT";
 
+/// What a restore makes of a backup.
+#[derive(Clone, Copy)]
+pub(super) enum Goal<'a> {
+    Production,
+    /// `target` replaces the stored backup target, so that the rehearsal needs only read-only credentials.
+    Rehearsal {
+        settings: Rehearsal,
+        target: Option<&'a Target>,
+    },
+}
+
 pub fn describe(command: Command) -> Command {
     let about = "Restore a backup on this host, which then starts as the cluster's only server";
     FLAGS.add_to(command.about(about).arg(file_argument("The backup, or the URL of the backup target")))
@@ -67,10 +87,13 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     command_line::process::forbid_core_files();
     let target = read_target(&restore_flags, path)?;
     let name = || target.as_ref().map_or_else(|| path.display().to_string(), Target::shown);
+    let goal = read_goal(&restore_flags, target.as_ref())?;
+    let work_dirs = rehearsal::work_dirs(&layout);
+    if !dry_run {
+        rehearsal::refuse_earlier_rehearsal(&work_dirs).map_err(failed)?;
+    }
     let archive = match &target {
-        Some(target) => {
-            super::target::download(target, restore_flags.cluster.text().unwrap_or_default().trim())
-        }
+        Some(target) => download(&restore_flags, target),
         None => Archive::open(path).with_context(name),
     };
     let archive = archive.map_err(failed)?;
@@ -83,6 +106,11 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         if dry_run {
             return Ok(print::result(as_json, &json, &format!("{}: intact, with {summary}", name()))?);
         }
+        let mut cluster_store = snapshot.store(Component::Cluster)?;
+        if let Goal::Rehearsal { .. } = goal {
+            let production = cluster::stored_addresses(&cluster_store.records)?;
+            rehearsal::require_spare_host(&work_dirs, &production, serving::address::is_own)?;
+        }
         ensure!(
             may_replace || cluster::state_entries(&layout).is_empty(),
             "{} already has the state of a server; stop it and give --replace, which sets that state aside and keeps \
@@ -90,18 +118,46 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             layout.root().display()
         );
         // Record this backup in the restored state, which was read before the backup existed.
-        let mut cluster_store = snapshot.store(Component::Cluster)?;
         cluster::record_own_backup(&mut cluster_store.records, snapshot.millis.unsigned_abs() / 1000);
         snapshot.stores.insert(Component::Cluster.name().to_owned(), cluster_store.into());
-        let member = Box::pin(restore(&snapshot, &layout, &host)).await?;
+        let member = Box::pin(restore(&snapshot, &layout, &host, goal)).await?;
         json["address"] = json!(member.address);
-        let text = format!(
-            "restored {summary}\n{}{}",
-            next_steps(&member),
-            if target.is_some() { AFTER_LOSS } else { "" }
-        );
-        Ok(print::result(as_json, &json, &text)?)
+        let steps = if member.view.is_rehearsal() {
+            json["rehearsal"] = json!(member.view.rehearsal);
+            rehearsal::next_steps(&member, &start_command(&member))
+        } else {
+            next_steps(&member) + if target.is_some() { AFTER_LOSS } else { "" }
+        };
+        Ok(print::result(as_json, &json, &format!("restored {summary}\n{steps}"))?)
     })
+}
+
+fn read_goal<'a>(flags: &RestoreFlags, target: Option<&'a Target>) -> Result<Goal<'a>, CommandError> {
+    let allows_egress = flags.allow_egress.get()?;
+    if !flags.rehearsal.get()? {
+        return if allows_egress {
+            Err(usage("--allow_egress needs --rehearsal"))
+        } else {
+            Ok(Goal::Production)
+        };
+    }
+    if flags.replace.get()? {
+        return Err(usage("a rehearsal replaces no server; leave --replace out, and use a spare host"));
+    }
+    Ok(Goal::Rehearsal { settings: Rehearsal { allows_egress }, target })
+}
+
+/// Downloads the backup that the flags choose. Blocks.
+fn download(flags: &RestoreFlags, target: &Target) -> anyhow::Result<Archive> {
+    let choice = Choice {
+        cluster: flags.cluster.text().unwrap_or_default().trim(),
+        line: flags.line.text().unwrap_or_default().trim(),
+    };
+    let downloaded = super::target::download(target, &choice);
+    if target.url.starts_with("s3:") && target.env.is_empty() {
+        return downloaded.map_err(|why| anyhow!("{why:#}\nNo --env_file with S3 credentials was given."));
+    }
+    downloaded
 }
 
 /// The backup target that the argument names. `None` if it is a backup file.
@@ -111,6 +167,7 @@ fn read_target(flags: &RestoreFlags, argument: &Path) -> Result<Option<Target>, 
         let why = "this is for a backup target, which needs --target_passphrase_file";
         flags.env_file.refuse(why)?;
         flags.cluster.refuse(why)?;
+        flags.line.refuse(why)?;
         let is_target = url.starts_with("s3:") || url.starts_with("rest:") || argument.is_dir();
         return if is_target {
             Err(usage("a backup target needs --target_passphrase_file"))
@@ -128,7 +185,7 @@ pub(super) fn start_command(member: &Membership) -> String {
     let root = member.layout.root();
     let flag =
         if root == Path::new(SERVER_DIR) { String::new() } else { format!(" --work_dir={}", root.display()) };
-    let agent = if member.layout.agent().is_dir() { " --agent" } else { "" };
+    let agent = if member.layout.agent().is_dir() || member.view.is_rehearsal() { " --agent" } else { "" };
     format!("tepui server{agent}{flag}")
 }
 
@@ -150,6 +207,7 @@ pub(super) async fn restore(
     snapshot: &Snapshot,
     layout: &Layout,
     host: &HostOptions,
+    goal: Goal<'_>,
 ) -> anyhow::Result<Membership> {
     let staging = Staging::begin(layout).await?;
     // A host with several addresses keeps the one that its agents know.
@@ -157,7 +215,7 @@ pub(super) async fn restore(
     // Binding succeeds only if this host still has the address.
     let known_address = known_address.filter(|address| std::net::UdpSocket::bind((*address, 0)).is_ok());
     let host = HostOptions { ip: host.ip.or(known_address), ..host.clone() };
-    let member = write_all(snapshot, &staging.layout(), &host).await?;
+    let member = write_all(snapshot, &staging.layout(), &host, goal).await?;
     // The image list needs no staging: restoring it only adds to what the host has.
     image_registry::restore(&layout.image_registry(&member.view.id), snapshot.images.clone())
         .context("failed to restore the list of images")?;
@@ -165,14 +223,19 @@ pub(super) async fn restore(
     let agent = Membership::read(&Layout::new(AGENT_DIR)).ok().flatten();
     let has_separate_agent =
         agent.is_some_and(|agent| agent.address == member.address && agent.view.id == member.view.id);
-    if has_separate_agent && !layout.agent().exists() {
+    if has_separate_agent && !member.view.is_rehearsal() && !layout.agent().exists() {
         link_agent(layout, Path::new(AGENT_DIR))?;
     }
     Ok(member)
 }
 
 /// Writes the snapshot's stores and keys into `layout`, with raised epochs, and marks the stores as restored.
-async fn write_all(snapshot: &Snapshot, layout: &Layout, host: &HostOptions) -> anyhow::Result<Membership> {
+async fn write_all(
+    snapshot: &Snapshot,
+    layout: &Layout,
+    host: &HostOptions,
+    goal: Goal<'_>,
+) -> anyhow::Result<Membership> {
     for component in [Component::Master, Component::Marathon, Component::Chronos] {
         let StoreContents { epoch, mut records } = snapshot.store(component)?;
         let epoch = restored_epoch(epoch, authority::now());
@@ -189,7 +252,18 @@ async fn write_all(snapshot: &Snapshot, layout: &Layout, host: &HostOptions) -> 
             Box::pin(master::registry::prepare_restore(store)).await?;
         }
     }
-    Ok(cluster::restore(layout, host, &snapshot.keys, &snapshot.store(Component::Cluster)?.records).await?)
+    let records = snapshot.store(Component::Cluster)?.records;
+    let Goal::Rehearsal { settings, target } = goal else {
+        return Ok(cluster::restore(layout, host, &snapshot.keys, &records, None).await?);
+    };
+    let member = Box::pin(cluster::restore(layout, host, &snapshot.keys, &records, Some(settings))).await?;
+    let registry = Component::Master.file(layout);
+    Box::pin(master::registry::prepare_rehearsal(FileStore::open(&registry)?)).await?;
+    if let Some(target) = target {
+        Box::pin(master::registry::replace_backup_target(&registry, &layout.key(KeyFile::Secrets), target))
+            .await?;
+    }
+    Ok(member)
 }
 
 /// An epoch above those of the elections after the backup. With the time in seconds, it is also above those that

@@ -48,6 +48,7 @@ impl From<StoreContents> for EncodedStore {
 impl Snapshot {
     /// Reads the live stores of this server.
     pub(super) async fn take(handle: &Handle, stores: &Stores) -> anyhow::Result<Snapshot> {
+        super::rehearsal::refuse_saving(&handle.view().borrow())?;
         let mut contents = BTreeMap::new();
         for component in READ_ORDER {
             let name = component.name();

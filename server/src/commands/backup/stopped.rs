@@ -88,6 +88,7 @@ pub(super) async fn read(
     damage: Damage,
 ) -> anyhow::Result<Snapshot> {
     let Membership { layout, address, view, .. } = member;
+    super::rehearsal::refuse_saving(view)?;
     let keys =
         Keys::read(layout).context("the cluster's keys are missing; run `tepui restore BACKUP --replace`")?;
     let stores = match &view.storage {

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use cluster::{HostOptions, KeyFile, Keys, Layout, Storage};
+use cluster::{HostOptions, KeyFile, Keys, Layout, Membership, Rehearsal, Storage};
 use commands::backup::archive::{self, Archive, ArchiveError};
 use commands::backup::passphrase::{Passphrase, Purpose};
 use coordination::{FencedStore as _, FileStore, StoreContents};
 use scheduling::RestorePoint;
 
-use super::restore::{restore, restored_epoch};
+use super::rehearsal::{refuse_earlier_rehearsal, refuse_saving, require_spare_host};
+use super::restore::{Goal, restore, restored_epoch};
 use super::schedule::{Series, outdated, time_until_due};
 use super::snapshot::Snapshot;
 use crate::commands::server::Component;
@@ -124,7 +125,7 @@ async fn a_restore_writes_everything_or_nothing() {
     let json = serde_json::to_vec(&snapshot_of_new_cluster(&old).await).unwrap();
     let snapshot = Snapshot::decode(&json).unwrap();
     let local = host(Ipv4Addr::LOCALHOST);
-    restore(&snapshot, &old, &local).await.unwrap();
+    restore(&snapshot, &old, &local, Goal::Production).await.unwrap();
     let kept = fs::read_dir(old.root())
         .unwrap()
         .filter(|entry| Layout::new(entry.as_ref().unwrap().path()).cluster_store().exists());
@@ -132,10 +133,10 @@ async fn a_restore_writes_everything_or_nothing() {
 
     let new = Layout::new(dir.path().join("new"));
     fs::create_dir_all(new.agent()).unwrap();
-    restore(&snapshot, &new, &host(Ipv4Addr::new(192, 0, 2, 1))).await.unwrap_err();
+    restore(&snapshot, &new, &host(Ipv4Addr::new(192, 0, 2, 1)), Goal::Production).await.unwrap_err();
     assert!(new.agent().exists() && !new.store("master").exists());
 
-    let member = restore(&snapshot, &new, &local).await.unwrap();
+    let member = restore(&snapshot, &new, &local, Goal::Production).await.unwrap();
     assert_eq!(member.view.id, snapshot.cluster_id);
     assert_eq!(member.view.storage, Storage::Embedded { server: member.address });
     assert_eq!(Keys::read(&new).unwrap().get(KeyFile::Secrets), snapshot.keys.get(KeyFile::Secrets));
@@ -143,5 +144,42 @@ async fn a_restore_writes_everything_or_nothing() {
         let found = FileStore::open(&component.file(&new)).unwrap().read().await.unwrap().unwrap();
         assert!(found.epoch > 10_000 && found.records["key"] == GONE_AGENT);
         assert_eq!(found.records.contains_key(RestorePoint::KEY), component != Component::Master);
+    }
+}
+
+#[tokio::test]
+async fn a_rehearsal_has_new_keys_and_never_becomes_production() {
+    let dir = tempfile::tempdir().unwrap();
+    let production = Layout::new(dir.path().join("production"));
+    let snapshot = snapshot_of_new_cluster(&production).await;
+    let spare = Layout::new(dir.path().join("spare"));
+    let goal = Goal::Rehearsal { settings: Rehearsal::default(), target: None };
+    Box::pin(restore(&snapshot, &spare, &host(Ipv4Addr::LOCALHOST), goal)).await.unwrap();
+
+    let view = Membership::read(&spare).unwrap().unwrap().view;
+    assert!(view.id == snapshot.cluster_id && view.blocks_egress());
+    let keys = Keys::read(&spare).unwrap();
+    assert_eq!(keys.get(KeyFile::Secrets), snapshot.keys.get(KeyFile::Secrets));
+    for file in [KeyFile::CaKey, KeyFile::CaCertificate, KeyFile::Jwt, KeyFile::Gateway, KeyFile::ZooKeeper] {
+        assert_ne!(keys.get(file), snapshot.keys.get(file), "{file:?}");
+    }
+    refuse_saving(&view).unwrap_err();
+    let dirs = [production.root().to_owned(), spare.root().to_owned()];
+    refuse_earlier_rehearsal(&dirs[..1]).unwrap();
+    assert!(refuse_earlier_rehearsal(&dirs).unwrap_err().to_string().contains("tepui uninstall --purge"));
+}
+
+#[test]
+fn a_rehearsal_needs_a_spare_host() {
+    let production: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), [192, 0, 2, 1].into()];
+    let is_spare = |entry: &str, is_local: fn(IpAddr) -> bool| {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir_all(dir.path().join(entry)).unwrap();
+        require_spare_host(&[dir.path().to_owned()], &production, is_local).is_ok()
+    };
+    assert!(is_spare("other", |address| address.is_loopback()));
+    assert!(!is_spare("other", |_| true));
+    for entry in ["stores", "tls", "meta", "agent/meta"] {
+        assert!(!is_spare(entry, |_| false), "{entry}");
     }
 }

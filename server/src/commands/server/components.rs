@@ -109,6 +109,10 @@ impl<'a> Components<'a> {
         G::from(&part.values(self.values, self.defaults))
     }
 
+    fn is_rehearsal(&self) -> bool {
+        self.handle.view().borrow().is_rehearsal()
+    }
+
     /// The components that keep records and have a leader.
     pub fn control_plane(&self, records: Records<'_>) -> Result<Box<Config>, BadFlag> {
         Ok(Box::new(Config {
@@ -156,6 +160,7 @@ impl<'a> Components<'a> {
             .get_or_insert_default()
             .extend(api_ports.into_iter().chain(zookeeper_ports));
         config.settings.cluster_id = Some(self.handle.view().borrow().id.clone());
+        config.settings.is_rehearsal = self.is_rehearsal();
         config.backup_target = self.backup_target.clone();
         config.secret_history = Some(self.history.clone());
         config.open_registry = records.file(Component::Master);
@@ -177,6 +182,7 @@ impl<'a> Components<'a> {
             Some(SERVER_PRINCIPAL.to_owned()),
         )?;
         config.service.open_store = records.file(Component::Marathon);
+        config.settings.is_rehearsal = self.is_rehearsal();
         config.image_registry = Some(self.history.clone());
         Ok(MarathonPart { config, has_console: false })
     }
@@ -194,6 +200,9 @@ impl<'a> Components<'a> {
             Some(SERVER_PRINCIPAL.to_owned()),
         )?;
         config.service.open_store = records.file(Component::Chronos);
+        if self.is_rehearsal() {
+            config.make_rehearsal();
+        }
         Ok(config)
     }
 
@@ -217,6 +226,9 @@ impl<'a> Components<'a> {
         flags.port.set(self.handle.ports().dns);
         flags.http_port.set(self.flags.ports.dns_http_port.get()?);
         flags.state_file.set(self.handle.layout().gateway().join("dns.state").display());
+        if self.handle.view().borrow().blocks_egress() {
+            flags.external_on.set(false);
+        }
         let mut config = dns::Config::from_flags(&flags, self.handle.client().clone())?;
         config.is_internal = true;
         config.peers = Some(join::server_addresses(self.handle.view()));
@@ -243,6 +255,9 @@ impl<'a> Components<'a> {
         config.state_file = Some(layout.gateway().join("routes.state"));
         config.certify_apps_with(layout.key(KeyFile::CaKey));
         config.share_certificates(self.certificate_store());
+        if self.is_rehearsal() {
+            config.order_no_certificates();
+        }
         // Not with the legacy defaults: scripts that trust only the cluster's CA for `--tls_names` would break.
         if self.defaults == Defaults::Production {
             config.certify_console_for(self.flags.tls_names.trimmed().unwrap_or_default());

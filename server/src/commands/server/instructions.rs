@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use authority::host_port;
-use cluster::{NewToken, User};
+use cluster::{ClusterView, NewToken, User};
 use command_line::cluster_api::ClusterApi;
 
 /// For a server that has printed no tokens.
@@ -14,16 +14,20 @@ pub const TOKEN_HINT: &str =
 pub struct Tokens {
     pub agent: String,
     pub user: String,
-    pub server: String,
+    /// `None` in a rehearsal, which has only one server.
+    pub server: Option<String>,
 }
 
 impl Tokens {
     /// `create` returns the text of a new token.
-    pub async fn create(create: impl AsyncFn(NewToken) -> anyhow::Result<String>) -> anyhow::Result<Tokens> {
+    pub async fn create(
+        view: &ClusterView,
+        create: impl AsyncFn(NewToken) -> anyhow::Result<String>,
+    ) -> anyhow::Result<Tokens> {
         Ok(Tokens {
             agent: create(NewToken::agent()).await?,
             user: create(NewToken::user(User::first_admin())).await?,
-            server: create(NewToken::server(2)).await?,
+            server: if view.is_rehearsal() { None } else { Some(create(NewToken::server(2)).await?) },
         })
     }
 
@@ -37,6 +41,16 @@ impl Tokens {
             format!("On a Linux machine without tepui, first install this server's binary; on a host, as root:\n  {command}\n\n")
         });
         let install = install.unwrap_or_default();
+        let Some(server) = server else {
+            return format!(
+                "The rehearsal is running. Its console is at https://{gateway}/\n\n{install}\
+                 Log in as its administrator; production's logins don't work here:\n  \
+                 tepui login --join={user} --context=rehearsal\n\n\
+                 Bring the volumes back:\n  tepui volume restore / --missing --context=rehearsal\n\n\
+                 To run tasks on more spare hosts, run this there:\n  tepui agent --join={agent}{host_flags}\n\n\
+                 The tokens are secret, and expire in 24 hours. `tepui token create` makes new ones."
+            );
+        };
         format!(
             "The cluster is running. Its console is at https://{gateway}/\n\n{install}\
              Run this on each host that should run tasks:\n  tepui agent --join={agent}{host_flags}\n\n\

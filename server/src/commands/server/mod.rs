@@ -21,7 +21,9 @@ use anyhow::{Context as _, anyhow};
 use axum::{Extension, Router};
 use background::JoinSet;
 use clap::{ArgMatches, Command};
-use cluster::{CreatedToken, Defaults, Handle, Layout, Membership, Service, ServiceConfig, Settings};
+use cluster::{
+    ClusterView, CreatedToken, Defaults, Handle, Layout, Membership, Service, ServiceConfig, Settings,
+};
 use command_line::cluster_api::ClusterApi;
 use command_line::flags::FlagSet;
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed, provide_tls};
@@ -101,6 +103,22 @@ impl Options {
             notifier: status::Notifier::from_flags(&flags.notify, values.given("cluster"))?,
         })
     }
+
+    /// Drops what a rehearsal must not use, since it may be started with production's flags.
+    fn for_cluster(self, view: &ClusterView) -> Options {
+        if !view.is_rehearsal() {
+            return self;
+        }
+        tracing::warn!(
+            "this cluster is a rehearsal, so it ignores --zk, --backup_dir, --acme_directory and all webhooks"
+        );
+        Options {
+            ensemble: self.ensemble.without_external_ensemble(),
+            backups: None,
+            cadence: self.cadence,
+            notifier: status::Notifier::silent(),
+        }
+    }
 }
 
 /// Runs a server until a signal arrives. Tasks keep running.
@@ -128,6 +146,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         let mut membership = Box::pin(cluster::open_server(&layout, &host, token.as_deref()))
             .await
             .map_err(join::not_opened)?;
+        let options = options.for_cluster(&membership.view);
         options.ensemble.check(&membership).map_err(failed)?;
         let settings = flags.settings(&membership.view)?;
         let running = installer.as_ref().and_then(|installer| installer.running.as_ref());
@@ -188,7 +207,7 @@ async fn install(
     }
     let api = ClusterApi::of_server(membership)?;
     let create = async |new| Ok(api.post::<CreatedToken>("/cluster/tokens", &new).await?.token);
-    let tokens = Tokens::create(create).await.map_err(failed)?;
+    let tokens = Tokens::create(&membership.view, create).await.map_err(failed)?;
     print::line(&tokens.instructions(&api, gateway, " --install").await).map_err(failed)
 }
 
@@ -242,7 +261,9 @@ async fn serve(
     }
     if should_print_tokens(membership) {
         let tokens =
-            Tokens::create(async |new| Ok(handle.create_token(new).await?.reveal())).await.map_err(failed)?;
+            Tokens::create(&membership.view, async |new| Ok(handle.create_token(new).await?.reveal()))
+                .await
+                .map_err(failed)?;
         let gateway = SocketAddr::new(handle.address(), handle.ports().gateway);
         let api = ClusterApi::of_server(membership)?;
         print::line(&tokens.instructions(&api, gateway, "").await).map_err(failed)?;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use client::status::{DAY, is_serving, span};
-use cluster::{Backup, Ensemble, HostInfo, HostKind, Server, Storage};
+use cluster::{Backup, Ensemble, HostInfo, HostKind, Rehearsal, Server, Storage};
 use model::overview::Agent;
 use model::problems::{Problem, ProblemKind, ProblemList, Subject};
 
@@ -31,6 +31,11 @@ pub(super) fn list(facts: &Facts, now: u64) -> Vec<Problem> {
     problems.extend(unregistered_agents(facts, now));
     problems.extend(no_ready_agent(facts, &problems));
     problems.extend(hosts.iter().filter_map(|host| of_certificate(host, now)));
+    if let Some(rehearsal) = facts.view.rehearsal {
+        // A rehearsal makes no backups, so none is overdue.
+        problems.push(rehearsal_advice(rehearsal));
+        return ProblemList::from_iter(problems).problems;
+    }
     problems.extend(of_backup(facts.view.last_backup.as_ref(), hosts, now));
     let keys = &facts.view.keys;
     for (rotated_at, former_key) in [
@@ -48,6 +53,16 @@ pub(super) fn list(facts: &Facts, now: u64) -> Vec<Problem> {
         }
     }
     ProblemList::from_iter(problems).problems
+}
+
+fn rehearsal_advice(rehearsal: Rehearsal) -> Problem {
+    let egress = if rehearsal.allows_egress { "can reach production" } else { "reach only its own hosts" };
+    let cause = format!(
+        "it is a rehearsal of a restore: it makes no backups, runs no schedules and sends no notifications, and its \
+         containers {egress}"
+    );
+    let remedy = "when you are done, run `tepui uninstall --purge` on its hosts, which also makes way for a real restore";
+    Problem::advice(ProblemKind::Rehearsal, Subject::cluster(), cause, remedy)
 }
 
 /// The age at which a backup is overdue: two intervals of its schedule, or a week without one.

@@ -47,6 +47,7 @@ pub(super) fn status(facts: &Facts, reader: &Reader, now: u64) -> Status {
         attention: problems.iter().filter(|problem| problem.is_critical()).map(Problem::to_string).collect(),
         problems,
         advice,
+        rehearsal: view.rehearsal,
         is_restricted: matches!(reader, Reader::Member(_)),
     };
     if !status.is_restricted {

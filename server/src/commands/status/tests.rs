@@ -55,6 +55,7 @@ pub(super) fn healthy(count: u8) -> Facts {
         last_backup: None,
         former_servers: Vec::new(),
         keys: Default::default(),
+        rehearsal: None,
         settings: cluster::Settings::default(),
     };
     let mut probes = Vec::new();
@@ -112,6 +113,17 @@ fn healthy_clusters_need_no_attention() {
     for count in 1..=4 {
         assert_attention(&healthy(count), NOW, &[]);
     }
+}
+
+#[test]
+fn a_rehearsal_is_named_and_needs_no_backup() {
+    let mut facts = healthy(1);
+    facts.view.last_backup = Some(Backup { time: NOW - 30 * DAY, server: ip(1), interval: None });
+    assert_attention(&facts, NOW, &["the last backup is 30 days old"]);
+    facts.view.rehearsal = Some(cluster::Rehearsal::default());
+    let found = status(&facts, &Reader::Operator, NOW);
+    assert!(found.problems.is_empty() && screen(&found).starts_with("REHEARSAL"));
+    assert!(matches!(&found.advice[..], [advice] if advice.kind == ProblemKind::Rehearsal));
 }
 
 #[test]

@@ -37,6 +37,10 @@ pub struct IngressSettings {
 }
 
 impl IngressSettings {
+    pub(crate) fn disable_acme(&mut self) {
+        self.acme = None;
+    }
+
     /// Reads the flags; none if there is no ingress port.
     pub fn from_flags(
         flags: &IngressFlags,

@@ -46,6 +46,11 @@ impl Options {
         Ok(Options { zk, member })
     }
 
+    /// The same options without `--zk`, which in a rehearsal would name production's ensemble.
+    pub fn without_external_ensemble(self) -> Options {
+        Options { zk: None, ..self }
+    }
+
     /// Checks that the flags fit the cluster, and that a joining server can run a member.
     pub fn check(&self, membership: &Membership) -> Result<(), EnsembleError> {
         let storage = &membership.view.storage;

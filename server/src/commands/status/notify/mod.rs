@@ -76,6 +76,17 @@ impl Notifier {
         })))
     }
 
+    /// A notifier that has no receivers.
+    pub fn silent() -> Notifier {
+        Notifier(Arc::new(Shared {
+            webhook: None,
+            heartbeat: None,
+            delay: MAX_DELAY,
+            cluster_name: None,
+            state: watch::Sender::default(),
+        }))
+    }
+
     /// Follows the list of problems until it is cancelled. Returns at once without `--notify_url`.
     pub async fn follow_problems(self, handle: Handle, zookeeper: Access) {
         let Some(webhook) = &self.0.webhook else { return };
