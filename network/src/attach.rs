@@ -290,7 +290,11 @@ impl Networks {
             let is_first = connection.interfaces.is_empty();
             let added = self.connect_interface(container, &namespace, planned, is_first)?;
             connection.interfaces.push(added.interface);
-            ports.extend(added.ports.filter(|(_, ports)| !ports.is_empty()));
+            if let Some((address, mapped)) = added.ports
+                && !mapped.is_empty()
+            {
+                ports.push((address, mapped));
+            }
             resolv_conf = resolv_conf.take().or(added.resolv_conf);
             Ok::<(), Error>(())
         });
@@ -302,31 +306,34 @@ impl Networks {
                 "host ports can be mapped to only one of its interfaces; map all of them in the same network";
             return Err(Error::Invalid(why.to_owned()));
         }
-        connection.published =
-            ports.pop().map(|(address, ports)| self.bridge.publish(container, address, ports)).transpose()?;
-        let listener = plan.needs_socket.then(|| listen(&namespace, 0)).transpose();
-        let (listener, agent_port) =
-            listener.context("can't listen for its executor in its network")?.unzip();
-        connection.agent_port = agent_port;
+        if let Some((address, mapped)) = ports.pop() {
+            connection.published = Some(self.bridge.publish(container, address, mapped)?);
+        }
+        let mut listener = None;
+        if plan.needs_socket {
+            let (socket, port) =
+                listen(&namespace, 0).context("can't listen for its executor in its network")?;
+            listener = Some(socket);
+            connection.agent_port = Some(port);
+        }
         self.overlay.save_assignments()?;
         self.connections.save(container, &connection)?;
-        let Connection { interfaces, published, .. } = connection;
+        let Connection { interfaces, published, agent_port, .. } = connection;
         if interfaces.iter().any(|interface| interface.vni.is_none()) {
             // The table of VIPs has the addresses of containers in CNI networks.
             self.vips.request_repair();
         }
-        let resolv_conf =
-            resolv_conf.or_else(|| Some(self.bridge.resolv_conf_for(interfaces.first()?, plan.is_docker)));
+        let resolv_conf = match (resolv_conf, interfaces.first()) {
+            (Some(text), _) => text,
+            (None, Some(first)) => self.bridge.resolv_conf_for(first, plan.is_docker),
+            (None, None) => String::new(),
+        };
+        let addresses = interfaces.iter().flat_map(|interface| &interface.addresses);
         let network = Network::Attached(AttachedNetwork {
             namespace: Some(namespace.path()),
             // The container's host name resolves to its first address only.
-            addresses: interfaces
-                .iter()
-                .flat_map(|interface| &interface.addresses)
-                .take(1)
-                .copied()
-                .collect(),
-            resolv_conf: resolv_conf.unwrap_or_default(),
+            addresses: addresses.take(1).copied().collect(),
+            resolv_conf,
             plugin: published.map(|ports| json!(Setup::Ports(ports))),
         });
         let guard = Some(self.guard(container, namespace, listener));

@@ -92,9 +92,8 @@ impl NetworkCheck {
 
     /// Evaluates the input rules for the packets that other hosts send.
     fn inspect_input(&self) -> Vec<Problem> {
-        let networks = &*self.manager.0;
-        let settings = &networks.config.settings;
-        let Some(local_address) = networks.config.address else {
+        let config = &self.manager.0.config;
+        let Some(local_address) = config.address else {
             let cause = "its address is IPv6, but stacks, overlay networks, VIPs and the protection of internal \
                          ports need IPv4";
             return vec![Problem::warning(
@@ -104,59 +103,88 @@ impl NetworkCheck {
                 "give --ip an IPv4 address",
             )];
         };
-        let is_remote = |address: &Ipv4Addr| !serving::address::is_own((*address).into());
-        let peers = networks.overlay.peers().into_iter().filter(is_remote);
-        let vxlan: Vec<_> = peers.map(|peer| NeededPorts::vxlan(settings.vxlan_port, Some(peer))).collect();
         let servers: Vec<_> =
-            settings.servers.ipv4().iter().map(|server| *server.ip()).filter(is_remote).collect();
+            config.settings.servers.ipv4().iter().map(|server| *server.ip()).filter(is_remote).collect();
+        let mut problems = self.inspect_overlay_port(local_address, !servers.is_empty());
+        for obstacle in self.task_port_obstacles(local_address, &servers) {
+            problems.push(firewall_warning(ProblemKind::FirewallBlocksTasks, &obstacle));
+        }
+        problems
+    }
+
+    /// Evaluates the input rules for VXLAN packets.
+    fn inspect_overlay_port(&self, local_address: Ipv4Addr, has_remote_servers: bool) -> Vec<Problem> {
+        let networks = &*self.manager.0;
+        let port = networks.config.settings.vxlan_port;
+        let peers = networks.overlay.peers().into_iter().filter(is_remote);
+        let from_peers: Vec<_> = peers.map(|peer| NeededPorts::vxlan(port, Some(peer))).collect();
+        if from_peers.is_empty() && !has_remote_servers {
+            return Vec::new();
+        }
         // The agent itself accepts VXLAN packets only from its peers, so a closed port may be opened to all.
-        let has_remote_hosts = !vxlan.is_empty() || !servers.is_empty();
-        let from_any = has_remote_hosts.then(|| NeededPorts::vxlan(settings.vxlan_port, None));
+        let mut obstacles = firewall::blocked_ports(Some(local_address), &[NeededPorts::vxlan(port, None)]);
         // If the port isn't closed to all hosts, look for rules that block single peers.
-        let mut overlay_obstacles = firewall::blocked_ports(Some(local_address), from_any.as_slice());
-        if overlay_obstacles.is_empty() {
-            overlay_obstacles = firewall::blocked_ports(Some(local_address), &vxlan);
+        if obstacles.is_empty() {
+            obstacles = firewall::blocked_ports(Some(local_address), &from_peers);
         }
-        let task_obstacles = servers.iter().filter_map(|server| {
-            let (first, last) = self.task_ports?;
-            let effect = "ingress can't reach tasks on the host's network";
-            Some(NeededPorts { protocol: Protocol::Tcp, first, last, client: Some(*server), effect })
-        });
-        let mut task_obstacles =
-            firewall::blocked_ports(Some(local_address), &task_obstacles.collect::<Vec<_>>());
-        let backends = networks.ports.backends().into_iter().flat_map(|(protocol, port)| {
-            let effect = "they can't reach the instance behind it (`tepui ps` shows which)";
-            servers.iter().map(move |server| NeededPorts {
-                protocol,
-                first: port,
-                last: port,
-                client: Some(*server),
-                effect,
-            })
-        });
-        // Check single backends only if the task port range is open: the remedy for the range opens them, too.
-        if task_obstacles.is_empty() {
-            task_obstacles = firewall::denied_ports(local_address, &backends.collect::<Vec<_>>());
-        }
-        let warning = |kind: ProblemKind, obstacle: &Obstacle| {
-            Problem::warning(kind, Subject::this_host(), &obstacle.cause, obstacle.remedy())
-        };
         // A closed VXLAN port is critical only once there are overlay peers on other hosts.
-        let overlay_obstacles = overlay_obstacles.iter().map(|obstacle| {
-            if vxlan.is_empty() {
-                warning(ProblemKind::FirewallBlocksOverlay, obstacle)
+        let problem = |obstacle: &Obstacle| {
+            if from_peers.is_empty() {
+                firewall_warning(ProblemKind::FirewallBlocksOverlay, obstacle)
             } else {
                 critical(ProblemKind::FirewallBlocksOverlay, &obstacle.cause, &obstacle.remedy())
             }
-        });
-        overlay_obstacles
-            .chain(task_obstacles.iter().map(|obstacle| warning(ProblemKind::FirewallBlocksTasks, obstacle)))
-            .collect()
+        };
+        obstacles.iter().map(problem).collect()
+    }
+
+    /// The input rules that keep the `servers` from the ports of tasks.
+    fn task_port_obstacles(&self, local_address: Ipv4Addr, servers: &[Ipv4Addr]) -> Vec<Obstacle> {
+        let mut ranges = Vec::new();
+        if let Some((first, last)) = self.task_ports {
+            let effect = "ingress can't reach tasks on the host's network";
+            for server in servers {
+                ranges.push(NeededPorts {
+                    protocol: Protocol::Tcp,
+                    first,
+                    last,
+                    client: Some(*server),
+                    effect,
+                });
+            }
+        }
+        let obstacles = firewall::blocked_ports(Some(local_address), &ranges);
+        if !obstacles.is_empty() {
+            // The remedy for the range opens single backends, too.
+            return obstacles;
+        }
+        let effect = "they can't reach the instance behind it (`tepui ps` shows which)";
+        let mut backends = Vec::new();
+        for (protocol, port) in self.manager.0.ports.backends() {
+            for server in servers {
+                backends.push(NeededPorts {
+                    protocol,
+                    first: port,
+                    last: port,
+                    client: Some(*server),
+                    effect,
+                });
+            }
+        }
+        firewall::denied_ports(local_address, &backends)
     }
 }
 
 fn critical(kind: ProblemKind, cause: impl std::fmt::Display, remedy: &str) -> Problem {
     Problem::critical(kind, Subject::this_host(), cause, remedy)
+}
+
+fn firewall_warning(kind: ProblemKind, obstacle: &Obstacle) -> Problem {
+    Problem::warning(kind, Subject::this_host(), &obstacle.cause, obstacle.remedy())
+}
+
+fn is_remote(address: &Ipv4Addr) -> bool {
+    !serving::address::is_own((*address).into())
 }
 
 fn is_reachable(server: SocketAddr) -> bool {

@@ -18,12 +18,14 @@ use coordination::HostPort;
 use model::ContainerId;
 use model::overview::{ContainerInterface, ContainerNetwork, PublishedPort};
 use runtime::NetworkNamespace;
+use security::access::Path;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use crate::connections::Interface;
 use crate::error::{Context as _, Error};
 use crate::firewall;
+use crate::isolation::EgressFilter;
 use crate::manager::NetworkManager;
 use crate::ports::{PortMapping, Protocol};
 use probe::{Finding, Outcome, Probe, in_parallel, reach_host, reach_server};
@@ -70,45 +72,12 @@ impl NetworkManager {
             probes.push(Probe::untested("host", format!("workload policy of {policy}"), ISOLATED));
         } else if !interfaces.is_empty() {
             probes.extend(probe_gateways(&interfaces, agent.map_or(0, |address| address.port())));
-            let gateway = *self.gateway().borrow();
-            let master_address =
-                master.as_ref().and_then(|master| master.to_string().parse::<SocketAddr>().ok());
-            let closed = self.blocking(move |_| {
-                [agent, master_address].map(|at| at.is_some_and(|at| is_closed(at, gateway)))
-            });
-            let [is_agent_closed, is_master_closed] = closed.await?;
-            probes.push(probe_host(agent, gateway).unless_closed(is_agent_closed));
-            probes.push(probe_master(master).await.unless_closed(is_master_closed));
+            probes.extend(self.host_and_master_probes(agent, master).await?);
         }
         if let Some(server) = server {
             let resolv_conf = resolv_conf.await;
-            let hosts_addresses = server.addresses_in(&hosts.await.unwrap_or_default());
-            let gateway = *self.gateway().borrow();
-            // If `/etc/hosts` leads to a port that this host's firewall closes, that explains a failure of the probe.
-            let socket = if isolation.is_none() {
-                hosts_addresses.first().copied().zip(server.port).map(SocketAddr::from)
-            } else {
-                None
-            };
-            let closed = self.blocking(move |_| socket.filter(|at| is_closed(*at, gateway))).await?;
-            let ranges = self.0.config.settings.ranges.clone();
-            probes.push(Probe::new("name", server.to_string(), move || {
-                let range =
-                    ranges.iter().find(|range| gateway.is_some_and(|gateway| range.contains(gateway)));
-                match (
-                    server.test(hosts_addresses, resolv_conf, &ranges, isolation.as_ref()),
-                    closed.zip(range),
-                ) {
-                    (Outcome::Failed { .. } | Outcome::Lost(_), Some((at, range))) => Outcome::failed(
-                        "the host's firewall closes this port to containers",
-                        format!(
-                            "Open it, as with `ufw allow from {range} to any port {} proto tcp`",
-                            at.port()
-                        ),
-                    ),
-                    (outcome, _) => outcome,
-                }
-            }));
+            let hosts = hosts.await.unwrap_or_default();
+            probes.push(self.server_probe(server, &hosts, resolv_conf, isolation).await?);
         }
         let tested = self.blocking(move |networks| {
             // Kept until the threads have finished, also if the client disconnects.
@@ -118,6 +87,54 @@ impl NetworkManager {
             test(pid, namespace, &interfaces, probes, advice)
         });
         tested.await?.context("The network can't be tested")
+    }
+
+    async fn host_and_master_probes(
+        &self,
+        agent: Option<SocketAddr>,
+        master: Option<HostPort>,
+    ) -> Result<[Probe; 2], Error> {
+        let gateway = *self.gateway().borrow();
+        let master_address = master.as_ref().and_then(|master| master.to_string().parse::<SocketAddr>().ok());
+        let closed = self
+            .blocking(move |_| [agent, master_address].map(|at| at.is_some_and(|at| is_closed(at, gateway))));
+        let [is_agent_closed, is_master_closed] = closed.await?;
+        let host_probe = probe_host(agent, gateway).unless_closed(is_agent_closed);
+        let master_probe = probe_master(master).await.unless_closed(is_master_closed);
+        Ok([host_probe, master_probe])
+    }
+
+    /// The probe of a server that the client names. `hosts` and `resolv_conf` are the container's files.
+    async fn server_probe(
+        &self,
+        server: Server,
+        hosts: &str,
+        resolv_conf: Result<String, String>,
+        isolation: Option<(Path, EgressFilter)>,
+    ) -> Result<Probe, Error> {
+        let hosts_addresses = server.addresses_in(hosts);
+        let gateway = *self.gateway().borrow();
+        // If `/etc/hosts` leads to a port that this host's firewall closes, that explains a failure of the probe.
+        let socket = match (hosts_addresses.first(), server.port) {
+            (Some(address), Some(port)) if isolation.is_none() => Some(SocketAddr::new(*address, port)),
+            _ => None,
+        };
+        let closed = self.blocking(move |_| socket.filter(|at| is_closed(*at, gateway))).await?;
+        let ranges = self.0.config.settings.ranges.clone();
+        Ok(Probe::new("name", server.to_string(), move || {
+            let outcome = server.test(hosts_addresses, resolv_conf, &ranges, isolation.as_ref());
+            let range = ranges.iter().find(|range| gateway.is_some_and(|gateway| range.contains(gateway)));
+            if matches!(outcome, Outcome::Failed { .. } | Outcome::Lost(_))
+                && let Some(at) = closed
+                && let Some(range) = range
+            {
+                let port = at.port();
+                let remedy =
+                    format!("Open it, as with `ufw allow from {range} to any port {port} proto tcp`");
+                return Outcome::failed("the host's firewall closes this port to containers", remedy);
+            }
+            outcome
+        }))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The tables in `/proc/net` about the network namespace of the calling thread: its servers, and its neighbours.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use procfs_core::net::{ARPFlags, ArpEntries, TcpNetEntries, TcpState, UdpNetEntries, UdpState};
 use procfs_core::{ExplicitSystemInfo, FromRead as _, FromReadSI};
@@ -31,22 +31,22 @@ pub(super) struct Listeners(BTreeSet<(Protocol, u16, IpAddr)>);
 
 impl Listeners {
     pub(super) fn read() -> Listeners {
-        let tcp =
-            ["tcp", "tcp6"].into_iter().filter_map(read_sockets::<TcpNetEntries>).flat_map(|table| table.0);
-        let tcp = tcp
-            .filter(|socket| socket.state == TcpState::Listen)
-            .map(|socket| (Protocol::Tcp, socket.local_address));
-        let udp =
-            ["udp", "udp6"].into_iter().filter_map(read_sockets::<UdpNetEntries>).flat_map(|table| table.0);
-        // A UDP socket without a peer is in this state.
-        let udp = udp
-            .filter(|socket| socket.state == UdpState::Close)
-            .map(|socket| (Protocol::Udp, socket.local_address));
-        Listeners(
-            tcp.chain(udp)
-                .map(|(protocol, local)| (protocol, local.port(), local.ip().to_canonical()))
-                .collect(),
-        )
+        let mut listeners = BTreeSet::new();
+        let mut add = |protocol: Protocol, local: SocketAddr| {
+            listeners.insert((protocol, local.port(), local.ip().to_canonical()));
+        };
+        for TcpNetEntries(sockets) in ["tcp", "tcp6"].into_iter().filter_map(read_sockets::<TcpNetEntries>) {
+            for socket in sockets.iter().filter(|socket| socket.state == TcpState::Listen) {
+                add(Protocol::Tcp, socket.local_address);
+            }
+        }
+        for UdpNetEntries(sockets) in ["udp", "udp6"].into_iter().filter_map(read_sockets::<UdpNetEntries>) {
+            // A UDP socket without a peer is in this state.
+            for socket in sockets.iter().filter(|socket| socket.state == UdpState::Close) {
+                add(Protocol::Udp, socket.local_address);
+            }
+        }
+        Listeners(listeners)
     }
 
     /// The addresses on which servers listen on a TCP port.
@@ -85,21 +85,24 @@ impl Listeners {
     pub(super) fn check(&self, port: &PortMapping, addresses: &[IpAddr]) -> Outcome {
         let is_reached = |address: &IpAddr| address.is_unspecified() || addresses.contains(address);
         let PortMapping { protocol, container_port: target_port, .. } = *port;
-        let same_protocol = self.0.iter().filter(move |(other, ..)| *other == protocol);
-        let on_port = same_protocol.clone().filter(move |(_, number, _)| *number == target_port);
-        let mut on_port = on_port.map(|(.., address)| address);
-        if on_port.clone().any(is_reached) {
-            return Outcome::Works(String::new());
+        let mut unreached_addresses = Vec::new();
+        let mut other_ports = BTreeSet::new();
+        for (_, number, address) in self.0.iter().filter(|(other, ..)| *other == protocol) {
+            if *number == target_port {
+                if is_reached(address) {
+                    return Outcome::Works(String::new());
+                }
+                unreached_addresses.push(address);
+            } else if is_reached(address) {
+                other_ports.insert(number);
+            }
         }
-        if let Some(address) = on_port.next() {
+        if let Some(address) = unreached_addresses.first() {
             return Outcome::failed(
                 format!("the server on port {target_port} listens only on {address}"),
                 format!("Let the server on port {target_port} listen on all addresses (0.0.0.0)"),
             );
         }
-        let other_ports =
-            same_protocol.filter(|(.., address)| is_reached(address)).map(|(_, number, _)| number);
-        let other_ports: BTreeSet<&u16> = other_ports.collect();
         let other_ports: Vec<String> =
             other_ports.into_iter().take(MAX_SHOWN).map(ToString::to_string).collect();
         let remedy = if other_ports.is_empty() {

@@ -146,42 +146,18 @@ fn obstacles(
     if needed.is_empty() {
         return Vec::new();
     }
-    let device = address.filter(|address| !address.is_loopback()).and_then(|address| {
-        let socket = Netlink::route().ok()?;
-        index_to_name(&socket, links::interface_of(&socket, address).ok()??).ok()
-    });
-    // A sample packet to the first port stands for the whole range.
-    let packet = |ports: &NeededPorts| {
-        let mut packet: Vec<(Field, u128)> = vec![
-            (Field::Family, IPV4.into()),
-            (Field::Interface, Field::Interface.pad(device.as_deref().unwrap_or_default().as_bytes(), 0)),
-            (Field::Protocol, ports.protocol.number().into()),
-            (Field::Port, ports.first.into()),
-        ];
-        packet.extend(address.map(|address| (Field::Destination4, u128::from(address.to_bits()))));
-        packet.extend(ports.client.map(|client| (Field::Source4, u128::from(client.to_bits()))));
-        packet
-    };
+    let device = address.and_then(device_with).unwrap_or_default();
     let obstacle = |chain: &Chain| {
-        let outcomes = needed.iter().map(|ports| (*ports, predict(chain, &packet(ports))));
-        let blocked: Vec<_> = outcomes.filter(|(_, outcome)| blocking.contains(outcome)).collect();
-        let (first, _) = blocked.first()?;
-        let command = |&(ports, outcome): &(NeededPorts, Outcome)| match (
-            chain.program(),
-            outcome,
-            ports.client,
-            address,
-        ) {
-            // `ufw allow` appends behind the denial, and `prepend` skips a rule that differs only in its action.
-            (Program::Ufw, Outcome::Denied, None, Some(local_address)) => {
-                format!(
-                    "ufw prepend allow to {local_address} port {} proto {}",
-                    ports.range(':'),
-                    ports.protocol.as_str()
-                )
+        let mut blocked = Vec::new();
+        for ports in needed {
+            let outcome = predict(chain, &sample_packet(ports, address, &device));
+            if blocking.contains(&outcome) {
+                blocked.push((*ports, outcome));
             }
-            (program, ..) => ports.command(program, &chain.place()),
-        };
+        }
+        let (first, _) = blocked.first()?;
+        let command =
+            |(ports, outcome): &(NeededPorts, Outcome)| opening_command(chain, ports, *outcome, address);
         let commands: Vec<String> = blocked.iter().take(MAX_COMMANDS).map(command).collect();
         let cause = format!(
             "{} drops packets of the cluster's hosts to port {}/{}, so {}",
@@ -197,6 +173,54 @@ fn obstacles(
         Some(Obstacle { cause, ports, command: commands.join("; "), program: chain.program() })
     };
     read_chains(Hook::Input).iter().filter_map(obstacle).collect()
+}
+
+/// The name of the interface that has an address; `None` for a loopback address.
+fn device_with(address: Ipv4Addr) -> Option<String> {
+    if address.is_loopback() {
+        return None;
+    }
+    let socket = Netlink::route().ok()?;
+    index_to_name(&socket, links::interface_of(&socket, address).ok()??).ok()
+}
+
+/// A packet to the first port, which stands for the whole range.
+fn sample_packet(ports: &NeededPorts, address: Option<Ipv4Addr>, device: &str) -> Vec<(Field, u128)> {
+    let mut packet: Vec<(Field, u128)> = vec![
+        (Field::Family, IPV4.into()),
+        (Field::Interface, Field::Interface.pad(device.as_bytes(), 0)),
+        (Field::Protocol, ports.protocol.number().into()),
+        (Field::Port, ports.first.into()),
+    ];
+    if let Some(address) = address {
+        packet.push((Field::Destination4, u128::from(address.to_bits())));
+    }
+    if let Some(client) = ports.client {
+        packet.push((Field::Source4, u128::from(client.to_bits())));
+    }
+    packet
+}
+
+/// The command that opens ports which a chain blocks with `outcome`.
+fn opening_command(
+    chain: &Chain,
+    ports: &NeededPorts,
+    outcome: Outcome,
+    address: Option<Ipv4Addr>,
+) -> String {
+    // `ufw allow` appends behind the denial, and `prepend` skips a rule that differs only in its action.
+    let is_denied_by_ufw = matches!(chain.program(), Program::Ufw) && outcome == Outcome::Denied;
+    if is_denied_by_ufw
+        && ports.client.is_none()
+        && let Some(address) = address
+    {
+        return format!(
+            "ufw prepend allow to {address} port {} proto {}",
+            ports.range(':'),
+            ports.protocol.as_str()
+        );
+    }
+    ports.command(chain.program(), &chain.place())
 }
 
 /// The firewalls that drop forwarded packets of containers, except those that the agent opens itself.

@@ -92,6 +92,16 @@ fn role(expression: &RawExpression) -> Role {
     }
 }
 
+/// The number of the transport protocol to which a rule is limited.
+fn required_protocol(rule: &Rule) -> Option<u32> {
+    let condition = rule
+        .conditions
+        .iter()
+        .find(|condition| condition.field == Field::Protocol && !condition.is_negated)?;
+    let (first, _) = condition.ranges.first()?;
+    u32::try_from(*first).ok()
+}
+
 impl Mirror {
     /// Copies the rules of all input chains that may concern these ports, in the order in which the chains run.
     pub(crate) fn read_all(filter: &Netlink, ports: &Ports) -> Result<Vec<Mirror>, Errno> {
@@ -189,12 +199,7 @@ impl Copier<'_> {
                 return Ok(None);
             }
         }
-        let protocol = rule
-            .conditions
-            .iter()
-            .find(|condition| condition.field == Field::Protocol && !condition.is_negated);
-        let protocol = protocol.and_then(|condition| u32::try_from(condition.ranges.first()?.0).ok());
-        let mut copy = RawRule { protocol, expressions: Vec::new(), verdict: None };
+        let mut copy = RawRule { protocol: required_protocol(rule), expressions: Vec::new(), verdict: None };
         for (index, (expression, role)) in rule.expressions.iter().zip(roles).enumerate() {
             self.mirror.affects_all_ports |= role == Role::Update;
             match role {
@@ -206,16 +211,13 @@ impl Copier<'_> {
                     // The copy ends here. If conditions are cut off, the rule's port or client may be among them.
                     let has_all_conditions =
                         rule.expressions[index + 1..].iter().all(|rest| self::role(rest) != Role::Condition);
-                    copy.verdict =
-                        Some(self.deny(is_explicit || (has_all_conditions && rule.is_explicit(true)), true));
+                    let is_explicit = is_explicit || (has_all_conditions && rule.is_explicit(true));
+                    copy.verdict = Some(self.deny(is_explicit, true));
                     break;
                 }
                 _ if matches!(expression.name.as_str(), "lookup" | "dynset") => {
-                    copy.expressions.push(expression.with_set(&self.copy_set(
-                        rule,
-                        expression,
-                        is_explicit,
-                    )?));
+                    let set = self.copy_set(rule, expression, is_explicit)?;
+                    copy.expressions.push(expression.with_set(&set));
                 }
                 _ => copy.expressions.push(expression.clone()),
             }

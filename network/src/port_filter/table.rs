@@ -53,6 +53,36 @@ struct Written {
     handle: Option<u64>,
 }
 
+/// What an update has gathered from the host's firewalls.
+#[derive(Default)]
+struct Findings {
+    /// The tables that stay, by family and name.
+    wanted_tables: BTreeSet<(u8, String)>,
+    /// The chains of the main table.
+    denials: Vec<Vec<Decision>>,
+    /// A sentence for each rule that doesn't apply as it is written.
+    flaws: Vec<String>,
+}
+
+impl Findings {
+    fn add_forward_rules(
+        &mut self,
+        filter: &Netlink,
+        rules: &Rules,
+        targets: &[PortMapping],
+    ) -> Result<(), Errno> {
+        for chain in firewall::forward_decisions(filter)? {
+            let chain = forwarded::before_nat(&chain, targets);
+            if chain.iter().any(|decision| decision.is_partial && decision.outcome == Outcome::Denied) {
+                let flaw = "a forward rule denies a container's port under conditions that can't be applied in overlay networks";
+                self.flaws.push(flaw.to_owned());
+            }
+            self.denials.extend(rules.select(chain));
+        }
+        Ok(())
+    }
+}
+
 /// The tables in the kernel, by family and name.
 #[derive(Default)]
 pub(super) struct Tables(BTreeMap<(u8, String), Written>);
@@ -67,54 +97,68 @@ impl Tables {
         targets: &[PortMapping],
     ) -> Result<Vec<String>, Errno> {
         let filter = &Netlink::netfilter()?;
-        let mut wanted_tables = BTreeSet::new();
-        let mut denials = Vec::new();
-        let mut flaws = Vec::new();
+        let mut findings = Findings::default();
         if !rules.mapped.is_empty() {
-            // A firewall's default denial applies only to these ports; other mapped ports need an explicit one.
-            let obeys_default = !rules.unpublished.is_empty() || !rules.published.is_empty();
-            for (index, mirror) in (1..).zip(Mirror::read_all(filter, &rules.mapped)?) {
-                let is_relevant = mirror.affects_all_ports || (mirror.denies_by_default && obeys_default);
-                if !is_relevant {
-                    continue;
-                }
-                let fails_closed = |what: &str| {
-                    format!("{what} can't be applied to the ports of containers, so it counts as a denial")
-                };
-                flaws.extend(mirror.unsupported.iter().map(|rule| fails_closed(rule)));
-                let table = (mirror.family, format!("{name}-{index}"));
-                let content =
-                    Content::Mirror { mirror: mirror.clone(), priority: LAST_PRIORITY.min(PRIORITY + index) };
-                if let Err(errno) = self.write(filter, &table, rules, content) {
-                    flaws.push(fails_closed(&format!("the firewall chain '{}' ({errno})", mirror.place)));
-                    // The kernel refused the copy. Fail closed: apply the default denial, and the rules that are understood.
-                    let deny_all = Decision {
-                        conditions: Vec::new(),
-                        is_partial: false,
-                        outcome: Outcome::DeniedByDefault,
-                    };
-                    denials.push(vec![deny_all]);
-                    denials.extend(rules.select(mirror.decisions(filter)?));
-                } else {
-                    wanted_tables.insert(table);
-                }
-            }
-            for chain in firewall::forward_decisions(filter)? {
-                let chain = forwarded::before_nat(&chain, targets);
-                if chain.iter().any(|decision| decision.is_partial && decision.outcome == Outcome::Denied) {
-                    flaws.push("a forward rule denies a container's port under conditions that can't be applied in overlay networks".to_owned());
-                }
-                denials.extend(rules.select(chain));
-            }
+            self.write_mirrors(filter, name, rules, &mut findings)?;
+            findings.add_forward_rules(filter, rules, targets)?;
         }
+        let Findings { mut wanted_tables, denials, flaws } = findings;
         let needs_main_table = !rules.internal.is_empty() || !rules.local.is_empty() || !denials.is_empty();
         if needs_main_table {
             let table = (INET, name.to_owned());
             self.write(filter, &table, rules, Content::Main(denials))?;
             wanted_tables.insert(table);
         }
+        self.delete_others(filter, name, &wanted_tables)?;
+        Ok(flaws)
+    }
+
+    /// Writes a table `name-N` for each input chain that affects the mapped ports.
+    fn write_mirrors(
+        &mut self,
+        filter: &Netlink,
+        name: &str,
+        rules: &Rules,
+        findings: &mut Findings,
+    ) -> Result<(), Errno> {
+        // A firewall's default denial applies only to these ports; other mapped ports need an explicit one.
+        let obeys_default = !rules.unpublished.is_empty() || !rules.published.is_empty();
+        let fails_closed = |what: &str| {
+            format!("{what} can't be applied to the ports of containers, so it counts as a denial")
+        };
+        for (index, mirror) in (1..).zip(Mirror::read_all(filter, &rules.mapped)?) {
+            let is_relevant = mirror.affects_all_ports || (mirror.denies_by_default && obeys_default);
+            if !is_relevant {
+                continue;
+            }
+            findings.flaws.extend(mirror.unsupported.iter().map(|rule| fails_closed(rule)));
+            let table = (mirror.family, format!("{name}-{index}"));
+            let content =
+                Content::Mirror { mirror: mirror.clone(), priority: LAST_PRIORITY.min(PRIORITY + index) };
+            if let Err(errno) = self.write(filter, &table, rules, content) {
+                findings
+                    .flaws
+                    .push(fails_closed(&format!("the firewall chain '{}' ({errno})", mirror.place)));
+                // The kernel refused the copy. Fail closed: apply the default denial, and the rules that are understood.
+                let deny_all =
+                    Decision { conditions: Vec::new(), is_partial: false, outcome: Outcome::DeniedByDefault };
+                findings.denials.push(vec![deny_all]);
+                findings.denials.extend(rules.select(mirror.decisions(filter)?));
+            } else {
+                findings.wanted_tables.insert(table);
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes this agent's tables that are no longer needed: `name` itself, and `name-N` of the mirrors.
+    fn delete_others(
+        &mut self,
+        filter: &Netlink,
+        name: &str,
+        wanted_tables: &BTreeSet<(u8, String)>,
+    ) -> Result<(), Errno> {
         self.0.retain(|table, _| wanted_tables.contains(table));
-        // Delete this agent's tables that are no longer needed: `name` itself, and `name-N` of the mirrors.
         for family in [INET, IPV4, IPV6] {
             for table in nftables::tables(filter, family)? {
                 let is_agent_table =
@@ -124,7 +168,7 @@ impl Tables {
                 }
             }
         }
-        Ok(flaws)
+        Ok(())
     }
 
     /// Writes what has changed, or what another program has removed.
@@ -138,13 +182,13 @@ impl Tables {
         let (family, name) = table;
         let current_handle = nftables::table_handle(filter, *family, name)?;
         // Update only the sets if the kernel still has the table that was written, and its chains stay the same.
-        let before = self.0.remove(table).filter(|old| {
+        let is_reusable = |old: &Written| {
             current_handle.is_some()
                 && old.handle == current_handle
                 && old.content == content
                 && old.rules.ranges == rules.ranges
-        });
-        let before = before.map(|old| old.rules);
+        };
+        let before = self.0.remove(table).filter(is_reusable).map(|old| old.rules);
         if before.as_ref() != Some(rules) {
             let mut transaction = Transaction::new(*family, name);
             if before.is_none() {

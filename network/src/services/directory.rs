@@ -207,16 +207,11 @@ impl Directory {
         // Keyed by whether the service is in another stack, and by its path.
         let mut services: BTreeMap<(bool, &str), Vec<_>> = BTreeMap::new();
         for instance in self.instances().filter(|instance| !instance.names.is_empty()) {
-            let is_same_stack = instance.stack == member.stack;
-            let common = common_interface(member, instance);
-            if let Some(common) =
-                common.filter(|interface| interface.address != 0 || status(instance) == EndpointStatus::Down)
-            {
-                let address = Ipv4Addr::from_bits(common.address);
-                services
-                    .entry((!is_same_stack, instance.path.as_str()))
-                    .or_default()
-                    .push((instance, address));
+            let Some(common) = common_interface(member, instance) else { continue };
+            if common.address != 0 || status(instance) == EndpointStatus::Down {
+                let is_in_other_stack = instance.stack != member.stack;
+                let instances = services.entry((is_in_other_stack, instance.path.as_str())).or_default();
+                instances.push((instance, Ipv4Addr::from_bits(common.address)));
             }
         }
         let running =
@@ -225,17 +220,16 @@ impl Directory {
             running.map(|(instance, address)| (*address, instance.path.as_str())).collect();
         // The own stack comes first, so that no other one can take an address from it.
         let mut taken = BTreeSet::new();
-        let visible = services.into_iter().filter_map(|((_, path), instances)| {
+        let mut visible = Vec::new();
+        for ((_, path), instances) in services {
             // A usual address is dropped if a running instance of another service has it.
             let named = named_address(member, &instances)
                 .filter(|named| holders.get(named).is_none_or(|holder| *holder == path));
-            Some(Visible {
-                address: addresses_for(path).find(|address| taken.insert(*address))?,
-                instances,
-                named,
-            })
-        });
-        visible.collect()
+            if let Some(address) = addresses_for(path).find(|address| taken.insert(*address)) {
+                visible.push(Visible { address, instances, named });
+            }
+        }
+        visible
     }
 
     /// The name of the service that has an address, or whose instance has it.

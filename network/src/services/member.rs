@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, Weak};
 
-use model::docker::Parameters;
+use model::docker::{NameResolution, Parameters};
 use model::networks::wanted;
 use model::services::{RESOLVER, is_external_network, stack_domain, stack_of};
 use runtime::{Network, NetworkNamespace};
@@ -52,60 +52,68 @@ impl Member {
     /// The member and its `resolv.conf`, given that of its network; none unless the container is a service's.
     pub(crate) fn of(request: &Request<'_>, resolv_conf: &str) -> Option<(Member, String)> {
         let stack = stack_of(request.labels, request.info)?;
-        let mut parameters = Parameters::default();
-        for parameter in
-            request.info?.docker.as_ref()?.parameters.iter().filter(|parameter| parameter.key.contains("dns"))
-        {
-            parameters.add(&parameter.key, &parameter.value).ok()?;
-        }
-        let values = |keyword: &str| -> Vec<String> {
-            let lines = resolv_conf.lines().filter_map(|line| line.strip_prefix(keyword));
-            lines.flat_map(str::split_whitespace).map(str::to_owned).collect()
-        };
         // The task's `dns*` parameters take precedence over the network's resolv.conf.
-        let mut dns_settings = parameters.names;
-        dns_settings.search.retain(|domain| *domain != stack_domain(stack));
-        if dns_settings.search.is_empty() {
-            // Docker: the host's domains are the default. Of several lines the last counts.
-            let last =
-                resolv_conf.lines().rfind(|line| line.starts_with("search") || line.starts_with("domain"));
-            dns_settings.search =
-                last.unwrap_or_default().split_whitespace().skip(1).map(str::to_owned).collect();
-        }
-        dns_settings.search.retain(|domain| domain != ".");
-        if dns_settings.options.is_empty() {
-            dns_settings.options = values("options");
-            dns_settings.options.retain(|option| !option.starts_with("ndots:"));
-        }
-        // Docker: bare names are tried before the search domains.
-        if !dns_settings.options.iter().any(|option| option.starts_with("ndots:")) {
-            dns_settings.options.push("ndots:0".to_owned());
-        }
+        let requested = dns_parameters(request)?;
+        let search = search_domains(requested.search, stack, resolv_conf);
+        let options = resolver_options(requested.options, resolv_conf);
         let cluster_servers: Vec<IpAddr> =
-            values("nameserver").iter().filter_map(|text| text.parse().ok()).collect();
-        dns_settings.servers.retain(|server| *server != IpAddr::V4(RESOLVER));
-        dns_settings.servers.truncate(MAX_UPSTREAMS);
-        let networks = wanted(request.info).into_iter().enumerate();
-        let member = Member {
-            stack: stack.to_owned(),
-            networks: networks
-                .map(|(index, interface)| (interface.network, is_external_network(request.labels, index)))
-                .collect(),
-            upstreams: if dns_settings.servers.is_empty() {
-                cluster_servers.clone()
-            } else {
-                dns_settings.servers
-            },
-            cluster_servers,
-        };
-        Some((
-            member,
-            dns::resolv_conf(
-                &[RESOLVER],
-                &[("search", &dns_settings.search), ("options", &dns_settings.options)],
-            ),
-        ))
+            values_of("nameserver", resolv_conf).iter().filter_map(|text| text.parse().ok()).collect();
+        let upstreams = upstream_servers(requested.servers, &cluster_servers);
+        let mut networks = BTreeMap::new();
+        for (index, interface) in wanted(request.info).into_iter().enumerate() {
+            networks.insert(interface.network, is_external_network(request.labels, index));
+        }
+        let member = Member { stack: stack.to_owned(), networks, upstreams, cluster_servers };
+        Some((member, dns::resolv_conf(&[RESOLVER], &[("search", &search), ("options", &options)])))
     }
+}
+
+/// Parses a task's `dns*` parameters; `None` if one is invalid, or the container has no Docker settings.
+fn dns_parameters(request: &Request<'_>) -> Option<NameResolution> {
+    let docker = request.info?.docker.as_ref()?;
+    let mut parameters = Parameters::default();
+    for parameter in docker.parameters.iter().filter(|parameter| parameter.key.contains("dns")) {
+        parameters.add(&parameter.key, &parameter.value).ok()?;
+    }
+    Some(parameters.names)
+}
+
+/// The words after a keyword, in all lines that begin with it.
+fn values_of(keyword: &str, resolv_conf: &str) -> Vec<String> {
+    let lines = resolv_conf.lines().filter_map(|line| line.strip_prefix(keyword));
+    lines.flat_map(str::split_whitespace).map(str::to_owned).collect()
+}
+
+/// The requested `domains` except that of the stack, or else those in `resolv_conf`.
+fn search_domains(mut domains: Vec<String>, stack: &str, resolv_conf: &str) -> Vec<String> {
+    domains.retain(|domain| *domain != stack_domain(stack));
+    if domains.is_empty() {
+        // Docker: the host's domains are the default. Of several lines the last counts.
+        let last = resolv_conf.lines().rfind(|line| line.starts_with("search") || line.starts_with("domain"));
+        domains = last.unwrap_or_default().split_whitespace().skip(1).map(str::to_owned).collect();
+    }
+    domains.retain(|domain| domain != ".");
+    domains
+}
+
+/// The requested `options`, or else those in `resolv_conf`.
+fn resolver_options(mut options: Vec<String>, resolv_conf: &str) -> Vec<String> {
+    if options.is_empty() {
+        options = values_of("options", resolv_conf);
+        options.retain(|option| !option.starts_with("ndots:"));
+    }
+    // Docker: bare names are tried before the search domains.
+    if !options.iter().any(|option| option.starts_with("ndots:")) {
+        options.push("ndots:0".to_owned());
+    }
+    options
+}
+
+/// The requested `servers` except the embedded resolver, or else those of the cluster.
+fn upstream_servers(mut servers: Vec<IpAddr>, cluster_servers: &[IpAddr]) -> Vec<IpAddr> {
+    servers.retain(|server| *server != IpAddr::V4(RESOLVER));
+    servers.truncate(MAX_UPSTREAMS);
+    if servers.is_empty() { cluster_servers.to_vec() } else { servers }
 }
 
 type Addresses = BTreeMap<Ipv4Addr, Backends<Ipv4Addr>>;
@@ -145,13 +153,7 @@ impl OpenMember {
     /// Writes the DNAT rules of service addresses if they have changed, or the container has removed them. Returns the
     /// connections to reset if an instance may be gone.
     pub(super) fn write(&mut self, directory: &Directory) -> Result<Option<StaleConnections>, Errno> {
-        let visible = directory.visible_to(&self.member);
-        let addresses = visible.iter().flat_map(|service| {
-            [service.address].into_iter().chain(service.moved()).map(move |address| (address, service))
-        });
-        let mut wanted: Addresses =
-            addresses.map(|(address, service)| (address, directory.backends(&service.instances))).collect();
-        wanted.retain(|_, backends| !backends.serving.is_empty());
+        let wanted = self.served_addresses(directory);
         let exists = nftables::has_table(&self.filter, IPV4, TABLE)?;
         if exists && self.written.as_ref() == Some(&wanted) {
             return Ok(None);
@@ -162,36 +164,18 @@ impl OpenMember {
             create(&mut transaction, self.member.networks.len() > 1);
         }
         transaction.flush("services");
-        // Few containers ever need the chain `moved`, so it is added on demand. Adding it again has no effect.
-        let moved_addresses = |addresses: &Addresses| -> BTreeSet<Ipv4Addr> {
-            addresses.keys().copied().filter(|address| !address_range().contains(*address)).collect()
-        };
-        let moved_now_or_before =
-            &moved_addresses(&wanted) | &before.as_ref().map(moved_addresses).unwrap_or_default();
+        let mut moved_now_or_before = moved_addresses(&wanted);
+        if let Some(before) = &before {
+            moved_now_or_before.extend(moved_addresses(before));
+        }
         let has_unknown_rules = exists && before.is_none();
         if !moved_now_or_before.is_empty() || has_unknown_rules {
-            transaction.base_chain("moved", "nat", Hook::Output, -104);
-            transaction.flush("moved");
-            for address in moved_addresses(&wanted) {
-                transaction.rule("moved", |rule| rule.sent_to(address).end(Verdict::Goto("services")));
-            }
+            write_moved(&mut transaction, &wanted);
         }
-        // The rules match with probability 1/n, 1/(n-1), … 1, so each instance gets an equal share.
-        for (address, Backends { serving, .. }) in &wanted {
-            for (index, instance) in serving.iter().enumerate() {
-                transaction.rule("services", |rule| {
-                    rule.sent_to(*address).one_in(serving.len() - index).translate_address(*instance);
-                });
-            }
-        }
+        distribute(&mut transaction, &wanted);
         transaction.commit(&self.filter)?;
-        let keeps_all_instances = |before: Addresses| {
-            before.iter().all(|(address, old)| {
-                old.connected.iter().all(|backend| leads_to(&wanted, *address, *backend))
-            })
-        };
-        let may_have_lost_instances =
-            exists && (!moved_now_or_before.is_empty() || !before.is_some_and(keeps_all_instances));
+        let keeps_instances = before.is_some_and(|before| keeps_all_instances(&before, &wanted));
+        let may_have_lost_instances = exists && (!moved_now_or_before.is_empty() || !keeps_instances);
         let stale = may_have_lost_instances.then(|| StaleConnections {
             filter: Arc::downgrade(&self.filter),
             kept: wanted.clone(),
@@ -200,6 +184,50 @@ impl OpenMember {
         self.written = Some(wanted);
         Ok(stale)
     }
+
+    /// The addresses of the visible services that have a serving instance.
+    fn served_addresses(&self, directory: &Directory) -> Addresses {
+        let mut addresses = Addresses::new();
+        for service in directory.visible_to(&self.member) {
+            addresses.insert(service.address, directory.backends(&service.instances));
+            if let Some(moved) = service.moved() {
+                addresses.insert(moved, directory.backends(&service.instances));
+            }
+        }
+        addresses.retain(|_, backends| !backends.serving.is_empty());
+        addresses
+    }
+}
+
+/// Those of the addresses that are the usual ones of instances, and so are outside of the range of services.
+fn moved_addresses(addresses: &Addresses) -> BTreeSet<Ipv4Addr> {
+    addresses.keys().copied().filter(|address| !address_range().contains(*address)).collect()
+}
+
+/// Writes the chain `moved`. Few containers ever need it, so it is added on demand. Adding it again has no effect.
+fn write_moved(transaction: &mut Transaction<'_>, addresses: &Addresses) {
+    transaction.base_chain("moved", "nat", Hook::Output, -104);
+    transaction.flush("moved");
+    for address in moved_addresses(addresses) {
+        transaction.rule("moved", |rule| rule.sent_to(address).end(Verdict::Goto("services")));
+    }
+}
+
+/// Fills the chain `services`. The rules match with probability 1/n, 1/(n-1), … 1, so each instance gets an equal share.
+fn distribute(transaction: &mut Transaction<'_>, addresses: &Addresses) {
+    for (address, Backends { serving, .. }) in addresses {
+        for (index, instance) in serving.iter().enumerate() {
+            transaction.rule("services", |rule| {
+                rule.sent_to(*address).one_in(serving.len() - index).translate_address(*instance);
+            });
+        }
+    }
+}
+
+fn keeps_all_instances(before: &Addresses, after: &Addresses) -> bool {
+    before
+        .iter()
+        .all(|(address, old)| old.connected.iter().all(|backend| leads_to(after, *address, *backend)))
 }
 
 /// Whether an instance keeps its open connections to a service address.

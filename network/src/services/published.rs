@@ -63,6 +63,33 @@ fn wanted<'a>(directory: &'a Directory, host: &HostPorts) -> Wanted<'a> {
     by_port
 }
 
+/// The routes with only their instances on other hosts.
+fn remote_routes(routes: &Routes, host: &HostPorts) -> Routes {
+    let mut remote = Routes::new();
+    for (port, backends) in routes {
+        let backends = backends.filter_map(|backend| (!host.is_here(*backend.ip())).then_some(backend));
+        if !backends.connected.is_empty() {
+            remote.insert(*port, backends);
+        }
+    }
+    remote
+}
+
+/// Where a published port leads for one instance: to the relay if that is remote, or else to its container's address.
+fn next_hop(
+    host: &HostPorts,
+    relay: Option<Ipv4Addr>,
+    port: TransportAddress,
+    backend: SocketAddrV4,
+) -> Option<SocketAddrV4> {
+    if !host.is_here(*backend.ip()) {
+        return Some(SocketAddrV4::new(relay?, port.port));
+    }
+    let inside = host.locate(port.protocol, backend);
+    // Without its mapping the instance has exited.
+    (inside != backend).then_some(inside)
+}
+
 /// The container ports to which a published port leads.
 fn targets(port: TransportAddress, wanted: &Wanted<'_>) -> Vec<PortMapping> {
     let publications = wanted.get(&port).into_iter().flatten().flat_map(|(instance, _)| &instance.ports);
@@ -117,8 +144,11 @@ impl Publisher {
         let mut problems = Vec::new();
         let mut routes = Routes::new();
         for (port, instances) in &wanted {
-            // Keep the socket that holds the port, or bind it now.
-            match self.held.remove(port).map_or_else(|| hold(*port), Ok) {
+            let socket = match self.held.remove(port) {
+                Some(socket) => Ok(socket),
+                None => hold(*port),
+            };
+            match socket {
                 Ok(socket) => {
                     self.held.insert(*port, socket);
                     routes.insert(*port, directory.backends(instances));
@@ -130,18 +160,15 @@ impl Publisher {
         // Ports are filtered before they are redirected, also after a flush of the ruleset.
         networks.ports.set_published(self.held.keys().flat_map(|port| targets(*port, &wanted)).collect());
         networks.filter_ports()?;
-        let if_remote = |backend: SocketAddrV4| (!host.is_here(*backend.ip())).then_some(backend);
-        let remote = routes.iter().map(|(port, backends)| (*port, backends.filter_map(if_remote)));
-        let remote: Routes = remote.filter(|(_, backends)| !backends.connected.is_empty()).collect();
+        let remote = remote_routes(&routes, &host);
         // `None` if no relay is needed. If it fails, the local instances are still published, and the error is returned last.
         let relay = (!remote.is_empty()).then(|| self.write_relay(networks, remote));
-        // Remote instances are reached through the relay, and local ones directly at their container's address.
+        let relay_address = match &relay {
+            Some(Ok(address)) => Some(*address),
+            _ => None,
+        };
         for (port, backends) in &mut routes {
-            *backends = backends.filter_map(|backend| match if_remote(backend) {
-                Some(_) => Some(SocketAddrV4::new(*relay.as_ref()?.as_ref().ok()?, port.port)),
-                // Without its mapping the instance has exited.
-                None => Some(host.locate(port.protocol, backend)).filter(|inside| *inside != backend),
-            });
+            *backends = backends.filter_map(|backend| next_hop(&host, relay_address, *port, backend));
         }
         self.table.write(&filter, routes).map_err(Error::of_nftables)?;
         match relay {

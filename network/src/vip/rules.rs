@@ -112,26 +112,33 @@ pub(super) fn update(
     after: &Services,
 ) -> Result<(), Errno> {
     let services: BTreeSet<&TransportAddress> = before.keys().chain(after.keys()).collect();
-    let changes = services.into_iter().map(|service| {
-        let [before, after] = [before, after].map(|all| all.get(service).map(|all| &all.backends));
-        (*service, before, after)
-    });
-    let changes: Vec<_> = changes.filter(|(_, before, after)| before != after).collect();
+    let mut changes = Vec::new();
+    for service in services {
+        let old = before.get(service).map(|entry| &entry.backends);
+        let new = after.get(service).map(|entry| &entry.backends);
+        if old != new {
+            changes.push((*service, old, new));
+        }
+    }
     if changes.is_empty() {
         return Ok(());
     }
     let mut all = Transaction::new(IPV4, table);
     all.update_set(ADDRESSES, &addresses(before), &addresses(after), |address| address.octets());
-    for (service, before, after) in changes {
+    for (service, old, new) in changes {
         // With backends before and after, only the chain's rule changes. Otherwise the service is removed and added anew.
-        match (before, after) {
-            (Some(before), Some(after)) if !before.is_empty() && !after.is_empty() => {
-                distribute(&mut all, service, after);
-            }
-            _ => {
-                before.into_iter().for_each(|backends| remove(&mut all, service, backends));
-                after.into_iter().for_each(|backends| add(&mut all, service, backends));
-            }
+        if let (Some(old), Some(new)) = (old, new)
+            && !old.is_empty()
+            && !new.is_empty()
+        {
+            distribute(&mut all, service, new);
+            continue;
+        }
+        if let Some(old) = old {
+            remove(&mut all, service, old);
+        }
+        if let Some(new) = new {
+            add(&mut all, service, new);
         }
     }
     all.commit(filter)

@@ -156,7 +156,7 @@ impl VipTable {
     fn write(&mut self, filter: &Netlink, range: Subnet, services: Services) -> Result<(), Errno> {
         let current_handle = nftables::table_handle(filter, IPV4, &self.name)?;
         // `self.written` stays `Unknown` if a step below fails.
-        let mut current = match std::mem::replace(&mut self.written, Written::Unknown) {
+        let current = match std::mem::replace(&mut self.written, Written::Unknown) {
             Written::Table { services: before, handle, .. } => {
                 let lost = before.iter().filter(|(service, all)| all.has_more_than(services.get(*service)));
                 self.stale.extend(lost.map(|(service, _)| *service));
@@ -166,23 +166,28 @@ impl VipTable {
             Written::Unknown | Written::Nothing => None,
         };
         // Try an incremental update; if that fails, the table is created anew.
-        current.take_if(|before| rules::update(filter, &self.name, before, &services).is_err());
-        if current.is_none() {
-            // Instances may have stopped while there was no agent.
-            self.stale.extend(rules::services(filter, &self.name)?);
-            rules::create(filter, &self.name, range, &services)?;
-        }
-        // A UDP flow that began without a rule would bypass the new one for as long as its client keeps sending.
-        let before = current.unwrap_or_default();
-        let is_served = |all: &Services, service: &TransportAddress| {
-            all.get(service).is_some_and(|all| !all.backends.is_empty())
+        let before = match current {
+            Some(before) if rules::update(filter, &self.name, &before, &services).is_ok() => before,
+            _ => {
+                // Instances may have stopped while there was no agent.
+                self.stale.extend(rules::services(filter, &self.name)?);
+                rules::create(filter, &self.name, range, &services)?;
+                Services::default()
+            }
         };
-        let udp = services.keys().filter(|service| service.protocol == Protocol::Udp);
-        self.stale
-            .extend(udp.filter(|service| is_served(&services, service) && !is_served(&before, service)));
+        self.note_new_udp_services(&before, &services);
         let handle = nftables::table_handle(filter, IPV4, &self.name)?;
         self.written = Written::Table { range, services, handle };
         Ok(())
+    }
+
+    /// A UDP flow that began without a rule would bypass the new one for as long as its client keeps sending.
+    fn note_new_udp_services(&mut self, before: &Services, after: &Services) {
+        let is_served = |all: &Services, service: &TransportAddress| {
+            all.get(service).is_some_and(|entry| !entry.backends.is_empty())
+        };
+        let udp = after.keys().filter(|service| service.protocol == Protocol::Udp);
+        self.stale.extend(udp.filter(|service| is_served(after, service) && !is_served(before, service)));
     }
 
     /// Drops the connections to instances that are gone: UDP clients get another instance, and TCP clients a reset
