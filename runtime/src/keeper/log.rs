@@ -47,12 +47,8 @@ impl Subscriber for Log {
         if line.0.contains(NO_LIBSECCOMP_WARNING) {
             return;
         }
-        let mut end = line.0.len().min(MAX_LINE);
-        while !line.0.is_char_boundary(end) {
-            end -= 1;
-        }
-        line.0.truncate(end);
-        let mut text = line.0.replace('\n', " ");
+        let end = line.0.floor_char_boundary(MAX_LINE);
+        let mut text = line.0[..end].replace('\n', " ");
         text.push('\n');
         let _ = rustix::io::write(&self.0, text.as_bytes());
     }

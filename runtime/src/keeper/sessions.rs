@@ -143,14 +143,20 @@ impl Session {
         }
     }
 
+    /// Passes the caller's signals on to the session's process, and ignores its other requests. The session ends if the
+    /// caller has disconnected.
     fn handle_caller_commands(&mut self) {
         let Some(caller) = &self.caller else { return };
-        for command in read_commands(caller, &mut self.decoder, &mut self.has_ended) {
-            match command {
-                // Kills the command with its descendants; its exit is reported like any other.
-                Command::Signal { signal: libc::SIGKILL } => self.command.kill(),
-                Command::Signal { signal } => self.command.signal(signal),
-                _ => {}
+        let mut has_disconnected = false;
+        let requests = read_commands(caller, &mut self.decoder, &mut has_disconnected);
+        self.has_ended |= has_disconnected;
+        for request in requests {
+            let Command::Signal { signal } = request else { continue };
+            if signal == libc::SIGKILL {
+                // Kills the process with its descendants; its exit is reported like any other.
+                self.command.kill();
+            } else {
+                self.command.signal(signal);
             }
         }
     }

@@ -148,12 +148,8 @@ impl Builder<'_> {
         filesystems::mount(mounts, spec, root, &limit_dirs, output.as_ref(), shared.memory.as_ref())?;
         drivers.install_in_dev()?;
         // Prepare the files for name resolution before volumes are mounted, so that no link in a volume is replaced.
-        match &spec.isolation.network {
-            _ if !spec.rootfs.is_image() => {}
-            Network::Container(_) => host_files::prepare(root, shared.files.iter().map(|(name, _)| *name))?,
-            _ if network_files::are_needed(spec) => host_files::prepare(root, host_files::FILES)?,
-            Network::Host => host_files::bind(mounts, root)?,
-            _ => {}
+        if spec.rootfs.is_image() {
+            self.prepare_name_files(root, &shared)?;
         }
         let mounter =
             VolumeMounter { mounts, spec, users, identity: &identity, root, directory: &scratch.files };
@@ -184,6 +180,18 @@ impl Builder<'_> {
         }
         let files = stdio::open(spec, &identity, ends)?;
         Ok((identity, Stdio::Files(files), rootfs))
+    }
+
+    /// Makes an image ready for its files for name resolution.
+    fn prepare_name_files(&self, root: BorrowedFd<'_>, shared: &SharedMounts) -> Result<(), Failure> {
+        let spec = &self.request.spec;
+        match &spec.isolation.network {
+            Network::Container(_) => host_files::prepare(root, shared.files.iter().map(|(name, _)| *name))?,
+            _ if network_files::are_needed(spec) => host_files::prepare(root, host_files::FILES)?,
+            Network::Host => host_files::bind(&Linux, root)?,
+            _ => {}
+        }
+        Ok(())
     }
 }
 

@@ -98,6 +98,20 @@ fn collect(directory: &Path, container_path: &Path, devices: &mut Vec<DeviceNode
 /// Creates these nodes, the missing default ones, and the links in the `/dev` below `root`, which has nothing but
 /// mounts yet. Nodes of root belong to `root_user`, the host's id of root in the container.
 pub(super) fn make(root: BorrowedFd<'_>, mut nodes: Vec<DeviceNode>, root_user: u32) -> Result<(), Failure> {
+    add_default_nodes(&mut nodes);
+    let dev = openat2(root, "dev", O_DIRECTORY, Mode::empty(), INSIDE);
+    let dev = dev.map_err(|errno| not_created(Path::new("/dev"), &errno.into()))?;
+    // The permissions must not be reduced by the umask.
+    let mask = rustix::process::umask(Mode::empty());
+    let made = nodes.iter().try_for_each(|node| {
+        node.make(dev.as_fd(), root_user).map_err(|error| not_created(&node.path, &error))
+    });
+    rustix::process::umask(mask);
+    made?;
+    make_links(root, &dev, root_user)
+}
+
+fn add_default_nodes(nodes: &mut Vec<DeviceNode>) {
     for (name, major, minor) in DEVICES {
         let path = Path::new("/dev").join(name);
         if !nodes.iter().any(|node| node.path == path) {
@@ -105,31 +119,26 @@ pub(super) fn make(root: BorrowedFd<'_>, mut nodes: Vec<DeviceNode>, root_user: 
             nodes.push(DeviceNode { path, mode, number: makedev(major, minor), owner: (0, 0) });
         }
     }
-    let failed = |path: &Path, error: &io::Error| {
-        Failure::host(Stage::Rootfs, format_args!("can't create the container's {}", path.display()), error)
-    };
-    let dev = openat2(root, "dev", O_DIRECTORY, Mode::empty(), INSIDE);
-    let dev = dev.map_err(|errno| failed(Path::new("/dev"), &errno.into()))?;
-    // The permissions must not be reduced by the umask.
-    let mask = rustix::process::umask(Mode::empty());
-    let made = nodes
-        .iter()
-        .try_for_each(|node| node.make(dev.as_fd(), root_user).map_err(|error| failed(&node.path, &error)));
-    rustix::process::umask(mask);
-    made?;
+}
+
+fn make_links(root: BorrowedFd<'_>, dev: &OwnedFd, root_user: u32) -> Result<(), Failure> {
     for (name, target) in LINKS {
         // Some kernels lack this file.
         if name == "kcore" && accessat(root, "proc/kcore", Access::EXISTS, AtFlags::empty()).is_err() {
             continue;
         }
-        let made = match symlinkat(target, &dev, name) {
+        let made = match symlinkat(target, dev, name) {
             // A volume is mounted there: images have links to `/dev/stdout` where they write their logs.
             Err(Errno::EXIST) => Ok(()),
-            made => made.map_err(io::Error::from).and_then(|()| chown(&dev, name, (root_user, root_user))),
+            made => made.map_err(io::Error::from).and_then(|()| chown(dev, name, (root_user, root_user))),
         };
-        made.map_err(|error| failed(&Path::new("/dev").join(name), &error))?;
+        made.map_err(|error| not_created(&Path::new("/dev").join(name), &error))?;
     }
     Ok(())
+}
+
+fn not_created(path: &Path, error: &io::Error) -> Failure {
+    Failure::host(Stage::Rootfs, format_args!("can't create the container's {}", path.display()), error)
 }
 
 /// Opens the container's `/dev/null`, and refuses any other device there.
