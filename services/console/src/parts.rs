@@ -166,10 +166,11 @@ impl Ticks {
             (unhealthy, "unhealthy", "bad", "h-bad"),
             (missing, "missing", "wait", "h-wait"),
         ];
-        let total: usize = groups.iter().map(|group| group.0).sum();
-        let non_empty = groups.iter().filter(|group| group.0 > 0);
-        let label =
-            non_empty.map(|group| format!("{} {}", count(group.0), group.1)).collect::<Vec<_>>().join(", ");
+        let total = healthy + starting + unhealthy + missing;
+        let non_empty = groups.iter().filter(|(number, ..)| *number > 0);
+        let counts: Vec<String> =
+            non_empty.map(|(number, word, ..)| format!("{} {word}", count(*number))).collect();
+        let label = counts.join(", ");
         let is_bar = total > MAX_TICKS;
         let mut ticks = Vec::new();
         let mut bars = Vec::new();
@@ -196,7 +197,8 @@ impl Ticks {
             ("running", "run"),
             ("waiting", "wait"),
         ];
-        let class = |run: &String| KINDS.iter().find(|(name, _)| name == run).map_or("off", |kind| kind.1);
+        let class =
+            |run: &String| KINDS.iter().find(|(name, _)| name == run).map_or("off", |(_, class)| *class);
         let counts = KINDS.iter().filter_map(|(name, _)| {
             let number = runs.iter().filter(|run| run == name).count();
             (number > 0).then(|| format!("{number} {name}"))

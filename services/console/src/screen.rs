@@ -46,6 +46,18 @@ impl Size {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 struct Run(String, String, String, String);
 
+impl Run {
+    fn has_style_of(&self, other: &Run) -> bool {
+        let Run(_, foreground, background, letters) = self;
+        let Run(_, other_foreground, other_background, other_letters) = other;
+        foreground == other_foreground && background == other_background && letters == other_letters
+    }
+
+    fn append(&mut self, Run(text, ..): &Run) {
+        self.0.push_str(text);
+    }
+}
+
 /// Changes since the last frame.
 #[derive(Debug, Serialize)]
 pub struct Frame {
@@ -104,20 +116,12 @@ impl Screen {
 
     /// Processes the output of programs. Returns the terminal's responses to their queries.
     pub fn write(&mut self, bytes: &[u8]) -> String {
-        self.rest.extend_from_slice(bytes);
-        // An incomplete UTF-8 character at the end is held back for the next call.
-        let invalid_tail = self.rest.utf8_chunks().last().map_or(&[][..], |chunk| chunk.invalid());
-        let is_incomplete = str::from_utf8(invalid_tail).is_err_and(|error| error.error_len().is_none());
-        let held_back = if is_incomplete { invalid_tail.len() } else { 0 };
-        let text = String::from_utf8_lossy(&self.rest[..self.rest.len() - held_back]).into_owned();
-        self.rest.drain(..self.rest.len() - held_back);
+        let text = self.decode(bytes);
         let mut text = text.as_str();
         let mut answers = String::new();
         // A response must report the state at the query's position in the output.
-        while let Some((position, (query, answer))) =
-            QUERIES.iter().filter_map(|query| Some((text.find(query.0)?, query))).min_by_key(|found| found.0)
-        {
-            let (before, after) = text.split_at(position + query.len());
+        while let Some((end, answer)) = first_query(text) {
+            let (before, after) = text.split_at(end);
             self.draw(before);
             text = after;
             match answer {
@@ -130,6 +134,17 @@ impl Screen {
         }
         self.draw(text);
         answers
+    }
+
+    /// Converts output to text. An incomplete UTF-8 character at the end is held back for the next call.
+    fn decode(&mut self, bytes: &[u8]) -> String {
+        self.rest.extend_from_slice(bytes);
+        let invalid_tail = self.rest.utf8_chunks().last().map_or(&[][..], |chunk| chunk.invalid());
+        let is_incomplete = str::from_utf8(invalid_tail).is_err_and(|error| error.error_len().is_none());
+        let held_back = if is_incomplete { invalid_tail.len() } else { 0 };
+        let text = String::from_utf8_lossy(&self.rest[..self.rest.len() - held_back]).into_owned();
+        self.rest.drain(..self.rest.len() - held_back);
+        text
     }
 
     /// Draws text in small chunks. The terminal keeps every row that a call scrolls out until the call
@@ -181,6 +196,13 @@ impl Screen {
     }
 }
 
+/// Finds the first of the [`QUERIES`] in a text. Returns where it ends, and its fixed response.
+fn first_query(text: &str) -> Option<(usize, Option<&'static str>)> {
+    let found = QUERIES.iter().filter_map(|(query, answer)| Some((text.find(*query)?, query.len(), *answer)));
+    let (start, length, answer) = found.min_by_key(|(start, ..)| *start)?;
+    Some((start + length, answer))
+}
+
 /// Splits a row into runs of the same style. Wide characters are runs of their own, since their width depends on the
 /// font.
 fn runs(cells: &[Cell]) -> Vec<Run> {
@@ -188,20 +210,17 @@ fn runs(cells: &[Cell]) -> Vec<Run> {
     // A wide character has a second cell, whose width is 0.
     for cell in cells.iter().filter(|cell| cell.width() > 0) {
         let cell_run = run(cell);
-        // Field 0 is the text; 1 to 3 are the foreground, background and style letters.
         match runs.last_mut() {
-            Some(last)
-                if (&last.1, &last.2, &last.3) == (&cell_run.1, &cell_run.2, &cell_run.3)
-                    && cell.width() == 1 =>
-            {
-                last.0.push_str(&cell_run.0);
-            }
+            Some(last) if cell.width() == 1 && last.has_style_of(&cell_run) => last.append(&cell_run),
             _ => runs.push(cell_run),
         }
     }
-    // Spaces at the end of a row are removed.
-    if let Some(last) = runs.last_mut().filter(|last| last.2.is_empty() && last.3.is_empty()) {
-        last.0.truncate(last.0.trim_end_matches(' ').len());
+    // Spaces at the end of a row are removed, unless they can be seen.
+    if let Some(Run(text, _, background, letters)) = runs.last_mut()
+        && background.is_empty()
+        && letters.is_empty()
+    {
+        text.truncate(text.trim_end_matches(' ').len());
     }
     runs
 }

@@ -62,12 +62,10 @@ fn flags_in(text: &str) -> Result<Vec<(&'static str, String)>, String> {
     let entries: Map<String, Value> =
         serde_json::from_str(text).map_err(|why| format!("invalid JSON: {why}"))?;
     let mut flags = Vec::new();
-    // Mesos-DNS: keys are case-insensitive.
-    // Each entry is the key in lower case, the key as written, and the value.
-    let entries = entries.iter().map(|(key, value)| (key.to_lowercase(), key, value));
-    let entries: Vec<_> = entries.filter(|(_, _, value)| !value.is_null()).collect();
-    for (lower, key, value) in &entries {
-        if let Some(flag) = flag_of(lower) {
+    for (key, value) in entries.iter().filter(|(_, value)| !value.is_null()) {
+        // Mesos-DNS: keys are case-insensitive.
+        let lower = key.to_lowercase();
+        if let Some(flag) = flag_of(&lower) {
             let text =
                 text_of(value).ok_or_else(|| format!("'{key}' is {value}, which is not a valid value"))?;
             flags.push((flag, text));
@@ -77,27 +75,39 @@ fn flags_in(text: &str) -> Result<Vec<(&'static str, String)>, String> {
             tracing::warn!("ignoring '{key}' in the configuration: there is no such key");
         }
     }
-    let value = |name: &str| entries.iter().find(|(lower, _, _)| lower == name).map(|(_, _, value)| *value);
-    match value("mesosauthentication").and_then(Value::as_str).unwrap_or_default() {
-        "" if value("mesoscredentials").is_some() => {
+    flags.extend(authentication_flags(&entries)?);
+    Ok(flags)
+}
+
+/// The flags for `mesosAuthentication` and `mesosCredentials`.
+fn authentication_flags(entries: &Map<String, Value>) -> Result<Vec<(&'static str, String)>, String> {
+    let value = |name: &str| {
+        let entry = entries.iter().find(|(key, value)| key.to_lowercase() == name && !value.is_null());
+        entry.map(|(_, value)| value)
+    };
+    let credentials = value("mesoscredentials");
+    let method = value("mesosauthentication").and_then(Value::as_str).unwrap_or_default();
+    if method.is_empty() {
+        if credentials.is_some() {
             tracing::warn!("'mesosCredentials' are not used: 'mesosAuthentication' isn't \"basic\"");
         }
-        "" => {}
-        "basic" => {
-            let credentials = value("mesoscredentials").and_then(Value::as_object);
-            let credentials = credentials.ok_or("'mesosAuthentication' needs 'mesosCredentials', too")?;
-            for (name, flag) in
-                [("principal", "mesos_authentication_principal"), ("secret", "mesos_authentication_secret")]
-            {
-                let part = credentials.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
-                let text = part.and_then(|(_, value)| value.as_str());
-                let text = text.ok_or_else(|| format!("'mesosCredentials' has no '{name}'"))?;
-                flags.push((flag, text.to_owned()));
-            }
-        }
-        other => return Err(format!("'mesosAuthentication' is '{other}'; only \"basic\" is supported")),
+        return Ok(Vec::new());
     }
-    Ok(flags)
+    if method != "basic" {
+        return Err(format!("'mesosAuthentication' is '{method}'; only \"basic\" is supported"));
+    }
+    let credentials = credentials
+        .and_then(Value::as_object)
+        .ok_or("'mesosAuthentication' needs 'mesosCredentials', too")?;
+    let part = |name: &str| {
+        let entry = credentials.iter().find(|(key, _)| key.eq_ignore_ascii_case(name));
+        let text = entry.and_then(|(_, value)| value.as_str());
+        text.map(str::to_owned).ok_or_else(|| format!("'mesosCredentials' has no '{name}'"))
+    };
+    Ok(vec![
+        ("mesos_authentication_principal", part("principal")?),
+        ("mesos_authentication_secret", part("secret")?),
+    ])
 }
 
 /// The flag for a key in lower case.

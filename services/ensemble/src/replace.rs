@@ -161,7 +161,7 @@ fn plan<'m>(
     if members.servers.iter().any(|member| (&member.host, member.ports) == (&server.host, server.ports)) {
         return Err(ReplaceError::Member(server.host.clone()));
     }
-    let address = flags.client_address.non_empty().map(|_| flags.client_address.get()).transpose()?.flatten();
+    let address = if flags.client_address.non_empty().is_some() { flags.client_address.get()? } else { None };
     let client_host = address.map_or_else(|| server.host.clone(), |ip| ip.to_string());
     let id = members.next_id().ok_or(ReplaceError::NoNumber)?;
     Ok((leaving, Server::new(id, &server.host, server.ports).listening_on(&client_host)))

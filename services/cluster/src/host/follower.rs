@@ -1,5 +1,6 @@
 //! Keeps an agent's view and its leading master up to date, by long polling one server at a time.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -140,20 +141,27 @@ impl Poller {
     fn master_address(&self, polled: &HostPort, announcement: &Announcement) -> Option<HostPort> {
         let master = announcement.master?;
         let port = announcement.view.settings.ports.master;
-        if !self.member.external.contains(&polled.clone().into()) {
+        let is_polled_externally = self.member.external.contains(&polled.clone().into());
+        if !is_polled_externally {
             return Some(host_port(master, port));
         }
-        if announcement.server.is_none_or(|server| server == master) {
+        // An older server doesn't name itself, and counts as the one with the leader.
+        let has_polled_leader = announcement.server.is_none_or(|server| server == master);
+        if has_polled_leader {
             return Some(HostPort { host: polled.host.clone(), port });
         }
-        if self.member.external.len() < announcement.view.servers.len()
-            && !self.has_warned.swap(true, Ordering::Relaxed)
-        {
+        self.warn_of_missing_addresses(polled, master, announcement.view.servers.len());
+        None
+    }
+
+    /// Warns once if the leader may be out of reach, because some servers have no external address.
+    fn warn_of_missing_addresses(&self, polled: &HostPort, master: IpAddr, server_count: usize) {
+        let lacks_addresses = self.member.external.len() < server_count;
+        if lacks_addresses && !self.has_warned.swap(true, Ordering::Relaxed) {
             tracing::warn!(
                 "the leading master is on {master}, not at {polled}; give --join a token with an address for each server"
             );
         }
-        None
     }
 
     /// Polls a server for as long as it knows a leading master. Returns whether it has answered at all.

@@ -32,28 +32,38 @@ impl Values {
     /// Overwrites the values with the user's input.
     pub fn take_typed(&mut self, typed: &Query, sections: &[Section]) {
         for section in sections {
-            let fields: Vec<_> = section.rows.iter().flat_map(|row| *row).collect();
-            let Some((list, _)) = section.list else {
-                for field in fields {
-                    self.0.extend(typed.get(field.name).map(|text| (field.name.to_owned(), text.to_owned())));
-                }
+            let fields: Vec<&Field> = section.rows.iter().flat_map(|row| *row).collect();
+            if let Some((list, _)) = section.list {
+                self.take_typed_list(typed, list, &fields);
                 continue;
-            };
-            let existing_rows = self.items(list);
-            for index in 0.. {
-                let item = fields.iter().filter_map(|field| {
-                    let name = format!("{list}.{index}.{}", field.name);
-                    let text = typed.get(&name)?.to_owned();
-                    Some((matches!(field.kind, Kind::Choice(_)) || text.trim().is_empty(), (name, text)))
-                });
-                let (is_blank, item): (Vec<bool>, Vec<_>) = item.unzip();
-                if item.is_empty() {
-                    break;
+            }
+            for field in fields {
+                if let Some(text) = typed.get(field.name) {
+                    self.set(field.name, text);
                 }
-                // A new row counts only if it has text. Choices always have a value, so they count as blank.
-                if index < existing_rows || is_blank.contains(&false) {
-                    self.0.extend(item);
-                }
+            }
+        }
+    }
+
+    /// Takes the rows of a list, up to the first that wasn't sent.
+    fn take_typed_list(&mut self, typed: &Query, list: &str, fields: &[&Field]) {
+        let existing_rows = self.items(list);
+        for index in 0.. {
+            let mut row = Vec::new();
+            let mut has_text = false;
+            for field in fields {
+                let name = format!("{list}.{index}.{}", field.name);
+                let Some(text) = typed.get(&name).map(str::to_owned) else { continue };
+                // Choices always have a value, so they count as blank.
+                has_text |= !matches!(field.kind, Kind::Choice(_)) && !text.trim().is_empty();
+                row.push((name, text));
+            }
+            if row.is_empty() {
+                break;
+            }
+            // A new row counts only if it has text.
+            if index < existing_rows || has_text {
+                self.0.extend(row);
             }
         }
     }
@@ -191,12 +201,14 @@ pub fn read_env(text: &str, old: Vec<(String, Value)>) -> Result<Vec<(String, Va
         });
         env.push((name.to_owned(), existing.map_or_else(|| value.into(), |(_, value)| value.clone())));
     }
-    let is_hidden = |(name, value): &(String, Value)| {
-        env_text([(name.as_str(), value)].into_iter()).is_empty()
-            && !env.iter().any(|(typed, _)| typed == name)
-    };
-    let hidden: Vec<_> = old.iter().filter(|variable| is_hidden(variable)).cloned().collect();
-    env.extend(hidden);
+    let typed_count = env.len();
+    for (name, value) in old {
+        let is_hidden = env_text([(name.as_str(), &value)].into_iter()).is_empty();
+        let is_typed = env[..typed_count].iter().any(|(typed, _)| *typed == name);
+        if is_hidden && !is_typed {
+            env.push((name, value));
+        }
+    }
     Ok(env)
 }
 

@@ -115,6 +115,8 @@ impl AuditPage {
             value: value(name).to_owned(),
         };
         let is_last = offset + ROWS >= MAX_LIMIT;
+        let pager_text =
+            if results.has_more && is_last { "A filter finds older entries" } else { "Newest first" };
         AuditPage {
             frame,
             agent: value("agent").to_owned(),
@@ -129,12 +131,7 @@ impl AuditPage {
             kept: values(&["agent", "state", "q"]),
             rows: results.entries.into_iter().skip(offset).map(row).collect(),
             pager: Pager {
-                text: if results.has_more && is_last {
-                    "A filter finds older entries"
-                } else {
-                    "Newest first"
-                }
-                .to_owned(),
+                text: pager_text.to_owned(),
                 before: (offset > 0).then(|| page_link(state, offset.saturating_sub(ROWS))),
                 after: (results.has_more && !is_last).then(|| page_link(state, offset + ROWS)),
             },

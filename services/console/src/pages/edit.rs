@@ -201,6 +201,19 @@ impl Target {
         })
     }
 
+    /// Only a change of an existing definition can be reviewed.
+    async fn review_or_save(
+        &self,
+        request: &PageRequest,
+        definition: &Value,
+        action: &str,
+    ) -> Result<Response, RequestError> {
+        match &self.name {
+            Some(id) if action == "review" => review::show(request, id, &self.opened, definition).await,
+            _ => self.save(request, definition).await,
+        }
+    }
+
     /// Renders the definition read-only, with its passwords masked.
     async fn show_masked(&self, request: &PageRequest, mut definition: Value) -> Response {
         Passwords::of(&definition).mask_definition(&mut definition);
@@ -355,43 +368,31 @@ async fn send(request: &PageRequest, mut target: Target, body: &[u8]) -> Respons
     if json.is_none() && definition["networks"] != base["networks"] {
         use_team_network(request, &mut definition).await;
     }
-    match action {
-        "form" if is_pod(&definition) => {
-            let errors = vec!["A pod has no form. Change its JSON.".to_owned()];
-            target.show(request, &base, as_typed(), Some(Refusal { errors, sign_in: None })).await
-        }
-        "form" | "json" => {
-            let tab = target.tab(&definition, action == "json");
-            target.show(request, &definition, tab, Some(Refusal::default())).await
-        }
-        _ => {
-            let (merged, conflicts) = match target.merge(request, definition).await {
-                Ok(merged) => merged,
-                Err(why) => {
-                    return target.show(request, &base, as_typed(), Some(Refusal::new(subject, &why))).await;
-                }
-            };
-            let refusal = if conflicts.is_empty() {
-                let done = match &target.name {
-                    Some(id) if action == "review" => {
-                        review::show(request, id, &target.opened, &merged).await
-                    }
-                    _ => target.save(request, &merged).await,
-                };
-                match done {
-                    Ok(response) => return response,
-                    Err(why) => Refusal::new(subject, &why),
-                }
-            } else {
-                Refusal::of_conflicts(&conflicts)
-            };
-            if is_new {
-                return target.show(request, &base, as_typed(), Some(refusal)).await;
-            }
-            // Show the merged definition: resubmitting the user's original input would undo the concurrent changes.
-            target.show(request, &merged, target.tab(&merged, json.is_some()), Some(refusal)).await
-        }
+    if action == "form" && is_pod(&definition) {
+        let errors = vec!["A pod has no form. Change its JSON.".to_owned()];
+        return target.show(request, &base, as_typed(), Some(Refusal { errors, sign_in: None })).await;
     }
+    if matches!(action, "form" | "json") {
+        let tab = target.tab(&definition, action == "json");
+        return target.show(request, &definition, tab, Some(Refusal::default())).await;
+    }
+    let (merged, conflicts) = match target.merge(request, definition).await {
+        Ok(merged) => merged,
+        Err(why) => return target.show(request, &base, as_typed(), Some(Refusal::new(subject, &why))).await,
+    };
+    let refusal = if conflicts.is_empty() {
+        match target.review_or_save(request, &merged, action).await {
+            Ok(response) => return response,
+            Err(why) => Refusal::new(subject, &why),
+        }
+    } else {
+        Refusal::of_conflicts(&conflicts)
+    };
+    if is_new {
+        return target.show(request, &base, as_typed(), Some(refusal)).await;
+    }
+    // Show the merged definition: resubmitting the user's original input would undo the concurrent changes.
+    target.show(request, &merged, target.tab(&merged, json.is_some()), Some(refusal)).await
 }
 
 /// Replaces the host or bridge network that the form implies with the network of the app's workload policy.

@@ -63,26 +63,13 @@ impl LogPage {
     /// Merges the results of the same search in several files. If these are `consecutive` lines, a style lasts from
     /// one to the next.
     pub fn new(files: &[Matches], consecutive: bool) -> LogPage {
-        // Lines are taken from the end of their files, so that none is skipped even if a clock was set back.
-        // For each file, the number of lines not yet taken. Each round takes the newest remaining line of all files.
-        let mut remaining: Vec<usize> = files.iter().map(|file| file.lines.len()).collect();
-        for _ in 0..MAX_LINES {
-            let candidates =
-                files.iter().zip(&remaining).enumerate().filter_map(|(index, (file, remaining))| {
-                    let line = file.lines[..*remaining].last()?;
-                    // Files without times take turns, so that one instance doesn't displace the others.
-                    Some((line.millis, line.order, Reverse(file.lines.len() - remaining), index))
-                });
-            let Some((.., index)) = candidates.max() else { break };
-            remaining[index] -= 1;
-        }
-        // Each file's lines from its `left` index on are on this page. The earlier ones are only read for their style.
+        let first_shown = LogPage::first_shown_lines(files);
         let mut lines = Vec::new();
         let mut older = Vec::new();
-        for (index, (file, remaining)) in files.iter().zip(remaining).enumerate() {
-            older.push(match remaining {
+        for (index, (file, first_shown)) in files.iter().zip(first_shown).enumerate() {
+            older.push(match first_shown {
                 0 => file.stop.map_or(0, |stop| stop.offset),
-                _ => file.lines.get(remaining).map_or(file.end, |first| first.offset),
+                _ => file.lines.get(first_shown).map_or(file.end, |first| first.offset),
             });
             let mut reader = Reader::default();
             for (position, Match { text, is_cut, millis, order, .. }) in file.lines.iter().enumerate() {
@@ -90,13 +77,32 @@ impl LogPage {
                     reader = Reader::default();
                 }
                 let line = reader.line(text);
-                if position >= remaining {
+                // Earlier lines are only read for their style.
+                if position >= first_shown {
                     lines.push((*order, PageLine { file: index, millis: *millis, line }));
                 }
             }
         }
         lines.sort_by_key(|(order, line)| (line.millis, *order));
         LogPage { lines: lines.into_iter().map(|(_, line)| line).collect(), older }
+    }
+
+    /// For each file, the index of its first line on the page. Lines are taken from the end of their files, so that none is
+    /// skipped even if a clock was set back.
+    fn first_shown_lines(files: &[Matches]) -> Vec<usize> {
+        let mut first_shown: Vec<usize> = files.iter().map(|file| file.lines.len()).collect();
+        // Each round takes the newest remaining line of all files.
+        for _ in 0..MAX_LINES {
+            let rank = |index: usize| {
+                let (remaining, taken) = files[index].lines.split_at(first_shown[index]);
+                let line = remaining.last()?;
+                // Files without times take turns, so that one instance doesn't displace the others.
+                Some((line.millis, line.order, Reverse(taken.len()), index))
+            };
+            let Some((.., newest_file)) = (0..files.len()).filter_map(rank).max() else { break };
+            first_shown[newest_file] -= 1;
+        }
+        first_shown
     }
 }
 

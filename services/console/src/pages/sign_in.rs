@@ -94,12 +94,16 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
     let settings = &request.console.settings;
     let mut logins = SessionCredentials { name: name.to_owned(), ..request.logins.clone() };
     let requested_scheduler = scheduler(&request, &inputs);
-    // Whether the requested server accepts the credentials. An empty `requested_scheduler` stands for the master.
+    let is_for_master = requested_scheduler.is_empty();
+    // Whether the requested server accepts the credentials.
     let mut is_known = false;
-    if requested_scheduler.is_empty() || !request.is_known_by(&request.logins) {
+    if is_for_master || !request.is_known_by(&request.logins) {
         match accepts(&settings.master, "/overview", &login).await {
-            Ok(true) => (logins.master, is_known) = (Some(login.clone()), requested_scheduler.is_empty()),
-            Err(why) if requested_scheduler.is_empty() => {
+            Ok(true) => {
+                logins.master = Some(login.clone());
+                is_known = is_for_master;
+            }
+            Err(why) if is_for_master => {
                 return refused(&format!("The master can't verify the credentials. {}", why.text())).await;
             }
             Ok(false) | Err(_) => {}

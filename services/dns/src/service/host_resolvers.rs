@@ -32,12 +32,15 @@ impl HostResolvers {
         let skips_stub = (skips_stub && !resolved.is_empty()) || resolved.iter().any(&is_of_cluster);
         let is_stub = |server: &SocketAddr| STUBS.iter().any(|stub| server.ip() == *stub);
         let loops = |server: &SocketAddr| is_of_cluster(server) || (skips_stub && is_stub(server));
-        let mut usable = self
-            .0
-            .iter()
-            .map(|listed| listed.iter().copied().filter(|server| !loops(server)).collect::<Vec<_>>());
-        // The first file with a usable server wins. A host that lists no server at all gets an empty list instead of `None`.
-        usable.find(|servers| !servers.is_empty()).or_else(|| host.is_empty().then(Vec::new))
+        // The first file with a usable server wins.
+        for listed in &self.0 {
+            let usable: Vec<SocketAddr> = listed.iter().copied().filter(|server| !loops(server)).collect();
+            if !usable.is_empty() {
+                return Some(usable);
+            }
+        }
+        // A host that lists no server at all gets an empty list instead of `None`.
+        host.is_empty().then(Vec::new)
     }
 }
 

@@ -197,8 +197,8 @@ impl Handler {
         if is_sticky && response.extensions().get::<FailureCause>().is_none() {
             // Without the extension, the first upstream has answered.
             let used = response.extensions().get::<UsedUpstream>().map_or(0, |used| used.0);
-            if let Some(instance) =
-                instances.get(used).filter(|instance| !sticky_cookies.contains(&instance.cookie))
+            if let Some(instance) = instances.get(used)
+                && !sticky_cookies.contains(&instance.cookie)
             {
                 sticky::remember(&route.app, &instance.cookie, response.headers_mut());
             }

@@ -117,7 +117,8 @@ impl Operators {
         let logins = self.logins.clone();
         let grants = self.grants.clone();
         Revocation::new(move || {
-            if check != Check::PassedOn || !paths.is_empty() || logins.basic_for_master(&headers).is_some() {
+            let is_only_passed_on = check == Check::PassedOn && paths.is_empty();
+            if !is_only_passed_on || logins.basic_for_master(&headers).is_some() {
                 let logins = logins.clone();
                 let user = user.clone();
                 background::spawn(async move { logins.ask_master(&user).await });
@@ -128,11 +129,11 @@ impl Operators {
             // While the grants are unknown, the user keeps their rights.
             let has_rights = grants.current_access_policy().ok().is_none_or(|policy| {
                 let uses_gateway_login = logins.has_file() && !user.has_own_login;
-                (policy.is_open() || !uses_gateway_login)
-                    && policy.admit(&user.subject, check, None).is_ok()
-                    && paths
-                        .iter()
-                        .all(|path| policy.may(&user.subject, UseService, &Object::at(path.clone())))
+                let is_login_valid = policy.is_open() || !uses_gateway_login;
+                let may_use_services = || {
+                    paths.iter().all(|path| policy.may(&user.subject, UseService, &Object::at(path.clone())))
+                };
+                is_login_valid && policy.admit(&user.subject, check, None).is_ok() && may_use_services()
             });
             is_same_user && has_rights && !logins.is_removed(&user)
         })

@@ -215,10 +215,9 @@ fn write_ports(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String>
         return Ok(());
     }
     let items = typed.items("ports", NAMES);
-    // Each item's `texts` are in the order of `NAMES`.
-    let has_container_port = items.iter().any(|item| !item.texts[1].is_empty());
+    let has_container_port = items.iter().map(|item| item.texts).any(|[_, inside, _]| !inside.is_empty());
+    let has_host_port = items.iter().map(|item| item.texts).any(|[_, _, host]| !host.is_empty());
     let is_mapped = !is_on_host(app) || has_container_port;
-    let has_host_port = items.iter().any(|item| !item.texts[2].is_empty());
     let ports = items.iter().map(|item| {
         let [name, container_port, host_port] = item.texts;
         let container_port = port(container_port)?;

@@ -277,27 +277,13 @@ impl AcmeClient {
             self.schedule.succeeded(now(), name);
             return None;
         };
-        let pause = match &error {
-            OrderError::Refused(_) => self.schedule.name_failed(now(), name, false),
-            OrderError::Limited(_) => self.schedule.name_failed(now(), name, true),
-            OrderError::UnknownAccount | OrderError::Server(_) => self.schedule.server_failed(now()),
-        };
-        let refused_name = is_refused.then_some(name);
-        let pause = if retry_at > 0 { self.schedule.retry_at(now(), refused_name, retry_at) } else { pause };
+        let pause = self.pause_after(name, &error, retry_at);
         if matches!(error, OrderError::UnknownAccount) {
             // The next order creates a new account.
             self.account = None;
             self.rejected_credentials = std::mem::take(&mut self.credentials);
         }
-        let advice = match error {
-            OrderError::Refused(_) => {
-                "check that the name resolves to the ingress, and that ports 80 and 443 are open"
-            }
-            OrderError::Limited(_) | OrderError::UnknownAccount => "wait",
-            OrderError::Server(_) => {
-                "check --acme_directory and the connection to it, which uses HTTPS_PROXY if set; a private CA needs --acme_ca_file"
-            }
-        };
+        let advice = advice_for(&error);
         let next_attempt = Timestamp::ZERO + Duration::from_secs(now()) + pause;
         let may_skip = matches!(error, OrderError::Refused(_)) && retry_at == 0;
         let or_app = if may_skip { " or, twice an hour, of the name's app" } else { "" };
@@ -309,6 +295,16 @@ impl AcmeClient {
             validity,
             instances: may_skip.then(BTreeSet::new),
         })
+    }
+
+    /// Records a failed order, and returns the time until the next try. `retry_at` is the server's `Retry-After`, or 0.
+    fn pause_after(&mut self, name: &str, error: &OrderError, retry_at: u64) -> Duration {
+        let (pause, refused_name) = match error {
+            OrderError::Refused(_) => (self.schedule.name_failed(now(), name, false), Some(name)),
+            OrderError::Limited(_) => (self.schedule.name_failed(now(), name, true), Some(name)),
+            OrderError::UnknownAccount | OrderError::Server(_) => (self.schedule.server_failed(now()), None),
+        };
+        if retry_at > 0 { self.schedule.retry_at(now(), refused_name, retry_at) } else { pause }
     }
 
     /// Orders and stores a certificate under the directory's lock, unless its file was written after `loaded_until`.
@@ -377,6 +373,19 @@ fn is_public(name: &str) -> bool {
         && !name.contains('*')
         && name.parse::<IpAddr>().is_err()
         && !name.ends_with(".localhost")
+}
+
+/// What the operator can do about a failed order.
+fn advice_for(error: &OrderError) -> &'static str {
+    match error {
+        OrderError::Refused(_) => {
+            "check that the name resolves to the ingress, and that ports 80 and 443 are open"
+        }
+        OrderError::Limited(_) | OrderError::UnknownAccount => "wait",
+        OrderError::Server(_) => {
+            "check --acme_directory and the connection to it, which uses HTTPS_PROXY if set; a private CA needs --acme_ca_file"
+        }
+    }
 }
 
 #[cfg(test)]

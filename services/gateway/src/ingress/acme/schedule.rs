@@ -105,6 +105,36 @@ pub(super) struct Schedule {
 impl Schedule {
     /// Chooses the next step, and counts it if it is an order.
     pub(super) fn next<'a>(&mut self, now: u64, names: impl Iterator<Item = HostName<'a>>) -> Step {
+        let earliest_order = self.earliest_order(now);
+        let names: Vec<HostName<'a>> = names.collect();
+        let due = names.iter().filter(|name| name.is_due(now) || self.is_renewal_advised(name, now));
+        let times = due.map(|name| {
+            let pause = self.pauses.get(name.name).copied().unwrap_or_default();
+            (pause.until.max(earliest_order), pause.failures, name.name)
+        });
+        // Order the name that is due first. If none may be ordered yet, fetch an outdated renewal window, or else wait.
+        let wait = match times.min() {
+            Some((time, failures, name)) if time <= now => {
+                self.orders.push_back(now);
+                return Step::Order(name.to_owned(), failures);
+            }
+            Some((time, ..)) => (time - now).min(MAX_WAIT),
+            None => MAX_WAIT,
+        };
+        if self.server_pause.until <= now {
+            for name in &names {
+                let is_outdated =
+                    name.is_own && self.advice_for(name).is_none_or(|advice| advice.fetch_at <= now);
+                if is_outdated && let Some(validity) = name.validity {
+                    return Step::FetchWindow(name.name.to_owned(), validity);
+                }
+            }
+        }
+        Step::Wait(Duration::from_secs(wait))
+    }
+
+    /// When the server takes the next order. Forgets the orders that no longer count against its limit.
+    fn earliest_order(&mut self, now: u64) -> u64 {
         while self.orders.front().is_some_and(|time| time + ORDERS_TIME <= now) {
             self.orders.pop_front();
         }
@@ -114,37 +144,16 @@ impl Schedule {
         {
             earliest_order = earliest_order.max(oldest + ORDERS_TIME);
         }
-        let names: Vec<HostName<'a>> = names.collect();
-        let advice = |name: &HostName<'_>| {
-            self.advice.get(name.name).filter(|advice| Some(advice.validity) == name.validity)
-        };
-        let is_advised = |name: &HostName<'_>| {
-            advice(name).and_then(|advice| advice.renew_at).is_some_and(|time| time <= now)
-        };
-        let due = names.iter().filter(|name| name.is_due(now) || is_advised(name));
-        let outdated = names
-            .iter()
-            .filter(|name| name.is_own && advice(name).is_none_or(|advice| advice.fetch_at <= now));
-        let fetch_step =
-            outdated.filter_map(|name| Some(Step::FetchWindow(name.name.to_owned(), name.validity?))).next();
-        let times = due.map(|name| {
-            let pause = self.pauses.get(name.name).copied().unwrap_or_default();
-            (pause.until.max(earliest_order), pause.failures, name.name)
-        });
-        // Order the name that is due first. If none may be ordered yet, fetch an outdated renewal window, or else wait.
-        match times.min() {
-            Some((time, failures, name)) if time <= now => {
-                self.orders.push_back(now);
-                Step::Order(name.to_owned(), failures)
-            }
-            next_due => {
-                let pause = next_due.map_or(MAX_WAIT, |(time, ..)| (time - now).min(MAX_WAIT));
-                match fetch_step {
-                    Some(step) if self.server_pause.until <= now => step,
-                    _ => Step::Wait(Duration::from_secs(pause)),
-                }
-            }
-        }
+        earliest_order
+    }
+
+    /// The server's renewal information, if it is about the name's current certificate.
+    fn advice_for(&self, name: &HostName<'_>) -> Option<&Advice> {
+        self.advice.get(name.name).filter(|advice| Some(advice.validity) == name.validity)
+    }
+
+    fn is_renewal_advised(&self, name: &HostName<'_>, now: u64) -> bool {
+        self.advice_for(name).and_then(|advice| advice.renew_at).is_some_and(|time| time <= now)
     }
 
     /// Records the renewal window of a certificate, or that the server has sent none.

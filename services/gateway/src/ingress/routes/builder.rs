@@ -54,6 +54,27 @@ struct Version {
     problems: Vec<Problem>,
 }
 
+impl Version {
+    /// Reads the labels of a task of `workload`.
+    fn read(task: &Task, group: &str, allowed_ports: &Ranges, workload: &Workload) -> Version {
+        let mut exposures = labels::read(&task.labels, group);
+        let mut problems = remove_forbidden_ports(&mut exposures, allowed_ports, workload);
+        for problem in &exposures.problems {
+            let cause = format!("a label has no effect, and its route is closed: {problem}");
+            problems.push(workload.problem(ProblemKind::RouteClosed, cause, "correct the label"));
+        }
+        let standing = Standing::read(&task.labels);
+        let mut owned = TaskClaims::at_gateway(&task.labels).into_all();
+        owned.retain(|name| standing.owns(name));
+        exposures.tcp.retain(|exposure| owned.contains(&Name::port(exposure.listen)));
+        for name in &standing.unowned {
+            let cause = format!("it doesn't own the name {name}");
+            problems.push(workload.problem(ProblemKind::RouteClosed, cause, "see `tepui claim list`"));
+        }
+        Version { labels: task.labels.clone(), exposures, owned, problems }
+    }
+}
+
 /// The tasks of an app.
 type Tasks<'a> = Vec<(&'a TaskKey, &'a Task)>;
 
@@ -94,6 +115,12 @@ impl TableBuilder {
         if self.last_hash.replace(hash) == Some(hash) && self.apps.len() == apps {
             return None;
         }
+        self.update_apps(&tasks, now);
+        Some(self.table(&tasks, directory))
+    }
+
+    /// Records the labels of all apps, and removes the absent ones that have lost a host name.
+    fn update_apps(&mut self, tasks: &BTreeMap<AppId, Tasks<'_>>, now: Instant) {
         // New apps are numbered in this order. The timestamps have a fixed width, so they sort as strings.
         let mut oldest_first: Vec<_> = tasks.iter().collect();
         oldest_first.sort_by_cached_key(|&(_, tasks)| {
@@ -109,6 +136,10 @@ impl TableBuilder {
             tasks.contains_key(id)
                 || !names.any(|name| new_hosts.get(name).is_some_and(|team| **team != id.team))
         });
+    }
+
+    /// Builds the table from the claims of all apps, and records its problems.
+    fn table(&mut self, tasks: &BTreeMap<AppId, Tasks<'_>>, directory: &Directory) -> RoutingTable {
         let former = std::mem::take(&mut self.instances);
         let mut claims = Claims::default();
         let mut instances = InstanceTable { former, present: BTreeMap::new() };
@@ -144,7 +175,7 @@ impl TableBuilder {
         }
         problems.append(&mut claims.conflicts);
         self.problems = ProblemList::from_iter(problems).problems;
-        Some(RoutingTable { upstreams, ..claims.into_table() })
+        RoutingTable { upstreams, ..claims.into_table() }
     }
 
     /// Records the labels of an app's tasks, and reads new ones. Returns the host names that it has gained.
@@ -161,27 +192,12 @@ impl TableBuilder {
             if app.versions.iter().any(|version| version.labels == task.labels) {
                 continue;
             }
-            let mut exposures = labels::read(&task.labels, &self.group);
-            let mut problems = remove_forbidden_ports(&mut exposures, &self.allowed_ports, &app.workload);
-            for problem in &exposures.problems {
-                let cause = format!("a label has no effect, and its route is closed: {problem}");
-                problems.push(app.workload.problem(ProblemKind::RouteClosed, cause, "correct the label"));
-            }
-            let standing = Standing::read(&task.labels);
-            let mut owned = TaskClaims::at_gateway(&task.labels).into_all();
-            owned.retain(|name| standing.owns(name));
-            exposures.tcp.retain(|exposure| owned.contains(&Name::port(exposure.listen)));
-            for name in &standing.unowned {
-                let cause = format!("it doesn't own the name {name}");
-                problems.push(app.workload.problem(
-                    ProblemKind::RouteClosed,
-                    cause,
-                    "see `tepui claim list`",
-                ));
-            }
-            let is_new = |name: &&Name| !app.versions.iter().any(|version| version.owned.contains(name));
-            gained.extend(owned.iter().filter(|name| name.kind() == Kind::Host).filter(is_new).cloned());
-            app.versions.push(Version { labels: task.labels.clone(), exposures, owned, problems });
+            let new = Version::read(task, &self.group, &self.allowed_ports, &app.workload);
+            let is_gained = |name: &&Name| {
+                name.kind() == Kind::Host && !app.versions.iter().any(|version| version.owned.contains(name))
+            };
+            gained.extend(new.owned.iter().filter(is_gained).cloned());
+            app.versions.push(new);
         }
         gained
     }
@@ -280,23 +296,23 @@ impl App {
                 problems.extend_from_slice(&version.problems);
             }
             let mut instances_of = |port: &PortChoice| -> Vec<Arc<Instance>> {
-                let available =
-                    version_tasks.iter().filter(|(_, task)| Some(directory.endpoint(task).status) == serving);
-                let instance = |(key, task): &(&TaskKey, &Task)| {
+                let mut found = Vec::new();
+                for (key, task) in &version_tasks {
+                    if Some(directory.endpoint(task).status) != serving {
+                        continue;
+                    }
                     let fixed = fixed_address(directory, task, port)
                         .filter(|address| !own_listeners.contains(address));
-                    let address = fixed.or_else(|| directory.address(task, port_index(task, port)?));
-                    if address.is_none() {
+                    if let Some(address) = fixed.or_else(|| directory.address(task, port_index(task, port)?))
+                    {
+                        found.push(instances.get(key, address));
+                    } else {
                         let cause = "a route leads to a port that its instances don't have";
-                        problems.push(self.workload.problem(
-                            ProblemKind::RouteClosed,
-                            cause,
-                            "add the port, or correct the label",
-                        ));
+                        let remedy = "add the port, or correct the label";
+                        problems.push(self.workload.problem(ProblemKind::RouteClosed, cause, remedy));
                     }
-                    Some(instances.get(key, address?))
-                };
-                available.filter_map(instance).collect()
+                }
+                found
             };
             let claim = |options: &RouteOptions, weight, instances| Claim {
                 options: Arc::new(options.clone()),
