@@ -170,31 +170,21 @@ fn decide(
     user: String,
     request: StackRequest,
 ) -> Result<Option<StackRecord>, CallError> {
-    let StackRequest { name, lease: id, change } = request;
-    let mut record = match table.get(&name) {
+    let mut record = match table.get(&request.name) {
         Some(existing) => StackRecord::clone(existing),
-        None => new_record(table, &name)?,
+        None => new_record(table, &request.name)?,
     };
-    let time = now.as_secs_f64();
-    let expires = (now + LEASE_TIME).as_secs_f64();
-    // Every request first renews or takes the lease. Only `Seize` takes an unexpired lease from another client.
-    record.lease = Some(match (record.lease.take(), &change) {
-        (Some(lease), _) if lease.id == id => Lease { expires, ..lease },
-        (Some(holder), StackChange::Acquire) if holder.expires > time => {
-            return Err(CallError::Conflict(format!("{} is changing the stack {name}", holder.user)));
-        }
-        (_, StackChange::Acquire | StackChange::Seize) => {
-            Lease { id, user: user.clone(), since: time, expires, has_begun: false }
-        }
-        _ => return Err(CallError::Conflict(format!("another command has taken over the stack {name}"))),
-    });
-    let has_begun = record.lease.as_ref().is_some_and(|lease| lease.has_begun);
+    let lease = renew_or_take_lease(record.lease.take(), &request, &user, now)?;
+    let has_begun = lease.has_begun;
+    record.lease = Some(lease);
+    let change = request.change;
     let sets_result =
         matches!(change, StackChange::Begin { .. } | StackChange::Finish { .. } | StackChange::Delete(_));
     // After `Begin`, the last result is this command's provisional one, which is replaced and not archived.
     if !has_begun && sets_result {
         archive_result(&mut record);
     }
+    let time = now.as_secs_f64();
     let result = |is_success, message: &str, origin: &Origin| {
         let commit = if is_commit(&origin.commit) { origin.commit.clone() } else { String::new() };
         Some(StackResult { is_success, message: message.to_owned(), user: user.clone(), time, commit })
@@ -217,19 +207,10 @@ fn decide(
         StackChange::KeepImages(images) => record.settings.images = images,
         StackChange::KeepHosts(hosts) => record.settings.hosts.extend(hosts),
         StackChange::Delete(volumes) => {
-            // The record keeps what outlives the stack: the given volumes, its images and hosts, and what belongs to those.
             if volumes.is_empty() {
                 record.origin = Origin::default();
             }
-            let StackSettings { images, mut pulled, hosts, mut addresses, .. } = record.settings;
-            if volumes.is_empty() && hosts.is_empty() {
-                addresses.clear();
-            }
-            if images.is_empty() {
-                pulled.clear();
-            }
-            record.settings =
-                StackSettings { volumes, pulled, images, hosts, addresses, ..StackSettings::default() };
+            record.settings = surviving_settings(StackSettings { volumes, ..record.settings });
             record.last_result = result(true, "deleted", &Origin::default());
             archive_result(&mut record);
             record.lease = None;
@@ -246,6 +227,40 @@ fn decide(
         )));
     }
     Ok(Some(record))
+}
+
+/// The lease after a request. Only `Seize` takes an unexpired lease from another client.
+fn renew_or_take_lease(
+    current: Option<Lease>,
+    request: &StackRequest,
+    user: &str,
+    now: Timestamp,
+) -> Result<Lease, CallError> {
+    let StackRequest { name, lease: id, change } = request;
+    let time = now.as_secs_f64();
+    let expires = (now + LEASE_TIME).as_secs_f64();
+    match (current, change) {
+        (Some(lease), _) if lease.id == *id => Ok(Lease { expires, ..lease }),
+        (Some(holder), StackChange::Acquire) if holder.expires > time => {
+            Err(CallError::Conflict(format!("{} is changing the stack {name}", holder.user)))
+        }
+        (_, StackChange::Acquire | StackChange::Seize) => {
+            Ok(Lease { id: id.clone(), user: user.to_owned(), since: time, expires, has_begun: false })
+        }
+        _ => Err(CallError::Conflict(format!("another command has taken over the stack {name}"))),
+    }
+}
+
+/// The settings that outlive a deleted stack: its volumes, images and hosts, and what belongs to those.
+fn surviving_settings(settings: StackSettings) -> StackSettings {
+    let StackSettings { volumes, images, mut pulled, hosts, mut addresses, .. } = settings;
+    if volumes.is_empty() && hosts.is_empty() {
+        addresses.clear();
+    }
+    if images.is_empty() {
+        pulled.clear();
+    }
+    StackSettings { volumes, pulled, images, hosts, addresses, ..StackSettings::default() }
 }
 
 /// An empty record for a new stack, if its name is valid and its top-level path has room or can make it.
