@@ -106,24 +106,25 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             "--install needs --join=TOKEN; for other clusters use the package's tepui-agent.service",
         ));
     }
-    let no_master = || {
-        usage(format!(
-            "--master is required: host:port, or zk://host1:2181,…/path as for the masters; or give --join=TOKEN. If \
-             this host has joined before, {} is missing or damaged: check that its disk is mounted",
-            layout.membership().display()
-        ))
-    };
     if master.text().is_none() && !work_dir.is_given() {
-        return Err(no_master());
+        return Err(no_master(&layout));
     }
     let mut config = Config::from_flags(&flags.values)?;
     config.mesos_naming = naming;
-    let master = config.master.clone().ok_or_else(no_master)?;
+    let master = config.master.clone().ok_or_else(|| no_master(&layout))?;
     block_on(async {
         let detector = master.detector(config.zk_session_timeout);
         Box::pin(serve(config, detector, None, std::future::pending())).await
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn no_master(layout: &Layout) -> CommandError {
+    usage(format!(
+        "--master is required: host:port, or zk://host1:2181,…/path as for the masters; or give --join=TOKEN. If \
+         this host has joined before, {} is missing or damaged: check that its disk is mounted",
+        layout.membership().display()
+    ))
 }
 
 /// Sets --hostname of a new agent to the name that Mesos would use, since the installed service reads no Mesos configuration.
@@ -175,21 +176,31 @@ async fn serve_joined(
     // With --install this process only sets up the service, which then runs the agent.
     if let Some(installer) = installer {
         firewall_check.await.map_err(failed)?;
-        let address = SocketAddr::new(membership.address, flags.port.get()?);
-        // The port may be in use by the installed service itself, which is no conflict.
-        let former = installer.running.as_ref().and_then(|values| agent::Flags::from(values).port.get().ok());
-        let former = former.map(|port| SocketAddr::new(membership.address, port));
-        let is_port_held_by_service =
-            former == Some(address) || installer.listening_ports().contains(&address.port());
-        if !is_port_held_by_service {
-            ports::check_tcp(address, flags.port.name()).map_err(failed)?;
-        }
-        let former = Former { address: former.unwrap_or(address), stored_flags: Settings::new() };
-        Box::pin(installer.start(address, former, Some(&flags))).await.map_err(failed)?;
+        install_service(&installer, &flags, &membership).await?;
         super::install::await_registration(layout.root());
         return Ok(());
     }
     Box::pin(serve(config, follower.detector(), Some(&membership), follower.ended())).await
+}
+
+/// Checks that the agent's port is free, and installs and starts its service.
+async fn install_service(
+    installer: &Installer,
+    flags: &agent::Flags,
+    membership: &Membership,
+) -> Result<(), CommandError> {
+    let address = SocketAddr::new(membership.address, flags.port.get()?);
+    // The port may be in use by the installed service itself, which is no conflict.
+    let former = installer.running.as_ref().and_then(|values| agent::Flags::from(values).port.get().ok());
+    let former = former.map(|port| SocketAddr::new(membership.address, port));
+    let is_port_held_by_service =
+        former == Some(address) || installer.listening_ports().contains(&address.port());
+    if !is_port_held_by_service {
+        ports::check_tcp(address, flags.port.name()).map_err(failed)?;
+    }
+    let former = Former { address: former.unwrap_or(address), stored_flags: Settings::new() };
+    Box::pin(installer.start(address, former, Some(flags))).await.map_err(failed)?;
+    Ok(())
 }
 
 /// Logs the masters that a firewall blocks. `tepui status` can't show them: an agent reports problems through a master.

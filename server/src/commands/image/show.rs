@@ -149,8 +149,8 @@ pub fn history(store: &ImageStore, name: &ImageName, as_json: bool) -> Result<()
                 "created": step.created,
                 "created_by": step.created_by,
                 "comment": step.comment,
-                "layer": layer.as_ref().map(|layer| &layer.0),
-                "size": layer.as_ref().map_or(0, |layer| layer.1),
+                "layer": layer.as_ref().map(|layer| &layer.digest),
+                "size": layer.as_ref().map_or(0, |layer| layer.size),
             })
         };
         return print::json(&steps.iter().map(row).collect()).map_err(failed);
@@ -158,9 +158,9 @@ pub fn history(store: &ImageStore, name: &ImageName, as_json: bool) -> Result<()
     let mut table = TextTable::new(&["LAYER", "CREATED", "SIZE", "CREATED BY", "COMMENT"]);
     for (step, layer) in steps {
         table.row([
-            layer.as_ref().map_or_else(|| "-".to_owned(), |layer| short(&layer.0)),
+            layer.as_ref().map_or_else(|| "-".to_owned(), |layer| short(&layer.digest)),
             step.created.unwrap_or_else(|| "-".to_owned()),
-            print::bytes(layer.as_ref().map_or(0, |layer| layer.1)),
+            print::bytes(layer.as_ref().map_or(0, |layer| layer.size)),
             step.created_by.unwrap_or_default().chars().take(120).collect(),
             step.comment.unwrap_or_default(),
         ]);
@@ -168,13 +168,17 @@ pub fn history(store: &ImageStore, name: &ImageName, as_json: bool) -> Result<()
     table.print().map_err(failed)
 }
 
-/// A layer's digest and unpacked size.
-type BuiltLayer = (String, u64);
+struct BuiltLayer {
+    digest: String,
+    /// Unpacked, if that is known.
+    size: u64,
+}
 
 /// Pairs each build step with its layer. Layers that the history lacks count as the newest.
 fn steps(image: &Inspection) -> Vec<(HistoryEntry, Option<BuiltLayer>)> {
-    let built_layer = |layer: &images::LayerInspection| {
-        (layer.layer.digest.to_string(), layer.unpacked.unwrap_or(layer.layer.size))
+    let built_layer = |layer: &images::LayerInspection| BuiltLayer {
+        digest: layer.layer.digest.to_string(),
+        size: layer.unpacked.unwrap_or(layer.layer.size),
     };
     let mut layers = image.layers.iter().map(built_layer);
     let mut steps: Vec<(HistoryEntry, Option<BuiltLayer>)> = Vec::new();

@@ -64,16 +64,20 @@ impl Changes {
             match Entry::read(path).and_then(|former| entry.write(path).map(|()| former)) {
                 Ok(former) => undo.0.insert(0, (path.clone(), former)),
                 Err(error) => {
-                    for (path, former) in &undo.0 {
-                        former
-                            .write(path)
-                            .with_context(|| format!("failed to restore {}", path.display()))?;
-                    }
+                    undo.restore()?;
                     return Err(error).with_context(|| format!("failed to write {}", path.display()));
                 }
             }
         }
         Ok(undo)
+    }
+
+    /// Writes former entries back.
+    fn restore(&self) -> anyhow::Result<()> {
+        for (path, former) in &self.0 {
+            former.write(path).with_context(|| format!("failed to restore {}", path.display()))?;
+        }
+        Ok(())
     }
 }
 

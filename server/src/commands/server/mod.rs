@@ -167,17 +167,21 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     }));
     // A server that was removed from the cluster must not leave its tasks running.
     if served.as_ref().is_err_and(removal::is_removal) && flags.agent.get()? {
-        let mut agent_values = AGENT.values(&values.values, Defaults::default());
-        agent_values
-            .set(agent::Flags::from(&agent_values).work_dir.name(), layout.agent().display().to_string());
-        let config = agent::Config::from_flags(&agent_values)?;
-        let former_membership = Membership::read(&layout).ok().flatten();
-        block_on(async {
-            Box::pin(removal::stop_tasks(config, former_membership.as_ref())).await;
-            Ok::<(), CommandError>(())
-        })?;
+        stop_tasks_of_removed(&values.values, &layout)?;
     }
     served.map(|()| ExitCode::SUCCESS)
+}
+
+/// Stops the tasks of the agent of a server that is no longer a member.
+fn stop_tasks_of_removed(values: &FlagValues, layout: &Layout) -> Result<(), CommandError> {
+    let mut agent_values = AGENT.values(values, Defaults::default());
+    agent_values.set(agent::Flags::from(&agent_values).work_dir.name(), layout.agent().display().to_string());
+    let config = agent::Config::from_flags(&agent_values)?;
+    let former_membership = Membership::read(layout).ok().flatten();
+    block_on(async {
+        Box::pin(removal::stop_tasks(config, former_membership.as_ref())).await;
+        Ok::<(), CommandError>(())
+    })
 }
 
 /// Starts the service, which prints no tokens itself.

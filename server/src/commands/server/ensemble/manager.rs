@@ -150,7 +150,8 @@ impl Runner {
     /// On ZooKeeper's leader: completes the last replacement, or plans the next one.
     async fn lead(&mut self, view: &ClusterView) -> Result<Option<Storage>, EnsembleError> {
         let process = self.member.as_ref().map(|member| &member.process);
-        let Some((process, committed)) = process.zip(process.and_then(Ensemble::members_as_leader)) else {
+        let committed = process.and_then(Ensemble::members_as_leader);
+        let (Some(process), Some(committed)) = (process, committed) else {
             self.silent_since.clear();
             return Ok(None);
         };
@@ -164,11 +165,16 @@ impl Runner {
         let now = Instant::now();
         let live: Vec<_> =
             servers.iter().filter(|server| server.is_reachable).map(|server| server.address).collect();
-        let silent = servers.iter().map(|server| server.address).filter(|address| !live.contains(address));
-        let since = |address| (address, self.silent_since.get(&address).copied().unwrap_or(now));
-        self.silent_since = silent.map(since).collect();
-        let dead = self.silent_since.iter().filter(|(_, since)| now - **since >= DEAD_AFTER);
-        let dead: Vec<_> = dead.map(|(address, _)| *address).collect();
+        let was_silent_since = std::mem::take(&mut self.silent_since);
+        for address in servers.iter().map(|server| server.address).filter(|address| !live.contains(address)) {
+            self.silent_since.insert(address, was_silent_since.get(&address).copied().unwrap_or(now));
+        }
+        let mut dead = Vec::new();
+        for (address, since) in &self.silent_since {
+            if now - *since >= DEAD_AFTER {
+                dead.push(*address);
+            }
+        }
         let Some(next_storage) = plan::replacement(view, &live, &dead) else { return Ok(None) };
         // The replaced member stops if it is still running, so the others must be a quorum without it.
         let mut kept_members = plan::members(&next_storage).to_vec();
