@@ -231,10 +231,9 @@ impl Attempt {
                 // Removing the staged directory takes time.
                 let failed = blocking(move || unpacked.err()).await;
                 // Stages whose neighbour stopped return `Aborted`; the other error is the cause.
-                let errors = [sent.err(), inflated.err(), failed].into_iter().flatten();
-                let first = errors
-                    .reduce(|first, next| if matches!(first, LayerError::Aborted) { next } else { first });
-                return Err(first.unwrap_or(LayerError::Aborted));
+                let mut errors = [sent.err(), inflated.err(), failed].into_iter().flatten();
+                let cause = errors.find(|error| !matches!(error, LayerError::Aborted));
+                return Err(cause.unwrap_or(LayerError::Aborted));
             }
         };
         self.commit(digest, hashed, staged, source.is_private()).await

@@ -13,7 +13,7 @@ use crate::digest::Digest;
 use crate::manifest::ImageConfig;
 use crate::peer::PeerSource;
 use crate::reference::{ImageName, RegistryRef};
-use crate::registry::RegistryError;
+use crate::registry::{RegistryError, RegistrySource};
 use crate::source::{BlobSource, SourceError};
 use crate::store::StoreState;
 
@@ -55,50 +55,17 @@ pub(crate) async fn resolve(
     {
         return Ok(resolved);
     }
-    let registry = &reference.registry;
-    let was_silent = {
-        let mut silent = lock(&pull.store.silent_registries);
-        silent.retain(|_, since| since.elapsed() < SILENCE_MEMORY);
-        // The cluster's registry has several servers, and the short timeout would expire before failing over from a dead one.
-        silent.contains_key(registry) && registry != crate::CLUSTER_REGISTRY
+    let error = match Box::pin(ask_registry(&pull, reference, &source)).await {
+        Ok(resolved) => return Ok(resolved),
+        Err(failure) => to_pull_error(failure),
     };
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    let no_response = || RegistryError::Silent { registry: registry.clone() };
-    let head_result =
-        tokio::time::timeout(if was_silent { SHORT_TIMEOUT } else { TIMEOUT }, source.head()).await;
-    let is_overloaded = matches!(&head_result, Ok(Err(error)) if error.is_outage());
-    let deadline =
-        if is_overloaded { deadline.min(tokio::time::Instant::now() + RETRY_TIME) } else { deadline };
-    let failure = match head_result {
-        Err(_) => {
-            lock(&pull.store.silent_registries).entry(registry.clone()).or_insert_with(Instant::now);
-            SourceError::from(no_response()).into()
-        }
-        Ok(Err(error)) if error.is_connect() => SourceError::from(error).into(),
-        // The registry is reachable, so the full lookup is tried even if the `HEAD` request failed.
-        Ok(first_response) => {
-            match tokio::time::timeout_at(deadline, Box::pin(describe(&pull, &source))).await {
-                Ok(Ok(resolved)) => return Ok(resolved),
-                Ok(Err(failure)) => failure,
-                Err(_) => SourceError::from(first_response.err().unwrap_or_else(no_response)).into(),
-            }
-        }
-    };
-    let error = to_pull_error(failure);
+    let mut resolved = None;
+    if let Some(outage) = error.outage() {
+        let from_peers = Box::pin(ask_peers(&pull, reference, &source, outage));
+        resolved = tokio::time::timeout(SHORT_TIMEOUT, from_peers).await.ok().flatten();
+    }
     // As at a launch, an unforced name that is in the store needs no registry.
     let may_use_store = error.is_outage() || !pull.options.force;
-    let mut resolved = None;
-    if let Some((outage, resolver)) = error.outage().zip(PeerSource::resolver(&pull.store)) {
-        let from_peers = async {
-            let peers = resolver.look_up(&source, outage).await?;
-            let pinned = RegistryRef { digest: peers.expected_digest().cloned(), ..reference.clone() };
-            match stored(&pull, ImageName::Registry(pinned)).await {
-                None => describe(&pull, &peers).await.ok(),
-                resolved => resolved,
-            }
-        };
-        resolved = tokio::time::timeout(SHORT_TIMEOUT, Box::pin(from_peers)).await.ok().flatten();
-    }
     if resolved.is_none() && may_use_store {
         resolved = last_resolved(&pull, reference).await;
     }
@@ -106,6 +73,60 @@ pub(crate) async fn resolve(
         Some(resolved) => Ok(Resolved { failure: Some(error), ..resolved }),
         None => Err(error),
     }
+}
+
+/// Looks the name up in its registry. A `HEAD` request first shows whether that responds at all.
+async fn ask_registry(
+    pull: &Pull,
+    reference: &RegistryRef,
+    source: &RegistrySource,
+) -> Result<Resolved, PullFailure> {
+    let registry = &reference.registry;
+    let no_response = || RegistryError::Silent { registry: registry.clone() };
+    // The cluster's registry has several servers, and the short timeout would expire before failing over from a dead one.
+    let is_impatient = was_silent(&pull.store, registry) && registry != crate::CLUSTER_REGISTRY;
+    let head_timeout = if is_impatient { SHORT_TIMEOUT } else { TIMEOUT };
+    let mut deadline = tokio::time::Instant::now() + TIMEOUT;
+    let head_error = match tokio::time::timeout(head_timeout, source.head()).await {
+        Err(_) => {
+            lock(&pull.store.silent_registries).entry(registry.clone()).or_insert_with(Instant::now);
+            return Err(SourceError::from(no_response()).into());
+        }
+        Ok(Err(error)) if error.is_connect() => return Err(SourceError::from(error).into()),
+        Ok(response) => response.err(),
+    };
+    let is_overloaded = head_error.as_ref().is_some_and(RegistryError::is_outage);
+    if is_overloaded {
+        deadline = deadline.min(tokio::time::Instant::now() + RETRY_TIME);
+    }
+    // The registry is reachable, so the full lookup is tried even if the `HEAD` request failed.
+    match tokio::time::timeout_at(deadline, Box::pin(describe(pull, source))).await {
+        Ok(result) => result,
+        Err(_) => Err(SourceError::from(head_error.unwrap_or_else(no_response)).into()),
+    }
+}
+
+/// Whether a registry has failed to respond within [`SILENCE_MEMORY`]. Forgets older silences.
+fn was_silent(store: &StoreState, registry: &str) -> bool {
+    let mut silent = lock(&store.silent_registries);
+    silent.retain(|_, since| since.elapsed() < SILENCE_MEMORY);
+    silent.contains_key(registry)
+}
+
+/// Asks other agents what the name refers to, during an outage of its registry.
+async fn ask_peers(
+    pull: &Pull,
+    reference: &RegistryRef,
+    source: &RegistrySource,
+    outage: &RegistryError,
+) -> Option<Resolved> {
+    let resolver = PeerSource::resolver(&pull.store)?;
+    let peers = resolver.look_up(source, outage).await?;
+    let pinned = RegistryRef { digest: peers.expected_digest().cloned(), ..reference.clone() };
+    if let Some(resolved) = stored(pull, ImageName::Registry(pinned)).await {
+        return Some(resolved);
+    }
+    describe(pull, &peers).await.ok()
 }
 
 /// Reads the manifest and the configuration, but no layers.

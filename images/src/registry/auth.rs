@@ -94,16 +94,15 @@ pub(super) fn has_known_token_service(peer: &RegistryHost) -> bool {
 /// known or listed token services may (CVE-2020-15157 and similar). Others are requested without credentials.
 pub(super) fn token_service(peer: &RegistryHost, realm: &str) -> Result<(Url, bool), &'static str> {
     let url = Url::parse(realm).map_err(|_| "it is not a valid URL")?;
-    let (registry_host, host) = (peer.base.host_str(), url.host_str());
-    if host.is_none() {
-        return Err("it is not a valid URL");
-    }
+    let Some(host) = url.host_str() else { return Err("it is not a valid URL") };
     if !url.username().is_empty() || url.password().is_some() {
         return Err("the URL of its token service contains credentials");
     }
-    let is_known_pair = |pair: &(&str, &str)| registry_host == Some(pair.0) && host == Some(pair.1);
-    let is_listed = || peer.token_services.iter().any(|service| host == Some(service.as_str()));
-    let is_trusted = registry_host == host || KNOWN_REALMS.iter().any(is_known_pair) || is_listed();
+    let registry_host = peer.base.host_str();
+    let is_known =
+        KNOWN_REALMS.iter().any(|(registry, service)| registry_host == Some(*registry) && host == *service);
+    let is_listed = peer.token_services.iter().any(|service| host == service.as_str());
+    let is_trusted = registry_host == Some(host) || is_known || is_listed;
     match url.scheme() {
         "https" => Ok((url, is_trusted)),
         "http" if peer.allows_http => Ok((url, is_trusted)),

@@ -113,17 +113,11 @@ impl Registries {
                 if mirror.uses_http {
                     trust.insecure.push(mirror.host.clone());
                 }
-                endpoints.push(endpoint(
-                    mirror.reference(reference),
-                    RegistryHost::new(&mirror.host, &trust)?,
-                    true,
-                ));
+                let host = RegistryHost::new(&mirror.host, &trust)?;
+                endpoints.push(endpoint(mirror.reference(reference), host, true));
             }
-            endpoints.push(endpoint(
-                reference.clone(),
-                RegistryHost::new(&reference.registry, &self.trust)?,
-                false,
-            ));
+            let host = RegistryHost::new(&reference.registry, &self.trust)?;
+            endpoints.push(endpoint(reference.clone(), host, false));
         }
         Ok(RegistrySource {
             endpoints: endpoints.into(),

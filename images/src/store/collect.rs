@@ -80,7 +80,9 @@ pub(super) fn choose(input: &GcInput, target: GcTarget, now: u64) -> GcPlan {
         }
         for layer in &candidate.layers {
             // A layer is freed together with the last name that needs it.
-            if *reference_counts.entry(layer).and_modify(|count| *count -= 1).or_default() == 0 {
+            let count = reference_counts.entry(layer).or_default();
+            *count -= 1;
+            if *count == 0 {
                 free(&mut plan, layer);
             }
         }

@@ -102,17 +102,19 @@ impl StoreState {
         let removed_names: BTreeSet<&String> = names.iter().collect();
         // Names last used in the future, because the clock was wrong: they are marked as used now, so that they age
         // like all others.
-        let future_dated = input
-            .names
-            .iter()
-            .filter(|candidate| candidate.used_at > now && !removed_names.contains(&candidate.name));
-        future_dated.for_each(|candidate| self.touch(&candidate.name));
+        for candidate in &input.names {
+            if candidate.used_at > now && !removed_names.contains(&candidate.name) {
+                self.touch(&candidate.name);
+            }
+        }
         let kept_records: Vec<ImageRecord> =
             records.into_iter().filter(|record| !removed_names.contains(&record.name)).collect();
         let needed = self.needed(&kept_records)?;
         let (removed, moved) = self.sweep(&needed)?;
         drop(locked);
-        moved.iter().try_for_each(|layer| layers::remove(layer))?;
+        for layer in &moved {
+            layers::remove(layer)?;
+        }
         if !names.is_empty() || removed.layers > 0 {
             tracing::info!(
                 names = names.len(),

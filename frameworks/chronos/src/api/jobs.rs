@@ -239,17 +239,18 @@ impl ApiRequest {
             None => Ok(default),
             Some(text) => text.parse().map_err(|_| Refusal::bad(format!("{name}: '{text}' is not a number"))),
         };
-        let (name, command, any) = (wanted("name"), wanted("command"), wanted("any"));
-        let has = |text: &str, wanted: &Option<String>| {
-            wanted.as_ref().is_none_or(|wanted| text.to_lowercase().contains(wanted.as_str()))
-        };
+        let name = wanted("name");
+        let command = wanted("command");
+        let any = wanted("any");
+        let has_only_any = any.is_some() && name.is_none() && command.is_none();
+        let contains = |text: &str, part: &str| text.to_lowercase().contains(part);
         let matches = |job: &JobName, state: &JobState| {
-            let (job_name, line) = (job.as_str(), state.spec.task.command.as_str());
-            let matches_fields = (name.is_some() || command.is_some() || any.is_none())
-                && has(job_name, &name)
-                && has(line, &command);
-            let matches_any = any.is_some() && (has(job_name, &any) || has(line, &any));
-            matches_fields || matches_any
+            let line = state.spec.task.command.as_str();
+            let matches_fields = !has_only_any
+                && name.as_deref().is_none_or(|part| contains(job.as_str(), part))
+                && command.as_deref().is_none_or(|part| contains(line, part));
+            matches_fields
+                || any.as_deref().is_some_and(|part| contains(job.as_str(), part) || contains(line, part))
         };
         Ok(ok(&list(view, matches, number("offset", 0)?, number("limit", SEARCH_LIMIT)?)))
     }

@@ -10,7 +10,7 @@ use scheduling::{MAX_ACCEPT_SIZE, MAX_LAUNCHES, Offer};
 
 use super::effect::{Effect, Launch};
 use super::spec::{Spec, TaskSpec};
-use super::state::{Run, RunId, State, Task, Waiting};
+use super::state::{JobState, Run, RunId, State, Task, Waiting};
 use super::time::Time;
 
 /// Why an offer doesn't fit a job: the first of several reasons, in this order.
@@ -67,27 +67,33 @@ fn length(spec: &Spec) -> usize {
     task.command.len() + env + arguments + 2000
 }
 
+/// Takes a run out of the job's record: one that is launched again, or else a new one from its requests or its schedule.
+fn take_run(job: &mut JobState, now: Time, id: RunId, latest_start: Time) -> Option<Run> {
+    if let Some(index) = job.record.runs.iter().position(|run| run.id == id) {
+        return Some(job.record.runs.remove(index));
+    }
+    match id {
+        RunId::Requested(_) => {
+            let request = job.record.requested.pop_front()?;
+            Some(Run::new(id, request.at, request.arguments, latest_start))
+        }
+        RunId::Due { number, .. } => {
+            let next = job.after(number);
+            job.record.launched.insert(number, next);
+            job.record.next = number + 1;
+            Some(Run::new(id, job.due_time(now, number), None, latest_start))
+        }
+    }
+}
+
 impl State {
-    /// Launches runs in the order in which their jobs began to wait, and declines unused offers.
+    /// Launches waiting runs on each offer in turn, and declines the unused offers.
     pub(super) fn match_offers(&mut self, now: Time, offers: Vec<Offer>, out: &mut Vec<Effect>) {
-        let (mut unused, mut offers) = (Vec::new(), offers.into_iter());
+        let mut unused = Vec::new();
+        let mut offers = offers.into_iter();
         while let Some(mut offer) = offers.next() {
-            let (mut launches, mut bytes) = (Vec::new(), 0);
-            let mut from = Bound::Unbounded;
-            while !self.cluster_ends
-                && launches.len() < MAX_LAUNCHES
-                && bytes < MAX_ACCEPT_SIZE
-                && let Some(queue_key) = self.queue.range((from, Bound::Unbounded)).next().cloned()
-            {
-                let launch = self.launch(now, &queue_key.2, &mut offer, offers.as_slice(), out);
-                // A concurrent job may have more runs to launch.
-                from = if launch.is_some() { Bound::Included(queue_key) } else { Bound::Excluded(queue_key) };
-                if let Some(launch) = launch {
-                    bytes += length(&launch.spec);
-                    self.reconcile_job(now, &launch.job, out);
-                    launches.push(launch);
-                }
-            }
+            let later_offers = offers.as_slice();
+            let launches = self.fill_offer(now, &mut offer, later_offers, out);
             if launches.is_empty() {
                 unused.push(offer.id);
             } else {
@@ -95,6 +101,35 @@ impl State {
             }
         }
         out.extend(Effect::decline(unused, self.waiting.is_empty()));
+    }
+
+    /// Launches as many runs as fit on an offer and into one ACCEPT. Jobs with a high priority come first, and among equals
+    /// the one that has waited longest.
+    fn fill_offer(
+        &mut self,
+        now: Time,
+        offer: &mut Offer,
+        later_offers: &[Offer],
+        out: &mut Vec<Effect>,
+    ) -> Vec<Launch> {
+        let mut launches = Vec::new();
+        let mut bytes = 0;
+        // A launch changes the queue, so each turn looks up the first job from this bound on.
+        let mut from = Bound::Unbounded;
+        while !self.cluster_ends && launches.len() < MAX_LAUNCHES && bytes < MAX_ACCEPT_SIZE {
+            let Some(queued) = self.queue.range((from, Bound::Unbounded)).next().cloned() else { break };
+            let (_, _, job) = &queued;
+            let Some(launch) = self.launch(now, job, offer, later_offers, out) else {
+                from = Bound::Excluded(queued);
+                continue;
+            };
+            // The job gets another turn, since a concurrent one may have more runs to launch.
+            from = Bound::Included(queued);
+            bytes += length(&launch.spec);
+            self.reconcile_job(now, &launch.job, out);
+            launches.push(launch);
+        }
+        launches
     }
 
     /// Takes the resources for the job's next run from `offer`, and stores the run with the moved cursor. The caller sends the
@@ -128,43 +163,29 @@ impl State {
                 return None;
             }
         };
-        let (due_end, mut job) = (self.due_end(now, &stored), (*stored).clone());
-        let (id, latest_start) = job.next_run(now, due_end)?;
-        let failed = job.record.runs.iter().find(|run| run.id == id).and_then(|run| run.last_task.as_ref());
-        let fits_elsewhere = |failed: &Task| {
-            let mut other_offers = other_offers
-                .iter()
-                .filter(|other| other.agent.id != failed.agent && other.role == offer.role);
-            other_offers.any(|other| has_volumes(other) && pick(now, other, &stored.spec.task).is_ok())
+        let mut job = (*stored).clone();
+        let (id, latest_start) = job.next_run(now, self.due_end(now, &stored))?;
+        let failed_task =
+            job.record.runs.iter().find(|run| run.id == id).and_then(|run| run.last_task.as_ref());
+        let has_failed_here = failed_task.is_some_and(|task| task.agent == offer.agent.id);
+        let is_alternative = |other: &Offer| {
+            other.agent.id != offer.agent.id
+                && other.role == offer.role
+                && has_volumes(other)
+                && pick(now, other, &stored.spec.task).is_ok()
         };
-        if failed.is_some_and(|failed| failed.agent == offer.agent.id && fits_elsewhere(failed)) {
+        if has_failed_here && other_offers.iter().any(is_alternative) {
             return None;
         }
-        let mut run = match job.record.runs.iter().position(|stored| stored.id == id) {
-            Some(index) => job.record.runs.remove(index),
-            None => {
-                let (due, arguments) = match id {
-                    RunId::Requested(_) => {
-                        let request = job.record.requested.pop_front()?;
-                        (request.at, request.arguments)
-                    }
-                    RunId::Due { number, .. } => {
-                        let next = job.after(number);
-                        job.record.launched.insert(number, next);
-                        job.record.next = number + 1;
-                        (job.due_time(now, number), None)
-                    }
-                };
-                Run::new(id, due, arguments, latest_start)
-            }
-        };
+        let mut run = take_run(&mut job, now, id, latest_start)?;
         if !offer.resources.try_subtract(&resources) {
             return None;
         }
         self.volumes.assume(self.clocks.instant, &demand, &offer.agent);
         self.last_number += 1;
         // Chronos: the last part has the arguments. Here it makes the id unique.
-        let (due, attempt) = (run.due.millis(), run.failures);
+        let due = run.due.millis();
+        let attempt = run.failures;
         let task = Task {
             id: format!("ct:{due}:{attempt}:{name}:{}-{}", self.epoch, self.last_number),
             agent: offer.agent.id.clone(),
@@ -184,7 +205,8 @@ impl State {
             resources,
             volume_label: demand.label(),
         };
-        (run.task, run.too_late) = (Some(task), false);
+        run.task = Some(task);
+        run.too_late = false;
         job.record.runs.push(run);
         self.tasks.insert(launch.task.clone(), name.clone());
         self.save(now, name, job, out);

@@ -20,13 +20,20 @@ impl RunSet {
         self.0.push((run, next));
         self.0.sort_unstable();
         // Merge ranges that touch, and then the closest ones while there are too many.
-        let gap = |ranges: &[(u64, u64)]| ranges[1].0.saturating_sub(ranges[0].1);
-        while let Some((i, gap)) = self.0.windows(2).map(gap).enumerate().min_by_key(|(_, gap)| *gap)
-            && (gap == 0 || self.0.len() > MAX_RANGES)
+        while let Some((index, width)) = self.narrowest_gap()
+            && (width == 0 || self.0.len() > MAX_RANGES)
         {
-            let (_, end) = self.0.remove(i + 1);
-            self.0[i].1 = end.max(self.0[i].1);
+            let (_, next_end) = self.0.remove(index + 1);
+            let (_, end) = &mut self.0[index];
+            *end = next_end.max(*end);
         }
+    }
+
+    /// The index of the range before the narrowest gap, and the width of that gap.
+    fn narrowest_gap(&self) -> Option<(usize, u64)> {
+        let neighbours = self.0.iter().zip(self.0.iter().skip(1));
+        let widths = neighbours.map(|((_, end), (next_start, _))| next_start.saturating_sub(*end));
+        widths.enumerate().min_by_key(|(_, width)| *width)
     }
 
     /// Removes a run, which is followed by `next`.
@@ -38,9 +45,10 @@ impl RunSet {
 
     /// The first gap at or after `from`; its end is `u64::MAX` if nothing follows.
     pub(super) fn gap(&self, from: u64) -> (u64, u64) {
-        let inside = self.0.iter().find(|range| range.0 <= from && from < range.1);
-        let from = inside.map_or(from, |range| range.1);
-        (from, self.0.iter().find(|range| range.0 > from).map_or(u64::MAX, |range| range.0))
+        let enclosing = self.0.iter().find(|(start, end)| (*start..*end).contains(&from));
+        let gap_start = enclosing.map_or(from, |(_, end)| *end);
+        let following = self.0.iter().find(|(start, _)| *start > gap_start);
+        (gap_start, following.map_or(u64::MAX, |(start, _)| *start))
     }
 }
 

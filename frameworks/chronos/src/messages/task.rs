@@ -31,6 +31,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     });
     let file_mode_labels =
         task.secrets.iter().filter_map(|secret| Some(secret.file_mode?.label(secret.file.as_ref()?)));
+    let labels = file_mode_labels.chain(launch.volume_label.clone()).chain(service_labels(launch)).collect();
     let description = TaskDescription {
         base: CommandTask {
             id: launch.task.to_string(),
@@ -47,10 +48,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         uris: download.into_iter().chain(task.fetch.iter().map(Fetch::to_wire)).collect(),
         options,
         container: job_container.map(|spec| container(spec, &launch.resources.ports(), agent_parameters)),
-        labels: task_labels(
-            &file_mode_labels.chain(launch.volume_label.clone()).chain(service_labels(launch)).collect(),
-            &launch.spec.path(&launch.job),
-        ),
+        labels: task_labels(&labels, &launch.spec.path(&launch.job)),
         ..TaskDescription::default()
     };
     let mut info = description.into_task_info(&(&launch.agent.id).into(), &launch.resources);

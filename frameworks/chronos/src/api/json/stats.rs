@@ -1,5 +1,6 @@
 //! Statistics of the duration of runs.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -94,8 +95,7 @@ impl View {
                 values.push((figure.of(&times), name));
             }
         }
-        // Slowest first, and then by name.
-        values.sort_unstable_by(|a, b| (b.0, a.1).cmp(&(a.0, b.1)));
+        values.sort_unstable_by_key(|&(millis, name)| (Reverse(millis), name));
         let shown = values.iter().map(|(millis, name)| {
             let time = Duration::from_millis(*millis).as_secs_f64();
             json!({"jobNameLabel": name.as_str(), "time": time})
