@@ -383,13 +383,7 @@ fn update_below(view: &View, definition: GroupDefinition, change: &mut Change) {
         None => view.groups.range(id.below()).next().is_some(),
         Some(groups) => {
             let has_groups = !groups.is_empty();
-            for child in view.child_groups(&id) {
-                if !groups.iter().any(|group| group.id == child) {
-                    delete_below(view, &child, change);
-                    change.groups.extend(view.groups.get(&child).map(|_| (child, None)));
-                }
-            }
-            groups.into_iter().for_each(|group| update_below(view, group, change));
+            replace_subgroups(view, &id, groups, change);
             has_groups
         }
     };
@@ -408,6 +402,23 @@ fn update_below(view: &View, definition: GroupDefinition, change: &mut Change) {
     // A new group needs a record only if it has settings, or no contents that imply it.
     if has_record || group != Group::default() || is_empty {
         change.groups.insert(id, Some(group));
+    }
+}
+
+/// Deletes the direct subgroups that aren't listed, and updates the listed ones.
+fn replace_subgroups(view: &View, parent: &PathId, listed: Vec<GroupDefinition>, change: &mut Change) {
+    for child in view.child_groups(parent) {
+        if listed.iter().any(|group| group.id == child) {
+            continue;
+        }
+        delete_below(view, &child, change);
+        let has_record = view.groups.get(&child).is_some();
+        if has_record {
+            change.groups.insert(child, None);
+        }
+    }
+    for group in listed {
+        update_below(view, group, change);
     }
 }
 

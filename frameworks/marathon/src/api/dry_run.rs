@@ -33,14 +33,9 @@ impl DryRun {
         let deleted_or_new =
             change.apps.iter().filter(|(id, app)| app.target.is_none() || view.run_spec(id).is_none());
         let destroyed = deleted_or_new.flat_map(|(id, _)| view.volumes(id)).collect();
-        let mut stored = StoredState { epoch: 1, ..StoredState::default() };
-        stored.groups.extend(view.groups.iter().map(|(id, group)| (id.clone(), (**group).clone())));
-        for (id, app) in view.apps.iter() {
-            stored.apps.insert(id.clone(), app.record.clone());
-            stored.specs.extend(app.specs.iter().map(|(config, spec)| ((id.clone(), *config), spec.clone())));
-        }
-        let (mut copy, mut effects) = (State::new((*view.settings).clone(), 0), Vec::new());
-        copy.step(now, Event::Elected(Box::new(stored)), &mut effects);
+        let mut copy = State::new((*view.settings).clone(), 0);
+        let mut effects = Vec::new();
+        copy.step(now, Event::Elected(Box::new(stored_definitions(view))), &mut effects);
         // The copy isn't reconciled, so the deployment stays at its first step.
         copy.apply(now, Event::Request(0, Request::Change(change)), &mut effects);
         let result = effects.into_iter().find_map(|effect| match effect {
@@ -49,8 +44,11 @@ impl DryRun {
         });
         let accepted = result.transpose()?.and_then(|accepted| accepted.deployment);
         let mut after = copy.view();
-        (after.last_offers, after.agents_known_at) = (view.last_offers.clone(), view.agents_known_at);
-        (after.reservations, after.quotas) = (view.reservations.clone(), view.quotas.clone());
+        // What the real scheduler knows of the cluster decides whether the instances fit.
+        after.last_offers = view.last_offers.clone();
+        after.agents_known_at = view.agents_known_at;
+        after.reservations = view.reservations.clone();
+        after.quotas = view.quotas.clone();
         let deployment = accepted.and_then(|id| after.deployments.get(&id));
         let steps = deployment.map_or_else(Vec::new, |deployment| steps_json(&deployment.plan));
         Ok(DryRun { after, steps, destroyed })
@@ -89,6 +87,17 @@ impl DryRun {
             "warnings": ignored,
         })
     }
+}
+
+/// The view's groups, apps and definitions as a new leader would read them, without instances.
+fn stored_definitions(view: &View) -> StoredState {
+    let mut stored = StoredState { epoch: 1, ..StoredState::default() };
+    stored.groups.extend(view.groups.iter().map(|(id, group)| (id.clone(), (**group).clone())));
+    for (id, app) in view.apps.iter() {
+        stored.apps.insert(id.clone(), app.record.clone());
+        stored.specs.extend(app.specs.iter().map(|(config, spec)| ((id.clone(), *config), spec.clone())));
+    }
+    stored
 }
 
 /// The response to a dry run, which isn't logged as a change.

@@ -63,44 +63,58 @@ fn without_known_files(old: &Fields, mut new: Fields, partial: bool) -> Fields {
 /// Merges new fields into an app's definition. Each replaces its old value as a whole, and older fields with the same
 /// meaning.
 fn merged(mut old: Fields, new: &Fields) -> Fields {
-    let new_field = |key: &str| new.get(key).filter(|value| !value.is_null());
-    let in_container = |path: &str| new_field("container").and_then(|container| container.pointer(path));
-    // Collects the keys to remove from the old definition, before the new fields are added at the end.
-    let mut replaced = vec!["ports", "uris", "version"];
-    for (key, old) in
-        [("uris", "fetch"), ("cmd", "args"), ("ports", "portDefinitions"), ("ipAddress", "networks")]
-    {
-        replaced.extend(new_field(key).map(|_| old));
+    for key in replaced_keys(new) {
+        old.remove(key);
     }
-    if new_field("args").and_then(Value::as_array).is_some_and(|args| !args.is_empty()) {
-        replaced.push("cmd");
-    }
-    let is_host = |mode: &str| mode.eq_ignore_ascii_case("host");
-    let network = in_container("/docker/network").and_then(Value::as_str);
-    let interfaces = in_container("/networkInterfaces").and_then(Value::as_array);
-    let has_interfaces = interfaces.is_some_and(|interfaces| !interfaces.is_empty());
-    let mut networks = new_field("networks").and_then(Value::as_array).into_iter().flatten();
-    let leaves_host = network.is_some_and(|network| !is_host(network))
-        || new_field("ipAddress").is_some()
-        || has_interfaces
-        || networks
-            .any(|network| network.get("mode").and_then(Value::as_str).is_none_or(|mode| !is_host(mode)));
-    if network.is_some() || has_interfaces {
-        replaced.push("networks");
-    }
-    if leaves_host {
-        replaced.push("portDefinitions");
-    }
-    replaced.iter().for_each(|key| drop(old.remove(*key)));
     // A new `instances` overrides the stored label for all agents. If the change has labels too, the number may have been
     // copied from a response, and those labels decide.
-    if new_field("instances").is_some()
+    if given_field(new, "instances").is_some()
         && let Some(Value::Object(labels)) = old.get_mut("labels")
     {
         labels.remove(INSTANCES_LABEL);
     }
-    old.extend(
-        new.iter().filter(|(_, value)| !value.is_null()).map(|(key, value)| (key.clone(), value.clone())),
-    );
+    for (key, value) in new.iter().filter(|(_, value)| !value.is_null()) {
+        old.insert(key.clone(), value.clone());
+    }
     old
+}
+
+fn given_field<'a>(fields: &'a Fields, key: &str) -> Option<&'a Value> {
+    fields.get(key).filter(|value| !value.is_null())
+}
+
+/// The keys that an old definition loses: derived ones, and those that the `new` fields express in another way.
+fn replaced_keys(new: &Fields) -> Vec<&'static str> {
+    let mut replaced = vec!["ports", "uris", "version"];
+    let synonyms =
+        [("uris", "fetch"), ("cmd", "args"), ("ports", "portDefinitions"), ("ipAddress", "networks")];
+    for (new_key, old_key) in synonyms {
+        if given_field(new, new_key).is_some() {
+            replaced.push(old_key);
+        }
+    }
+    if given_field(new, "args").and_then(Value::as_array).is_some_and(|args| !args.is_empty()) {
+        replaced.push("cmd");
+    }
+
+    let in_container =
+        |path: &str| given_field(new, "container").and_then(|container| container.pointer(path));
+    let docker_network = in_container("/docker/network").and_then(Value::as_str);
+    let interfaces = in_container("/networkInterfaces").and_then(Value::as_array);
+    let has_interfaces = interfaces.is_some_and(|interfaces| !interfaces.is_empty());
+    if docker_network.is_some() || has_interfaces {
+        replaced.push("networks");
+    }
+
+    let is_host = |mode: &str| mode.eq_ignore_ascii_case("host");
+    let is_host_network = |network: &Value| network.get("mode").and_then(Value::as_str).is_some_and(is_host);
+    let networks = given_field(new, "networks").and_then(Value::as_array);
+    let leaves_host = docker_network.is_some_and(|mode| !is_host(mode))
+        || given_field(new, "ipAddress").is_some()
+        || has_interfaces
+        || networks.is_some_and(|networks| !networks.iter().all(is_host_network));
+    if leaves_host {
+        replaced.push("portDefinitions");
+    }
+    replaced
 }

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use model::AgentId;
 use model::image_pull::{ImageChoice, ImageInfo, PIN_LABEL, is_tag};
 use model::services::STACK_LABEL;
 
 use super::Refusal;
 use crate::logic::spec::WantedImage;
-use crate::logic::{Change, Count, PathId, PullOrder, Spec, View};
+use crate::logic::{Change, Count, InstanceState, PathId, PullOrder, Spec, View};
 
 /// Number of an app's agents that are proposed for resolving its images.
 const MAX_AGENTS: usize = 8;
@@ -45,7 +46,8 @@ pub fn lookups(view: &View, change: &mut Change, pull: bool) -> Result<Vec<Looku
         let Some(target) = &mut app.target else { continue };
         let unresolved = std::mem::take(&mut target.spec.pins.open);
         let is_pull = std::mem::take(&mut target.spec.pins.pull) || pull;
-        let (spec, goal) = (&target.spec, view.run_spec(id).map(|(_, goal)| goal));
+        let spec = &target.spec;
+        let goal = view.run_spec(id).map(|(_, goal)| goal);
         let mut images = spec.wanted_images();
         if pull && !spec.pins_images() && images.iter().any(|image| !image.force) {
             let why = format!("{id} has {PIN_LABEL}=false, so only forcePullImage gets it a new image");
@@ -54,12 +56,10 @@ pub fn lookups(view: &View, change: &mut Change, pull: bool) -> Result<Vec<Looku
         images.retain(|image| is_pull || target.restart || unresolved.contains(&image.name));
         for image in images {
             let replaces = target.restart || goal.is_none_or(|goal| !spec.repeats(&goal.spec));
-            let has_name = |spec: &Spec| spec.images().any(|name| name == image.name);
-            let is_scaled = goal.is_some_and(|goal| {
-                let changes_only_count = !replaces && goal.count != target.count;
-                let suspends_with_same_image = target.count == Count::Number(0) && has_name(&goal.spec);
-                changes_only_count || suspends_with_same_image
-            });
+            let had_image = goal.is_some_and(|goal| uses_image(&goal.spec, &image.name));
+            let changes_only_count = !replaces && goal.is_some_and(|goal| goal.count != target.count);
+            let suspends_with_same_image = target.count == Count::Number(0) && had_image;
+            let is_scaled = changes_only_count || suspends_with_same_image;
             let wants_latest = is_pull || (image.force && !is_scaled);
             let force = wants_latest && is_tag(&image.name) && spec.pins_images();
             let current = if spec.lacks_digest(&image.name) {
@@ -73,24 +73,40 @@ pub fn lookups(view: &View, change: &mut Change, pull: bool) -> Result<Vec<Looku
             }
             model::cluster_images::check_use(&image.name, &id.to_string())
                 .map_err(|why| Refusal::new(422, why.to_string()).about(id))?;
-            let started = || {
-                view.instances_of(id).map(|(_, instance)| instance).filter(|instance| instance.has_started())
-            };
-            let is_running = started().any(|instance| has_name(&instance.spec));
-            // Proposes the agents whose instances run this image, or else those of any started instance.
-            let hosts = started().filter(|instance| !is_running || has_name(&instance.spec)).take(MAX_AGENTS);
+            let has_instances = view.instances_of(id).any(|(_, instance)| runs_image(instance, &image.name));
             let order = PullOrder {
                 app: id.clone(),
                 config: goal.map(|goal| goal.config).unwrap_or_default(),
-                agents: hosts.map(|instance| instance.record.agent.id.clone()).collect(),
+                agents: proposed_agents(view, id, &image.name),
                 image: WantedImage { force, ..image },
             };
-            let is_running = is_running
-                && goal.is_some_and(|goal| goal.spec.images().any(|name| name == order.image.name));
-            lookups.push(Lookup { order, current, is_running, is_pull, replaces });
+            lookups.push(Lookup {
+                order,
+                current,
+                is_running: had_image && has_instances,
+                is_pull,
+                replaces,
+            });
         }
     }
     Ok(lookups)
+}
+
+fn uses_image(spec: &Spec, image: &str) -> bool {
+    spec.images().any(|name| name == image)
+}
+
+fn runs_image(instance: &InstanceState, image: &str) -> bool {
+    instance.has_started() && uses_image(&instance.spec, image)
+}
+
+/// The agents that are to resolve an image: those whose instances of the app run it, or else those of any started one.
+fn proposed_agents(view: &View, app: &PathId, image: &str) -> Vec<AgentId> {
+    let is_running = view.instances_of(app).any(|(_, instance)| runs_image(instance, image));
+    let proposed = view.instances_of(app).filter(|(_, instance)| {
+        if is_running { runs_image(instance, image) } else { instance.has_started() }
+    });
+    proposed.take(MAX_AGENTS).map(|(_, instance)| instance.record.agent.id.clone()).collect()
 }
 
 impl Lookup {

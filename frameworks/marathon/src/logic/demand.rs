@@ -102,7 +102,8 @@ impl State {
             || !self.apps_on_all_agents.is_empty()
             || self.released.iter().any(|id| !self.is_in_use(id))
             || is_searching;
-        let (demand, first_new_effect) = (&mut self.offer_demand, out.len());
+        let first_new_effect = out.len();
+        let demand = &mut self.offer_demand;
         if demand.answered {
             demand.agents_known_at = now;
         }

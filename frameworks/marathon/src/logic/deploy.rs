@@ -39,6 +39,14 @@ pub(super) struct NewDeployment {
     pub author: Author,
 }
 
+/// The apps of a new deployment.
+struct DeploymentApps {
+    /// Those with a new goal, and those that it takes over from the deployments that it replaces.
+    apps: BTreeSet<PathId>,
+    /// Those that the replaced deployments had not finished.
+    unfinished: BTreeSet<PathId>,
+}
+
 impl NewDeployment {
     pub(super) fn of(version: Version, goals: Goals, author: Author) -> NewDeployment {
         let reason = "Another deployment superseded it".to_owned();
@@ -183,25 +191,7 @@ impl State {
         let NewDeployment { version, goals, mut groups, limits, reason, author } = new;
         self.last_version = self.last_version.max(version);
         let id = DeploymentId::from_bytes(self.random.uuid());
-        let conflicts: BTreeSet<_> = goals.keys().filter_map(|app| self.deployment_of(app)).collect();
-        let mut apps: BTreeSet<PathId> = goals.keys().cloned().collect();
-        let mut unfinished = BTreeSet::new();
-        for conflict in conflicts {
-            self.progress.remove(&conflict);
-            let Some(replaced) = self.deployments.remove(&conflict) else { continue };
-            for app in &*replaced.apps {
-                if replaced.unfinished.contains(app) || !self.is_compose_service(app) {
-                    apps.insert(app.clone());
-                } else if let Some(state) = self.apps.get_mut(app) {
-                    // This service's update is over, so no later rollback may undo it.
-                    state.record.rollout = None;
-                    self.store_app(app, out);
-                    self.dirty.insert(app.clone());
-                }
-            }
-            unfinished.extend(replaced.unfinished.keys().cloned());
-            self.publish_end(now, &replaced, Err(reason.clone()), out);
-        }
+        let DeploymentApps { apps, unfinished } = self.take_over_conflicts(now, &goals, &reason, out);
         let mut previous_goals: Goals =
             apps.iter().map(|app| (app.clone(), self.desired(app).cloned())).collect();
         for (app, goal) in goals {
@@ -211,15 +201,7 @@ impl State {
                 }
                 self.mark_unfinished(&app);
             }
-            // A failing definition that is being replaced keeps its last failure in the version history.
-            if let Some(state) = self
-                .apps
-                .get_mut(&app)
-                .filter(|state| state.is_crash_looping(now) || state.record.exits.failed() > 0)
-                && state.record.desired.as_ref().map(|old| old.config) != goal.as_ref().map(|new| new.config)
-            {
-                state.record_failure();
-            }
+            self.keep_last_failure(now, &app, goal.as_ref());
             self.set_desired(&app, goal, &author, out);
         }
         self.deployments.insert(id, Deployment { version, ..Deployment::default() });
@@ -251,6 +233,46 @@ impl State {
             self.end_deployment(now, id, Ok(()), out);
         }
         id
+    }
+
+    /// Ends the deployments of the apps that get new `goals`, and collects the apps of the deployment that replaces them.
+    fn take_over_conflicts(
+        &mut self,
+        now: Moment,
+        goals: &Goals,
+        reason: &str,
+        out: &mut Vec<Effect>,
+    ) -> DeploymentApps {
+        let conflicts: BTreeSet<_> = goals.keys().filter_map(|app| self.deployment_of(app)).collect();
+        let mut apps: BTreeSet<PathId> = goals.keys().cloned().collect();
+        let mut unfinished = BTreeSet::new();
+        for conflict in conflicts {
+            self.progress.remove(&conflict);
+            let Some(replaced) = self.deployments.remove(&conflict) else { continue };
+            for app in &*replaced.apps {
+                if replaced.unfinished.contains(app) || !self.is_compose_service(app) {
+                    apps.insert(app.clone());
+                } else if let Some(state) = self.apps.get_mut(app) {
+                    // This service's update is over, so no later rollback may undo it.
+                    state.record.rollout = None;
+                    self.store_app(app, out);
+                    self.dirty.insert(app.clone());
+                }
+            }
+            unfinished.extend(replaced.unfinished.keys().cloned());
+            self.publish_end(now, &replaced, Err(reason.to_owned()), out);
+        }
+        DeploymentApps { apps, unfinished }
+    }
+
+    /// Keeps the last failure of a failing definition in the version history, if `new_goal` replaces that definition.
+    fn keep_last_failure(&mut self, now: Moment, app: &PathId, new_goal: Option<&Goal>) {
+        let Some(state) = self.apps.get_mut(app) else { return };
+        let is_failing = state.is_crash_looping(now) || state.record.exits.failed() > 0;
+        let old_config = state.record.desired.as_ref().map(|goal| goal.config);
+        if is_failing && old_config != new_goal.map(|goal| goal.config) {
+            state.record_failure();
+        }
     }
 
     /// Marks the app's desired config as never reached, so that no rollback returns to it, unless its rollout has proven it.

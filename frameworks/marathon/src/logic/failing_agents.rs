@@ -80,14 +80,19 @@ impl FailingAgents {
         if instance.has_run(now) {
             return;
         }
-        let (record, key) = (&instance.record, (id.app.clone(), instance.record.config));
-        let mut failing_agent = self.0.get(&record.agent.id).map_or_else(
-            || FailingAgent { agent: record.agent.clone(), launches: BTreeMap::new(), last_started: None },
-            |failing_agent| FailingAgent::clone(failing_agent),
-        );
+        let record = &instance.record;
+        let mut failing_agent = match self.0.get(&record.agent.id) {
+            Some(known) => FailingAgent::clone(known),
+            None => {
+                FailingAgent { agent: record.agent.clone(), launches: BTreeMap::new(), last_started: None }
+            }
+        };
         let first_failure = || FailedLaunches { first: now.instant, ..FailedLaunches::default() };
-        let failed = failing_agent.launches.entry(key).or_insert_with(first_failure);
-        (failed.count, failed.last, failed.message) = (failed.count + 1, now.instant, message.to_owned());
+        let failed =
+            failing_agent.launches.entry((id.app.clone(), record.config)).or_insert_with(first_failure);
+        failed.count += 1;
+        failed.last = now.instant;
+        message.clone_into(&mut failed.message);
         self.0.insert(record.agent.id.clone(), failing_agent);
     }
 
@@ -131,7 +136,8 @@ impl FailingAgents {
         let mut by_config: BTreeMap<&(PathId, ConfigId), BTreeMap<&AgentId, Instant>> = BTreeMap::new();
         let mut avoided = BTreeMap::new();
         for (id, failing) in self.0.iter() {
-            let (mut apps, mut message) = (BTreeSet::new(), "");
+            let mut apps = BTreeSet::new();
+            let mut message = "";
             for (config, failed) in &failing.launches {
                 if failed.count < MIN_FAILURES || now >= failed.last + failed.avoid_time() {
                     continue;
@@ -140,7 +146,8 @@ impl FailingAgents {
                     by_config.entry(config).or_insert_with(|| self.last_successes(now, config, instances));
                 // The config hasn't worked here since it began to fail, but it works on another agent.
                 if failed.is_current(successes.get(id)) && successes.keys().any(|agent| *agent != id) {
-                    apps.insert(config.0.clone());
+                    let (app, _) = config;
+                    apps.insert(app.clone());
                     message = &failed.message;
                 }
             }
@@ -166,14 +173,16 @@ impl FailingAgents {
         config: &(PathId, ConfigId),
         instances: &'a CowMap<InstanceId, InstanceState>,
     ) -> BTreeMap<&'a AgentId, Instant> {
+        let (app, config_id) = config;
         let mut successes: BTreeMap<&AgentId, Instant> = BTreeMap::new();
-        for (_, instance) in instances_of(instances, &config.0) {
-            if instance.record.config == config.1 && instance.runs_well(now) {
+        for (_, instance) in instances_of(instances, app) {
+            if instance.record.config == *config_id && instance.runs_well(now) {
                 let last = successes.entry(&instance.record.agent.id).or_default();
                 *last = instance.launched_at.max(*last);
             }
         }
-        let (mut failing, mut working) = (0, successes.len());
+        let mut failing = 0;
+        let mut working = successes.len();
         for (agent, failing_agent) in self.0.iter() {
             let failed = failing_agent.launches.get(config).filter(|failed| failed.count >= MIN_FAILURES);
             if failed.is_some_and(|failed| failed.is_current(successes.get(agent))) {

@@ -119,35 +119,30 @@ impl State {
         self.moves.apps.remove(id);
         let leaving: Vec<usize> = (0..views.len()).filter(|i| views[*i].moving).collect();
         let (Some(goal), Some(first_leaving)) = (&app.active, leaving.first()) else { return };
-        let count = match goal.count {
-            Count::Number(count) if !goal.spec.is_resident() && !stops_first(&goal.spec, count) => {
-                self.moves.apps.insert(id.clone());
-                return;
-            }
-            count => count,
-        };
-        // The others stay for now. Those of an app on all agents get no replacement, so they become outdated at once.
+        // Usually the replacements start first, and all instances stay marked.
+        if let Count::Number(count) = goal.count
+            && !goal.spec.is_resident()
+            && !stops_first(&goal.spec, count)
+        {
+            self.moves.apps.insert(id.clone());
+            return;
+        }
+        // Other instances stay for now. Those of an app on all agents get no replacement, so they become outdated at once.
         for i in &leaving {
-            (views[*i].moving, views[*i].up_to_date) = (false, count != Count::All);
+            views[*i].moving = false;
+            views[*i].up_to_date = goal.count != Count::All;
         }
         // Resident instances stay with their volumes.
         if goal.spec.is_resident() {
             return;
         }
-        let Some(count) = count.number() else { return };
+        let Some(count) = goal.count.number() else { return };
         self.moves.apps.insert(id.clone());
-        let present = || views.iter().filter(|view| !view.inactive);
-        let is_steady =
-            present().count() == count as usize && present().all(|view| view.up_to_date && !view.stopping);
-        let is_starting = |(i, view): (usize, &InstanceView)| {
-            !view.inactive && view.availability != Availability::Serving && !leaving.contains(&i)
-        };
         // An instance stops for a move only if no other one is being replaced or starting, and enough others serve.
-        let is_steady = is_steady && !views.iter().enumerate().any(is_starting);
         let others = views.iter().enumerate().filter(|(i, _)| i != first_leaving);
         let serving = others.filter(|(_, view)| view.availability == Availability::Serving).count();
         let (floor, _) = update_bounds(count, &goal.spec);
-        if !is_steady || serving < floor as usize {
+        if !is_steady(views, &leaving, count) || serving < floor as usize {
             return;
         }
         if self.has_room(now, id, app, goal) {
@@ -171,4 +166,17 @@ impl State {
                 && mismatch(now, &self.settings, &goal.spec, &spread, &last.offer).is_none()
         })
     }
+}
+
+/// Whether an app has `count` active instances that are up to date and not stopping, and all serve that aren't `leaving`.
+fn is_steady(views: &[InstanceView], leaving: &[usize], count: u32) -> bool {
+    let mut active = 0;
+    for (i, view) in views.iter().enumerate().filter(|(_, view)| !view.inactive) {
+        let is_starting = view.availability != Availability::Serving && !leaving.contains(&i);
+        if is_starting || view.stopping || !view.up_to_date {
+            return false;
+        }
+        active += 1;
+    }
+    active == count
 }

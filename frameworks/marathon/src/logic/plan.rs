@@ -158,40 +158,21 @@ pub fn plan(goal: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
     let (floor, ceiling) = goal.capacity_bounds();
     let replacing = instances.iter().any(|i| (!i.up_to_date || i.moving) && !i.inactive);
     let ceiling = if replacing { ceiling } else { count };
-    // Among equally available instances, the one with the smallest key is kept longest.
-    let age = |i: usize| match spec.kill_selection {
-        KillSelection::YoungestFirst => (instances[i].launched.millis(), i),
-        KillSelection::OldestFirst => (-instances[i].launched.millis(), i),
-    };
-    let is_current = |i: &usize| {
-        let instance = &instances[*i];
-        instance.up_to_date && !instance.moving && !instance.stopping && !instance.inactive
-    };
-    let mut keep: Vec<usize> = (0..instances.len()).filter(is_current).collect();
-    keep.sort_by_key(|i| (Reverse(instances[*i].availability), age(*i)));
-    spread(&mut keep, instances);
 
+    let mut keep = current_instances(spec, instances);
     let surplus = keep.split_off(keep.len().min(count as usize));
-    let is_replaceable = |view: &InstanceView| !view.up_to_date && !view.stopping && !view.awaits_image;
-    let outdated = (0..instances.len()).filter(|i| is_replaceable(&instances[*i]));
-    let is_unhealthy = |i: &usize| instances[*i].availability == Availability::Unhealthy;
-    let unhealthy = keep.iter().copied().filter(is_unhealthy);
-    // Instances at the end of `surplus` are killed first.
-    let mut kill: Vec<usize> = surplus.into_iter().rev().collect();
-    let surplus_count = kill.len();
-    kill.extend(outdated.chain(unhealthy));
-    // The second sort is stable: the least available go first, and among equals the surplus, then the others by age.
-    kill[surplus_count..].sort_by_key(|i| Reverse(age(*i)));
-    kill.sort_by_key(|i| instances[*i].availability);
+    let mut kill = kill_candidates(spec, instances, &keep, surplus);
 
     let mut budget = Budget::new(count, floor, instances);
     kill.retain(|i| budget.allows(instances[*i].availability));
     let mut moving: Vec<usize> = (0..instances.len()).filter(|i| instances[*i].moving).collect();
-    moving.sort_by_key(|i| (instances[*i].availability, Reverse(age(*i))));
+    moving.sort_by_key(|i| (instances[*i].availability, Reverse(age_key(spec, instances, *i))));
     kill.extend(moving.iter().filter(|i| budget.allows_move(instances[**i].availability, count as usize)));
 
     let mut is_killed = vec![false; instances.len()];
-    kill.iter().for_each(|i| is_killed[*i] = true);
+    for i in &kill {
+        is_killed[*i] = true;
+    }
     let to_u32 = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
     let kept = to_u32(keep.iter().filter(|i| !is_killed[**i]).count());
     let present = to_u32(instances.iter().filter(|i| !i.inactive).count());
@@ -203,6 +184,45 @@ pub fn plan(goal: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
     let is_complete = kept + to_u32(moving.len()) == count;
     let converged = kill.is_empty() && is_complete && instances.iter().all(|i| is_gone(i) || serves_goal(i));
     Plan { kill, launch, converged }
+}
+
+/// Orders equally available instances by `killSelection`: the one with the smallest key is kept longest.
+fn age_key(spec: &Spec, instances: &[InstanceView], i: usize) -> (i64, usize) {
+    match spec.kill_selection {
+        KillSelection::YoungestFirst => (instances[i].launched.millis(), i),
+        KillSelection::OldestFirst => (-instances[i].launched.millis(), i),
+    }
+}
+
+/// The indices of the instances that count towards the goal, those to keep longest first.
+fn current_instances(spec: &Spec, instances: &[InstanceView]) -> Vec<usize> {
+    let is_current =
+        |view: &InstanceView| view.up_to_date && !view.moving && !view.stopping && !view.inactive;
+    let mut current: Vec<usize> = (0..instances.len()).filter(|i| is_current(&instances[*i])).collect();
+    current.sort_by_key(|i| (Reverse(instances[*i].availability), age_key(spec, instances, *i)));
+    spread(&mut current, instances);
+    current
+}
+
+/// The surplus, outdated and unhealthy instances, in the order in which they are killed: the least available first, and
+/// among equals the surplus from its end, then the others by age.
+fn kill_candidates(
+    spec: &Spec,
+    instances: &[InstanceView],
+    keep: &[usize],
+    surplus: Vec<usize>,
+) -> Vec<usize> {
+    let is_replaceable = |view: &InstanceView| !view.up_to_date && !view.stopping && !view.awaits_image;
+    let outdated = (0..instances.len()).filter(|i| is_replaceable(&instances[*i]));
+    let unhealthy = keep.iter().copied().filter(|i| instances[*i].availability == Availability::Unhealthy);
+    let surplus_count = surplus.len();
+    let mut kill = surplus;
+    kill.reverse();
+    kill.extend(outdated.chain(unhealthy));
+    kill[surplus_count..].sort_by_key(|i| Reverse(age_key(spec, instances, *i)));
+    // This sort is stable, so it keeps the order above among equals.
+    kill.sort_by_key(|i| instances[*i].availability);
+    kill
 }
 
 /// Orders equally available instances so that the first of each group comes before the second ones, and so on: the

@@ -15,7 +15,7 @@ use super::Effect;
 use super::event::Agent;
 use super::plan::{Availability, InstanceView};
 use super::spec::WantedImage;
-use super::state::{ConfigId, Failure, State};
+use super::state::{ConfigId, Failure, Goal, State};
 
 /// A request for the master.
 #[derive(Clone, Debug)]
@@ -71,6 +71,23 @@ pub(super) struct OnAgent {
     pub reported: Instant,
 }
 
+impl Pulls {
+    /// Replaces an app's row unless it is for this goal's config. A goal without images to pull has no row.
+    fn follow_goal(&mut self, now: Moment, id: &PathId, goal: &Goal) {
+        if self.apps.get(id).is_some_and(|pulls| pulls.config == goal.config) {
+            return;
+        }
+        let images = goal.spec.registry_images().into_iter().map(|image| ImagePull::new(now, image));
+        let pulls = AppPulls { config: goal.config, images: images.collect(), vacated: BTreeMap::new() };
+        if pulls.images.is_empty() {
+            self.apps.remove(id);
+        } else {
+            self.apps.insert(id.clone(), pulls);
+            self.begun += 1;
+        }
+    }
+}
+
 impl AppPulls {
     /// The number of the app's images that an agent isn't known to have.
     pub fn lacked_by(&self, agent: &AgentId) -> usize {
@@ -83,6 +100,12 @@ impl ImagePull {
     fn new(now: Moment, image: WantedImage) -> ImagePull {
         let agents = BTreeMap::new();
         ImagePull { image, agents, holders: None, is_pullable: false, began: now.instant, has_failed: false }
+    }
+
+    /// Takes the pull on an agent out of the list, or makes a new one.
+    fn take_or_begin(&mut self, now: Moment, agent: &Arc<Agent>) -> OnAgent {
+        let new = || OnAgent { agent: agent.clone(), status: AgentPull::default(), reported: now.instant };
+        self.agents.remove(&agent.id).unwrap_or_else(new)
     }
 
     /// Whether old instances on an agent have to stay.
@@ -157,15 +180,7 @@ impl State {
             Some(goal) if has_work => goal,
             _ => return drop(self.pulls.apps.remove(id)),
         };
-        if self.pulls.apps.get(id).is_none_or(|pulls| pulls.config != goal.config) {
-            let images = goal.spec.registry_images().into_iter().map(|image| ImagePull::new(now, image));
-            let pulls = AppPulls { config: goal.config, images: images.collect(), vacated: BTreeMap::new() };
-            if pulls.images.is_empty() {
-                return drop(self.pulls.apps.remove(id));
-            }
-            self.pulls.apps.insert(id.clone(), pulls);
-            self.pulls.begun += 1;
-        }
+        self.pulls.follow_goal(now, id, goal);
         let Some(pulls) = self.pulls.apps.get_mut(id) else { return };
         let instances: Vec<_> = ids.iter().filter_map(|id| self.instances.get(id)).collect();
         let successors = instances
@@ -193,14 +208,9 @@ impl State {
                 if !pull.image.force && is_tag(&pull.image.name) && old.contains(&pull.image) {
                     continue;
                 }
-                let agent_pull = agents.entry(record.agent.id.clone()).or_insert_with(|| {
-                    let new = || OnAgent {
-                        agent: record.agent.clone(),
-                        status: AgentPull::default(),
-                        reported: now.instant,
-                    };
-                    pull.agents.remove(&record.agent.id).unwrap_or_else(new)
-                });
+                let agent_pull = agents
+                    .entry(record.agent.id.clone())
+                    .or_insert_with(|| pull.take_or_begin(now, &record.agent));
                 view.awaits_image |= view.availability != Availability::Down && pull.is_awaited(agent_pull);
             }
             let dropped = std::mem::replace(&mut pull.agents, agents).into_iter();

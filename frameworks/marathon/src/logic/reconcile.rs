@@ -9,10 +9,10 @@ use model::{Instant, Moment, TaskState};
 use super::constraints::group_value;
 use super::health::Health;
 use super::notice::NoticeKind;
-use super::plan::{Availability, InstanceView, PlanGoal, plan};
+use super::plan::{Availability, InstanceView, Plan, PlanGoal, plan};
 use super::spec::{Count, Spec, UnreachableStrategy};
 use super::state::{
-    App, AppState, ConfigId, InstanceState, PendingLaunch, Phase, Rollout, State, Timer, instances_of,
+    App, AppState, ConfigId, Goal, InstanceState, PendingLaunch, Phase, Rollout, State, Timer, instances_of,
 };
 use super::task_ends::TaskEnd;
 use super::trial::Trial;
@@ -21,6 +21,11 @@ use super::{Effect, RecordChange};
 /// The state of launching instances is requested every 30 s. If no status has arrived for this long, the master doesn't
 /// answer.
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// Moves a wakeup forward to `time`, unless it is earlier already.
+fn earlier_of(wakeup: Option<Instant>, time: Instant) -> Option<Instant> {
+    wakeup.into_iter().chain([time]).min()
+}
 
 impl State {
     /// Kills instances, and sets the pending launches.
@@ -31,29 +36,23 @@ impl State {
         let goal = app.record.active.as_ref();
         let no_spec = Spec::default();
         let spec = goal.map_or(&no_spec, |goal| &*goal.spec);
-        let in_place = goal.is_some_and(|goal| goal.count == Count::All);
+        let on_all_agents = goal.is_some_and(|goal| goal.count == Count::All);
         let count = goal.map_or(0, |goal| match goal.count {
             Count::Number(count) => count,
             Count::All => self.matching_agents(now, id, goal),
         });
+
         let (ids, mut views, wakeup) = self.views_of(now, id, &app, spec);
         self.plan_moves(now, id, &app.record, &mut views);
         self.plan_pulls(now, id, count, &ids, &mut views);
-        // A restart leaves each replica its number, and so its address. An update may start beside the old instances.
-        let is_restarted = |(id, view): (&InstanceId, &InstanceView)| {
-            !view.up_to_date && self.instances.get(id).is_some_and(|instance| *instance.spec == *spec)
-        };
-        let keeps_addresses = spec.has_replica_addresses() && ids.iter().zip(&views).any(is_restarted);
-        let old_stops_first = in_place
-            || keeps_addresses
-            || spec.has_chosen_addresses()
-            || spec.is_resident()
-            || spec.has_exclusive_volume();
+        let in_place = on_all_agents || self.must_stop_old_first(spec, &ids, &views);
         let goal_count =
             self.count_to_keep(id, count, &ids, &views).saturating_sub(app.record.exits.finished());
-        let mut plan = plan(PlanGoal { count: goal_count, spec, in_place: old_stops_first }, &views);
+        let mut plan = plan(PlanGoal { count: goal_count, spec, in_place }, &views);
         // Before the first offer the number of agents is unknown.
-        plan.converged &= !in_place || count > 0 || !self.last_offers.is_empty();
+        let is_count_unknown = on_all_agents && count == 0 && self.last_offers.is_empty();
+        plan.converged &= !is_count_unknown;
+
         let mut failed_start = None;
         for i in &plan.kill {
             if views[*i].availability == Availability::Unhealthy {
@@ -61,35 +60,19 @@ impl State {
             }
             self.stop(now, &ids[*i], out);
         }
+
         let retry_at = app.backoff.until;
-        let wakeup = wakeup.into_iter().chain(Some(retry_at).filter(|retry_at| *retry_at > now)).min();
+        let is_delayed = retry_at > now;
+        let wakeup = if is_delayed { earlier_of(wakeup, retry_at) } else { wakeup };
         self.timers.extend(wakeup.map(|when| (when, Timer::ReconcileApp(id.clone()))));
         let launch_count = self.limit_to_places(id, spec, count, plan.launch);
         let launch_count = self.limit_to_gaps(now, id, launch_count);
         let launch_count = self.limit_to_replicas(id, goal, launch_count);
-        let may_launch = launch_count > 0 && retry_at <= now && !self.cluster_ends;
-        let mut launch_count = if may_launch { launch_count } else { 0 };
-        match goal.filter(|goal| goal.spec.is_resident()) {
-            Some(goal) => launch_count = self.plan_reservations(id, goal, count, launch_count, out),
-            None => drop(self.reserved_launches.remove(id)),
-        }
-        let launch = if launch_count > 0 {
-            goal.map(|goal| PendingLaunch::new(goal, launch_count, count))
-        } else {
-            None
-        };
-        self.set_pending(id, launch);
+        let launch_count = if is_delayed || self.cluster_ends { 0 } else { launch_count };
+        self.queue_launches(id, goal, count, launch_count, out);
 
-        // Updates what the API shows. `missing` keeps the time since which instances have been lacking.
-        let since = app.missing.map_or(now, |(_, since)| since);
-        let missing = (plan.launch > 0).then_some((plan.launch, since));
-        let agents = if in_place { count } else { 0 };
-        if (app.converged, app.missing, app.agents) != (plan.converged, missing, agents)
-            && let Some(app) = self.apps.get_mut(id)
-        {
-            (app.converged, app.missing, app.agents) = (plan.converged, missing, agents);
-        }
-        if !in_place {
+        self.show_plan(now, id, &app, &plan, if on_all_agents { count } else { 0 });
+        if !on_all_agents {
             self.apps_on_all_agents.remove(id);
         } else if self.apps_on_all_agents.insert(id.clone()) {
             self.offer_demand.requests.increase();
@@ -101,8 +84,55 @@ impl State {
         }
         // A deleted app is removed with its last instance. Instances on lost agents don't delay this.
         let is_deleted = matches!(app.record, App { desired: None, active: None, rollout: None, .. });
-        if is_deleted && views.iter().all(|i| i.stopping && !i.reachable) {
+        if is_deleted && views.iter().all(|view| view.stopping && !view.reachable) {
             self.remove_app(now, id, out);
+        }
+    }
+
+    /// Whether a new instance needs the address or the volume of an old one.
+    fn must_stop_old_first(&self, spec: &Spec, ids: &[InstanceId], views: &[InstanceView]) -> bool {
+        // A restart leaves each replica its number, and so its address. An update may start beside the old instances.
+        let is_restarted = |(id, view): (&InstanceId, &InstanceView)| {
+            !view.up_to_date && self.instances.get(id).is_some_and(|instance| *instance.spec == *spec)
+        };
+        let keeps_addresses = spec.has_replica_addresses() && ids.iter().zip(views).any(is_restarted);
+        keeps_addresses || spec.has_chosen_addresses() || spec.is_resident() || spec.has_exclusive_volume()
+    }
+
+    /// Lets `launch_count` of an app's `count` instances wait for offers. A resident app uses its reservations first.
+    fn queue_launches(
+        &mut self,
+        id: &PathId,
+        goal: Option<&Goal>,
+        count: u32,
+        mut launch_count: u32,
+        out: &mut Vec<Effect>,
+    ) {
+        if let Some(goal) = goal
+            && goal.spec.is_resident()
+        {
+            launch_count = self.plan_reservations(id, goal, count, launch_count, out);
+        } else {
+            self.reserved_launches.remove(id);
+        }
+        let launch = match goal {
+            Some(goal) if launch_count > 0 => Some(PendingLaunch::new(goal, launch_count, count)),
+            _ => None,
+        };
+        self.set_pending(id, launch);
+    }
+
+    /// Updates what the API shows of an app. `agents` is the number of agents of an app that runs on all of them.
+    fn show_plan(&mut self, now: Moment, id: &PathId, before: &AppState, plan: &Plan, agents: u32) {
+        // `missing` keeps the time since which instances have been lacking.
+        let since = before.missing.map_or(now, |(_, since)| since);
+        let missing = (plan.launch > 0).then_some((plan.launch, since));
+        let has_changed =
+            before.converged != plan.converged || before.missing != missing || before.agents != agents;
+        if has_changed && let Some(app) = self.apps.get_mut(id) {
+            app.converged = plan.converged;
+            app.missing = missing;
+            app.agents = agents;
         }
     }
 
@@ -117,23 +147,26 @@ impl State {
         let on_all_agents = app.record.active.as_ref().is_some_and(|goal| goal.count == Count::All);
         let in_deployment = app.record.rollout.is_some() || self.moves.apps.contains(id);
         let mut trial = Trial::of(&self.settings, &self.instances, id, app);
-        let (mut ids, mut views, mut wakeup) = (Vec::new(), Vec::new(), None);
+        let mut ids = Vec::new();
+        let mut views = Vec::new();
+        let mut wakeup = None;
         let mut groups: BTreeMap<&str, usize> = BTreeMap::new();
         for (id, instance) in instances_of(&self.instances, id) {
             let is_reachable = !instance.is_unreachable();
-            let is_overdue = instance.inactive_from().is_some_and(|from| {
-                wakeup = wakeup.into_iter().chain(Some(from).filter(|from| *from > now)).min();
-                from <= now
-            });
+            let inactive_from = instance.inactive_from();
+            let is_overdue = inactive_from.is_some_and(|from| from <= now);
+            if !is_overdue && let Some(from) = inactive_from {
+                wakeup = earlier_of(wakeup, from);
+            }
             let mut availability = self.availability(now, instance, in_deployment);
             if availability == Availability::Serving
-                && let Some(end) =
-                    trial.as_mut().and_then(|trial| trial.end(instance)).filter(|end| *end > now)
+                && let Some(end) = trial.as_mut().and_then(|trial| trial.end(instance))
+                && end > now
             {
                 // If the start was reported late, the instance may have passed its trial long ago.
                 availability =
                     if instance.health_unobserved { Availability::Unknown } else { Availability::Starting };
-                wakeup = wakeup.into_iter().chain(Some(end)).min();
+                wakeup = earlier_of(wakeup, end);
             }
             let record = &instance.record;
             // Groups are numbered from 1; 0 means that the instance has no GROUP_BY value.

@@ -131,7 +131,9 @@ impl State {
     /// Compares the records with the reservations that are present in offers or missing from them.
     pub(super) fn observe_reservations(&mut self, now: Moment, offers: &[Candidate], out: &mut Vec<Effect>) {
         for Candidate { offer, reserved, .. } in offers {
-            reserved.iter().for_each(|(id, offered)| self.on_offered(now, id, offered, offer, out));
+            for (id, offered) in reserved {
+                self.on_offered(now, id, offered, offer, out);
+            }
         }
         let awaited = self.reserved_launches.values().flat_map(|waiting| &waiting.reservations);
         let is_due = |id: &&ReservationId| !self.is_in_use(id) && now >= self.reservation_deadline(id);
@@ -151,22 +153,35 @@ impl State {
                 || offers.iter().map(|candidate| &candidate.reserved).find(|held| held.contains_key(&id));
             let on_agent = by_place.get(&(&record.agent.id, &record.role)).copied();
             let Some(offered) = on_agent.or_else(elsewhere) else { continue };
-            let offered = offered.get(&id);
-            if let Some(state) = self.reservations.get_mut(&id) {
-                state.missed = offered.is_none().then_some(now.instant);
+            self.compare_reservation(now, &id, record, offered.get(&id), out);
+        }
+    }
+
+    /// Compares a record with what an offer of its agent has of the reservation: forgets a released one that is gone, and
+    /// marks one as lost that won't return.
+    fn compare_reservation(
+        &mut self,
+        now: Moment,
+        id: &ReservationId,
+        record: &Reservation,
+        offered: Option<&Resources>,
+        out: &mut Vec<Effect>,
+    ) {
+        let is_missing = offered.is_none();
+        if let Some(state) = self.reservations.get_mut(id) {
+            state.missed = is_missing.then_some(now.instant);
+        }
+        if record.released.is_some() {
+            if is_missing {
+                self.forget_reservation(id, out);
             }
-            if record.released.is_some() {
-                if offered.is_none() {
-                    self.forget_reservation(&id, out);
-                }
-            } else if record.stage == Stage::Created
-                && !offered.is_some_and(|held| has_volumes(&id, record, held))
-            {
-                // The master failed before the agent had the operations.
-                self.update_reservation(&id, out, |record| record.lost = true);
-            } else if offered.is_none() && self.was_superseded(&id, record) {
-                self.update_reservation(&id, out, |record| record.lost = true);
-            }
+            return;
+        }
+        // The master failed before the agent had the operations.
+        let was_never_made =
+            record.stage == Stage::Created && !offered.is_some_and(|held| has_volumes(id, record, held));
+        if was_never_made || (is_missing && self.was_superseded(id, record)) {
+            self.update_reservation(id, out, |record| record.lost = true);
         }
     }
 
@@ -323,13 +338,7 @@ impl State {
         let volumes = offered.filter(|resource| resource.volume_id().is_some());
         let mut surplus = offered.filter(|resource| resource.volume_id().is_none());
         offered.add(&offer.offer.resources.unreserved());
-        let pick_with_ports = |ports: Vec<u16>| Some((pick_resources(&offered, &goal.spec, &ports)?, ports));
-        let with_old_ports =
-            are_requested(&goal.spec, &record.ports).then(|| record.ports.clone()).and_then(pick_with_ports);
-        let (free, preferred) = (Amounts::of(&offered).ports, self.settings.random_ports.as_ref());
-        let with_new_ports =
-            || pick_with_ports(ports::choose(&goal.spec, &free, preferred, &mut self.random)?);
-        let picked = with_old_ports.or_else(with_new_ports);
+        let picked = self.pick_for_relaunch(&offered, &goal.spec, &record.ports);
         self.reservations.get_mut(id)?.lacks_room = picked.is_none();
         let (mut resources, ports) = picked?;
         // The picked resources that the reservation doesn't hold yet are reserved; those it holds beyond them are unreserved.
@@ -350,7 +359,9 @@ impl State {
         let instance = self.new_instance_id(&id.app, None);
         // The reservation is stored before the instance, so that it names every instance that has a record.
         self.update_reservation(id, out, |record| {
-            (record.instance, record.config, record.ports) = (instance.uuid, goal.config, ports.clone());
+            record.instance = instance.uuid;
+            record.config = goal.config;
+            record.ports.clone_from(&ports);
             record.set_sizes(&volume_sizes(&volumes));
         });
         let allocation = Allocation { resources, ports, addresses, reservation: Some(id.uuid) };
@@ -358,6 +369,23 @@ impl State {
         offer.launches.push(launch);
         self.reserved_launches.get_mut(&id.app)?.count -= 1;
         Some(())
+    }
+
+    /// Picks the resources and ports of an instance on a reservation. It keeps the `old_ports` if they still suit.
+    fn pick_for_relaunch(
+        &mut self,
+        available: &Resources,
+        spec: &Spec,
+        old_ports: &[u16],
+    ) -> Option<(Resources, Vec<u16>)> {
+        if are_requested(spec, old_ports)
+            && let Some(resources) = pick_resources(available, spec, old_ports)
+        {
+            return Some((resources, old_ports.to_vec()));
+        }
+        let free = Amounts::of(available).ports;
+        let new_ports = ports::choose(spec, &free, self.settings.random_ports.as_ref(), &mut self.random)?;
+        Some((pick_resources(available, spec, &new_ports)?, new_ports))
     }
 
     /// Reserves the resources of an instance and creates its volumes; `None` if the offer lacks something.

@@ -133,30 +133,15 @@ impl State {
         let id = ReservationId { app, uuid: label.uuid };
         let mut record = Reservation::requested(now, &id, &goal, agent, role);
         if !record.volumes.keys().eq(sizes.keys()) {
-            let (defined, reserved): (Vec<_>, Vec<_>) =
-                (record.volumes.keys().collect(), sizes.keys().collect());
+            let defined: Vec<_> = record.volumes.keys().collect();
+            let reserved: Vec<_> = sizes.keys().collect();
             return Err(refusal(format!(
                 "{} has the volumes {defined:?}, but the reservation has {reserved:?}",
                 id.app
             )));
         }
         let previous = self.reservation_with_label(label.clone());
-        match self.reservations.get(&previous).map(|stored| &stored.record) {
-            Some(stored) if stored.released.is_some() => {
-                return Err(refusal(
-                    "the volumes are being destroyed; restore them from the trash".to_owned(),
-                ));
-            }
-            Some(stored) if self.is_in_use(&previous) || (!stored.suspended && !stored.lost) => {
-                return Err(refusal(format!("{} uses the volumes", previous.app)));
-            }
-            _ if previous != id && self.reservations.contains(&id) => {
-                return Err(refusal(format!("the reservation {} exists already", id.name())));
-            }
-            // The old record is removed first, so that no crash leaves two records of one reservation.
-            Some(_) if previous != id => self.forget_reservation(&previous, out),
-            _ => {}
-        }
+        self.vacate_reservation(&previous, &id, out)?;
         if let Some(replaces) = replaces.filter(|replaces| *replaces != id) {
             self.update_reservation(&replaces, out, |old| (old.replaced, old.suspended) = (true, true));
         }
@@ -171,5 +156,36 @@ impl State {
         self.use_role(&record.role, out);
         self.insert_reservation(now, id, record, out);
         Ok(Accepted { deployment: None, version: self.last_version })
+    }
+
+    /// Checks that the volumes of the reservation `previous` are free to become `new`, and removes the former's record.
+    fn vacate_reservation(
+        &mut self,
+        previous: &ReservationId,
+        new: &ReservationId,
+        out: &mut Vec<Effect>,
+    ) -> Result<(), RequestError> {
+        if let Some(stored) = self.reservations.get(previous) {
+            let record = &stored.record;
+            if record.released.is_some() {
+                return Err(refusal(
+                    "the volumes are being destroyed; restore them from the trash".to_owned(),
+                ));
+            }
+            if self.is_in_use(previous) || (!record.suspended && !record.lost) {
+                return Err(refusal(format!("{} uses the volumes", previous.app)));
+            }
+        }
+        if previous == new {
+            return Ok(());
+        }
+        if self.reservations.contains(new) {
+            return Err(refusal(format!("the reservation {} exists already", new.name())));
+        }
+        // The old record is removed first, so that no crash leaves two records of one reservation.
+        if self.reservations.contains(previous) {
+            self.forget_reservation(previous, out);
+        }
+        Ok(())
     }
 }

@@ -285,39 +285,9 @@ impl State {
             is_news |= !instance.spec.is_on_host_network();
         }
         let notice = is_news.then(|| instance.changed(id, task, status.message.clone(), is_changed));
-        match Condition::of(instance.state()) {
-            Condition::Launching => {
-                // Mesos: the tasks of a group are starting while their images are pulled.
-                if status.state == TaskState::Starting && !instance.spec.is_pod() {
-                    instance.prepared.get_or_insert(now.instant);
-                }
-                // If the instance stayed unreachable, it would never be killed as surplus nor given up.
-                if instance.is_unreachable() {
-                    instance.phase = Phase::Launching;
-                }
-            }
-            Condition::Running => {
-                instance.phase = Phase::Running;
-                let start = Version::default().next(now.wall);
-                if instance.record.started.is_none() && !instance.has_lost_task() {
-                    // Stored before the status is acknowledged: no agent or master repeats the time.
-                    instance.record.started = Some(start);
-                    instance.started_at = Some(now.instant);
-                    instance.save(id, out);
-                    self.failing_agents.on_start(id, &instance.record.agent.id);
-                } else if instance.record.started > Some(start) {
-                    // The clock was ahead at the start.
-                    let started = instance.started_at.map_or(now.wall, |started| now.wall_of(started));
-                    instance.record.started = Some(Version::default().next(started));
-                    instance.save(id, out);
-                }
-            }
-            Condition::Unreachable => {
-                if !instance.is_unreachable() {
-                    instance.phase = Phase::Unreachable(now.instant);
-                }
-            }
-            Condition::Gone { .. } => {}
+        let has_just_started = update_phase(instance, now, id, status.state, out);
+        if has_just_started {
+            self.failing_agents.on_start(id, &instance.record.agent.id);
         }
         if let Condition::Gone { failed } = condition {
             self.end_task(now, id, task, status, failed, out);
@@ -330,6 +300,52 @@ impl State {
     pub(super) fn publish(&self, now: Moment, kind: NoticeKind, out: &mut Vec<Effect>) {
         out.push(Effect::Publish(Notice { at: now.wall, kind }));
     }
+}
+
+/// Derives an instance's phase from its tasks, after one has reported `state`. Returns whether this is its start.
+fn update_phase(
+    instance: &mut InstanceState,
+    now: Moment,
+    id: &InstanceId,
+    state: TaskState,
+    out: &mut Vec<Effect>,
+) -> bool {
+    match Condition::of(instance.state()) {
+        Condition::Launching => {
+            // Mesos: the tasks of a group are starting while their images are pulled.
+            if state == TaskState::Starting && !instance.spec.is_pod() {
+                instance.prepared.get_or_insert(now.instant);
+            }
+            // If the instance stayed unreachable, it would never be killed as surplus nor given up.
+            if instance.is_unreachable() {
+                instance.phase = Phase::Launching;
+            }
+        }
+        Condition::Running => {
+            instance.phase = Phase::Running;
+            let start = Version::default().next(now.wall);
+            if instance.record.started.is_none() && !instance.has_lost_task() {
+                // Stored before the status is acknowledged: no agent or master repeats the time.
+                instance.record.started = Some(start);
+                instance.started_at = Some(now.instant);
+                instance.save(id, out);
+                return true;
+            }
+            if instance.record.started > Some(start) {
+                // The clock was ahead at the start.
+                let started = instance.started_at.map_or(now.wall, |started| now.wall_of(started));
+                instance.record.started = Some(Version::default().next(started));
+                instance.save(id, out);
+            }
+        }
+        Condition::Unreachable => {
+            if !instance.is_unreachable() {
+                instance.phase = Phase::Unreachable(now.instant);
+            }
+        }
+        Condition::Gone { .. } => {}
+    }
+    false
 }
 
 /// Converts a record's timestamp, which has millisecond precision, to the monotonic clock.

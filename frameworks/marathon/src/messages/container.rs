@@ -89,7 +89,9 @@ pub(super) fn port_labels(launch: &Launch) -> Vec<(String, String)> {
         if port.is_hidden || (is_dynamic && is_backend) {
             internal.push(port.number.to_string());
             let published = port.labels.get(PUBLISH_LABEL).and_then(|text| Publication::parse(text));
-            local.extend(published.and_then(|published| published.address).map(|_| port.number.to_string()));
+            if published.is_some_and(|published| published.address.is_some()) {
+                local.push(port.number.to_string());
+            }
         } else if is_dynamic
             && (spec.labels.contains_key(STACK_LABEL) || exposes(&spec.labels, port.labels, index))
         {
@@ -128,47 +130,53 @@ pub(super) fn networks(
     container: ContainerType,
     ports: &[Port<'_>],
 ) -> Vec<v1::NetworkInfo> {
-    let (networks, chosen) = (&launch.spec.networks, &launch.instance.chosen_addresses);
+    let networks = &launch.spec.networks;
     let is_docker = container == ContainerType::Docker;
     let has_mappings = !is_docker || networks.len() > 1;
-    let others = networks.iter().filter(|network| match network.mode {
-        NetworkMode::Host => false,
-        NetworkMode::Bridge => !is_docker,
-        NetworkMode::Container => true,
-    });
-    let applies_to = |names: &[String], network: &Network| {
-        names.is_empty() || network.name.as_ref().is_some_and(|name| names.contains(name))
-    };
-    // A host port is forwarded to only one network, even if the port applies to several.
-    let is_first = |names: &[String], network: &Network| {
-        networks
-            .iter()
-            .find(|candidate| applies_to(names, candidate))
-            .is_some_and(|first| first.name == network.name)
-    };
-    let network = |network: &Network| {
-        let mapped = ports.iter().filter(|port| has_mappings && port.on_host);
-        let mapped = mapped.filter(|port| is_first(port.networks, network));
-        let is_bridge = network.mode == NetworkMode::Bridge;
-        let address = network.name.as_ref().and_then(|name| chosen.get(name));
-        let address = address.map(|address| IpAddress {
-            protocol: Some(Protocol::IPv4.into()),
-            ip_address: Some(address.to_string()),
-        });
-        // The address label is dropped, since it has the address of the app's first instance.
-        let others = network.labels.iter().filter(|(key, _)| is_bridge || *key != IP_ADDRESS);
-        let usual = network
-            .replica_addresses()
-            .zip(launch.instance.replica)
-            .and_then(|(addresses, number)| addresses.of_replica(number));
-        let usual = usual.map(|address| (USUAL_ADDRESS.to_owned(), address.to_string()));
-        v1::NetworkInfo {
-            name: if is_bridge { Some(BRIDGE_NAME.to_owned()) } else { network.name.clone() },
-            ip_addresses: address.into_iter().collect(),
-            labels: labels(others.map(|(key, value)| (key.clone(), value.clone())).chain(usual)),
-            port_mappings: mapped.flat_map(mappings).collect(),
-            ..v1::NetworkInfo::default()
+    let mut infos = Vec::new();
+    for network in networks {
+        let is_implied =
+            network.mode == NetworkMode::Host || (network.mode == NetworkMode::Bridge && is_docker);
+        if is_implied {
+            continue;
         }
+        let mut info = network_info(launch, network);
+        if has_mappings {
+            let forwarded = ports.iter().filter(|port| is_forwarded_to(port, network, networks));
+            info.port_mappings = forwarded.flat_map(mappings).collect();
+        }
+        infos.push(info);
+    }
+    infos
+}
+
+/// Whether a port of the host leads into `network`. Of several `networks` that it applies to, only the first gets it.
+fn is_forwarded_to(port: &Port<'_>, network: &Network, networks: &[Network]) -> bool {
+    let applies = |candidate: &&Network| {
+        port.networks.is_empty() || candidate.name.as_ref().is_some_and(|name| port.networks.contains(name))
     };
-    others.map(network).collect()
+    port.on_host && networks.iter().find(applies).is_some_and(|first| first.name == network.name)
+}
+
+/// A network's name and labels, and the address that the instance gets in it.
+fn network_info(launch: &Launch, network: &Network) -> v1::NetworkInfo {
+    let is_bridge = network.mode == NetworkMode::Bridge;
+    let address = network.name.as_ref().and_then(|name| launch.instance.chosen_addresses.get(name));
+    let address = address.map(|address| IpAddress {
+        protocol: Some(Protocol::IPv4.into()),
+        ip_address: Some(address.to_string()),
+    });
+    // The address label is dropped, since it has the address of the app's first instance.
+    let kept_labels = network.labels.iter().filter(|(key, _)| is_bridge || *key != IP_ADDRESS);
+    let mut usual_address = None;
+    if let (Some(addresses), Some(replica)) = (network.replica_addresses(), launch.instance.replica) {
+        usual_address =
+            addresses.of_replica(replica).map(|address| (USUAL_ADDRESS.to_owned(), address.to_string()));
+    }
+    v1::NetworkInfo {
+        name: if is_bridge { Some(BRIDGE_NAME.to_owned()) } else { network.name.clone() },
+        ip_addresses: address.into_iter().collect(),
+        labels: labels(kept_labels.map(|(key, value)| (key.clone(), value.clone())).chain(usual_address)),
+        ..v1::NetworkInfo::default()
+    }
 }

@@ -90,11 +90,7 @@ fn host_names(labels: &Labels) -> Vec<(&str, &str)> {
                 }
             }
         } else if key.starts_with("traefik.") && key.ends_with(".rule") {
-            // Host(`a`, `b`) && PathPrefix(`/x`), in earlier versions Host:a,b;PathPrefix:/x
-            let lists = value.split("Host").skip(1).filter_map(|rest| rest.strip_prefix(['(', ':']));
-            let lists = lists.filter_map(|rest| rest.split([')', ';']).next());
-            let hosts = lists.flat_map(|list| list.split(','));
-            names.extend(hosts.map(|host| (host.trim_matches(|c: char| " `'\"".contains(c)), "/")));
+            names.extend(traefik_hosts(value).map(|host| (host, "/")));
         }
     }
     let is_plain = |text: &str, extra_chars: &str| {
@@ -103,6 +99,14 @@ fn host_names(labels: &Labels) -> Vec<(&str, &str)> {
     // Hosts and paths become parts of links and commands, so only safe characters are allowed.
     names.retain(|(host, path)| !host.is_empty() && is_plain(host, "-.*") && is_plain(path, "/-._~%"));
     names
+}
+
+/// The hosts in a rule such as ``Host(`a`, `b`) && PathPrefix(`/x`)``, in earlier versions `Host:a,b;PathPrefix:/x`.
+fn traefik_hosts(rule: &str) -> impl Iterator<Item = &str> {
+    let arguments = rule.split("Host").skip(1).filter_map(|rest| rest.strip_prefix(['(', ':']));
+    let lists = arguments.filter_map(|rest| rest.split([')', ';']).next());
+    let hosts = lists.flat_map(|list| list.split(','));
+    hosts.map(|host| host.trim_matches([' ', '`', '\'', '"']))
 }
 
 /// `https` if the gateway redirects plain requests for this address.

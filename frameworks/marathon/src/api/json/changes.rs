@@ -3,7 +3,7 @@
 use model::image_pull::RESOLVED_FIELD;
 use model::overview::{FieldChange, VersionChanges};
 use scheduling::json::field_changes;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::pods::pod_fields;
 use crate::logic::spec::Pod;
@@ -39,25 +39,29 @@ impl View {
 }
 
 /// The fields that differ between two definitions, and the images whose digests differ.
-fn changes(old: (&Spec, Count), new: (&Spec, Count)) -> Vec<FieldChange> {
-    let fields = |(spec, count): (&Spec, Count)| {
-        if spec.is_pod() {
-            return pod_fields(spec, count);
-        }
-        let mut fields = serde_json::to_value(spec).unwrap_or_default();
-        fields["instances"] = json!(count);
-        // Pinned images are compared separately below.
-        fields[RESOLVED_FIELD].take();
-        fields
-    };
-    let mut changes = field_changes(&fields(old), &fields(new));
-    let (old_digests, new_digests) = (old.0.digests(), new.0.digests());
-    // Digests are compared only for image names that both definitions have.
-    for name in new.0.pins.images.keys().filter(|name| old.0.images().any(|old_name| old_name == *name)) {
-        let (old, new) = (json!(old_digests.get(name)), json!(new_digests.get(name)));
-        if old != new {
+fn changes((old_spec, old_count): (&Spec, Count), (new_spec, new_count): (&Spec, Count)) -> Vec<FieldChange> {
+    let mut changes =
+        field_changes(&compared_fields(old_spec, old_count), &compared_fields(new_spec, new_count));
+    let old_digests = old_spec.digests();
+    let new_digests = new_spec.digests();
+    for name in new_spec.pins.images.keys() {
+        let is_in_both = old_spec.images().any(|old_name| old_name == name);
+        let old = json!(old_digests.get(name));
+        let new = json!(new_digests.get(name));
+        if is_in_both && old != new {
             changes.push(FieldChange { field: format!("digest of {name}"), old, new });
         }
     }
     changes
+}
+
+/// The JSON of a definition with its number of instances. Pinned images are compared separately.
+fn compared_fields(spec: &Spec, count: Count) -> Value {
+    if spec.is_pod() {
+        return pod_fields(spec, count);
+    }
+    let mut fields = serde_json::to_value(spec).unwrap_or_default();
+    fields["instances"] = json!(count);
+    fields[RESOLVED_FIELD].take();
+    fields
 }

@@ -1,7 +1,5 @@
 //! The JSON of groups.
 
-use std::collections::BTreeSet;
-
 use model::Moment;
 use serde_json::{Value, json};
 
@@ -24,18 +22,31 @@ impl View {
 
     /// The JSON of a group and, if embedded, its subgroups. All of them show the same `version`.
     fn group_tree(&self, now: Moment, id: &PathId, embed: GroupEmbed, version: Version) -> Value {
-        let direct = self.apps_below(id).filter(|(app, ..)| app.parent().as_ref() == Some(id));
-        let apps = embed.apps.map(|embed| direct.filter_map(move |(app, ..)| self.app_json(now, app, embed)));
-        let pods = self.pods_below(id).filter(|(pod, ..)| embed.pods && pod.parent().as_ref() == Some(id));
-        let pods = pods.map(|(pod, app, goal)| self.pod_status_of(now, pod, app, goal));
-        let children = if embed.groups { self.child_groups(id) } else { BTreeSet::new() };
-        let groups = children.iter().map(|child| self.group_tree(now, child, embed, version));
+        let is_child = |path: &PathId| path.parent().as_ref() == Some(id);
+        let mut apps = Vec::new();
+        if let Some(app_embed) = embed.apps {
+            let children = self.apps_below(id).filter(|(app, ..)| is_child(app));
+            apps = children.filter_map(|(app, ..)| self.app_json(now, app, app_embed)).collect();
+        }
+        let mut pods = Vec::new();
+        if embed.pods {
+            let children = self.pods_below(id).filter(|(pod, ..)| is_child(pod));
+            pods = children.map(|(pod, app, goal)| self.pod_status_of(now, pod, app, goal)).collect();
+        }
+        let mut groups = Vec::new();
+        if embed.groups {
+            groups = self
+                .child_groups(id)
+                .iter()
+                .map(|child| self.group_tree(now, child, embed, version))
+                .collect();
+        }
         let settings = self.groups.get(id).map(|group| Group::clone(group)).unwrap_or_default();
         let mut group = json!({
             "id": id,
-            "apps": apps.into_iter().flatten().collect::<Vec<_>>(),
-            "groups": groups.collect::<Vec<_>>(),
-            "pods": pods.collect::<Vec<_>>(),
+            "apps": apps,
+            "groups": groups,
+            "pods": pods,
             "dependencies": settings.dependencies,
             "version": version,
         });

@@ -69,15 +69,9 @@ impl View {
             found.sort_by_key(|app| app.running > 0);
         }
         let (offset, shown) = query.page(&found);
-        let shown = shown.iter().map(|app| {
-            let id = PathId::new(&app.id);
-            if app.state == UNKNOWN_STATE {
-                return AppRow { headline: self.describe_silence(&id, silent), ..(*app).clone() };
-            }
-            let has_headline = needs_attention(app) || self.pull_summary(&id).is_some();
-            let explained = has_headline.then(|| self.explanation(now, &id, false));
-            AppRow { headline: explained.unwrap_or_default().headline, ..(*app).clone() }
-        });
+        let shown = shown
+            .iter()
+            .map(|app| AppRow { headline: self.row_headline(now, app, silent), ..(*app).clone() });
         Apps {
             framework_id: self.framework.as_ref().map(ToString::to_string),
             counts: AppCounts {
@@ -103,6 +97,18 @@ impl View {
                 ..AppDetails::default()
             }),
             ..Apps::default()
+        }
+    }
+
+    /// The sentence beside an app whose state is unknown, that needs attention, or that pulls images; empty for others.
+    fn row_headline(&self, now: Moment, app: &AppRow, silent: &BTreeSet<String>) -> String {
+        let id = PathId::new(&app.id);
+        if app.state == UNKNOWN_STATE {
+            self.describe_silence(&id, silent)
+        } else if needs_attention(app) || self.pull_summary(&id).is_some() {
+            self.explanation(now, &id, false).headline
+        } else {
+            String::new()
         }
     }
 

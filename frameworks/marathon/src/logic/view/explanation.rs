@@ -8,6 +8,7 @@ use std::time::Duration;
 use model::{Milli, Moment};
 use sdk::explanation::{Explanation, ExplanationRow, Mismatch};
 
+use super::queue::CheckedOffer;
 use crate::logic::addresses::{addresses_from, free_places};
 use crate::logic::amounts::whole;
 use crate::logic::event::Agent;
@@ -52,7 +53,8 @@ impl View {
         let Some((app, goal)) = self.run_spec(id) else { return (Explanation::default(), Gist::Other) };
         let mut gist = Gist::Other;
         let counts = self.task_counts(now, id);
-        let (waiting, delay) = (app.missing.map_or(0, |(count, _)| count), app.backoff.until.since(now));
+        let waiting = app.missing.map_or(0, |(count, _)| count);
+        let delay = app.backoff.until.since(now);
         let active = app.record.active.as_ref().unwrap_or(goal);
         let restored = || {
             let problem = self.restore_problem(id)?;
@@ -203,7 +205,9 @@ impl View {
     /// Explains that all chosen addresses of an app are taken; `None` if its next instance has some.
     fn without_address(&self, id: &PathId, app: &AppState, goal: &Goal, waiting: u32) -> Option<Explanation> {
         let count = goal.count.number().unwrap_or(app.agents);
-        free_places(&self.held_addresses, &goal.spec, count).filter(|places| *places == 0)?;
+        if free_places(&self.held_addresses, &goal.spec, count) != Some(0) {
+            return None;
+        }
         let addresses = goal.spec.chosen_addresses().flat_map(|(network, first)| {
             addresses_from(first, count).map(move |address| (network.to_owned(), address))
         });
@@ -221,7 +225,8 @@ impl View {
             };
             let agent = &instance.record.agent;
             let reason = format!("an instance of {} on {} has it{state}", holder.app, agent.host);
-            Some(agent_row(agent, format!("{} in {}", key.1, key.0), reason))
+            let (network, address) = key;
+            Some(agent_row(agent, format!("{address} in {network}"), reason))
         };
         let rows = addresses.filter_map(row).take(MAX_INSTANCES);
         let headline =
@@ -234,30 +239,29 @@ impl View {
     }
 
     /// Adds for each agent why it doesn't fit.
-    fn add_agents(&self, now: Moment, id: &PathId, spec: &Spec, explained: Explanation) -> Explanation {
+    fn add_agents(&self, now: Moment, id: &PathId, spec: &Spec, mut explained: Explanation) -> Explanation {
         let goal = self.apps.get(id).and_then(|app| app.record.active.as_ref());
         let places =
             goal.map(|goal| self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal));
         if let Some(obstacle) = places.as_ref().and_then(|places| places.obstacle()) {
             return explained.with_remedy(format!("No agent fits, because {obstacle}."));
         }
-        let unrecorded = places.iter().flat_map(|places| &places.last_hosts);
-        let explained = unrecorded.fold(explained, |explained, (path, hosts)| {
+        for (path, hosts) in places.iter().flat_map(|places| &places.last_hosts) {
             let hosts = Vec::from_iter(hosts.iter().map(String::as_str)).join(", ");
-            explained.with_remedy(format!(
+            explained = explained.with_remedy(format!(
                 "Its volume {path} was last on {hosts}; `tepui volume create {path} AGENT` starts over elsewhere."
-            ))
-        });
+            ));
+        }
         let mut offers = self.check_offers(now, id);
         // The agents with the volumes matter most.
         offers.sort_by_key(|(_, why)| *why == Some(Unfit::LacksVolumes));
         let placement = places.and_then(|places| places.placement.ok()).unwrap_or_default();
-        let mut explained = explained;
         if let Some(holders) = &placement.only {
             explained = explained.with_remedy(format!("Its named volumes are on {placement}."));
             // An old offer that fits would have been used if the agent had repeated it.
-            let is_silent = offers.iter().all(|(last, why)| {
-                why.map_or(now.since(last.at) > OFFER_DELAY, |why| why == Unfit::LacksVolumes)
+            let is_silent = offers.iter().all(|(last, why)| match why {
+                None => now.since(last.at) > OFFER_DELAY,
+                Some(why) => *why == Unfit::LacksVolumes,
             });
             if is_silent {
                 let rows = holders.iter().take(MAX_AGENTS).map(|(agent, host)| ExplanationRow {
@@ -270,8 +274,11 @@ impl View {
                     .with_remedy(Unfit::LacksVolumes.remedy());
             }
         }
-        let unfit = offers.iter().filter_map(|(last, why)| Some((*last, (*why)?)));
-        let unfit: Vec<(&LastOffer, Unfit)> = unfit.collect();
+        self.add_offers(spec, &offers, explained)
+    }
+
+    /// Adds why the agents' last offers weren't used: there are none, one fits after all, or none fits.
+    fn add_offers(&self, spec: &Spec, offers: &[CheckedOffer<'_>], explained: Explanation) -> Explanation {
         if offers.is_empty() {
             return explained.with_remedy(
                 "No agent has offered anything yet: `tepui agents list` shows whether there are agents, and what is in use.",
@@ -284,9 +291,13 @@ impl View {
                 last.offer.agent.host
             ));
         }
+        let unfit: Vec<(&LastOffer, Unfit)> =
+            offers.iter().filter_map(|(last, why)| Some((*last, (*why)?))).collect();
         let rows: Vec<ExplanationRow> = if unfit.len() > MAX_AGENTS {
             let mut by_reason: BTreeMap<&str, usize> = BTreeMap::new();
-            unfit.iter().for_each(|(_, why)| *by_reason.entry(why.text()).or_default() += 1);
+            for (_, why) in &unfit {
+                *by_reason.entry(why.text()).or_default() += 1;
+            }
             let row = |(reason, count): (&str, usize)| ExplanationRow {
                 place: format!("{count} agents"),
                 reason: reason.to_owned(),

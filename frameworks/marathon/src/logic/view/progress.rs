@@ -7,7 +7,7 @@ use model::Moment;
 use serde::Serialize;
 
 use crate::logic::Health;
-use crate::logic::state::View;
+use crate::logic::state::{AppState, Goal, View};
 use crate::logic::trial::Trial;
 
 /// A broken program without health checks usually fails within this time.
@@ -37,21 +37,7 @@ impl View {
         let (app, goal) = self.run_spec(id)?;
         let is_held = app.record.active.as_ref().is_none_or(|active| active.version != goal.version);
         let exits = if is_held { Default::default() } else { app.record.exits.clone() };
-        let failure = app.last_failure.as_ref().filter(|failure| failure.config == goal.config);
-        let last_run = failure.map(|failure| failure.run_time);
-        // How long an instance must have run before it counts as working.
-        let mut uptime = match last_run.filter(|run| *run < SHORT_RUN && app.restarts.is_recent(now)) {
-            Some(run) => run + RECOVERY_MARGIN,
-            None if goal.spec.health_checks.is_empty() => MIN_UPTIME,
-            None => Duration::ZERO,
-        };
-        // Swarm: `update_config.monitor` covers first starts, too.
-        if goal.spec.is_compose_service()
-            && goal.spec.health_checks.is_empty()
-            && let Some(monitor) = goal.spec.options().ready_delay
-        {
-            uptime = uptime.max(monitor);
-        }
+        let uptime = required_uptime(now, app, goal);
         let mut trial = Trial::of(&self.settings, &self.instances, id, app);
         let mut watched_until = now.instant;
         let mut is_unhealthy = false;
@@ -82,4 +68,25 @@ impl View {
             watch_millis: u64::try_from(watched_until.since(now).as_millis()).unwrap_or(u64::MAX),
         })
     }
+}
+
+/// How long an instance must have run before it counts as working.
+fn required_uptime(now: Moment, app: &AppState, goal: &Goal) -> Duration {
+    let has_checks = !goal.spec.health_checks.is_empty();
+    let mut uptime = if has_checks { Duration::ZERO } else { MIN_UPTIME };
+    if let Some(failure) = &app.last_failure
+        && failure.config == goal.config
+        && failure.run_time < SHORT_RUN
+        && app.restarts.is_recent(now)
+    {
+        uptime = failure.run_time + RECOVERY_MARGIN;
+    }
+    // Swarm: `update_config.monitor` covers first starts, too.
+    if goal.spec.is_compose_service()
+        && !has_checks
+        && let Some(monitor) = goal.spec.options().ready_delay
+    {
+        uptime = uptime.max(monitor);
+    }
+    uptime
 }

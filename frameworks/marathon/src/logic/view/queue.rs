@@ -81,25 +81,14 @@ impl<'a> Needs<'a> {
 impl View {
     /// Checks the last offer of each agent for the next instance of an app.
     pub fn check_offers(&self, now: Moment, id: &PathId) -> Vec<CheckedOffer<'_>> {
-        let Some((app, goal)) = self.apps.get(id).and_then(|app| Some((app, app.record.active.as_ref()?)))
-        else {
-            return Vec::new();
-        };
+        let Some(app) = self.apps.get(id) else { return Vec::new() };
+        let Some(goal) = &app.record.active else { return Vec::new() };
         let spread = Spread::new(&self.instances, &self.reservations, id, &app.record, goal);
         let avoided = self.failing_agents.avoided(now, &self.instances);
         let places = self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal);
         let offer_mismatch = |offer: &Offer| {
             let is_avoided = !places.is_bound() && avoided.has(&offer.agent.id, id);
-            // If the offer was for another role of this scheduler, the app's role gets its unreserved resources next, so
-            // those are checked.
-            let role = self.settings.role_of(&goal.spec);
-            let expected_offer = (offer.role != *role)
-                .then(|| Offer {
-                    role: role.clone(),
-                    resources: offer.resources.unreserved(),
-                    ..offer.clone()
-                })
-                .filter(|expected| !expected.resources.is_empty());
+            let expected_offer = expected_offer(offer, self.settings.role_of(&goal.spec));
             let checked_offer = expected_offer.as_ref().unwrap_or(offer);
             mismatch(now, &self.settings, &goal.spec, &spread, checked_offer)
                 .or(is_avoided.then_some(Mismatch::LaunchesFail))
@@ -160,4 +149,16 @@ impl View {
             })
         })
     }
+}
+
+/// The offer that `role` can expect after one for another role of this scheduler: its unreserved resources, if any.
+fn expected_offer(last: &Offer, role: &str) -> Option<Offer> {
+    if last.role == role {
+        return None;
+    }
+    let resources = last.resources.unreserved();
+    if resources.is_empty() {
+        return None;
+    }
+    Some(Offer { role: role.to_owned(), resources, ..last.clone() })
 }

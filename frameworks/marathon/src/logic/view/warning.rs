@@ -29,7 +29,8 @@ impl View {
     /// fits but could never be updated.
     fn find_obstacle(&self, now: Moment, id: &PathId, includes_updates: bool) -> Option<String> {
         let (_, goal) = self.run_spec(id)?;
-        let (spec, empty_spread) = (&*goal.spec, Spread::empty(goal));
+        let spec = &*goal.spec;
+        let empty_spread = Spread::empty(goal);
         let count = goal.count.number().unwrap_or(1);
         let reserved =
             self.reservations_of(id).filter(|(_, reservation)| reservation.is_usable(spec)).count();
@@ -44,7 +45,8 @@ impl View {
             };
             last.unfit(now, &self.settings, spec).or_else(constraint)
         };
-        let (mut fitting, mut faults) = (Vec::new(), BTreeMap::new());
+        let mut fitting = Vec::new();
+        let mut faults = BTreeMap::new();
         for last in self.last_offers.values() {
             match unfit_reason(last) {
                 None => fitting.push(&last.offer.agent),

@@ -1,9 +1,11 @@
 //! Matches offers with pending launches. The same checks explain why an instance is still waiting.
 
+mod matcher;
+
 use api::{InstanceId, PathId, Uuid, Version};
 use core::net::Ipv4Addr;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,10 +17,9 @@ use scheduling::{MAX_ACCEPT_SIZE, MAX_LAUNCHES};
 pub use sdk::explanation::Mismatch;
 
 use super::amounts::{Amounts, whole};
-use super::constraints::{Spread, share_value};
+use super::constraints::Spread;
 use super::event::{Agent, Offer};
 use super::failing_agents::AvoidedAgents;
-use super::named_volumes::VolumePlaces;
 use super::ports;
 use super::quota_spread::AgentSearch;
 use super::records::RecordChange;
@@ -27,6 +28,7 @@ use super::spec::{Environment, plain_variables};
 use super::spec::{PodContainer, Spec};
 use super::state::{Goal, Instance, InstanceState, LastOffer, PendingLaunch, Settings, State};
 use super::{Effect, Launch};
+use matcher::Matcher;
 
 /// Matching offers that are compared for each app: enough for a good spread at a cost that doesn't grow with the
 /// cluster.
@@ -194,21 +196,44 @@ impl Candidate {
     }
 }
 
+/// Free CPUs and memory.
+#[derive(Clone, Copy)]
+struct Room {
+    cpus: Milli,
+    mem: Milli,
+}
+
+impl Room {
+    /// The most CPUs and the most memory that any of the offers has.
+    fn largest(offers: &[Candidate]) -> Room {
+        let mut largest = Room { cpus: Milli::ZERO, mem: Milli::ZERO };
+        for offer in offers {
+            largest.cpus = largest.cpus.max(offer.free.cpus);
+            largest.mem = largest.mem.max(offer.free.mem);
+        }
+        largest
+    }
+
+    fn fits(self, launch: &PendingLaunch) -> bool {
+        launch.cpus <= self.cpus && launch.mem <= self.mem
+    }
+}
+
 /// Offers that are matched together.
 struct Round {
     candidates: Vec<Candidate>,
     /// Index of the first offer to try for the next app.
     start: usize,
     /// Free CPUs and memory of all known agents, if only some of them are offered.
-    known: Vec<(Milli, Milli)>,
+    known: Vec<Room>,
     avoided: AvoidedAgents,
 }
 
 impl Round {
     /// The most instances of an app that an agent gets while others may still send offers.
     fn share(&self, launch: &PendingLaunch) -> u32 {
-        let has_room = |(cpus, mem): &&(Milli, Milli)| *cpus >= launch.cpus && *mem >= launch.mem;
-        let agents = u32::try_from(self.known.iter().filter(has_room).count()).unwrap_or(u32::MAX);
+        let agents = self.known.iter().filter(|room| room.fits(launch)).count();
+        let agents = u32::try_from(agents).unwrap_or(u32::MAX);
         match launch.goal.count.number() {
             Some(count) if agents > 0 => count.div_ceil(agents),
             _ => u32::MAX,
@@ -235,11 +260,6 @@ impl Patience {
     }
 }
 
-/// The best offer has the smallest rank: fewest repeated failures of launches there, fewest instances with the same
-/// GROUP_BY values, fewest instances on the agent (current ones, then all), fewest failures, fewest images to pull, most
-/// free CPUs. A single failure must not bring all instances to one agent.
-type Rank = (u32, u32, Reverse<Milli>, [u32; 2], u32, usize, Reverse<Milli>, usize);
-
 impl State {
     pub(super) fn on_offers(&mut self, now: Moment, offers: Vec<Offer>, out: &mut Vec<Effect>) {
         let candidate = |mut offer: Offer| {
@@ -265,38 +285,46 @@ impl State {
 
     /// Launches pending instances on the best of some matching offers, and declines unused offers.
     fn match_offers(&mut self, now: Moment, candidates: Vec<Candidate>, out: &mut Vec<Effect>) {
+        let mut round = self.begin_round(now, candidates);
         let mut pending = std::mem::take(&mut self.pending);
-        let free = |last: &Arc<LastOffer>| (last.offer.resources.cpus(), last.offer.resources.mem());
+        let mut largest_room = Room::largest(&round.candidates);
+        let mut has_launched = false;
+        for (app, launch) in &mut pending {
+            // Skip apps that are too large for every offer. This takes only nanoseconds per app.
+            if round.candidates.is_empty() || !largest_room.fits(launch) {
+                continue;
+            }
+            if self.place(now, app, launch, &mut round, out) {
+                has_launched = true;
+                largest_room = Room::largest(&round.candidates);
+            }
+            round.start = (round.start + MAX_CANDIDATES) % round.candidates.len();
+        }
+        if has_launched {
+            pending.retain(|_, launch| launch.count > 0);
+        }
+        self.pending = pending;
+        self.answer_offers(now, round.candidates, out);
+    }
+
+    fn begin_round(&self, now: Moment, candidates: Vec<Candidate>) -> Round {
         let has_other_roles =
             || candidates.iter().any(|candidate| candidate.offer.role != candidates[0].offer.role);
         // The round is partial if some known agents have no offer in it, or if its offers are for different roles.
         let is_partial =
-            !pending.is_empty() && (candidates.len() < self.last_offers.len() || has_other_roles());
-        let known = if is_partial { self.last_offers.values().map(free).collect() } else { Vec::new() };
-        let avoided = self.failing_agents.avoided(now, &self.instances);
-        let mut round = Round { candidates, start: 0, known, avoided };
-        let largest = |offers: &[Candidate]| {
-            offers.iter().fold((Milli::ZERO, Milli::ZERO), |(cpus, mem), offer| {
-                (offer.free.cpus.max(cpus), offer.free.mem.max(mem))
-            })
+            !self.pending.is_empty() && (candidates.len() < self.last_offers.len() || has_other_roles());
+        let room = |last: &Arc<LastOffer>| Room {
+            cpus: last.offer.resources.cpus(),
+            mem: last.offer.resources.mem(),
         };
-        let (mut launched, mut largest_free) = (false, largest(&round.candidates));
-        for (app, launch) in &mut pending {
-            // Skip apps that are too large for every offer. This takes only nanoseconds per app.
-            if round.candidates.is_empty() || launch.cpus > largest_free.0 || launch.mem > largest_free.1 {
-                continue;
-            }
-            if self.place(now, app, launch, &mut round, out) {
-                (launched, largest_free) = (true, largest(&round.candidates));
-            }
-            round.start = (round.start + MAX_CANDIDATES) % round.candidates.len();
-        }
-        if launched {
-            pending.retain(|_, launch| launch.count > 0);
-        }
-        self.pending = pending;
+        let known = if is_partial { self.last_offers.values().map(room).collect() } else { Vec::new() };
+        Round { candidates, start: 0, known, avoided: self.failing_agents.avoided(now, &self.instances) }
+    }
+
+    /// Accepts the offers that were used and declines the others. What is left of each becomes its agent's last offer.
+    fn answer_offers(&mut self, now: Moment, candidates: Vec<Candidate>, out: &mut Vec<Effect>) {
         let mut unused = Vec::new();
-        for Candidate { offer, operations, launches, .. } in round.candidates {
+        for Candidate { offer, operations, launches, .. } in candidates {
             if operations.is_empty() && launches.is_empty() {
                 unused.push(offer.id.clone());
             } else {
@@ -319,64 +347,42 @@ impl State {
         out: &mut Vec<Effect>,
     ) -> bool {
         let Some(app) = self.apps.get(id) else { return false };
-        let (goal, count) = (launch.goal.clone(), round.candidates.len());
+        let goal = launch.goal.clone();
         let spec = &*goal.spec;
         if !round.candidates.iter().any(|offer| offer.free.mismatch(spec).is_none()) {
             return false;
         }
-        let failing = self.failing_agents.clone();
-        let failures = |agent: &Agent| failing.failures(&agent.id, id, goal.config);
-        let pulls = self.pulls.apps.get(id).cloned();
-        let missing_images = |agent: &Agent| pulls.as_ref().map_or(0, |pulls| pulls.lacked_by(&agent.id));
-        let rank = |spread: &Spread, offers: &[Candidate], i: usize| {
-            let agent = &offers[i].offer.agent;
-            rank(spec, spread, offers, i, failures(agent), missing_images(agent))
-        };
         let mut spread = Spread::new(&self.instances, &self.reservations, id, &app.record, &goal);
+        let mut places = self.volumes.places(&self.settings, &self.apps, &self.instances, id, &goal);
         let patience = self.patience(now, id, launch, round, &spread);
-        let (settings, launch_limit, avoided) = (self.settings.clone(), max_launches(spec), &round.avoided);
-        let matches = |spread: &Spread, places: &VolumePlaces, candidate: &Candidate| {
-            candidate.launches.len() < launch_limit
-                && candidate.operations.len() < MAX_LAUNCHES
-                && !(candidate.has_gpus && avoids_gpus(&settings, spec))
-                && places.allows(&candidate.offer.agent)
-                && candidate.free.mismatch(spec).is_none()
-                && mismatch(now, &settings, spec, spread, &candidate.offer).is_none()
-                && (places.is_bound() || !avoided.has(&candidate.offer.agent.id, id))
-        };
-        // A choice that depends on the values of all agents must compare all offers.
-        let candidate_limit =
-            if spec.constraints.is_empty() { MAX_CANDIDATES.max(launch.count as usize) } else { count };
-        let mut places = self.volumes.places(&settings, &self.apps, &self.instances, id, &goal);
-        let order = (round.start..round.start + count).map(|i| i % count);
+        let matcher = Matcher::new(self, now, id, &goal, &round.avoided);
         let offers: &mut [Candidate] = &mut round.candidates;
-        // Agents with the images are compared in addition to others, since they may have instances already.
-        let matching = |has_images: bool| {
-            let kind = order.clone().filter(|i| (missing_images(&offers[*i].offer.agent) == 0) == has_images);
-            kind.filter(|i| matches(&spread, &places, &offers[*i])).take(candidate_limit).collect::<Vec<_>>()
+        // A choice that depends on the values of all agents must compare all offers.
+        let limit = if spec.constraints.is_empty() {
+            MAX_CANDIDATES.max(launch.count as usize)
+        } else {
+            offers.len()
         };
-        let without_images = if pulls.is_some() { matching(false) } else { Vec::new() };
+
         // Greedy placement: take the best-ranked offer, launch one instance on it, and queue it again with its new rank.
-        let mut best: BinaryHeap<Reverse<Rank>> = matching(true)
-            .into_iter()
-            .chain(without_images)
-            .map(|i| Reverse(rank(&spread, offers, i)))
-            .collect();
+        let mut best = matcher.shortlist(&spread, &places, offers, round.start, limit);
         let initial_count = launch.count;
         while launch.count > 0
             && let Some(Reverse(queued_rank)) = best.pop()
         {
-            let (.., i) = queued_rank;
-            if !matches(&spread, &places, &offers[i]) {
+            let index = queued_rank.index;
+            if !matcher.accepts(&spread, &places, &offers[index]) {
                 continue;
             }
-            let agent = &offers[i].offer.agent;
-            if patience.skips(spec, &spread, agent) || (patience.awaits_holder && missing_images(agent) > 0) {
+            let agent = &offers[index].offer.agent;
+            if patience.skips(spec, &spread, agent)
+                || (patience.awaits_holder && matcher.missing_images(agent) > 0)
+            {
                 self.request_other_agents(spec);
                 continue;
             }
             // Earlier launches may have worsened this offer's rank.
-            let current_rank = rank(&spread, offers, i);
+            let current_rank = matcher.rank(&spread, offers, index);
             if current_rank > queued_rank {
                 best.push(Reverse(current_rank));
                 continue;
@@ -386,26 +392,40 @@ impl State {
                 self.dirty.insert(id.clone());
                 break;
             };
-            if spec.is_resident() {
-                let Some(()) = self.reserve(now, id, &goal, &mut offers[i], out) else { continue };
+            let placed = if spec.is_resident() {
+                self.reserve(now, id, &goal, &mut offers[index], out)
             } else {
-                let Some((resources, ports)) =
-                    offers[i].allocate(spec, &settings, &self.published_ports, &mut self.random)
-                else {
-                    continue;
-                };
-                let replica = self.next_replica(id, &goal, &offers[i].offer.agent);
-                let instance = self.new_instance_id(id, replica);
-                let allocation = Allocation { resources, ports, addresses, reservation: None };
-                let launched = self.launch(now, instance, &goal, &offers[i].offer, allocation, out);
-                offers[i].launches.push(launched);
+                self.launch_on_offer(now, id, &goal, addresses, &mut offers[index], out)
+            };
+            if placed.is_none() {
+                continue;
             }
-            spread.add(spec, &offers[i].offer.agent, true);
-            places = self.volumes.places(&settings, &self.apps, &self.instances, id, &goal);
+            spread.add(spec, &offers[index].offer.agent, true);
+            places = self.volumes.places(&self.settings, &self.apps, &self.instances, id, &goal);
             launch.count -= 1;
-            best.push(Reverse(rank(&spread, offers, i)));
+            best.push(Reverse(matcher.rank(&spread, offers, index)));
         }
         launch.count < initial_count
+    }
+
+    /// Launches one instance with resources of an offer. `None` if the offer lacks some.
+    fn launch_on_offer(
+        &mut self,
+        now: Moment,
+        id: &PathId,
+        goal: &Goal,
+        addresses: BTreeMap<String, Ipv4Addr>,
+        candidate: &mut Candidate,
+        out: &mut Vec<Effect>,
+    ) -> Option<()> {
+        let (resources, ports) =
+            candidate.allocate(&goal.spec, &self.settings, &self.published_ports, &mut self.random)?;
+        let replica = self.next_replica(id, goal, &candidate.offer.agent);
+        let instance = self.new_instance_id(id, replica);
+        let allocation = Allocation { resources, ports, addresses, reservation: None };
+        let launch = self.launch(now, instance, goal, &candidate.offer, allocation, out);
+        candidate.launches.push(launch);
+        Some(())
     }
 
     /// Decides for which offers an app waits, instead of using those of a round.
@@ -430,13 +450,15 @@ impl State {
         // Named volumes keep instances together.
         let spreads =
             !has_failed && self.volume_paths(id, spec).iter().all(|path| replica_of(path).is_some());
-        let vacated = self.pulls.apps.get(id).into_iter().flat_map(|pulls| pulls.vacated.values());
-        let mut free =
-            vacated.filter(|agent| spread.on_agent(agent) == 0 && spread.mismatch(spec, agent).is_none());
+        let mut vacated = self.pulls.apps.get(id).into_iter().flat_map(|pulls| pulls.vacated.values());
+        let is_awaited = |agent: &Arc<Agent>| {
+            let is_free = spread.on_agent(agent) == 0 && spread.mismatch(spec, agent).is_none();
+            is_free && offered().all(|offered| *offered != agent.id)
+        };
         Patience {
             share: if is_new && waits && spreads { round.share(launch) } else { u32::MAX },
             search: if spreads { self.agent_search(now, id, launch) } else { None },
-            awaits_holder: is_new && !has_failed && free.any(|agent| offered().all(|id| *id != agent.id)),
+            awaits_holder: is_new && !has_failed && vacated.any(is_awaited),
         }
     }
 
@@ -461,7 +483,8 @@ impl State {
         allocation: Allocation,
         out: &mut Vec<Effect>,
     ) -> Launch {
-        let (app, spec) = (&id.app, goal.spec.clone());
+        let app = &id.app;
+        let spec = goal.spec.clone();
         let in_deployment = self.deployment_of(app).is_some() || self.moves.apps.contains(app);
         let Allocation { resources, ports, addresses, reservation } = allocation;
         let record = Instance {
@@ -504,33 +527,4 @@ impl State {
             settings: self.settings.clone(),
         }
     }
-}
-
-/// The [`Rank`] of `offers[i]`. `failures` counts the config's failed launches on its agent. The last element is `i`.
-fn rank(
-    spec: &Spec,
-    spread: &Spread,
-    offers: &[Candidate],
-    i: usize,
-    failures: u32,
-    missing_images: usize,
-) -> Rank {
-    let agent = &offers[i].offer.agent;
-    // The first instance of a CLUSTER constraint goes where the most CPUs are left for the others.
-    let cpus = spread.open_cluster(spec).map_or(Milli::ZERO, |field| {
-        let same_value = offers.iter().filter(|other| share_value(field, agent, &other.offer.agent));
-        same_value.fold(Milli::ZERO, |sum, other| sum + other.free.cpus)
-    });
-    let shared = spread.sharing(spec, agent);
-    let repeated = failures.saturating_sub(1);
-    (
-        repeated,
-        shared,
-        Reverse(cpus),
-        [spread.current_on(agent), spread.on_agent(agent)],
-        failures,
-        missing_images,
-        Reverse(offers[i].free.cpus),
-        i,
-    )
 }
