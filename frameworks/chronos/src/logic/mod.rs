@@ -52,6 +52,7 @@ pub use state::{
     HistoryEntry, Job, JobState, Outcome, Reason, RequestedRun, Run, RunId, Settings, State, Task, View,
     Waiting,
 };
+use state::{Priority, QueueKey};
 pub use time::Time;
 pub use zone::Zone;
 
@@ -202,23 +203,28 @@ impl State {
 
     /// Sets whether a job waits for offers. It keeps its place in the queue while it waits.
     pub(super) fn set_waiting(&mut self, now: Time, name: &JobName, waits: bool, high_priority: bool) {
+        let key = |priority, waiting_since| QueueKey { priority, waiting_since, job: name.clone() };
+        let (priority, other_priority) = if high_priority {
+            (Priority::High, Priority::Normal)
+        } else {
+            (Priority::Normal, Priority::High)
+        };
         let waiting_since = self.waiting.get(name).map(|waiting| waiting.since);
         match (waiting_since, waits) {
             (Some(since), true) => {
-                // The key starts with `!high_priority`, so such jobs sort first. Drop the entry with the other priority.
-                self.queue.remove(&(high_priority, since, name.clone()));
-                self.queue.insert((!high_priority, since, name.clone()));
+                // The job's priority may have changed.
+                self.queue.remove(&key(other_priority, since));
+                self.queue.insert(key(priority, since));
             }
             (None, true) => {
                 self.waiting.insert(name.clone(), Waiting { since: now, mismatch: None });
-                self.queue.insert((!high_priority, now, name.clone()));
+                self.queue.insert(key(priority, now));
                 self.offer_demand.increase();
             }
             (Some(since), false) => {
                 self.waiting.remove(name);
-                for is_low_priority in [false, true] {
-                    self.queue.remove(&(is_low_priority, since, name.clone()));
-                }
+                self.queue.remove(&key(Priority::High, since));
+                self.queue.remove(&key(Priority::Normal, since));
             }
             (None, false) => {}
         }

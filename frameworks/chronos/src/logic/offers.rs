@@ -118,8 +118,7 @@ impl State {
         let mut from = Bound::Unbounded;
         while !self.cluster_ends && launches.len() < MAX_LAUNCHES && bytes < MAX_ACCEPT_SIZE {
             let Some(queued) = self.queue.range((from, Bound::Unbounded)).next().cloned() else { break };
-            let (_, _, job) = &queued;
-            let Some(launch) = self.launch(now, job, offer, later_offers, out) else {
+            let Some(launch) = self.launch(now, &queued.job, offer, later_offers, out) else {
                 from = Bound::Excluded(queued);
                 continue;
             };

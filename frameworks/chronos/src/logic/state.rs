@@ -271,6 +271,21 @@ pub struct Waiting {
     pub mismatch: Option<Mismatch>,
 }
 
+/// A job's place in the queue for offers. Keys sort by their fields, in this order.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) struct QueueKey {
+    pub(super) priority: Priority,
+    pub(super) waiting_since: Time,
+    pub(super) job: JobName,
+}
+
+/// Sorts the high priority first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Priority {
+    High,
+    Normal,
+}
+
 /// Jobs sorted by time, at most one time for each.
 #[derive(Clone, Debug, Default)]
 pub(super) struct JobTimes {
@@ -312,7 +327,7 @@ pub struct State {
     /// Jobs with a run to be launched.
     pub(super) waiting: CowMap<JobName, Waiting>,
     /// The same jobs in the order in which they get offers: those with a high priority first.
-    pub(super) queue: BTreeSet<(bool, Time, JobName)>,
+    pub(super) queue: BTreeSet<QueueKey>,
     pub(super) dirty: BTreeSet<JobName>,
     /// Tasks that were reported as running in this session.
     pub(super) confirmed: BTreeSet<TaskId>,

@@ -224,41 +224,37 @@ impl State {
         let Some(mut job) = self.jobs.get(name).map(|job| (**job).clone()) else { return };
         let Some(index) = job.record.runs.iter().position(|run| run.has_task(task)) else { return };
         let run = &mut job.record.runs[index];
-        let outcome = end.map(|(outcome, message)| {
-            run.message = message.chars().take(MAX_MESSAGE).collect();
-            if outcome == Outcome::Failed && run.killed { Outcome::Killed } else { outcome }
-        });
-        match outcome {
-            // A killed run isn't launched again.
-            None if run.killed => {
+        let Some((mut outcome, message)) = end else {
+            // The task never started, so the run is launched again, unless it was killed.
+            if run.killed {
                 let run = job.record.runs.remove(index);
                 job.end_run(now, run, Outcome::Killed);
+            } else {
+                run.task = None;
+            }
+            return self.save(now, name, job, out);
+        };
+        run.message = message.chars().take(MAX_MESSAGE).collect();
+        if outcome == Outcome::Failed && run.killed {
+            outcome = Outcome::Killed;
+        }
+        if outcome == Outcome::Failed {
+            run.last_task = run.task.take();
+            run.failures += 1;
+            run.latest_start = Time::NEVER;
+            run.not_before = now + self.settings.retry_delay;
+            let has_retries = run.failures <= job.spec.retries;
+            if has_retries {
                 return self.save(now, name, job, out);
             }
-            // The task never started, so the run is launched again.
-            None => run.task = None,
-            Some(Outcome::Failed) => {
-                run.last_task = run.task.take();
-                run.failures += 1;
-                (run.latest_start, run.not_before) = (Time::NEVER, now + self.settings.retry_delay);
-            }
-            Some(_) => {}
         }
-        let has_retries = run.failures <= job.spec.retries;
-        let final_outcome = outcome.filter(|outcome| *outcome != Outcome::Failed || !has_retries);
-        if let Some(outcome) = final_outcome {
-            let run = job.record.runs.remove(index);
-            job.end_run(now, run, outcome);
-        }
-        let notice_kind = final_outcome.and_then(|_| self.end_notice(now, &mut job));
+        let run = job.record.runs.remove(index);
+        job.end_run(now, run, outcome);
+        let notice_kind = self.end_notice(now, &mut job);
         self.save(now, name, job.clone(), out);
-        let notice = notice_kind.map(|notice_kind| Notice {
-            job: name.clone(),
-            at: now,
-            state: job,
-            kind: notice_kind,
-        });
-        out.extend(notice.map(|notice| Effect::Publish(Box::new(notice))));
+        if let Some(kind) = notice_kind {
+            out.push(Effect::Publish(Box::new(Notice { job: name.clone(), at: now, state: job, kind })));
+        }
     }
 
     /// Disables a job that fails too often, and reports that or the end of its last run.
