@@ -244,12 +244,9 @@ fn select(agents: &[Agent], hosts: &[HostInfo], name: &str) -> anyhow::Result<Ta
     let agent = match choose(agents.to_vec(), name) {
         Ok(agent) => agent,
         Err(error) => {
-            let is_named = |host: &&HostInfo| {
-                host.kind == HostKind::Agent
-                    && (name.parse() == Ok(host.address) || host.name.eq_ignore_ascii_case(name))
-            };
-            let [host] = hosts.iter().filter(is_named).collect::<Vec<_>>()[..] else { return Err(error) };
-            match agents.iter().filter(|agent| is_on(agent, host)).collect::<Vec<_>>()[..] {
+            let Some(host) = find_agent_host(hosts, name) else { return Err(error) };
+            let host_agents: Vec<&Agent> = agents.iter().filter(|agent| is_on(agent, host)).collect();
+            match host_agents[..] {
                 [] => return Ok(Target { agent: None, host: Some(host.clone()) }),
                 [agent] => agent.clone(),
                 _ => bail!("{} has several agents; give an id from `tepui agents list`", host.address),
@@ -257,16 +254,27 @@ fn select(agents: &[Agent], hosts: &[HostInfo], name: &str) -> anyhow::Result<Ta
         }
     };
     let host = hosts.iter().find(|host| is_on(&agent, host));
+    let is_on_server = host.is_some_and(|host| host.kind != HostKind::Agent);
     ensure!(
-        agent.state != "active" || host.is_none_or(|host| host.kind == HostKind::Agent),
+        agent.state != "active" || !is_on_server,
         "{} is part of a server; drain it, and restart `tepui server` there without --agent first",
         visible(name)
     );
     // The host stays a member if it is a server, or if it has another agent, such as the successor of a lost one.
-    let host = host.filter(|host| {
-        host.kind == HostKind::Agent && !agents.iter().any(|other| other.id != agent.id && is_on(other, host))
+    let has_other_agent =
+        |host: &HostInfo| agents.iter().any(|other| other.id != agent.id && is_on(other, host));
+    let stays_member = is_on_server || host.is_some_and(has_other_agent);
+    Ok(Target { agent: Some(agent), host: if stays_member { None } else { host.cloned() } })
+}
+
+/// The host that has joined as an agent and has this address or name, if there is exactly one.
+fn find_agent_host<'a>(hosts: &'a [HostInfo], name: &str) -> Option<&'a HostInfo> {
+    let mut named_hosts = hosts.iter().filter(|host| {
+        host.kind == HostKind::Agent
+            && (name.parse() == Ok(host.address) || host.name.eq_ignore_ascii_case(name))
     });
-    Ok(Target { agent: Some(agent), host: host.cloned() })
+    let host = named_hosts.next()?;
+    if named_hosts.next().is_some() { None } else { Some(host) }
 }
 
 /// Fetches the volumes on an agent. The master knows all named volumes and the persistent ones of registered agents.
