@@ -12,13 +12,13 @@ use crate::process::check_output;
 const ENTRYPOINT: &str = r#"#!/bin/sh
 set -e
 if [ "$(id -u)" = 0 ]; then
-    mkdir -p "$PGDATA" /var/run/postgresql
-    chown -R postgres:postgres "$PGDATA" /var/run/postgresql
+    mkdir -p "$PGDATA" /var/run/postgresql $POSTGRES_INITDB_WALDIR
+    chown -R postgres:postgres "$PGDATA" /var/run/postgresql $POSTGRES_INITDB_WALDIR
     chmod 700 "$PGDATA"
     exec /usr/bin/setpriv --reuid=postgres --regid=postgres --init-groups "$0" "$@"
 fi
 if [ ! -s "$PGDATA/PG_VERSION" ]; then
-    initdb --no-sync --auth=trust --no-locale
+    initdb --no-sync --auth=trust --no-locale ${POSTGRES_INITDB_WALDIR:+--waldir=$POSTGRES_INITDB_WALDIR}
     method=trust
     if [ -n "$POSTGRES_PASSWORD" ]; then
         echo "alter user postgres password '$POSTGRES_PASSWORD'" | postgres --single -F >/dev/null
@@ -30,7 +30,8 @@ exec "$@" -c 'listen_addresses=*' -c shared_buffers=8MB -c fsync=off -c jit=off
 "#;
 
 /// The image, from the files of this machine. Its data is in /var/lib/postgresql/data, and it has `psql` and
-/// `pg_isready`. Other hosts need a password only if `POSTGRES_PASSWORD` is set.
+/// `pg_isready`. Other hosts need a password only if `POSTGRES_PASSWORD` is set. `POSTGRES_INITDB_WALDIR` gives the
+/// write-ahead log a directory of its own.
 #[track_caller]
 pub fn image() -> Image {
     let output = |script: &str| check_output(Command::new("sh").args(["-ec", script]));

@@ -8,10 +8,10 @@ use std::process::{Child, Command};
 use std::time::Instant;
 
 use integration::third_party::installed;
-use integration::{FreshHost, OrFail, eventually, needs};
+use integration::{CommandOutput, FreshHost, OrFail, eventually, needs};
 use serde_json::Value;
 
-use crate::server::site::{Site, Size, start_first_server};
+use crate::server::site::{CHANGE_TIMEOUT, Site, Size, start_first_server};
 use crate::system::whole_system::RECORD_PID;
 
 /// Defines `hold STEP`, the other side of [`Hold`], for the directory `$holds`.
@@ -52,6 +52,7 @@ while os.path.exists(request): time.sleep(0.02)";
 /// A disk that a test can fill, and whose flushes don't wait for other tests.
 const MOUNT_DISK: &str = "mount -t tmpfs -o size=2g,mode=755 disk /var/lib/tepui";
 const TARGET_PORT: u16 = 9000;
+const READ_ONLY_PORT: u16 = 9001;
 const TARGET_HOST: usize = 7;
 
 #[derive(Clone, Copy)]
@@ -110,12 +111,16 @@ impl Cluster {
     }
 
     pub fn start_agent(&mut self, agent: usize, command: &str) {
-        let line = format!(
-            "PATH=$PWD/bin:$PATH; {RECORD_PID} {command} --hostname=a{agent} --local_image_dirs={} \
-             --resources='cpus:8;mem:4096;disk:1024'",
-            self.site.user.path("").display()
-        );
+        let line =
+            format!("PATH=$PWD/bin:$PATH; {RECORD_PID} {command} --hostname=a{agent} {}", self.agent_flags());
         self.agents[agent].as_mut().or_fail("the host").start(&line);
+    }
+
+    pub fn agent_flags(&self) -> String {
+        format!(
+            "--local_image_dirs={} --resources='cpus:8;mem:4096;disk:1024'",
+            self.site.user.path("").display()
+        )
     }
 
     pub fn start_server(&mut self) {
@@ -128,14 +133,29 @@ impl Cluster {
             Backend::S3 => "s3 --auth-key=tester,test-secret",
             Backend::Rest => "restic --user=tester --pass=test-secret",
         };
-        self.target.start(&format!(
-            "mkdir -p store/bucket; {RECORD_PID} {} serve {service} --addr={address} store",
-            installed().join("rclone/bin/rclone").display()
-        ));
+        self.serve_store(&format!("mkdir -p store/bucket; {RECORD_PID}"), service, address);
+    }
+
+    /// Serves the target over S3 for the key in `reader.env`, which can't write, and returns that URL. rclone has no
+    /// rights per key, so this is a second server. It caches directories, and so misses later backups.
+    pub fn start_read_only_target(&mut self) -> String {
+        let address = self.target.network.socket(READ_ONLY_PORT);
+        self.write(
+            "reader.env",
+            "AWS_ACCESS_KEY_ID=reader\nAWS_SECRET_ACCESS_KEY=test-secret-of-the-reader\n",
+        );
+        self.serve_store("exec", "s3 --read-only --auth-key=reader,test-secret-of-the-reader", address);
+        format!("s3:http://{address}/bucket")
+    }
+
+    /// `launcher` precedes rclone in the shell line.
+    fn serve_store(&mut self, launcher: &str, service: &str, address: SocketAddr) {
+        let rclone = installed().join("rclone/bin/rclone");
+        self.target.start(&format!("{launcher} {} serve {service} --addr={address} store", rclone.display()));
         eventually("the target listens", || TcpStream::connect(address).ok());
     }
 
-    fn target_address(&self) -> SocketAddr {
+    pub fn target_address(&self) -> SocketAddr {
         self.target.network.socket(TARGET_PORT)
     }
 
@@ -150,6 +170,22 @@ impl Cluster {
         let s3_flags = "--env_file=s3.env --cluster_passphrase_file=cluster";
         let env = if matches!(self.backend, Backend::S3) { s3_flags } else { "" };
         format!("tepui volume target set {} {env} --passphrase_file={passphrase_file}", self.target_url())
+    }
+
+    /// The manual's `tepui restore` from an S3 target, for any host.
+    pub fn restore_command(&self, url: &str, env_file: &str) -> String {
+        format!(
+            "cd {} && tepui restore {url} --env_file={env_file} --target_passphrase_file=right --passphrase_file=cluster",
+            self.site.user.path("").display()
+        )
+    }
+
+    /// Restores all missing volumes, in the cluster of a context.
+    #[track_caller]
+    pub fn restore_missing(&self, context: &str) -> CommandOutput {
+        let line = format!("tepui volume restore / --missing --yes --context={context}");
+        self.log(&line);
+        self.site.user.spawn(&line).wait_within(testkit::timeout(CHANGE_TIMEOUT)).expect(0)
     }
 
     #[track_caller]
@@ -187,6 +223,26 @@ impl Cluster {
         let errors: Vec<&str> = message.lines().skip_while(|line| !line.starts_with("tepui: ")).collect();
         assert!(matches!(errors[..], [error] if error.contains(cause)), "not one error with '{cause}'");
         assert!(!message.contains("test-secret"));
+    }
+
+    /// Repeats a shell line of the user until it succeeds.
+    #[track_caller]
+    pub fn retry(&self, line: &str) {
+        self.log(line);
+        self.site.wait_for(line, |output| output.code == 0);
+    }
+
+    #[track_caller]
+    pub fn wait_for_backup(&self, volume: &str) {
+        self.retry(&format!(
+            "tepui volume list --json | jq -e 'any(.volumes[]; .volume == \"{volume}\" and .last_backup)'"
+        ));
+    }
+
+    /// Waits until the target has a state of the cluster from after a time of `date +%s`.
+    #[track_caller]
+    pub fn wait_for_state_after(&self, time: &str) {
+        self.retry(&format!("tepui status --json | jq -e '.last_backup.time > {time}'"));
     }
 
     /// The list under a key in the output of a command.

@@ -1,12 +1,13 @@
-//! PostgreSQL under load and a writer through mmap come back from S3: as copies, after the loss of a host, and after the
-//! loss of all hosts.
+//! PostgreSQL under load and a writer through mmap come back from S3: as copies, after the loss of a host, in a
+//! rehearsal, and after the loss of all hosts.
 
 use std::fs;
 
-use integration::{OrFail, eventually, needs, postgres};
+use integration::{CommandOutput, OrFail, eventually, needs, postgres};
 use serde_json::json;
 
 use super::cluster::{Backend, Cluster};
+use super::{rehearsal, second_writer, shop};
 use crate::system::whole_system::kill_service;
 
 const ROUNDS: usize = 2;
@@ -70,12 +71,24 @@ fn busy_databases_come_back_from_s3_after_the_loss_of_one_and_all_hosts() {
     restore_database(&cluster, "a1");
     assert_eq!(count_transfers(&cluster), transfers);
 
+    prepare_for_saved_states(&mut cluster);
+    let writer = shop::deploy(&cluster, &image(&cluster));
+    let spare_host = rehearsal::check(&mut cluster, writer);
+    let sets = shop::back_up_twice(&cluster);
+
     lose_all_hosts(&mut cluster);
+    sets.leave_newest_partial(&cluster);
+    let restored = recover_all(&mut cluster);
+    sets.assert_complete_is_restored(&cluster, &restored);
     assert_eq!(count_transfers(&cluster), transfers + 1);
     assert!(wait_for_mmap_starts(&cluster, 2, 3).starts_with(&starts));
 
     cluster.run("tar -C plain/data -c . | tepui volume import /plain");
     assert_eq!(recover_database(&cluster, "plain"), transfers + 1);
+
+    let second_server = second_writer::start(&cluster, spare_host);
+    sets.assert_backups_continue(&cluster);
+    second_writer::wait_for_report(&cluster, &second_server);
 }
 
 fn image(cluster: &Cluster) -> String {
@@ -100,13 +113,7 @@ fn deploy(cluster: &Cluster) {
         "tepui app create --id=map --mem=64 --volume=data:/mnt,20MiB --command=\"exec python3 $PWD/writer.py\"",
     );
     cluster.run("tepui agents reactivate a1");
-    wait_for_backup(cluster);
-}
-
-fn wait_for_backup(cluster: &Cluster) {
-    let line =
-        "tepui volume list --json | jq -e 'any(.volumes[]; .volume == \"/bank/data\" and .last_backup)'";
-    cluster.site.wait_for(line, |output| output.code == 0);
+    cluster.wait_for_backup("/bank/data");
 }
 
 #[track_caller]
@@ -193,39 +200,43 @@ fn restore_database(cluster: &Cluster, host: &str) {
     cluster.site.wait_for(&format!("{PSQL} -c ''"), |output| output.code == 0);
 }
 
-/// Only the target and the passphrases remain. Plain restic restores the database to `plain` while no host is left.
-fn lose_all_hosts(cluster: &mut Cluster) {
+/// Afterwards no backup of a volume is due, and each further one makes the server save the cluster's state.
+fn prepare_for_saved_states(cluster: &mut Cluster) {
     if testkit::is_soak() {
         // After so many backups, this process would save the cluster's state only in 15 minutes.
         kill_service(&cluster.server);
         cluster.start_server();
-        cluster.site.wait_for(&format!("{PSQL} -c ''"), |output| output.code == 0);
+        cluster.retry(&format!("{PSQL} -c ''"));
     }
+    cluster.wait_for_backup("/bank/data");
+}
+
+/// Only the target and the passphrases remain. Plain restic restores the database to `plain` while no host is left.
+fn lose_all_hosts(cluster: &mut Cluster) {
     // The persistent volume has no backup under its current name.
-    wait_for_backup(cluster);
     query(cluster, "update a set n = n + sign(n)");
     let began = cluster.run("date +%s");
     cluster.run("tepui volume backup /bank/data");
-    cluster.site.wait_for(&format!("tepui status --json | jq -e '.last_backup.time > {began}'"), |output| {
-        output.code == 0
-    });
+    cluster.wait_for_state_after(&began);
     cluster.agents[1] = None;
     kill_service(&cluster.server);
     let url = cluster.target_url();
     cluster.run(&format!(
         "env $(cat s3.env) restic -r {url}/path-bank -p right restore latest --tag volume=/bank/data --target plain"
     ));
-    // The commands of the manual.
+}
+
+/// Runs the commands of the manual, and returns the output of the one that restores the volumes.
+fn recover_all(cluster: &mut Cluster) -> CommandOutput {
     let server = cluster.site.host(1);
-    let files = cluster.site.user.path("");
-    let flags = "--env_file=s3.env --target_passphrase_file=right --passphrase_file=cluster";
-    server.run(&format!("cd {} && tepui restore {url} {flags}", files.display()));
+    server.run(&cluster.restore_command(&cluster.target_url(), "s3.env"));
     cluster.server = server;
     cluster.start_server();
     cluster.add_agent();
-    cluster.site.wait_for("tepui status --json | jq -e '.agents.ready == 1'", |output| output.code == 0);
+    cluster.retry("tepui status --json | jq -e '.agents.ready == 1'");
     cluster.run("tepui agents remove --all_down --force --powered_off");
-    cluster.run("tepui volume restore / --missing --yes");
-    cluster.site.wait_for(&format!("{PSQL} -c ''"), |output| output.code == 0);
+    let restored = cluster.restore_missing("default");
+    cluster.retry(&format!("{PSQL} -c ''"));
     assert!(cluster.run("tepui volume schedule").contains("/bank/data"));
+    restored
 }

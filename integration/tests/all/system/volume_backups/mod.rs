@@ -5,5 +5,8 @@ mod databases;
 mod failures;
 mod interruptions;
 mod protection;
+mod rehearsal;
+mod second_writer;
+mod shop;
 mod teams;
 mod writer;

@@ -17,6 +17,7 @@ pub fn check_all(cluster: &Cluster) {
     keep_manual_backups(cluster);
     report_damage(cluster);
     save_from_read_only_disk(cluster);
+    expire_after_move(cluster);
     writer::wait_for_empty_staging(cluster);
 }
 
@@ -55,6 +56,23 @@ fn keep_manual_backups(cluster: &Cluster) {
     cluster.run(&format!("tepui volume purge {NOTES} --backup={} --yes", manual[0]["id"]));
     let left = backups(cluster);
     assert!(!left.contains(&manual[0]) && left.contains(&manual[1]), "{left:?}");
+}
+
+/// The schedule's retention covers the backups of the copy that a move has replaced.
+fn expire_after_move(cluster: &Cluster) {
+    let (scheduled, manual): (Vec<_>, Vec<_>) =
+        backups(cluster).into_iter().partition(|backup| backup["job"] == "scheduled");
+    let old_copy = &scheduled.last().or_fail("a scheduled backup")["copy"];
+    // The disk may still count as failed.
+    cluster.retry("tepui status");
+    cluster
+        .run(&format!("tepui volume move {NOTES} a0 && tepui volume schedule {NOTES} --every=1s --keep=1"));
+    let left = eventually("only the new copy has scheduled backups", || {
+        let left = backups(cluster);
+        left.iter().all(|backup| backup["job"] != "scheduled" || backup["copy"] != *old_copy).then_some(left)
+    });
+    cluster.run(&format!("tepui volume schedule {NOTES} --remove"));
+    assert!(left.starts_with(&manual) && left.len() > manual.len(), "{left:?}");
 }
 
 /// Only reading all data clears the report.
