@@ -247,6 +247,21 @@ fn a_server_opens_the_work_directory_of_each_release() {
     }
 }
 
+/// Moves the work directory to `/var/lib/tepui/lost`, and restores the cluster's state in its place.
+fn lose_and_restore(site: &Site, server: &FreshHost, archive: &Path) {
+    // The target holds a backup file of the same format.
+    let source = if has_operations(archive) {
+        "/var/lib/tepui/target --target_passphrase_file=passphrase --passphrase_file=cluster.pass"
+    } else {
+        "cluster.backup --passphrase_file=passphrase"
+    };
+    server.run(&format!(
+        "cd {} && mv /var/lib/tepui/state /var/lib/tepui/lost && \
+         tepui restore {source} --work_dir=/var/lib/tepui/state",
+        site.user.path("").display()
+    ));
+}
+
 #[test]
 #[ignore = "needs root, x86-64"]
 fn a_server_restores_the_backup_of_each_release() {
@@ -254,22 +269,34 @@ fn a_server_restores_the_backup_of_each_release() {
     for archive in archives() {
         let site = Site::new();
         let mut server = unpack(&site, &archive);
-        // The target holds a backup file of the same format.
-        let source = if has_operations(&archive) {
-            "/var/lib/tepui/target --target_passphrase_file=passphrase --passphrase_file=cluster.pass"
-        } else {
-            "cluster.backup --passphrase_file=passphrase"
-        };
+        lose_and_restore(&site, &server, &archive);
         // A backup has no volumes or images, so the agent's directory is kept.
-        server.run(&format!(
-            "cd {} && mv /var/lib/tepui/state /var/lib/tepui/lost && \
-             tepui restore {source} --work_dir=/var/lib/tepui/state && \
-             mv /var/lib/tepui/lost/agent /var/lib/tepui/state/",
-            site.user.path("").display()
-        ));
+        server.run("mv /var/lib/tepui/lost/agent /var/lib/tepui/state/");
         assert_complete(&site, &mut server, &archive);
         if has_operations(&archive) {
             assert_restore_is_dropped(&site);
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs root, x86-64"]
+fn the_target_of_each_release_brings_back_the_volumes_of_a_lost_agent() {
+    needs!("restic");
+    for archive in archives().into_iter().filter(|archive| !is_oldest(archive)) {
+        let site = Site::new();
+        let mut server = unpack(&site, &archive);
+        lose_and_restore(&site, &server, &archive);
+        server.start(SERVER);
+        site.wait_for("tepui status --json | jq -e '.agents.ready == 1' && tepui app list", |output| {
+            output.code == 0
+        });
+        site.user.run("tepui agents remove --all_down --force --powered_off");
+        let notes = site.user.try_run("tepui volume restore / --missing --yes").expect(0).stderr;
+        assert!(notes.contains("/notes/data has no backups, and stays missing"), "{notes}");
+        assert_eq!(read_volume(&site, "/notes/files"), "first");
+        if has_operations(&archive) {
+            assert_eq!(read_volume(&site, "/wiki/pages"), "first");
         }
     }
 }

@@ -9,6 +9,9 @@ use super::workloads::{IMAGE, VOLUME, apply_stack};
 /// One step for the release, one for each host, and one for the CLI.
 const LAST_STEP: usize = 1 + SERVERS + AGENTS + 1;
 
+/// A volume without an app, which the agents back up in turn.
+const MIXED: &str = "/mixed/data";
+
 struct Feature {
     /// Runs once, on the release.
     set_up: fn(&Cluster<'_>),
@@ -23,6 +26,7 @@ const FEATURES: &[Feature] = &[
     Feature { set_up: set_backup_target, check: check_volume_backup },
     Feature { set_up: deploy_moving_stack, check: check_volume_move },
     Feature { set_up: |_| {}, check: check_operations },
+    Feature { set_up: create_mixed_volume, check: check_backup_order },
     Feature { set_up: |_| {}, check: check_history },
     Feature { set_up: deploy_and_delete_blog, check: check_host_names },
 ];
@@ -89,6 +93,8 @@ fn check_volume_backup(cluster: &Cluster<'_>) {
     if cluster.step == LAST_STEP {
         let backups = cluster.run(&format!("tepui volume backups {VOLUME} --json | jq '.backups | length'"));
         assert_eq!(backups, LAST_STEP.to_string(), "the backups of both versions");
+        // The states that both versions have saved are one line, so this asks for none.
+        cluster.run("tepui restore $PWD/target --target_passphrase_file=volumes.pass --passphrase_file=cluster.pass --dry_run");
     }
 }
 
@@ -126,6 +132,42 @@ fn check_operations(cluster: &Cluster<'_>) {
     cluster.run("tepui volume restore /moving/data --to=a0 --yes");
     assert_eq!(read(), lines);
     cluster.site.wait_for(&format!("{tepui} status --strict"), |output| output.code == 0);
+}
+
+fn create_mixed_volume(cluster: &Cluster<'_>) {
+    cluster.run(&format!("mkdir mixed && tar -C mixed -c . | tepui volume import {MIXED} --to=a1"));
+}
+
+/// Once all servers are upgraded, each agent in turn gets the volume and backs up new content. While only `a0` is upgraded,
+/// the backups of each version follow those of the other. Both CLIs list all of them in the order in which they were made,
+/// and restore the last one through either agent.
+fn check_backup_order(cluster: &Cluster<'_>) {
+    if cluster.step <= SERVERS {
+        return;
+    }
+    let current_cli = integration::cluster::binary().display().to_string();
+    for writer in ["a0", "a1"] {
+        let content = format!("step-{}-by-{writer}", cluster.step);
+        cluster.run(&format!("tepui volume move {MIXED} {writer}"));
+        cluster.run(&format!(
+            "echo {content} >mixed/file && tar -C mixed -c . | tepui volume import {MIXED} --yes"
+        ));
+        let made = cluster.run(&format!(
+            "tepui volume backup {MIXED} --json >made.json && jq -r '.backups[][:8]' made.json >>made && cat made"
+        ));
+        for (number, tepui) in ["tepui", current_cli.as_str()].into_iter().enumerate() {
+            // The volume's agent reads this list, and the destination that of a restore.
+            assert_eq!(
+                cluster.run(&format!("{tepui} volume backups {MIXED} --json | jq -r '.backups[].id[:8]'")),
+                made
+            );
+            for reader in ["a0", "a1"] {
+                let copy = format!("/copies/{content}-to-{reader}-{number}");
+                cluster.run(&format!("{tepui} volume restore {MIXED} --as={copy} --to={reader}"));
+                assert_eq!(cluster.run(&format!("tepui volume export {copy} | tar -xO ./file")), content);
+            }
+        }
+    }
 }
 
 fn deploy_and_delete_blog(cluster: &Cluster<'_>) {
