@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use wire::InvalidInput;
 
+use super::lines::Line;
 use super::transfers::VolumeRef;
 
 /// The repository of volumes outside of all teams. Its presence also shows that the target is mounted.
@@ -88,6 +89,10 @@ pub struct ClusterTarget {
     pub passphrase: Option<String>,
     /// When a volume was last backed up, in seconds since the epoch.
     pub last_volume_backup: u64,
+    /// The cluster's line.
+    pub line: Line,
+    /// Whether the cluster is a rehearsal, which saves nothing.
+    pub is_read_only: bool,
 }
 
 impl fmt::Debug for ClusterTarget {
@@ -198,15 +203,6 @@ impl DuePurge {
     pub fn is_due(&self) -> bool {
         self.left_secs == Some(0)
     }
-}
-
-/// The flags with which `restic forget` keeps `last` backups and one of each of `daily` days, besides all that are dated
-/// after `now`, which would otherwise displace the newest real backups. Times are seconds since the epoch.
-pub fn retention_flags(last: usize, daily: usize, times: impl Iterator<Item = u64>, now: u64) -> [String; 2] {
-    let future: Vec<u64> = times.filter(|time| *time > now).collect();
-    let days: BTreeSet<u64> = future.iter().map(|time| time / 86_400).collect();
-    // restic counts days in the host's time zone, and each UTC day can overlap two of them.
-    [format!("--keep-last={}", last + future.len()), format!("--keep-daily={}", daily + 2 * days.len())]
 }
 
 /// The results of a recurring run. Times are seconds since the epoch.
@@ -326,13 +322,6 @@ mod tests {
         assert_eq!([8200, 8201].map(|now| history.is_overdue(now, 3600, 0)), [false, true]);
         assert!(!history.is_overdue(8201, 3600, 8000));
         assert!(history.is_overdue(8201, 3600, 1 << 30));
-    }
-
-    #[test]
-    fn backups_from_the_future_take_no_places_of_the_retention() {
-        let flags = |times: &[u64]| retention_flags(3, 7, times.iter().copied(), 100).join(" ");
-        assert_eq!(flags(&[1, 100]), "--keep-last=3 --keep-daily=7");
-        assert_eq!(flags(&[1, 200, 300]), "--keep-last=5 --keep-daily=9");
     }
 
     #[test]

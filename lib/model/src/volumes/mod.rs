@@ -4,6 +4,7 @@
 //! needs no other credentials, and an older master is recognized by its silence.
 
 pub mod backups;
+pub mod lines;
 pub mod operations;
 mod ownership;
 mod placement;
@@ -25,7 +26,7 @@ use crate::docker::Parameters;
 use crate::named_volumes::{NamedVolume, home, named_source};
 
 pub use ownership::OwnedVolume;
-pub use placement::{Demand, MAX_WORKLOADS, Obstacle, Placement, Terms};
+pub use placement::{Demand, MAX_WORKLOADS, ONE_OFF_SUFFIX, Obstacle, Placement, Terms};
 
 /// Label of a framework that wants [`VolumeUpdate`]s: `*`, or volume paths on separate lines.
 pub const WATCH_LABEL: &str = "TEPUI_VOLUMES";
@@ -33,6 +34,13 @@ pub const WATCH_LABEL: &str = "TEPUI_VOLUMES";
 pub const TERMS_LABEL: &str = "tepui.volumes";
 /// Label that the master adds to a task, with its [`ExpectedVolumes`].
 pub const IDS_LABEL: &str = "tepui.volume-ids";
+
+/// Follows a workload's path to name only its host paths in `tepui volume schedule --never`. No volume or app has this name.
+pub const HOST_PATHS_SEGMENT: &str = "/@host";
+
+/// What to do while [`MapContext::awaits_scan`] holds.
+pub const SCAN_REMEDY: &str = "an agent does that by itself, and `tepui volume backups --scan` shows why it fails; if the \
+     target is gone for good, run `tepui volume target remove`";
 
 /// The executor id of MESSAGE events with updates. No real executor can have an id with a slash.
 const UPDATE_SENDER: &str = "tepui/volumes";
@@ -92,12 +100,18 @@ pub struct VolumeRecord {
     pub origin: Origin,
     /// The paths of the apps, jobs and tasks that have mounted this copy, and return to it.
     pub workloads: BTreeSet<String>,
+    /// Those of `workloads` whose definitions no longer mount it. After a rollback they still return to this copy.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub former_workloads: BTreeSet<String>,
     /// The workloads that were writing it at the last restore, in place of those that the backup knows.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub taken_over_by: BTreeSet<String>,
     /// The ids of the copies that restores and moves have replaced by this one, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replaces: Vec<String>,
+    /// Those of them that were sealed and in reach when they were replaced. Any other may have writes that nobody knows of.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub replaces_sealed: Vec<String>,
     /// The ids of the copies that its agent reports as replaced, but that have been used since.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub contests: Vec<String>,
@@ -147,16 +161,27 @@ impl VolumeRecord {
         }
     }
 
-    /// What to do about a lost volume.
-    pub fn loss_remedy(&self) -> String {
-        let way_back = match self.state {
-            _ if self.is_only_backed_up() => format!("run `tepui volume restore {} --to=AGENT`", self.path),
-            Presence::Deleted => {
-                format!("run `tepui volume restore {}` while it is still in the trash", self.path)
-            }
-            _ => "mount its disk or start an agent on its work directory".to_owned(),
+    /// What to do about a lost volume, the ways that lose least first. `has_backup` is `None` if that is unknown.
+    pub fn loss_remedy(&self, has_backup: Option<bool>) -> String {
+        let VolumeRecord { id, path, .. } = self;
+        let restore = format!(
+            "`tepui volume restore {path} --to=AGENT` gets its last backup, without any later writes"
+        );
+        let forget = format!("`tepui volume forget {id}` gives the data up and starts over");
+        if self.is_only_backed_up() {
+            return format!("if no host with a copy can return, {restore}, and {forget}");
+        }
+        let way_back = if self.state == Presence::Deleted {
+            format!("run `tepui volume restore {path}` while it is still in the trash")
+        } else {
+            "mount its disk or start an agent on its work directory".to_owned()
         };
-        format!("{way_back}; `tepui volume forget {}` gives the data up and starts over", self.id)
+        let backup = match has_backup {
+            Some(true) => format!("{restore}, and "),
+            Some(false) => String::new(),
+            None => format!("`tepui volume backups {path}` lists any backups, and "),
+        };
+        format!("{way_back}; only if that copy is gone, {backup}{forget}")
     }
 }
 
@@ -179,6 +204,10 @@ pub struct MapContext {
     pub restricted: BTreeSet<String>,
     /// Whether volumes have backups, so that an unlisted agent may have a restored copy.
     pub has_backups: bool,
+    /// Whether the cluster was restored and has not scanned its backup target yet, so that a volume without a record may
+    /// have backups.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_scan: bool,
     /// The operations that hold launches, by the [id](operations::OldCopy::id) of each old copy.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub held: BTreeMap<String, Hold>,
@@ -192,6 +221,9 @@ pub struct MapContext {
     /// The ids of the agents that report `disk_below_minimum`: they have room only for tasks that return to their volumes.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub low_on_disk: BTreeSet<String>,
+    /// The paths that are marked as needing no backups, with `false`, and the scheduled paths below those, with `true`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub needs_backups: BTreeMap<String, bool>,
 }
 
 /// An operation that keeps tasks from starting on a volume.
@@ -222,6 +254,11 @@ impl VolumeMap {
     /// The copies of one volume.
     pub fn copies(&self, path: &str) -> &[VolumeRecord] {
         self.paths.get(path).map_or(&[], |copies| copies.as_slice())
+    }
+
+    /// Whether the replaced copy with this id may have writes that were neither moved nor knowingly given up.
+    pub fn is_diverged(&self, path: &str, id: &str) -> bool {
+        !self.copies(path).iter().flat_map(|copy| &copy.replaces_sealed).any(|sealed| sealed == id)
     }
 
     /// The records in a directory or below it.
@@ -394,6 +431,8 @@ pub struct VolumeList {
     pub unlisted: BTreeMap<String, String>,
     /// Whether the leader is so new that those agents are probably still reconnecting.
     pub expects_reports: bool,
+    /// See [`MapContext::awaits_scan`].
+    pub awaits_scan: bool,
     /// The agents that don't respond.
     pub down: BTreeSet<String>,
     /// The agents whose trash was not empty at their last report.

@@ -10,7 +10,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::operations::Arrival;
-use super::{Origin, Presence, TERMS_LABEL, VolumeMap, VolumeRecord};
+use super::{Origin, Presence, SCAN_REMEDY, TERMS_LABEL, VolumeMap, VolumeRecord};
 
 /// Maximum number of workloads that a record remembers. Further ones follow these.
 pub const MAX_WORKLOADS: usize = 64;
@@ -117,7 +117,7 @@ impl VolumeRecord {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[allow(missing_docs)]
 pub enum Obstacle {
-    #[error("{}; {}{}", .0.loss(), backup_hint(.0), .0.loss_remedy())]
+    #[error("{}; {}", .0.loss(), .0.loss_remedy(None))]
     Lost(Box<VolumeRecord>),
     #[error(
         "the volume {path} is on {hosts}, which the constraints exclude; change them, or start over elsewhere with \
@@ -130,8 +130,13 @@ pub enum Obstacle {
     )]
     Unlisted { path: String, host: String },
     #[error(
-        "{hosts} each have a volume {path}; choose one with a hostname constraint, or remove the others with \
-         `tepui volume delete`"
+        "the volume {path} may have backups in the target, which has not been scanned since the cluster was restored; {}",
+        SCAN_REMEDY
+    )]
+    Unscanned { path: String },
+    #[error(
+        "{hosts} each have a volume {path}, whose data may differ; choose one with a hostname constraint, or compare \
+         them and remove the others with `tepui volume delete`"
     )]
     Ambiguous { path: String, hosts: String },
     #[error("the volumes are on different agents: {0}; move the data to one of them")]
@@ -149,10 +154,6 @@ pub enum Obstacle {
     Unconfirmed { path: String, host: String },
     #[error("the agent's disk is full, so it takes only tasks whose volumes it has")]
     DiskFull,
-}
-
-fn backup_hint(copy: &VolumeRecord) -> &'static str {
-    if copy.is_only_backed_up() { "" } else { "restore a backup if `tepui volume backups` lists one, or " }
 }
 
 /// The agents on which a workload may run.
@@ -281,10 +282,21 @@ impl VolumeMap {
         }
     }
 
+    /// A host that may have the successor of a lost copy, because it has not reported since the cluster was restored.
+    /// Until then a volume that was moved or restored elsewhere looks lost, and its backups may be stale.
+    pub fn find_possible_holder(&self, copy: &VolumeRecord) -> Option<&str> {
+        let is_unconfirmed =
+            copy.may_be_replaced || copy.state == Presence::Deleted || copy.is_only_backed_up();
+        if copy.is_lost() && is_unconfirmed { self.context.unlisted.as_deref() } else { None }
+    }
+
     /// The placement that a single volume allows. `creates` tells whether the workload may create the volume.
     fn place_one(&self, demand: &Demand, path: &str, creates: bool) -> Result<Placement, Obstacle> {
         let copies = self.copies(path);
-        let lost = |copy: &VolumeRecord| Obstacle::Lost(Box::new(copy.clone()));
+        let lost = |copy: &VolumeRecord| match self.find_possible_holder(copy) {
+            Some(host) => Obstacle::Unconfirmed { path: copy.path.clone(), host: host.to_owned() },
+            None => Obstacle::Lost(Box::new(copy.clone())),
+        };
         let blocks_its_agent = |copy: &&VolumeRecord| {
             copy.is_lost()
                 && demand.copy_on(copies, &copy.agent_id).is_some_and(|index| copies[index].is_lost())
@@ -317,6 +329,9 @@ impl VolumeMap {
             && copies.iter().filter(|copy| demand.has_used(copy)).count() < needed
             && !copies.iter().any(VolumeRecord::is_only_backed_up);
         if candidates.len() < needed && may_create && self.context.unlisted.is_none() {
+            if copies.is_empty() && self.context.awaits_scan {
+                return Err(Obstacle::Unscanned { path: path.to_owned() });
+            }
             return Ok(Placement { only: None, except });
         }
         let usable = candidates.iter().filter(|copy| !copy.is_lost() && !except.contains_key(&copy.agent_id));

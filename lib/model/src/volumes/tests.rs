@@ -57,6 +57,17 @@ fn workloads_go_to_their_data_or_wait() {
 }
 
 #[test]
+fn a_lost_copy_is_sought_first_and_a_restore_needs_a_backup() {
+    let lost =
+        VolumeRecord { agent_id: "S1".to_owned(), state: Presence::Stranded, ..VolumeRecord::default() };
+    for has_backup in [None, Some(false), Some(true)] {
+        let remedy = lost.loss_remedy(has_backup);
+        assert!(remedy.starts_with("mount its disk"), "{remedy}");
+        assert_eq!(remedy.contains("tepui volume restore"), has_backup == Some(true), "{remedy}");
+    }
+}
+
+#[test]
 fn only_per_host_copies_are_created_while_an_agent_is_unlisted() {
     let mut map = map("/b@h1!");
     map.context = MapContext { unlisted: Some("h9".to_owned()), ..MapContext::default() }.into();

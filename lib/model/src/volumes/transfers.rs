@@ -10,6 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::backups::{BackupStatus, ROOT_REPOSITORY, Schedule, Share, Target};
+use super::lines::{Line, LineSummary};
 use crate::named_volumes::VolumePath;
 
 /// Maximum size of one request's part of a tar stream.
@@ -91,7 +92,7 @@ pub enum Step {
     Backup,
     /// Lists the volume's backups.
     List,
-    /// Deletes all of them.
+    /// Deletes all of them, except for those of other lines.
     Purge,
     /// Deletes the backup with this id, or without one those from before a time in milliseconds since the epoch.
     Forget {
@@ -137,6 +138,9 @@ pub enum Step {
     /// Only from the master: moves a replaced copy to the trash, where it doesn't expire.
     Retire {
         id: String,
+        /// Whether it may have writes that were neither moved nor knowingly given up.
+        #[serde(default)]
+        is_diverged: bool,
     },
     /// Only from the master: stores beside a copy which ones it has replaced.
     Succeed {
@@ -149,6 +153,23 @@ pub enum Step {
     },
     /// Only from the master: prunes the volume's repository, and reads a share of its data.
     Maintain,
+    /// Only from the master: finds the lines that have saved a cluster's state in the target. Ignores the job's volume.
+    Survey,
+}
+
+impl Step {
+    /// Whether any agent can take it, and has to tell lines and sets apart for that.
+    pub fn reads_lines(&self) -> bool {
+        matches!(self, Step::List | Step::Purge | Step::Forget { .. } | Step::Scan | Step::Survey)
+    }
+
+    /// Whether it changes the backup target.
+    pub fn writes_to_target(&self) -> bool {
+        matches!(
+            self,
+            Step::Backup | Step::Purge | Step::Forget { .. } | Step::Prepare { .. } | Step::Maintain
+        )
+    }
 }
 
 /// A client's request to start or follow a job.
@@ -169,12 +190,19 @@ pub struct Transfer {
 }
 
 /// A volume in a backup.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Member {
     /// The volume.
     pub volume: VolumeRef,
-    /// Retention counts the backups of each copy, so a volume that has started over displaces none.
+    /// Retention counts the backups of this copy and of those that it has replaced, so a volume that has started over
+    /// displaces none.
     pub copy: String,
+    /// The copies that a named volume's has replaced.
+    #[serde(default)]
+    pub replaces: Vec<String>,
+    /// The names that a persistent volume had before its moves and restores, the last one first.
+    #[serde(default)]
+    pub former_names: Vec<VolumeRef>,
     /// Without one, no backup expires.
     pub schedule: Option<Schedule>,
     /// Whether it is a persistent volume that no task has.
@@ -194,6 +222,60 @@ pub struct Order {
     /// The room that the volume's repository has in the target.
     #[serde(default)]
     pub share: Share,
+    /// Set with the target, except by masters of earlier versions.
+    pub stamp: Option<Stamp>,
+}
+
+impl Order {
+    /// An order for a step that needs nothing but the request.
+    pub fn of(transfer: Transfer) -> Order {
+        Order { transfer, target: None, members: Vec::new(), share: Share::default(), stamp: None }
+    }
+
+    /// The cluster's line, if the master knows of lines.
+    pub fn line(&self) -> Option<&Line> {
+        self.stamp.as_ref().map(|stamp| &stamp.line)
+    }
+
+    /// See [`Stamp::is_read_only`].
+    pub fn is_read_only(&self) -> bool {
+        self.stamp.as_ref().is_some_and(|stamp| stamp.is_read_only)
+    }
+}
+
+/// Who uses the backup target, and when.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Stamp {
+    /// The cluster's line.
+    pub line: Line,
+    /// The host name of the order's agent.
+    pub host: String,
+    /// The master's time, in milliseconds since the epoch. Backups get no time from an agent's clock.
+    pub time_ms: u64,
+    /// Whether the cluster is a rehearsal, which must not even lock a repository.
+    pub is_read_only: bool,
+}
+
+/// Whether a backup can be the latest one of a cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Standing {
+    /// It is the cluster's, and its set is complete.
+    #[default]
+    Complete,
+    /// It is the cluster's, but not all volumes of its set have reached the target.
+    Partial,
+    /// Another cluster has made it.
+    OtherLine,
+}
+
+/// The backup of another volume in the same set.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Companion {
+    /// The volume.
+    pub volume: VolumeRef,
+    /// restic's id.
+    pub id: String,
 }
 
 /// A snapshot in a repository.
@@ -210,9 +292,26 @@ pub struct Backup {
     pub copy: String,
     /// The [job](Transfer::job) that has made it.
     pub job: String,
+    /// The id of its [line](super::lines); empty if an earlier version has made it.
+    pub line: String,
+    /// Its place among the backups; `None` if an earlier version has made it.
+    pub order: Option<u64>,
+    /// The same for all volumes that were frozen together; empty if an earlier version has made it.
+    pub set: String,
+    /// See [`Member::replaces`].
+    pub replaces: Vec<String>,
+    /// What it is to the cluster that has listed it.
+    pub standing: Standing,
+    /// The rest of its set.
+    pub companions: Vec<Companion>,
 }
 
 impl Backup {
+    /// What backups are sorted by. Orders follow the servers' time, so the time stands in for a missing one.
+    pub fn rank(&self) -> u64 {
+        self.order.unwrap_or(self.time_ms)
+    }
+
     /// Whether a schedule has made it. All others stay until they are deleted.
     pub fn is_scheduled(&self) -> bool {
         self.job == SCHEDULED_JOB
@@ -233,8 +332,16 @@ pub struct Progress {
     pub total: u64,
     /// How long containers were frozen.
     pub pause_secs: f64,
-    /// The result of [`Step::List`], oldest first.
+    /// The result of [`Step::List`]: the [complete](Standing::Complete) backups, oldest first. Clients of earlier versions
+    /// take the last one for the latest.
     pub backups: Vec<Backup>,
+    /// The partial ones, and those of other lines.
+    pub other_backups: Vec<Backup>,
+    /// The lines in the repositories that the job has read; `None` from an agent of an earlier version, which tells no
+    /// backups apart.
+    pub lines: Option<Vec<LineSummary>>,
+    /// Whether [`Step::Scan`] has found several lines, of which an admin has to choose one.
+    pub is_undecided: bool,
     /// The result of [`Step::Backup`]: the start of each backup's id, by the name of its volume.
     pub saved: BTreeMap<String, String>,
     /// The names of the replaced volumes that [`Step::Backup`] has left out.
@@ -247,6 +354,8 @@ pub struct Progress {
     pub stored: Option<u64>,
     /// Whether the job has failed on damaged data in the target.
     pub has_found_damage: bool,
+    /// Whether a failed [`Step::Install`] is known to have changed nothing. Agents of earlier versions never know.
+    pub is_untouched: bool,
     /// When a deletion of backups takes effect, in seconds since the epoch, if it was delayed.
     pub due: Option<u64>,
     /// The result, or the cause of the failure; `None` while it runs.
