@@ -2,16 +2,16 @@
 
 use std::cell::Cell;
 use std::path::Path;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 use std::{fs, io};
 
 use locking::lock;
 use model::limits::Usage;
-use model::volumes::backups::{DEFAULT_MAX_PAUSE, MAX_TEAM_BACKUPS, ROOT_REPOSITORY, retention_flags};
-use model::volumes::transfers::{Backup, Member, Order, SCHEDULED_JOB, VolumeRef};
+use model::volumes::backups::{DEFAULT_MAX_PAUSE, MAX_TEAM_BACKUPS, ROOT_REPOSITORY};
+use model::volumes::lines::{Listing, SetPart, Snapshot, VOLUME_HOST};
+use model::volumes::transfers::{Member, Order, SCHEDULED_JOB, Standing, VolumeRef};
 use serving::problems::{self, Subject};
 
-use super::catalogue::Snapshot;
 use super::job::Job;
 use super::restic::{PROGRAM, Restic, summary};
 use super::restic_errors::{Cause, ResticError};
@@ -19,6 +19,7 @@ use super::snapshot::{Reading, size_of_tree};
 use super::staging::Staging;
 use super::{Result, TransferError, Transfers, holes, refused};
 use crate::service::named_volumes::project_records;
+use crate::service::random::random;
 
 pub(super) const SHORT_PATIENCE: Duration = Duration::from_secs(20);
 pub(super) const LONG_PATIENCE: Duration = Duration::from_secs(120);
@@ -33,18 +34,44 @@ pub(super) fn limit_source(volume: &VolumeRef) -> String {
     format!("manual backups of {volume}")
 }
 
-/// Formats a tag as `key=value`. The value is percent-encoded except for `/`: restic splits tags at commas, and trims them.
-fn tag(key: &str, value: &str) -> String {
-    let parts: Vec<String> = value.split('/').map(wire::query::encode).collect();
-    format!("{key}={}", parts.join("/").replace(',', "%2C"))
+/// The servers' time, as it has advanced since an order arrived.
+struct ServerClock {
+    order_ms: u64,
+    received: Instant,
 }
 
-fn tags_of(volume: &VolumeRef) -> String {
-    format!("{},{}", tag("volume", &volume.name), tag("role", &volume.role))
+impl ServerClock {
+    /// A master of an earlier version sends no time, which leaves this host's.
+    fn start(order: &Order) -> ServerClock {
+        let local_ms = || millis(UNIX_EPOCH.elapsed().unwrap_or_default());
+        ServerClock {
+            order_ms: order.stamp.as_ref().map_or_else(local_ms, |stamp| stamp.time_ms),
+            received: Instant::now(),
+        }
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.order_ms.saturating_add(millis(self.received.elapsed()))
+    }
 }
 
-fn tags_of_copy(member: &Member) -> String {
-    format!("{},{}", tags_of(&member.volume), tag("copy", &member.copy))
+fn millis(duration: Duration) -> u64 {
+    duration.as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+/// The tags of one volume in a set, whose line and order are in `set`.
+fn describe_part(set: &Snapshot, member: &Member, part: SetPart, bytes: u64) -> Snapshot {
+    let mut snapshot = Snapshot {
+        volume: Some(member.volume.clone()),
+        is_idle: member.is_idle,
+        part: Some(part),
+        ..set.clone()
+    };
+    snapshot.former_names.clone_from(&member.former_names);
+    snapshot.backup.copy.clone_from(&member.copy);
+    snapshot.backup.replaces.clone_from(&member.replaces);
+    snapshot.backup.bytes = bytes;
+    snapshot
 }
 
 fn share_exceeded(added: u64, used: u64, limit: u64) -> TransferError {
@@ -74,21 +101,6 @@ fn remove_stray_keys(repository: &Path) -> io::Result<()> {
 }
 
 impl Restic<'_> {
-    /// The backups of a volume, oldest first.
-    pub(super) fn list(&self, volume: &VolumeRef) -> Result<Vec<Backup>> {
-        let snapshots = self.snapshots(&format!("--tag={}", tags_of(volume)))?;
-        let describe = |snapshot: Snapshot| Backup {
-            time_ms: snapshot.number("time="),
-            bytes: snapshot.number("bytes="),
-            copy: snapshot.value("copy=").to_owned(),
-            job: snapshot.value("job=").to_owned(),
-            id: snapshot.id,
-        };
-        let mut backups: Vec<Backup> = snapshots.into_iter().map(describe).collect();
-        backups.sort_by_key(|backup| backup.time_ms);
-        Ok(backups)
-    }
-
     /// Checks that the repository can be opened, and with `creates` initializes it otherwise. That is safe after any error:
     /// `restic init` refuses to overwrite a repository.
     fn open(&self, creates: bool) -> Result<String> {
@@ -107,22 +119,11 @@ impl Restic<'_> {
 
     /// Applies the retention to scheduled backups. Another agent's upload prevents that, and then the next backup
     /// catches up.
-    fn expire(&self, member: &Member, tags: &str) {
-        let Some(schedule) = member.schedule else { return };
-        let tags = format!("{tags},{}", tag("job", SCHEDULED_JOB));
-        let forget = || -> Result<()> {
-            let backups = self.snapshots(&format!("--tag={tags}"))?;
-            if backups.len() > schedule.keep as usize {
-                let times = backups.iter().map(|backup| backup.number("time=") / 1000);
-                let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-                let [keep_last, keep_daily] =
-                    retention_flags(schedule.keep as usize, schedule.keep_daily as usize, times, now);
-                self.run(&["forget", "--group-by=host", "--tag", &tags, &keep_last, &keep_daily])?;
-            }
-            Ok(())
-        };
-        if let Err(error) = forget() {
-            tracing::warn!(volume = %member.volume, "keeping expired backups for now: {error}");
+    fn expire(&self, listing: &Listing<'_>, members: &[&Member], now_ms: u64) {
+        let expired: Vec<&Snapshot> =
+            members.iter().flat_map(|member| listing.expired_of(member, now_ms)).collect();
+        if let Err(error) = self.delete(listing, &expired, &["forget"]) {
+            tracing::warn!(repository = self.repository, "keeping expired backups for now: {error}");
         }
     }
 }
@@ -162,13 +163,6 @@ impl Transfers {
         volume_restic.open(true).map(drop)
     }
 
-    /// Finds the last backup of every volume in the target, and stores the list in the job's progress.
-    pub(super) fn scan(&self, order: &Order, job: &Job) -> Result<()> {
-        let found = self.restic(order, job, &VolumeRef::default(), SHORT_PATIENCE)?.scan()?;
-        job.progress.send_modify(|progress| progress.found = found);
-        Ok(())
-    }
-
     /// Leaves out replaced persistent volumes, unless a client names one. A new backup would make stale data look current.
     fn skip_replaced<'a>(&self, order: &'a Order, job: &Job) -> Vec<&'a Member> {
         let transfer = &order.transfer;
@@ -183,61 +177,76 @@ impl Transfers {
         if skipped.iter().any(|member| member.volume == transfer.volume) { Vec::new() } else { members }
     }
 
-    pub(super) fn list(&self, order: &Order, job: &Job, volume: &VolumeRef) -> Result<Vec<Backup>> {
-        self.restic(order, job, volume, SHORT_PATIENCE)?.list(volume)
+    /// Fails if a team's volume has the maximum number of manual backups, and reports if it nearly has.
+    fn require_room_for_manual(&self, listing: &Listing<'_>, volume: &VolumeRef) -> Result<()> {
+        let Some(team) = self.team_of(volume) else { return Ok(()) };
+        let backups = listing.backups_of(volume);
+        let count = backups
+            .iter()
+            .filter(|backup| backup.standing != Standing::OtherLine && !backup.is_scheduled())
+            .count();
+        let limit = MAX_TEAM_BACKUPS as usize;
+        let remedy = format!("delete some with `tepui volume purge {volume} --backup=ID`");
+        let usage = Usage::count("manual backups", (count + 1).min(limit), limit);
+        let problem = usage.problem(Subject::new("volume", volume), &remedy);
+        problems::set(&limit_source(volume), problem.map(|problem| problem.owned_by(team)));
+        if count >= limit {
+            return Err(refused(format!("a team may keep {limit} manual backups of a volume; {remedy}")));
+        }
+        Ok(())
     }
 
-    /// Backs up the order's volumes together, and then expires their old scheduled backups. A team's manual backups are limited.
+    /// Backs up the order's volumes as one set, and then expires their old scheduled backups.
     pub(super) fn back_up(&self, order: &Order, job: &Job) -> Result<()> {
+        let clock = ServerClock::start(order);
         let volume = &order.transfer.volume;
         let restic = self.restic(order, job, volume, LONG_PATIENCE)?;
         let members = self.skip_replaced(order, job);
         if members.is_empty() {
             return Ok(());
         }
-        // Fail early if restic is missing, before any app is paused.
+        // Without restic, don't wait for the turn.
         super::snapshot::program(PROGRAM)?;
-        if order.transfer.job != SCHEDULED_JOB
-            && let Some(team) = self.team_of(volume)
-        {
-            let count = restic.list(volume)?.iter().filter(|backup| !backup.is_scheduled()).count();
-            let limit = MAX_TEAM_BACKUPS as usize;
-            let remedy = format!("delete some with `tepui volume purge {volume} --backup=ID`");
-            let usage = Usage::count("manual backups", (count + 1).min(limit), limit);
-            let problem = usage.problem(Subject::new("volume", volume), &remedy);
-            problems::set(&limit_source(volume), problem.map(|problem| problem.owned_by(team)));
-            if count >= limit {
-                return Err(refused(format!("a team may keep {limit} manual backups of a volume; {remedy}")));
-            }
-        }
+        // Within the turn no other job of this agent adds a backup, so the listing has the last order.
         let _turn = lock(&self.restic_turn);
+        let reader = Restic { patience: SHORT_PATIENCE, ..restic.clone() };
+        let mut listing = reader.listing(order)?;
+        job.progress.send_modify(|progress| progress.lines = Some(listing.lines()));
+        if order.transfer.job != SCHEDULED_JOB {
+            self.require_room_for_manual(&listing, volume)?;
+        }
         // Only root can show restic the data under the name that a backup has.
         let reading = if rustix::process::geteuid().is_root() { Reading::InPlace } else { Reading::Copy };
+        let mut upload = |reading| self.upload(order, &restic, &members, reading, &mut listing, &clock);
         // A launch waits for a volume that is read in place, so start over from a copy.
-        match self.upload(order, &restic, &members, reading) {
-            Err(TransferError::Awaited) => self.upload(order, &restic, &members, Reading::Copy)?,
+        match upload(reading) {
+            Err(TransferError::Awaited) => upload(Reading::Copy)?,
             uploaded => uploaded?,
         }
-        let restic = Restic { lock_timeout: RETENTION_LOCK_TIMEOUT, ..restic };
-        for member in members {
-            restic.expire(member, &tags_of_copy(member));
-        }
+        Restic { lock_timeout: RETENTION_LOCK_TIMEOUT, ..restic }.expire(&listing, &members, clock.now_ms());
         Ok(())
     }
 
     /// Takes snapshots of all members together, and saves each as a restic backup within the team's share of the target.
+    /// Adds what it has saved to the listing.
     fn upload(
         &self,
         order: &Order,
         restic: &Restic<'_>,
         members: &[&Member],
         reading: Reading,
+        listing: &mut Listing<'_>,
+        clock: &ServerClock,
     ) -> Result<()> {
         let job = restic.job;
         let volumes: Vec<&VolumeRef> = members.iter().map(|member| &member.volume).collect();
         let max_pause = order.transfer.max_pause.unwrap_or(DEFAULT_MAX_PAUSE);
         let snapshots = self.snapshot(job, &volumes, max_pause, reading)?;
-        let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
+        let host = order.stamp.as_ref().map_or("", |stamp| &stamp.host);
+        let mut set = listing.next(host, clock.now_ms());
+        set.backup.set = hex::encode(random::<8>());
+        set.backup.job.clone_from(&order.transfer.job);
+        let host_flag = format!("--host={VOLUME_HOST}");
         let probe_at = Cell::new(Some(Instant::now() + PROBE_DELAY));
         let check = || -> Result<()> {
             snapshots.iter().try_for_each(|snapshot| snapshot.check())?;
@@ -248,16 +257,16 @@ impl Transfers {
             }
             Ok(())
         };
-        for (member, snapshot) in members.iter().zip(&snapshots) {
-            let tags = format!(
-                "{},time={time},bytes={},idle={},{}",
-                tags_of_copy(member),
+        for (index, (member, snapshot)) in members.iter().zip(&snapshots).enumerate() {
+            let mut part = describe_part(
+                &set,
+                member,
+                SetPart { number: index + 1, size: members.len() },
                 snapshot.bytes,
-                member.is_idle,
-                tag("job", &order.transfer.job)
             );
+            let tag_flag = part.tag_flag();
             // Without --force restic trusts timestamps, which writes through mmap don't always change.
-            let mut arguments = vec!["backup", "--force", "--json", "--host=tepui", "--tag", &tags, "data"];
+            let mut arguments = vec!["backup", "--force", "--json", &host_flag, &tag_flag, "data"];
             arguments.extend(project_records(&snapshot.staging.0));
             let restic = Restic { data: snapshot.in_place(), ..restic.clone() };
             let run = |arguments: &[&str]| {
@@ -276,6 +285,8 @@ impl Transfers {
             if let Err(error @ TransferError::Refused(_)) = snapshot.check() {
                 return restic.run(&["forget", &saved.snapshot_id]).and(Err(error));
             }
+            part.backup.id.clone_from(&saved.snapshot_id);
+            listing.push(part);
             job.progress.send_modify(|progress| {
                 progress.stored = Some(used + saved.added());
                 progress.saved.insert(member.volume.name.clone(), saved.snapshot_id);
@@ -287,7 +298,8 @@ impl Transfers {
     /// Restores the backup `id` of the volume `from` into a new staging directory.
     pub(super) fn fetch(&self, order: &Order, job: &Job, from: &VolumeRef, id: &str) -> Result<Staging> {
         // The permission is for this volume, and the repository has others.
-        let backup = self.list(order, job, from)?.into_iter().find(|backup| backup.id == id);
+        let reader = self.restic(order, job, from, SHORT_PATIENCE)?;
+        let backup = reader.listing(order)?.backups_of(from).into_iter().find(|backup| backup.id == id);
         let backup = backup.ok_or_else(|| refused(format!("{from} has no such backup")))?;
         let restic = self.restic(order, job, from, LONG_PATIENCE)?;
         let _turn = lock(&self.restic_turn);

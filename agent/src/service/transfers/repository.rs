@@ -4,7 +4,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use locking::lock;
 use model::volumes::backups::ROOT_REPOSITORY;
-use model::volumes::transfers::{Backup, Order, VolumeRef};
+use model::volumes::lines::{Listing, Snapshot};
+use model::volumes::transfers::{Order, Standing, VolumeRef};
 use serde_json::Value;
 
 use super::backups::{LONG_PATIENCE, SHORT_PATIENCE};
@@ -33,36 +34,59 @@ impl Restic<'_> {
     }
 
     /// Runs `restic check` with an option that selects the data to read. It takes no lock, which would stall all backups.
-    /// Another agent's prune then looks like damage, so damage is confirmed by a second check with the lock.
-    fn check(&self, read_option: &str) -> Result<()> {
-        match self.run(&["check", "--no-lock", read_option]) {
+    /// Another agent's prune then looks like damage, so damage is confirmed by a second check, with the lock if the
+    /// cluster may write.
+    fn check(&self, order: &Order, read_option: &str) -> Result<()> {
+        let check_unlocked = || self.run(&["check", "--no-lock", read_option]);
+        match check_unlocked() {
+            Err(error) if error.is_damage() && order.is_read_only() => check_unlocked(),
             Err(error) if error.is_damage() => self.run(&["check", read_option]),
             checked => checked,
         }
         .map(drop)
     }
+
+    /// Deletes backups of a listing with `command`, which is `forget` with its flags.
+    pub(super) fn delete(
+        &self,
+        listing: &Listing<'_>,
+        deleted: &[&Snapshot],
+        command: &[&str],
+    ) -> Result<()> {
+        let deletion = listing.deletion(deleted);
+        if let Some(note) = &deletion.note {
+            self.save_note(note)?;
+        }
+        for ids in deletion.ids.chunks(1000) {
+            let mut arguments = command.to_vec();
+            arguments.extend(ids.iter().map(String::as_str));
+            self.run(&arguments)?;
+        }
+        Ok(())
+    }
 }
 
 impl Transfers {
-    /// Deletes some of the volume's backups, and their data.
-    pub(super) fn purge(&self, order: &Order, job: &Job, is_purged: impl Fn(&Backup) -> bool) -> Result<()> {
+    /// Deletes the volume's backup with this id and its data, or else those up to a time. Only an id reaches another line.
+    pub(super) fn purge(&self, order: &Order, job: &Job, id: Option<&str>, before_ms: u64) -> Result<()> {
         let volume = &order.transfer.volume;
         let restic = self.restic(order, job, volume, LONG_PATIENCE)?;
         let _turn = lock(&self.restic_turn);
-        let mut purged = restic.list(volume)?;
-        purged.retain(is_purged);
-        for backups in purged.chunks(1000) {
-            let mut arguments = vec!["forget", "--prune"];
-            arguments.extend(backups.iter().map(|backup| backup.id.as_str()));
-            restic.run(&arguments)?;
-        }
+        let listing = restic.listing(order)?;
+        let is_purged = |snapshot: &&Snapshot| match id {
+            Some(id) => snapshot.backup.id == id,
+            None => snapshot.backup.time_ms <= before_ms && listing.standing(snapshot) != Standing::OtherLine,
+        };
+        let backups = listing.all().iter().filter(|snapshot| snapshot.volume.as_ref() == Some(volume));
+        let purged: Vec<&Snapshot> = backups.filter(is_purged).collect();
+        restic.delete(&listing, &purged, &["forget", "--prune"])?;
         // The next manual backup counts them again.
         serving::problems::clear(&super::backups::limit_source(volume));
         restic.measure().map(drop)
     }
 
     pub(super) fn verify(&self, order: &Order, job: &Job) -> Result<()> {
-        self.restic(order, job, &order.transfer.volume, LONG_PATIENCE)?.check("--read-data")
+        self.restic(order, job, &order.transfer.volume, LONG_PATIENCE)?.check(order, "--read-data")
     }
 
     /// The daily maintenance of a repository: measures it, checks today's part of its data, and prunes it.
@@ -75,7 +99,7 @@ impl Transfers {
         // A damaged repository may be impossible to measure, and the check says why.
         let measured = restic.measure();
         // Without a size, the smallest daily part is read.
-        restic.check(&subset(*measured.as_ref().unwrap_or(&u64::MAX), day))?;
+        restic.check(order, &subset(*measured.as_ref().unwrap_or(&u64::MAX), day))?;
         let _turn = lock(&self.restic_turn);
         restic.run(&["prune"]).and(measured).map(drop)
     }

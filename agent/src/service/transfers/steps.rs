@@ -32,16 +32,11 @@ impl Transfers {
         // Only a named volume has a path; `None` is a persistent one.
         match (&order.transfer.step, volume.path()) {
             (Step::Backup, _) => self.back_up(order, job)?,
-            (Step::List, _) => {
-                let backups = self.list(order, job, volume)?;
-                job.progress.send_modify(|progress| progress.backups = backups);
-            }
+            (Step::List, _) => self.list(order, job)?,
             (Step::Scan, _) => self.scan(order, job)?,
-            (Step::Purge, _) => self.purge(order, job, |_| true)?,
-            (Step::Forget { id: Some(id), .. }, _) => self.purge(order, job, |backup| backup.id == *id)?,
-            (Step::Forget { before_ms, .. }, _) => {
-                self.purge(order, job, |backup| backup.time_ms <= *before_ms)?;
-            }
+            (Step::Survey, _) => self.survey(order, job)?,
+            (Step::Purge, _) => self.purge(order, job, None, u64::MAX)?,
+            (Step::Forget { id, before_ms }, _) => self.purge(order, job, id.as_deref(), *before_ms)?,
             (Step::Verify, _) => self.verify(order, job)?,
             (Step::Send, _) => self.send(job, volume, stream)?,
             (Step::Receive, _) => {
@@ -68,7 +63,9 @@ impl Transfers {
             (Step::Succeed { id, replaces }, Some(path)) => store.succeed(&path, id, replaces)?,
             (Step::Unseal, None) => self.persistent_seal(volume).remove()?,
             (Step::Unseal, Some(path)) => store.unseal(&path)?,
-            (Step::Retire { id }, Some(path)) => store.retire(&path, id, self.team_id(volume))?,
+            (Step::Retire { id, is_diverged }, Some(path)) => {
+                store.retire(&path, id, self.team_id(volume), *is_diverged)?;
+            }
             (Step::Succeed { .. } | Step::Retire { .. }, None) | (Step::Cancel, _) => {}
         }
         Ok(String::new())
@@ -136,6 +133,13 @@ impl Transfers {
     /// Makes the data that the job `run` has staged the content of a named volume, and returns the volume's id. For a
     /// persistent volume the data goes to the trash instead, and the result is the id of that entry.
     fn install(&self, job: &Job, volume: &VolumeRef, run: &str, may_replace: bool) -> Result<String> {
+        let store = NamedVolumes::new(&self.paths);
+        // An earlier process may have done it, and exited before its answer.
+        if let Some(path) = volume.path()
+            && let Some(id) = store.find_installed(&path, run)?
+        {
+            return Ok(id);
+        }
         let source = self.find(volume, run)?;
         let take = || {
             lock(&source.staged)
@@ -150,6 +154,6 @@ impl Transfers {
         // A running copy must not see the swap.
         let _turn = lock(&self.pause_turn);
         let staging = take()?;
-        Ok(NamedVolumes::new(&self.paths).install(&path, &staging.0, may_replace, self.team_id(volume))?)
+        Ok(store.install(&path, &staging.0, run, may_replace, self.team_id(volume))?)
     }
 }
