@@ -93,7 +93,8 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
         | Step::Retire { .. }
         | Step::Succeed { .. }
         | Step::Prepare { .. }
-        | Step::Maintain => {
+        | Step::Maintain
+        | Step::Survey => {
             return Err(bad_request("Only the master takes this step"));
         }
         _ => Vec::from(to_edit(&volume)),
@@ -105,8 +106,12 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
     let service = service(api);
     let is_admin = rights.may(Action::ChangeGrants, &Object::role(&volume.role));
     match transfer.step {
-        Step::Purge if !is_admin => return delay_purge(&service, volume, None, caller.name).await,
-        Step::Forget { id, .. } if !is_admin => return delay_purge(&service, volume, id, caller.name).await,
+        Step::Purge if !is_admin => return delay_purge(&service, volume, None, u64::MAX, caller.name).await,
+        Step::Forget { id, before_ms } if !is_admin => {
+            // An id names its backup whatever the time.
+            let before_ms = if id.is_some() { u64::MAX } else { before_ms };
+            return delay_purge(&service, volume, id, before_ms, caller.name).await;
+        }
         _ => {}
     }
     // A backup includes only those members that the caller may edit.
@@ -127,7 +132,19 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
         // Hides the backups of a deleted team. A restore needs the full id, so a later team of the same name can't use them.
         let team = Path::of_role(&volume.role, None).top_level();
         let time = |millis| Timestamp::ZERO + Duration::from_millis(millis);
-        progress.backups.retain(|backup| !policy.grants.is_of_deleted_team(&team, time(backup.time_ms)));
+        for backups in [&mut progress.backups, &mut progress.other_backups] {
+            backups.retain(|backup| !policy.grants.is_of_deleted_team(&team, time(backup.time_ms)));
+            for backup in backups {
+                backup
+                    .companions
+                    .retain(|other| rights.may(Action::ViewRole, &Object::role(&other.volume.role)));
+            }
+        }
+    }
+    if !rights.may(Action::ViewServers, &Object::cluster())
+        && let Some(lines) = &mut progress.lines
+    {
+        lines.clear();
     }
     Ok(json_response(&json!(progress)))
 }
@@ -137,9 +154,10 @@ async fn delay_purge(
     service: &Transfers,
     volume: VolumeRef,
     id: Option<String>,
+    before_ms: u64,
     author: String,
 ) -> HttpResult {
-    let change = BackupChange::DelayPurge { volume: volume.clone(), id: id.clone(), author };
+    let change = BackupChange::DelayPurge { volume: volume.clone(), id: id.clone(), before_ms, author };
     service.record(change).await.map_err(refusal)?;
     let view = service.handle.view().await.map_err(|stopped| refusal(stopped.into()))?;
     let due =

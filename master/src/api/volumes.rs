@@ -43,6 +43,8 @@ enum Change {
         team: String,
         limit: ShareLimit,
     },
+    /// The id of a line in the backup target, which the cluster is to continue.
+    Line(String),
     CancelPurge(VolumeRef),
     GiveUp(VolumeRef),
     Operation(Box<Plan>),
@@ -102,6 +104,10 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         Change::Share { team, limit } => {
             serving::audit::set_target([format!("backup quota {team}")]);
             change_as_admin(api, BackupChange::Share(team, limit), caller).await
+        }
+        Change::Line(id) => {
+            serving::audit::set_target([format!("backup line {id}")]);
+            change_as_admin(api, BackupChange::ChooseLine(id), caller).await
         }
         Change::HostStopped(name) => {
             serving::audit::set_target([format!("stopped host {name}")]);
@@ -190,6 +196,7 @@ fn list(view: &ClientView<'_>, grants: &AccessRecord, path: Option<&str>, now: M
         } else {
             Vec::new()
         },
+        awaits_scan: table.map.context.awaits_scan,
         expects_reports: now < view.elected + REPORT_TIME,
         down: down.map(ToString::to_string).collect(),
         with_trash: table

@@ -117,9 +117,11 @@ pub(crate) use tables::{executor_ids, operations_on, tasks_of};
 pub use teams::TeamRequest;
 pub(crate) use vips::address_in;
 pub use vips::{PortInstances, StoredVip, VipChange, VipOwner, VipTable};
-pub use volumes::backups::{BackupChange, BackupSource, unix_secs};
+pub use volumes::backups::{BackupChange, unix_millis, unix_secs};
 pub(crate) use volumes::demand_of;
-pub use volumes::{AgentJob, BackupEntry, Coverage, Extent, OperationOrder, StepResult, StoredTarget, Work};
+pub use volumes::{
+    AgentJob, BackupEntry, BackupSource, Coverage, Extent, OperationOrder, StepResult, StoredTarget, Work,
+};
 pub use volumes::{ForgottenVolume, Inventory, StoredVolumes, VolumeChanges, VolumeTable};
 pub use watch::OperatorEvent;
 

@@ -12,14 +12,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordination::{Session, ZooKeeperUrl};
+use model::volumes::backups::Target;
 use model::{AgentId, Timestamp};
+use security::SecretsKeys;
 use security::access::AccessRecord;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 use wire::v1;
 
-use crate::logic::{Identity, LostAgent, RegistryOperation, RegistryState};
+use crate::logic::{BackupEntry, Identity, LostAgent, RegistryOperation, RegistryState};
 use crate::service::registry_store::{FILE, RegistryError, RegistryStore};
+use crate::service::seal_target;
 
 /// Version of the JSON. A newer one is refused.
 const FORMAT: u64 = 1;
@@ -58,6 +61,8 @@ pub enum RegistryTransferError {
     /// The import would delete secrets.
     #[error("the registry there holds {0} secrets already; give --force to replace them")]
     HasSecrets(usize),
+    #[error("failed to encrypt the backup target: {0}")]
+    Target(String),
     #[error("the registry operation stopped unexpectedly")]
     Ended,
 }
@@ -100,12 +105,43 @@ pub async fn import(
     Ok(agents(&state))
 }
 
-/// Adapts a registry that was just written from a backup: agents have run on since then.
-pub async fn prepare_restore(store: coordination::FileStore) -> Result<(), RegistryError> {
+/// Adapts a registry that was just written from a backup: agents have run on since then. `is_from_target` is set if the
+/// backup was chosen among the lines of a backup target.
+pub async fn prepare_restore(
+    store: coordination::FileStore,
+    is_from_target: bool,
+) -> Result<(), RegistryError> {
     let mut store = RegistryStore::new(store);
     let mut contents = store.read().await?.unwrap_or_default();
     contents.prepare_restore(Timestamp::ZERO + std::time::UNIX_EPOCH.elapsed().unwrap_or_default());
+    if is_from_target {
+        contents.volumes.backups.insert(BackupEntry::ChosenLine.key(), BackupEntry::ChosenLine);
+    }
     store.replace(&contents).await
+}
+
+/// Removes production's agents from a registry that was just restored for a rehearsal.
+pub async fn prepare_rehearsal(store: coordination::FileStore) -> Result<(), RegistryError> {
+    let mut store = RegistryStore::new(store);
+    let mut contents = store.read().await?.unwrap_or_default();
+    contents.prepare_rehearsal(Timestamp::ZERO + std::time::UNIX_EPOCH.elapsed().unwrap_or_default());
+    store.replace(&contents).await
+}
+
+/// Makes a registry that was just written from a backup use this target, in place of the one that it has stored.
+pub async fn replace_backup_target(
+    store_file: &Path,
+    secrets_key_file: &Path,
+    target: &Target,
+) -> Result<(), RegistryTransferError> {
+    let unsealed = |why: &dyn std::error::Error| RegistryTransferError::Target(why.to_string());
+    let keys = SecretsKeys::read(secrets_key_file).map_err(|why| unsealed(&why))?;
+    let entry = BackupEntry::Target(seal_target(&keys, target).map_err(|why| unsealed(&why))?);
+    let mut store =
+        RegistryStore::new(coordination::FileStore::open(store_file).map_err(RegistryError::from)?);
+    let mut contents = store.read().await?.unwrap_or_default();
+    contents.volumes.backups.insert(entry.key(), entry);
+    Ok(store.replace(&contents).await?)
 }
 
 /// Restores the grant `everyone admin /`, and keeps the other grants. No master may be running there.
@@ -216,13 +252,27 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
         Some(newer) => return Err(format!("its format is {newer}, this version reads {FORMAT}")),
         None => return Err("it has no format".to_owned()),
     }
-    let list =
-        |name: &str| document[name].as_array().cloned().ok_or_else(|| format!("it has no list {name}"));
     let epoch = document["epoch"].as_u64().ok_or("it has no epoch")?;
     if epoch > MAX_EPOCH {
         return Err(format!("its epoch {epoch} is too large; the maximum is {MAX_EPOCH}"));
     }
     let mut contents = RegistryState { epoch, ..RegistryState::default() };
+    read_agents(&document, &mut contents)?;
+    read_owners(&document, &mut contents)?;
+    read_optional_sections(&document, &mut contents)?;
+    contents.maintenance = maintenance::from_json(&document["maintenance"])?;
+    contents.roles = roles::from_json(&document["roles"])?;
+    contents.networks = networks::from_json(&document["networks"])?;
+    contents.secrets = secrets::from_json(&document["secrets"])?;
+    contents.virtual_addresses = vips::from_json(&document["virtual_addresses"])?;
+    contents.forget_unknown_agents();
+    Ok(contents)
+}
+
+/// Reads the admitted, unreachable and gone agents. An agent may be in only one of these lists.
+fn read_agents(document: &Value, contents: &mut RegistryState) -> Result<(), String> {
+    let list =
+        |name: &str| document[name].as_array().cloned().ok_or_else(|| format!("it has no list {name}"));
     for agent in list("admitted")? {
         let info: v1::AgentInfo =
             wire::json::from_slice(agent.to_string().as_bytes()).map_err(|error| error.to_string())?;
@@ -254,7 +304,11 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
     if let Some(id) = contents.unreachable.keys().find(|id| contents.gone.contains_key(*id)) {
         return Err(format!("the agent {id} is both unreachable and gone"));
     }
-    // Exports of earlier versions have no owners.
+    Ok(())
+}
+
+/// Exports of earlier versions have no owners.
+fn read_owners(document: &Value, contents: &mut RegistryState) -> Result<(), String> {
     for entry in document["owners"].as_array().into_iter().flatten() {
         let id = entry["id"].as_str().ok_or("an owner has no id")?;
         let names = entry["names"].as_array().into_iter().flatten();
@@ -266,12 +320,15 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
         };
         contents.owners.insert(checked(id)?, Arc::new(owner));
     }
-    // Exports of earlier versions have no grants.
+    Ok(())
+}
+
+/// Reads grants, claims, stacks and volumes, which exports of earlier versions lack.
+fn read_optional_sections(document: &Value, contents: &mut RegistryState) -> Result<(), String> {
     if let Some(grants) = document.get("access") {
         contents.grants =
             Arc::new(AccessRecord::deserialize(grants).map_err(|why| format!("its grants: {why}"))?);
     }
-    // Exports of earlier versions have no claims.
     if let Some(claims) = document.get("claims") {
         let rows = Vec::deserialize(claims).map_err(|why| format!("its claims: {why}"))?;
         // The export has no record numbers, so the rows get new ones.
@@ -289,13 +346,7 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
         contents.volumes.backups = serde_json::from_value(backups.clone())
             .map_err(|why| format!("its backups of volumes: {why}"))?;
     }
-    contents.maintenance = maintenance::from_json(&document["maintenance"])?;
-    contents.roles = roles::from_json(&document["roles"])?;
-    contents.networks = networks::from_json(&document["networks"])?;
-    contents.secrets = secrets::from_json(&document["secrets"])?;
-    contents.virtual_addresses = vips::from_json(&document["virtual_addresses"])?;
-    contents.forget_unknown_agents();
-    Ok(contents)
+    Ok(())
 }
 
 /// Validates an agent id from an export.

@@ -2,14 +2,16 @@
 //! time on each agent. A new leader finds the same ones due, and so joins the jobs that still run.
 
 use std::collections::BTreeSet;
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use background::JoinSet;
+use futures_util::FutureExt as _;
 use model::volumes::backups::{ClusterTarget, DuePurge};
 use model::volumes::transfers::{Member, SCHEDULED_JOB, Step, Transfer, VolumeRef};
 use serving::clock;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::transfers::{Transfers, agents_up, open_cluster_passphrase, open_target};
 use crate::logic::{BackupChange, unix_secs};
@@ -18,6 +20,35 @@ use crate::view::View;
 const INTERVAL: Duration = Duration::from_secs(3);
 /// The pause after a delayed purge or a scan has failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+/// The target is searched for other writers at this interval.
+const SURVEY_INTERVAL: Duration = Duration::from_secs(300);
+/// The same while volumes are being backed up.
+const SHORT_SURVEY_INTERVAL: Duration = Duration::from_secs(30);
+/// How long backups wait for the first scan of a new target, in which one of them would pass for an earlier one.
+const FIRST_SCAN_TIME: Duration = Duration::from_secs(20);
+
+/// When the target was last searched for other writers.
+struct Surveys {
+    last: Instant,
+    /// The last backup of a volume that was known then.
+    last_volume_backup: u64,
+}
+
+impl Surveys {
+    /// The step to take now, if one is due. A line whose first scan was left to an older agent gets another one.
+    fn next_step(&mut self, target: &ClusterTarget) -> Option<Step> {
+        let is_busy = target.last_volume_backup != self.last_volume_backup;
+        if self.last.elapsed() < if is_busy { SHORT_SURVEY_INTERVAL } else { SURVEY_INTERVAL } {
+            return None;
+        }
+        *self = Surveys { last: Instant::now(), last_volume_backup: target.last_volume_backup };
+        if target.line.is_unsettled() {
+            return Some(Step::Scan);
+        }
+        // Without a passphrase for its state, no copy of this cluster saves one either.
+        (target.passphrase.is_some() && !target.is_read_only).then_some(Step::Survey)
+    }
+}
 
 /// Starts the work that is due at each [`INTERVAL`] while this master leads, and publishes the target. Never returns.
 pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<ClusterTarget>>) {
@@ -27,6 +58,9 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Clust
     let mut retiring = JoinSet::new();
     let mut sealing = JoinSet::new();
     let mut tidying = JoinSet::new();
+    let mut surveying = JoinSet::new();
+    let mut surveys = Surveys { last: Instant::now(), last_volume_backup: 0 };
+    let mut joining_since: Option<Instant> = None;
     let mut round = 0;
     loop {
         sleep(INTERVAL).await;
@@ -35,26 +69,41 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Clust
                 busy.remove(&name);
             }
         }
-        // Each of these three sets has at most one task. Reaping it lets the next one start below.
+        // Each of these sets has at most one task. Reaping it lets the next one start below.
         retiring.try_join_next();
         sealing.try_join_next();
         tidying.try_join_next();
+        surveying.try_join_next();
         if transfers.handle.epoch().is_none() {
             target.send_replace(None);
             continue;
         }
         let Ok(view) = transfers.handle.view().await else { continue };
         let now = unix_secs(clock::now().wall);
-        target.send_replace(cluster_target(&view, now));
-        let purges: Vec<DuePurge> = view.volumes.purges().filter(|purge| purge.is_due()).cloned().collect();
-        let needs_scan = view.volumes.needs_scan && view.volumes.target().is_some();
-        if tidying.is_empty() && (needs_scan || !purges.is_empty()) {
-            // After a failure it is another agent's turn.
+        let current = cluster_target(&view, now);
+        // Agents take turns, so that one that fails or is too old holds nothing up.
+        let mut next_agent = || {
             let up = agents_up(&view);
             round += 1;
-            if let Some(agent) = up.get(round % up.len().max(1)) {
-                tidying.spawn(tidy(transfers.clone(), agent.clone(), needs_scan, purges));
-            }
+            up.get(round % up.len().max(1)).cloned()
+        };
+        if surveying.is_empty()
+            && let Some(step) = current.as_ref().and_then(|current| surveys.next_step(current))
+            && let Some(agent) = next_agent()
+        {
+            let survey = transfers.new_transfer(&agent, VolumeRef::default(), "survey", step);
+            surveying.spawn(transfers.clone().follow(survey, Vec::new()));
+        }
+        target.send_replace(current);
+        let is_writable = !view.volumes.is_read_only;
+        let purges: Vec<DuePurge> =
+            view.volumes.purges().filter(|purge| is_writable && purge.is_due()).cloned().collect();
+        let needs_scan = view.volumes.needs_scan && view.volumes.target().is_some();
+        if tidying.is_empty()
+            && (needs_scan || !purges.is_empty())
+            && let Some(agent) = next_agent()
+        {
+            tidying.spawn(tidy(transfers.clone(), agent, needs_scan, purges));
         }
         if retiring.is_empty() && !view.volumes.outdated.is_empty() {
             let transfers = transfers.clone();
@@ -63,6 +112,11 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Clust
         if sealing.is_empty() && view.volumes.due_seals().next().is_some() {
             let transfers = transfers.clone();
             sealing.spawn(async move { transfers.seal_due(None).await });
+        }
+        if !view.volumes.line().is_some_and(|line| line.is_new_to_target) {
+            joining_since = None;
+        } else if joining_since.get_or_insert_with(Instant::now).elapsed() < FIRST_SCAN_TIME {
+            continue;
         }
         for (transfer, members) in due(&transfers, &view, now, &mut busy) {
             running.spawn(follow(transfers.clone(), transfer, members));
@@ -79,6 +133,8 @@ fn cluster_target(view: &View, now: u64) -> Option<ClusterTarget> {
         target,
         passphrase: open_cluster_passphrase(view),
         last_volume_backup: last.unwrap_or(0),
+        line: view.volumes.line()?.clone(),
+        is_read_only: view.volumes.is_read_only,
     })
 }
 
@@ -106,7 +162,8 @@ async fn tidy(transfers: Transfers, agent: String, needs_scan: bool, purges: Vec
 
 /// Waits for a transfer, and returns the agent and the repository that it has occupied.
 async fn follow(transfers: Transfers, transfer: Transfer, members: Vec<Member>) -> Vec<String> {
-    transfers.follow(transfer.clone(), members).await;
+    // A panic must not leave them occupied.
+    let _ = AssertUnwindSafe(transfers.follow(transfer.clone(), members)).catch_unwind().await;
     let repository =
         matches!(transfer.step, Step::Maintain | Step::Verify).then(|| transfer.volume.repository());
     repository.into_iter().chain([transfer.agent_id]).collect()
@@ -121,7 +178,7 @@ fn due(
 ) -> Vec<(Transfer, Vec<Member>)> {
     let table = &view.volumes;
     let mut jobs = Vec::new();
-    if table.target().is_none() {
+    if table.target().is_none() || table.is_read_only {
         return jobs;
     }
     let agents = BTreeSet::from_iter(agents_up(view));

@@ -60,6 +60,7 @@ pub use outbox::Limits;
 pub use server::limits as server_limits;
 pub use service_metrics::ServiceMetrics;
 pub use standby_grants::StandbyGrants;
+pub(crate) use transfers::seal_target;
 pub use transfers::{TransferError, Transfers};
 pub use tunnels::{ClientRights, TunnelError, Tunnels};
 pub use view_reclaimer::SharedView;

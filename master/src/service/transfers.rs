@@ -6,9 +6,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use http::StatusCode;
 use model::AgentId;
-use model::volumes::backups::{LONGEST_PAUSE, Share, Target};
-use model::volumes::transfers::{Member, Order, Progress, Replacement, Step, Transfer, VolumeRef};
-use security::Sealed;
+use model::volumes::backups::{LONGEST_PAUSE, Target};
+use model::volumes::transfers::{Member, Order, Progress, Replacement, Stamp, Step, Transfer, VolumeRef};
+use security::{Sealed, SecretsKeys};
 use serde_json::json;
 use serving::clock;
 use tokio::sync::Mutex;
@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::tunnels::own_caller;
 use super::{Handle, Stopped, TunnelError, Tunnels};
-use crate::logic::{BackupChange, Event, OperatorAction, StoredTarget};
+use crate::logic::{BackupChange, Event, OperatorAction, StoredTarget, unix_millis};
 use crate::view::View;
 
 /// What the target is sealed for. No secret can have this path.
@@ -27,6 +27,7 @@ const SEAL_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_PARALLEL: usize = 256;
 /// Maximum length of a stored error, in characters.
 const MAX_ERROR: usize = 800;
+const READ_ONLY: &str = "this cluster is a rehearsal, which never changes the backup target";
 
 /// Two agents that create one repository at the same time would damage it.
 static CREATING: Mutex<()> = Mutex::const_new(());
@@ -71,6 +72,17 @@ pub(super) fn agents_up(view: &View) -> Vec<String> {
     up.map(|row| row.facts.id.to_string()).collect()
 }
 
+/// This agent, or during an upgrade one of the master's own version. An older one may know nothing of lines and sets.
+fn upgraded_agent(view: &View, preferred: &str) -> String {
+    let is_upgraded = |agent: &str| {
+        view.agents.get(agent).is_some_and(|row| row.facts.release == serving::version::with_commit())
+    };
+    if is_upgraded(preferred) {
+        return preferred.to_owned();
+    }
+    agents_up(view).into_iter().find(|agent| is_upgraded(agent)).unwrap_or_else(|| preferred.to_owned())
+}
+
 /// Decrypts the backup target. The error tells users what to do.
 pub(super) fn open_target(view: &View) -> Result<Target> {
     let stored = view.volumes.target();
@@ -81,6 +93,28 @@ pub(super) fn open_target(view: &View) -> Result<Target> {
     let json = keys.open(PURPOSE, &Sealed { key_id: stored.key_id.clone(), bytes: stored.sealed.clone() });
     json.and_then(|json| serde_json::from_slice(&json).ok()).ok_or_else(|| {
         refused("the backup target was encrypted with another key; repeat `tepui volume target set`")
+    })
+}
+
+/// Encrypts a target for the registry, without a passphrase for the cluster's state.
+pub(crate) fn seal_target(keys: &SecretsKeys, target: &Target) -> Result<StoredTarget> {
+    let Sealed { key_id, bytes } =
+        keys.seal(PURPOSE, json!(target).to_string().as_bytes()).map_err(refused)?;
+    Ok(StoredTarget { url: target.shown(), key_id, sealed: bytes, cluster_passphrase: None })
+}
+
+/// Fails in a rehearsal.
+fn require_writable(view: &View) -> Result<()> {
+    if view.volumes.is_read_only { Err(refused(READ_ONLY)) } else { Ok(()) }
+}
+
+/// What an agent needs to place its backups, and to tell this cluster's from those of others.
+fn stamp_for(view: &View, agent: &str) -> Option<Stamp> {
+    Some(Stamp {
+        line: view.volumes.line()?.clone(),
+        host: view.agents.get(agent).map(|row| row.facts.info.hostname.clone()).unwrap_or_default(),
+        time_ms: unix_millis(clock::now().wall),
+        is_read_only: view.volumes.is_read_only,
     })
 }
 
@@ -120,7 +154,7 @@ impl Transfers {
 
     /// Follows a job to its end. The agent delays its answers meanwhile.
     async fn complete(&self, transfer: Transfer, target: Option<Target>) -> Result<()> {
-        let order = Order { transfer, target, members: Vec::new(), share: Share::default() };
+        let order = Order { target, ..Order::of(transfer) };
         loop {
             if let Some(outcome) = self.send(&order).await?.outcome {
                 return outcome.map(drop).map_err(refused);
@@ -154,6 +188,7 @@ impl Transfers {
     pub async fn test_target(&self, target: &Target, passphrase: Option<String>) -> Result<StoredTarget> {
         target.check().map_err(refused)?;
         let view = self.handle.view().await?;
+        require_writable(&view)?;
         let keys = view.secrets.keys.as_deref().map_err(refused)?;
         let passphrase = passphrase.or_else(|| open_cluster_passphrase(&view));
         if passphrase.as_ref() == Some(&target.passphrase) {
@@ -163,8 +198,7 @@ impl Transfers {
         }
         let passphrase = passphrase.map(|text| keys.seal(PASSPHRASE_PURPOSE, text.as_bytes())).transpose();
         let cluster_passphrase = passphrase.map_err(refused)?.map(|sealed| sealed.bytes);
-        let Sealed { key_id, bytes } =
-            keys.seal(PURPOSE, json!(target).to_string().as_bytes()).map_err(refused)?;
+        let stored = StoredTarget { cluster_passphrase, ..seal_target(keys, target)? };
         let agents = agents_up(&view);
         if agents.is_empty() {
             return Err(refused("no agent is connected that could test the target"));
@@ -182,14 +216,14 @@ impl Transfers {
                 result.map_err(|why| refused(format!("{host}: {why}")))?;
             }
         }
-        Ok(StoredTarget { url: target.shown(), key_id, sealed: bytes, cluster_passphrase })
+        Ok(stored)
     }
 
-    /// The target, in which the volume's repository then exists.
+    /// The target, in which the volume's repository then exists, except in a rehearsal.
     async fn target_for(&self, agent: &str, volume: &VolumeRef) -> Result<Target> {
         let view = self.handle.view().await?;
         let target = open_target(&view)?;
-        if view.volumes.repository(volume).is_none() {
+        if view.volumes.repository(volume).is_none() && !view.volumes.is_read_only {
             let _turn = CREATING.lock().await;
             self.prepare(agent, volume.clone(), &target, false).await?;
             self.record(BackupChange::Checked(volume.clone(), None)).await?;
@@ -212,10 +246,14 @@ impl Transfers {
 
     /// Adds the backup target to an order if its step needs one, and sends it.
     async fn dispatch(&self, order: &mut Order) -> Result<Progress> {
+        if order.transfer.step.reads_lines() {
+            let view = self.handle.view().await?;
+            order.transfer.agent_id = upgraded_agent(&view, &order.transfer.agent_id);
+        }
         let Transfer { agent_id, volume, step, .. } = &order.transfer;
         order.target = match step {
             Step::Fetch { from, .. } => Some(self.target_for(agent_id, from).await?),
-            Step::Scan => {
+            Step::Scan | Step::Survey => {
                 let view = self.handle.view().await?;
                 Some(open_target(&view)?)
             }
@@ -224,16 +262,20 @@ impl Transfers {
             }
             _ => None,
         };
+        if order.target.is_some() {
+            let view = self.handle.view().await?;
+            order.stamp = stamp_for(&view, agent_id);
+        }
         self.send(order).await
     }
 
     /// Starts or follows a job, and records what it has found out about its repository.
     pub(super) async fn poll(&self, transfer: Transfer) -> Result<Progress> {
-        self.poll_order(&mut Order { transfer, target: None, members: Vec::new(), share: Share::default() })
-            .await
+        self.poll_order(&mut Order::of(transfer)).await
     }
 
-    /// Sends an order. When its job has finished, records damage, a successful verification, and the repository's size.
+    /// Sends an order. When its job has finished, records damage, a successful verification, the repository's size, and
+    /// the lines that it has seen.
     async fn poll_order(&self, order: &mut Order) -> Result<Progress> {
         let progress = self.dispatch(order).await?;
         let Some(outcome) = &progress.outcome else { return Ok(progress) };
@@ -242,6 +284,18 @@ impl Transfers {
         if progress.has_found_damage || (*step == Step::Verify && outcome.is_ok()) {
             let cause = outcome.as_ref().err().map(|why| shorten(why));
             self.record(BackupChange::Verified(volume.clone(), cause)).await?;
+        }
+        // The volumes come before the lines: once those are stored, no later leader repeats the scan.
+        if *step == Step::Scan && outcome.is_ok() {
+            self.record(BackupChange::Found(progress.found.clone())).await?;
+        }
+        if let Some(lines) = &progress.lines {
+            let has_news = self.handle.view().await?.volumes.has_news(lines);
+            if *step == Step::Scan {
+                self.record(BackupChange::Scanned(lines.clone())).await?;
+            } else if has_news {
+                self.record(BackupChange::Listed(lines.clone())).await?;
+            }
         }
         if let Some(bytes) = progress.stored {
             let may_shrink = *step != Step::Backup;
@@ -255,6 +309,9 @@ impl Transfers {
         let scheduled = members.iter().filter_map(|member| Some(member.schedule?.max_pause)).max();
         transfer.max_pause = transfer.max_pause.or(scheduled).map(|limit| limit.min(LONGEST_PAUSE));
         let view = self.handle.view().await?;
+        if transfer.step.writes_to_target() {
+            require_writable(&view)?;
+        }
         if members.iter().any(|member| view.volumes.history(member).is_none()) {
             // Without a target, `open_target` fails with the message for users, before any status is recorded.
             if view.volumes.target().is_none() {
@@ -267,7 +324,7 @@ impl Transfers {
         }
         let share = view.volumes.share(&view.roles, &transfer.volume);
         drop(view);
-        let mut order = Order { transfer, target: None, members, share };
+        let mut order = Order { members, share, ..Order::of(transfer) };
         let result = self.poll_order(&mut order).await;
         let error = match &result {
             Ok(Progress { outcome: Some(outcome), .. }) => outcome.as_ref().err().map(|why| shorten(why)),
@@ -288,7 +345,6 @@ impl Transfers {
                 BackupChange::Ended(members, None)
             }
             (Step::Backup, _) => BackupChange::Ended(members, error),
-            (Step::Scan, Ok(progress)) if error.is_none() => BackupChange::Found(progress.found.clone()),
             (Step::Install { .. }, _) if error.is_none() && transfer.volume.path().is_none() => {
                 BackupChange::Replaced(transfer.volume)
             }
@@ -370,12 +426,13 @@ impl Transfers {
         let mut orders = Vec::new();
         for (agent, copies) in view.volumes.outdated.iter() {
             for (path, id) in copies.iter().filter(|(path, _)| only.is_none_or(|only| only == path)) {
+                let is_diverged = view.volumes.map.is_diverged(path, id);
                 let Ok(path) = path.parse() else { continue };
                 orders.push(self.new_transfer(
                     agent.as_str(),
                     VolumeRef::named(&path),
                     "retire",
-                    Step::Retire { id: id.clone() },
+                    Step::Retire { id: id.clone(), is_diverged },
                 ));
             }
         }

@@ -42,7 +42,12 @@ fn with_purge(seed: u64) -> Cluster {
     let schedule = Schedule { every_secs: HOUR.as_secs(), ..Schedule::default() };
     cluster.change_backups(BackupChange::Schedule(Path::of("/"), Coverage::Schedule(schedule)));
     let volume = VolumeRef { role: "*".to_owned(), name: PATH.to_owned() };
-    cluster.change_backups(BackupChange::DelayPurge { volume, id: None, author: "ci".to_owned() });
+    cluster.change_backups(BackupChange::DelayPurge {
+        volume,
+        id: None,
+        before_ms: u64::MAX,
+        author: "ci".to_owned(),
+    });
     cluster
 }
 

@@ -7,9 +7,11 @@
 
 mod clock_jumps;
 mod host;
+mod lines;
 mod operations;
 mod protection;
 mod replacements;
+mod restores;
 mod unmounted;
 
 use std::collections::{BTreeMap, VecDeque};

@@ -135,6 +135,17 @@ fn a_volume_in_use_without_a_schedule_is_advice_until_a_path_needs_none() {
 }
 
 #[test]
+fn schedulers_learn_which_paths_need_no_backups() {
+    let mut cluster = with_volume(0);
+    let scheduled = Coverage::Schedule(Schedule::default());
+    for (path, coverage) in [("/blog", scheduled), ("/shop", Coverage::Unneeded), ("/shop/db", scheduled)] {
+        cluster.change_backups(BackupChange::Schedule(Path::of(path), coverage));
+    }
+    let expected = [("/shop".to_owned(), false), ("/shop/db".to_owned(), true)];
+    assert_eq!(Vec::from_iter(cluster.known.map.context.needs_backups.clone()), expected);
+}
+
+#[test]
 fn only_an_admin_weakens_a_schedule_at_once() {
     let mut cluster = with_volume(0);
     let grants = Arc::make_mut(&mut cluster.registry.grants);
@@ -155,6 +166,7 @@ fn only_an_admin_weakens_a_schedule_at_once() {
     };
     assert_eq!(set(&mut cluster, "anna", "/", Some(9)), Some(9));
     assert_eq!(set(&mut cluster, "ci", "/", Some(10)), Some(10));
+    assert_eq!(set(&mut cluster, "ci", "/app0/@host", None), Some(10));
     assert_eq!(cluster.severity_of("volume_purge_pending"), None);
     for (path, keep) in [("/", Some(2)), ("/", Some(1)), (PATH, None), (PATH, Some(3))] {
         assert_eq!(set(&mut cluster, "ci", path, keep), Some(10));

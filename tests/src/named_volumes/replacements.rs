@@ -1,7 +1,7 @@
 //! Moves and restores of a volume, as earlier clients make them. The old host keeps its copy in place, as if it had been away.
 
 use master::logic::{BackupChange, OperatorAction, StoredTarget};
-use model::volumes::transfers::{Member, Replacement, VolumeRef};
+use model::volumes::transfers::{Member, Replacement};
 
 use super::{Cluster, HOSTS, can_write, with_volume};
 
@@ -120,8 +120,7 @@ fn a_cancelled_move_does_not_replace_the_volume() {
 fn a_new_target_keeps_the_names_of_saved_volumes_without_their_results() {
     let mut cluster = with_volume(0);
     cluster.set_target("/a");
-    let member =
-        Member { volume: VolumeRef::default(), copy: "1".to_owned(), schedule: None, is_idle: false };
+    let member = Member { copy: "1".to_owned(), ..Member::default() };
     cluster.change_backups(BackupChange::Ended(vec![member.clone()], None));
     for (url, has_result) in [("/a", true), ("/b", false)] {
         cluster.set_target(url);

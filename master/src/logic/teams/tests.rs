@@ -304,8 +304,7 @@ fn backups_keep_a_team_and_its_schedules_end_with_it() {
     let began = BackupChange::Began(vec![Member {
         volume: volume.clone(),
         copy: "1".to_owned(),
-        schedule: None,
-        is_idle: false,
+        ..Member::default()
     }]);
     let schedule =
         |path| BackupChange::Schedule(Path::of(path), crate::logic::Coverage::Schedule(Default::default()));

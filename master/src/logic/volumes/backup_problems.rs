@@ -1,5 +1,6 @@
 //! Lists the volumes that are not known to be restorable, and the changes that will reduce their protection.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::problems::{Problem, ProblemKind, Subject};
@@ -8,9 +9,10 @@ use model::volumes::transfers::{Member, VolumeRef};
 use model::{AgentId, Timestamp};
 use security::access::Path;
 
-use super::backups::{BackupSource, unix_secs};
+use super::backups::unix_secs;
 use super::entries::BackupEntry;
 use super::is_up;
+use super::sources::BackupSource;
 use crate::logic::state::State;
 
 /// How long after an agent's removal the backups of its persistent volumes are pointed out.
@@ -20,12 +22,21 @@ const MAX_UNPROTECTED: usize = 1000;
 
 pub(super) fn problems(state: &State) -> Vec<Problem> {
     let table = &state.volumes;
+    // A rehearsal makes no backups, and has only its damage and its lost volumes to report.
+    let is_relevant =
+        |entry: &&Arc<BackupEntry>| !table.is_read_only || matches!(***entry, BackupEntry::Damage { .. });
     let mut problems: Vec<Problem> =
-        table.backups.values().filter_map(|entry| of_entry(state, entry)).collect();
+        table.backups.values().filter(is_relevant).filter_map(|entry| of_entry(state, entry)).collect();
+    problems.extend(super::lines::problems(state));
     let sources = table.sources(state.agents.values().map(|row| &**row));
     if table.target().is_some() {
-        problems.extend(sources.iter().filter_map(|source| problem_of(state, source)));
         problems.extend(table.statuses().filter_map(|status| loss_of(state, status, &sources)));
+    }
+    if table.is_read_only {
+        return problems;
+    }
+    if table.target().is_some() {
+        problems.extend(sources.iter().filter_map(|source| problem_of(state, source)));
     }
     problems
         .extend(sources.iter().filter_map(|source| lack_of_schedule(state, source)).take(MAX_UNPROTECTED));
@@ -140,7 +151,10 @@ fn loss_of(state: &State, status: &BackupStatus, sources: &[BackupSource]) -> Op
         && sources.iter().all(|source| source.member.volume != *volume);
     is_lost.then(|| {
         let cause = format!("its agent was removed, so {app} lacks its data, which has a backup");
-        let remedy = format!("run `tepui volume restore {volume} --to=AGENT`");
+        let remedy = format!(
+            "let its host join again; only if that copy is gone, `tepui volume restore {volume} --to=AGENT` gets its last \
+             backup, without any later writes"
+        );
         Problem::warning(ProblemKind::VolumeNotRestored, Subject::new("volume", volume), cause, remedy)
             .owned_by(Path::of_role(&volume.role, None))
     })

@@ -7,6 +7,7 @@ use std::time::Duration;
 use model::Timestamp;
 use model::named_volumes::is_volume_id;
 use model::volumes::backups::{BackupStatus, DuePurge, History, MAX_PAST_STATUSES, Schedule, ShareLimit};
+use model::volumes::lines::LineSummary;
 use model::volumes::operations::Plan;
 use model::volumes::transfers::{Member, Replacement, VolumeRef};
 use model::volumes::{Presence, VolumeRecord};
@@ -18,11 +19,10 @@ use super::entries::{
 };
 use super::operations::{self, OperationOrder, StepResult};
 use super::protection::{self, Author, Coverage};
-use super::{VolumeTable, removed_writers, write};
+use super::{VolumeTable, lines, removed_writers, write};
 use crate::logic::call_error::CallError;
 use crate::logic::calls::OperatorCall;
 use crate::logic::state::State;
-use crate::logic::tables::Agent;
 use crate::logic::team_limits::is_member;
 
 /// Bounds the key of a status that was read from the target.
@@ -51,10 +51,11 @@ pub enum BackupChange {
         may_shrink: bool,
     },
     Purged(VolumeRef),
-    /// A user who is not an admin deletes one backup of a volume, or all.
+    /// A user who is not an admin deletes one backup of a volume, or else all up to a time.
     DelayPurge {
         volume: VolumeRef,
         id: Option<String>,
+        before_ms: u64,
         author: String,
     },
     CancelPurges(VolumeRef),
@@ -81,44 +82,24 @@ pub enum BackupChange {
     Replaced(VolumeRef),
     /// The target has these backups.
     Found(Vec<BackupStatus>),
+    /// The whole target has these lines.
+    Scanned(Vec<LineSummary>),
+    /// One repository has these.
+    Listed(Vec<LineSummary>),
+    /// An admin lets the cluster continue the line with this id.
+    ChooseLine(String),
     /// A persistent volume was replaced, and is to be sealed as soon as an agent has it.
     SealDue(VolumeRef),
     /// It was sealed, or a user goes back to it.
     SealSettled(VolumeRef),
 }
 
-/// A copy of a volume that can be backed up.
-#[derive(Clone, Debug)]
-pub struct BackupSource {
-    pub agent: String,
-    pub member: Member,
-    /// When its schedule was set.
-    pub(super) scheduled: u64,
-    pub(super) is_in_use: bool,
-    /// Volumes that share one of these are copied together.
-    pub(super) users: BTreeSet<String>,
-}
-
-impl BackupSource {
-    /// This volume, and the scheduled ones of the same workloads.
-    pub fn group(&self, sources: &[BackupSource]) -> Vec<Member> {
-        let volume = &self.member.volume;
-        let joins = |other: &&BackupSource| {
-            other.agent == self.agent
-                && other.member.schedule.is_some()
-                && !other.users.is_disjoint(&self.users)
-                && other.member.volume != *volume
-                && other.member.volume.repository() == volume.repository()
-        };
-        std::iter::once(self)
-            .chain(sources.iter().filter(joins))
-            .map(|source| source.member.clone())
-            .collect()
-    }
-}
-
 pub fn unix_secs(time: Timestamp) -> u64 {
     time.since(Timestamp::ZERO).as_secs()
+}
+
+pub fn unix_millis(time: Timestamp) -> u64 {
+    time.micros().unsigned_abs() / 1000
 }
 
 impl VolumeTable {
@@ -144,7 +125,7 @@ impl VolumeTable {
         })
     }
 
-    fn statuses_of(&self, volume: &VolumeRef) -> impl Iterator<Item = &BackupStatus> {
+    pub(super) fn statuses_of(&self, volume: &VolumeRef) -> impl Iterator<Item = &BackupStatus> {
         self.entries_of(&format!("status {} {}", volume.role, volume.name)).filter_map(|entry| match entry {
             BackupEntry::Status(status) => Some(status),
             _ => None,
@@ -185,7 +166,7 @@ impl VolumeTable {
         self.coverage_at(&[path])?.schedule()
     }
 
-    fn schedule_of(&self, volume: &VolumeRef) -> Option<(Schedule, u64)> {
+    pub(super) fn schedule_of(&self, volume: &VolumeRef) -> Option<(Schedule, u64)> {
         self.coverage_of(volume)?.schedule()
     }
 
@@ -202,46 +183,6 @@ impl VolumeTable {
                 && !history.is_given_up
         });
         awaited.map(|status| (status.volume.name.clone(), status.history.is_foreign)).collect()
-    }
-
-    /// All copies that can be backed up: the present named volumes, and the persistent volumes of these agents.
-    pub fn sources<'a>(&self, agents: impl Iterator<Item = &'a Agent>) -> Vec<BackupSource> {
-        let source = |agent: &str, volume: VolumeRef, copy: &str, users: BTreeSet<String>| {
-            let (schedule, since) = self.schedule_of(&volume).unzip();
-            let member = Member { volume, copy: copy.to_owned(), schedule, is_idle: false };
-            let scheduled = since.unwrap_or_default();
-            BackupSource { agent: agent.to_owned(), member, scheduled, users, is_in_use: false }
-        };
-        let named_source = |record: &VolumeRecord| {
-            let volume = VolumeRef { role: record.role().to_owned(), name: record.path.clone() };
-            // Unrelated tasks of `tepui run` share this path.
-            let users = record.workloads.iter().filter(|path| *path != "/").cloned().collect();
-            BackupSource {
-                is_in_use: record.containers > 0,
-                ..source(&record.agent_id, volume, &record.id, users)
-            }
-        };
-        let mut sources: Vec<BackupSource> = self
-            .map
-            .all()
-            .filter(|candidate| candidate.state == Presence::Present)
-            .map(named_source)
-            .collect();
-        for agent in agents {
-            for resource in agent.total.volumes() {
-                let name = resource.volume_id().unwrap_or_default().to_owned();
-                let volume = VolumeRef { role: resource.reserved_for().to_string(), name };
-                let users = volume.instance().map(|(app, _)| app).into_iter().collect();
-                let mut persistent = source(agent.facts.id.as_str(), volume, agent.facts.id.as_str(), users);
-                let mut used = agent.used.values().flat_map(model::Resources::volumes);
-                persistent.member.is_idle =
-                    !used.any(|candidate| candidate.volume_id() == resource.volume_id());
-                persistent.is_in_use = !persistent.member.is_idle;
-                sources.push(persistent);
-            }
-        }
-        sources.retain(|source| source.member.volume.is_valid());
-        sources
     }
 }
 
@@ -274,6 +215,42 @@ fn update_statuses(state: &mut State, members: Vec<Member>, update: impl Fn(&Mem
     }
 }
 
+/// Records the result of a backup.
+fn on_ended(state: &mut State, members: Vec<Member>, error: Option<&String>) {
+    let now = unix_secs(state.now.wall);
+    update_statuses(state, members, |member, history| {
+        // A replaced volume that is in use again no longer counts as replaced.
+        history.is_replaced &= member.is_idle;
+        if error.is_none() {
+            history.was_idle = member.is_idle;
+            history.is_foreign = false;
+            history.is_given_up = false;
+        }
+        // Both a client and the master report the end of a manual backup, but a failure must count only once.
+        let is_repeated_failure =
+            error.is_some() && history.error.as_ref() == error && now.abs_diff(history.ended) <= 1;
+        if !is_repeated_failure {
+            history.record(now, error.cloned());
+        }
+    });
+}
+
+/// Records the backups that a scan has found. They also tell of the moves of persistent volumes that followed a restored state.
+fn on_found(state: &mut State, statuses: Vec<BackupStatus>) {
+    state.volumes.needs_scan = false;
+    state.volume_work.has_new_entries = true;
+    let new_statuses =
+        statuses.iter().filter(|found| state.volumes.statuses_of(&found.volume).next().is_none());
+    let replaced: Vec<VolumeRef> =
+        new_statuses.filter_map(|found| found.history.predecessor.clone()).collect();
+    for found in statuses {
+        add_found(state, found);
+    }
+    for volume in &replaced {
+        mark_replaced(state, volume);
+    }
+}
+
 /// Records a backup that a scan has found, unless a later one is known. Its schedule's timing stays.
 fn add_found(state: &mut State, found: BackupStatus) {
     let History { succeeded, was_idle, .. } = found.history;
@@ -287,11 +264,13 @@ fn add_found(state: &mut State, found: BackupStatus) {
     let is_valid = found.volume.is_valid() && found.copy.len() <= MAX_COPY;
     if is_valid && stored.succeeded < succeeded && !state.policy.grants.is_of_deleted_team(&team, time) {
         let is_new = state.volumes.statuses_of(&found.volume).next().is_none();
-        let is_foreign = stored.is_foreign || (is_new && !was_idle && found.volume.path().is_none());
+        let predecessor = stored.predecessor.clone().or(found.history.predecessor.clone());
+        let is_needed = !was_idle || predecessor.is_some();
+        let is_foreign = stored.is_foreign || (is_new && is_needed && found.volume.path().is_none());
         if is_new && found.volume.path().is_some() {
             await_restore(state, &found);
         }
-        let history = History { succeeded, was_idle, is_foreign, ..stored };
+        let history = History { succeeded, was_idle, is_foreign, predecessor, ..stored };
         put(state, BackupEntry::Status(BackupStatus { history, ..found }));
     }
 }
@@ -357,7 +336,8 @@ fn on_purged(state: &mut State, volume: &VolumeRef, before_ms: u64) {
 fn set_target(state: &mut State, target: Option<StoredTarget>) {
     // The results concern the old target, so they are reset. The statuses keep their volume names: the old target's
     // backups still exist, and it may be set again.
-    if state.volumes.target().map(|old| &old.url) != target.as_ref().map(|new| &new.url) {
+    let is_other = state.volumes.target().map(|old| &old.url) != target.as_ref().map(|new| &new.url);
+    if is_other {
         for status in Vec::from_iter(state.volumes.statuses().cloned()) {
             stop_awaiting(state, &status.volume.name);
             let history = History { since: unix_secs(state.now.wall), ..History::default() };
@@ -370,7 +350,24 @@ fn set_target(state: &mut State, target: Option<StoredTarget>) {
     remove(state, |entry| matches!(entry, BackupEntry::Target(_) | BackupEntry::Repository { .. }));
     if let Some(target) = target {
         put(state, BackupEntry::Target(target));
+        lines::on_target_set(state, is_other);
     }
+}
+
+/// Chooses a line, and drops the volumes that only earlier scans have shown. The next scan finds those of that line.
+fn choose_line(state: &mut State, id: &str) -> Result<(), String> {
+    lines::choose(state, id)?;
+    let map = state.volumes.map.clone();
+    let awaited: BTreeSet<&String> =
+        map.all().filter(|record| record.is_only_backed_up()).map(|record| &record.path).collect();
+    remove(
+        state,
+        |entry| matches!(entry, BackupEntry::Status(status) if status.history.is_foreign || awaited.contains(&status.volume.name)),
+    );
+    for path in awaited {
+        stop_awaiting(state, path);
+    }
+    Ok(())
 }
 
 /// Drops the oldest statuses of copies that no longer exist. Their backups stay.
@@ -444,23 +441,7 @@ fn apply(state: &mut State, change: BackupChange, author: &Author<'_>) -> Result
             }
             update_statuses(state, members, |_, _| {});
         }
-        BackupChange::Ended(members, error) => {
-            update_statuses(state, members, |member, history| {
-                // A replaced volume that is in use again no longer counts as replaced.
-                history.is_replaced &= member.is_idle;
-                if error.is_none() {
-                    history.was_idle = member.is_idle;
-                    history.is_foreign = false;
-                    history.is_given_up = false;
-                }
-                // Both a client and the master report the end of a manual backup, but a failure must count only once.
-                let is_repeated_failure =
-                    error.is_some() && history.error == error && now.abs_diff(history.ended) <= 1;
-                if !is_repeated_failure {
-                    history.record(now, error.clone());
-                }
-            });
-        }
+        BackupChange::Ended(members, error) => on_ended(state, members, error.as_ref()),
         BackupChange::Skipped(members) => update_statuses(state, members, |_, history| {
             *history = History {
                 ended: now,
@@ -473,12 +454,10 @@ fn apply(state: &mut State, change: BackupChange, author: &Author<'_>) -> Result
         }),
         BackupChange::Replaced(volume) => mark_replaced(state, &volume),
         BackupChange::GiveUp(volume) => update_volume(state, &volume, |history| history.is_given_up = true),
-        BackupChange::Found(statuses) => {
-            state.volumes.needs_scan = false;
-            for found in statuses {
-                add_found(state, found);
-            }
-        }
+        BackupChange::Found(statuses) => on_found(state, statuses),
+        BackupChange::Scanned(found) => lines::on_scanned(state, found),
+        BackupChange::Listed(found) => lines::on_listed(state, found),
+        BackupChange::ChooseLine(id) => choose_line(state, &id)?,
         BackupChange::Checked(volume, error) => {
             let mut history = state.volumes.repository(&volume).cloned().unwrap_or_default();
             history.record(now, error);
@@ -495,8 +474,8 @@ fn apply(state: &mut State, change: BackupChange, author: &Author<'_>) -> Result
         }
         // `u64::MAX`: the backups of all times are gone.
         BackupChange::Purged(volume) => on_purged(state, &volume, u64::MAX),
-        BackupChange::DelayPurge { volume, id, author } => {
-            protection::delay_purge(state, volume, id, &author)?;
+        BackupChange::DelayPurge { volume, id, before_ms, author } => {
+            protection::delay_purge(state, volume, id, before_ms, &author)?;
         }
         BackupChange::CancelPurges(volume) => protection::cancel_purges(state, &volume)?,
         BackupChange::PurgeDone(DuePurge { volume, id: None, before_ms, .. }) => {

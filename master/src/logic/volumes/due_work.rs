@@ -3,8 +3,8 @@
 use model::volumes::transfers::{Step, VolumeRef};
 
 use super::VolumeTable;
-use super::backups::BackupSource;
 use super::entries::BackupEntry;
+use super::sources::BackupSource;
 
 const MAINTENANCE_INTERVAL: u64 = 86_400;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use model::volumes::RemovedWriter;
 use model::volumes::backups::{BackupStatus, DuePurge, History, Schedule, ShareLimit};
+use model::volumes::lines::{Line, LineSummary};
 use model::volumes::operations::Operation;
 use model::volumes::transfers::VolumeRef;
 use security::access::Path;
@@ -14,6 +15,7 @@ use super::VolumeTable;
 use crate::logic::state::State;
 
 pub(super) const TARGET_KEY: &str = "target";
+pub(super) const LINE_KEY: &str = "line";
 
 /// The target, encrypted like a secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +82,22 @@ pub enum BackupEntry {
     },
     Operation(Box<Operation>),
     RemovedWriter(RemovedWriter),
+    /// The cluster's line, with the time of the restore that has begun it, or 0.
+    Line {
+        line: Line,
+        restored_at: u64,
+    },
+    /// Left by a restore from the target, which has made sure of its line.
+    ChosenLine,
+    /// Another line in the target, and when this cluster last saw it advance.
+    OtherLine {
+        summary: LineSummary,
+        wrote_at: Option<u64>,
+    },
+}
+
+pub(super) fn other_line_key(id: &str) -> String {
+    format!("other-line {id}")
 }
 
 pub(super) fn schedule_key(path: &str) -> String {
@@ -119,6 +137,9 @@ impl BackupEntry {
             BackupEntry::Share { team, .. } => format!("share {team}"),
             BackupEntry::Operation(operation) => format!("operation {}", operation.plan.id),
             BackupEntry::RemovedWriter(writer) => format!("writer {}", writer.agent_id),
+            BackupEntry::Line { .. } => LINE_KEY.to_owned(),
+            BackupEntry::ChosenLine => "chosen-line".to_owned(),
+            BackupEntry::OtherLine { summary, .. } => other_line_key(&summary.id),
         }
     }
 
@@ -144,7 +165,12 @@ impl BackupEntry {
             | BackupEntry::Damage { volume, .. }
             | BackupEntry::Usage { volume, .. } => Some(Path::of_role(&volume.role, None)),
             BackupEntry::Share { team, .. } => Some(Path::of_role(team, None)),
-            BackupEntry::Target(_) | BackupEntry::Operation(_) | BackupEntry::RemovedWriter(_) => None,
+            BackupEntry::Target(_)
+            | BackupEntry::Operation(_)
+            | BackupEntry::RemovedWriter(_)
+            | BackupEntry::Line { .. }
+            | BackupEntry::ChosenLine
+            | BackupEntry::OtherLine { .. } => None,
         }
     }
 }

@@ -100,7 +100,7 @@ fn missing(state: &State, copy: &VolumeRecord) -> Problem {
             ProblemKind::VolumeNotRestored,
             Subject::new("volume", &copy.path),
             cause,
-            copy.loss_remedy(),
+            copy.loss_remedy(Some(true)),
         );
     }
     let cause = match copy.state {
@@ -110,15 +110,11 @@ fn missing(state: &State, copy: &VolumeRecord) -> Problem {
         Presence::Deleted => format!("it was deleted on {} after the restored backup was taken", copy.host),
         _ => format!("it is missing on {}", copy.host),
     };
-    let mut remedy = copy.loss_remedy();
-    if state
+    let has_backup = state
         .volumes
         .statuses()
-        .any(|status| status.volume.name == copy.path && status.history.succeeded.is_some())
-    {
-        remedy =
-            format!("run `tepui volume restore {} --to=AGENT` for its last backup, or {remedy}", copy.path);
-    }
+        .any(|status| status.volume.name == copy.path && status.history.succeeded.is_some());
+    let remedy = copy.loss_remedy(Some(has_backup));
     Problem::critical(ProblemKind::VolumeMissing, Subject::new("volume", &copy.path), cause, remedy)
 }
 
@@ -130,7 +126,11 @@ fn conflict(copy: &VolumeRecord, copies: &[VolumeRecord]) -> Option<Problem> {
             "the copy on {} had replaced that on {}, which was used again after the cluster was restored",
             copy.host, old.host
         );
-        let remedy = format!("stop its users, and remove one with `tepui volume delete {}@HOST`", copy.path);
+        let remedy = format!(
+            "each may have writes that the other lacks; stop its users, save both with `tepui volume export {0}@HOST \
+             FILE`, and remove one with `tepui volume delete {0}@HOST`",
+            copy.path
+        );
         return Some(Problem::critical(
             ProblemKind::VolumeConflict,
             Subject::new("volume", &copy.path),
@@ -164,7 +164,7 @@ fn split_file(copy: &VolumeRecord, copies: &[VolumeRecord]) -> Option<Problem> {
     }
     let cause = format!("containers on {} and {} have changed separate copies of it", first.host, copy.host);
     let remedy = format!(
-        "to share one, mount its directory instead; `tepui volume delete {}@HOST` removes a copy",
+        "to share one, mount its directory instead; `tepui volume delete {}@HOST` removes a copy with its changes",
         copy.path
     );
     Some(Problem::warning(ProblemKind::VolumeConflict, Subject::new("volume", &copy.path), cause, remedy))

@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 
 use model::limits::Usage;
 use model::problems::Problem;
+use model::volumes::HOST_PATHS_SEGMENT;
 use model::volumes::backups::{DuePurge, Schedule, Share, ShareLimit};
 use model::volumes::transfers::VolumeRef;
 use model::{CowMap, Role};
 use security::access::Path;
 
 use super::VolumeTable;
-use super::backups::unix_secs;
+use super::backups::{unix_millis, unix_secs};
 use super::entries::{BackupEntry, former_key, put, remove, schedule_key};
 use crate::logic::RoleConfig;
 use crate::logic::state::State;
@@ -174,7 +175,8 @@ pub(super) fn set_coverage(
     }
     let former = former_key(&path_text);
     remove(state, |entry| entry.key() == former);
-    if author.is_admin {
+    // No schedule has ever protected a host path.
+    if author.is_admin || path_text.ends_with(HOST_PATHS_SEGMENT) {
         return Ok(());
     }
     let Some((schedule, since)) = old_schedule else { return Ok(()) };
@@ -187,15 +189,17 @@ pub(super) fn set_coverage(
     Ok(())
 }
 
-/// Records a purge that takes effect later. An earlier request for the same backups starts over.
+/// Records a purge that takes effect later, and spares all backups after `before_ms` or after this request. An earlier
+/// request for the same backups starts over.
 pub(super) fn delay_purge(
     state: &mut State,
     volume: VolumeRef,
     id: Option<String>,
+    before_ms: u64,
     author: &str,
 ) -> Result<(), String> {
     check_room(state, &Path::of_role(&volume.role, None), "purge")?;
-    let before_ms = state.now.wall.micros().unsigned_abs() / 1000;
+    let before_ms = before_ms.min(unix_millis(state.now.wall));
     let (due, left_secs) = delay(state);
     let author = author.to_owned();
     put(state, BackupEntry::Purge(DuePurge { volume, id, before_ms, due, left_secs, author }));

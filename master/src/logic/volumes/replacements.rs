@@ -129,7 +129,9 @@ pub(super) fn check(state: &State, Replacement { path, old, new }: &Replacement)
             Err(format!("another command has cancelled the move of {path}"))
         }
         [_] => Ok(()),
-        _ => Err(format!("{path} was cloned with its id; remove one clone with `tepui volume delete`")),
+        _ => Err(format!(
+            "{path} was cloned with its id; compare the clones, and remove one with `tepui volume delete`"
+        )),
     }
 }
 

@@ -28,6 +28,8 @@ pub struct VolumeTable {
     pub orders: CowMap<String, OperationOrder>,
     /// Whether the records come from a backup, so that the target may have later backups of volumes.
     pub needs_scan: bool,
+    /// Whether the cluster is a rehearsal, which only reads the target. It stays the same during a leadership.
+    pub is_read_only: bool,
 }
 
 /// An agent's last report, without its volumes.

@@ -42,12 +42,18 @@ pub(super) fn publish(state: &mut State, has_new_entries: bool) {
     let has_new_grants = !Arc::ptr_eq(&state.volume_work.grants, &state.policy.grants);
     let unlisted = unlisted_host(state);
     let has_backups = unlisted.is_some() && state.volumes.target().is_some();
+    // Only in clusters of `tepui server` do volumes wait for what a scan finds.
+    let awaits_scan =
+        state.volumes.needs_scan && state.volumes.target().is_some() && state.settings.server_ports.is_some();
     let has_new_orders = has_new_entries && update_orders(state);
     let published = &state.volumes.map.context;
     // The host's name is updated only when no reports are awaited: each of thousands of returning agents would change it.
     let has_unlisted_changed = unlisted.is_some() != published.unlisted.is_some()
         || (state.volumes.awaited.is_empty() && unlisted != published.unlisted);
-    let has_new_context = has_new_grants || has_backups != published.has_backups || has_unlisted_changed;
+    let has_new_context = has_new_grants
+        || has_backups != published.has_backups
+        || awaits_scan != published.awaits_scan
+        || has_unlisted_changed;
     if has_new_context {
         state.volume_work.grants = state.policy.grants.clone();
         let restricted = state.policy.grants.policies.keys().filter(|path| path.top_level() == **path);
@@ -55,6 +61,7 @@ pub(super) fn publish(state: &mut State, has_new_entries: bool) {
         let context = Arc::make_mut(&mut state.volumes.map.context);
         context.unlisted = unlisted;
         context.has_backups = has_backups;
+        context.awaits_scan = awaits_scan;
         context.restricted = restricted;
     }
     let has_new_disks = update_low_disks(state);

@@ -1,0 +1,101 @@
+//! The copies of volumes that can be backed up, and which of them are frozen together.
+
+use std::collections::BTreeSet;
+
+use model::volumes::transfers::{Member, VolumeRef};
+use model::volumes::{Presence, VolumeRecord};
+
+use super::VolumeTable;
+use crate::logic::tables::Agent;
+
+/// Maximum number of a persistent volume's former names that its retention covers.
+const MAX_FORMER_NAMES: usize = 20;
+
+/// A copy of a volume that can be backed up.
+#[derive(Clone, Debug)]
+pub struct BackupSource {
+    pub agent: String,
+    pub member: Member,
+    /// When its schedule was set.
+    pub(super) scheduled: u64,
+    pub(super) is_in_use: bool,
+    /// Volumes that share one of these are copied together.
+    pub(super) users: BTreeSet<String>,
+}
+
+impl BackupSource {
+    /// This volume, and the scheduled ones that workloads tie to it, also by way of each other. So each of them starts the
+    /// same set, and no later one has only some of a workload's volumes.
+    pub fn group(&self, sources: &[BackupSource]) -> Vec<Member> {
+        let volume = &self.member.volume;
+        let may_join = |other: &&BackupSource| {
+            other.agent == self.agent
+                && other.member.schedule.is_some()
+                && other.member.volume != *volume
+                && other.member.volume.repository() == volume.repository()
+        };
+        let mut rest: Vec<&BackupSource> = sources.iter().filter(may_join).collect();
+        let mut users = self.users.clone();
+        let mut members = vec![self.member.clone()];
+        while let Some(index) = rest.iter().position(|other| !other.users.is_disjoint(&users)) {
+            let tied = rest.remove(index);
+            users.extend(tied.users.iter().cloned());
+            members.push(tied.member.clone());
+        }
+        members
+    }
+}
+
+impl VolumeTable {
+    /// The names that one of Marathon's volumes had in the same app. One that was restored from the backup of another app or of a
+    /// live instance leaves that its backups.
+    fn former_names(&self, volume: &VolumeRef) -> Vec<VolumeRef> {
+        let predecessor = |name: &VolumeRef| {
+            let former = self.statuses_of(name).find_map(|status| status.history.predecessor.clone())?;
+            let is_replaced = self.statuses_of(&former).all(|status| status.history.is_replaced);
+            (is_replaced && VolumeRef::app_of(&former.name) == VolumeRef::app_of(&volume.name))
+                .then_some(former)
+        };
+        std::iter::successors(predecessor(volume), predecessor).take(MAX_FORMER_NAMES).collect()
+    }
+
+    /// All copies that can be backed up: the present named volumes, and the persistent volumes of these agents.
+    pub fn sources<'a>(&self, agents: impl Iterator<Item = &'a Agent>) -> Vec<BackupSource> {
+        let source = |agent: &str, volume: VolumeRef, copy: &str, users: BTreeSet<String>| {
+            let (schedule, since) = self.schedule_of(&volume).unzip();
+            let member = Member { volume, copy: copy.to_owned(), schedule, ..Member::default() };
+            let scheduled = since.unwrap_or_default();
+            BackupSource { agent: agent.to_owned(), member, scheduled, users, is_in_use: false }
+        };
+        let named_source = |record: &VolumeRecord| {
+            let volume = VolumeRef { role: record.role().to_owned(), name: record.path.clone() };
+            let users = record.tied_workloads().cloned().collect();
+            let mut named = source(&record.agent_id, volume, &record.id, users);
+            named.is_in_use = record.containers > 0;
+            named.member.replaces.clone_from(&record.replaces);
+            named
+        };
+        let mut sources: Vec<BackupSource> = self
+            .map
+            .all()
+            .filter(|candidate| candidate.state == Presence::Present)
+            .map(named_source)
+            .collect();
+        for agent in agents {
+            for resource in agent.total.volumes() {
+                let name = resource.volume_id().unwrap_or_default().to_owned();
+                let volume = VolumeRef { role: resource.reserved_for().to_string(), name };
+                let users = volume.instance().map(|(app, _)| app).into_iter().collect();
+                let mut persistent = source(agent.facts.id.as_str(), volume, agent.facts.id.as_str(), users);
+                let mut used = agent.used.values().flat_map(model::Resources::volumes);
+                persistent.member.is_idle =
+                    !used.any(|candidate| candidate.volume_id() == resource.volume_id());
+                persistent.is_in_use = !persistent.member.is_idle;
+                persistent.member.former_names = self.former_names(&persistent.member.volume);
+                sources.push(persistent);
+            }
+        }
+        sources.retain(|source| source.member.volume.is_valid());
+        sources
+    }
+}
