@@ -219,9 +219,13 @@ async fn an_agent_finds_a_cluster_that_was_restored_at_another_address() {
     lost.stop().await;
 
     let keys = Keys::read(&layout).unwrap();
-    assert_fails(restore(&layout, &hosts.options(1), &keys, &backup.records).await, "already has the data");
+    assert_fails(
+        restore(&layout, &hosts.options(1), &keys, &backup.records, None).await,
+        "already has the data",
+    );
     let server =
-        start(restore(&hosts.layout("new"), &hosts.options(2), &keys, &backup.records).await.unwrap()).await;
+        start(restore(&hosts.layout("new"), &hosts.options(2), &keys, &backup.records, None).await.unwrap())
+            .await;
     let agent =
         hosts.agent("a", 4, &server.handle().create_token(NewToken::agent()).await.unwrap()).await.unwrap();
     assert_eq!((agent.is_new, agent.view.addresses()), (false, vec![hosts.ip(2)]));

@@ -6,11 +6,12 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use images::Digest;
 use model::cluster_images::Repository;
 use model::volumes::backups::{ClusterTarget, ROOT_REPOSITORY, Target};
+use model::volumes::lines::{IMAGE_REPOSITORY, Line, Listing, Retention, Snapshot};
 use serde::Deserialize;
 use serving::problems::{self, Problem, ProblemKind, Subject};
 use tokio::sync::{oneshot, watch};
@@ -22,8 +23,6 @@ use crate::{CATALOG_FILE, Catalog, Registry, now};
 /// Runs restic on a repository of the target, in a directory, and returns its output. Blocks.
 pub type Restic = fn(&Target, &str, &Path, &[&str]) -> io::Result<String>;
 
-/// Its name at the target, beside those of the volumes.
-const REPOSITORY: &str = "images";
 const PROBLEM_SOURCE: &str = "image backup";
 const INTERVAL: Duration = Duration::from_secs(2);
 /// The pause after a failure, and between two checks for lost blobs.
@@ -31,6 +30,7 @@ const PAUSE: Duration = Duration::from_secs(30);
 /// Old snapshots are deleted after this delay, and then at this interval.
 const FIRST_EXPIRY_DELAY: Duration = Duration::from_secs(3600);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(24 * 3600);
+const RETENTION: Retention = Retention { last: 1, daily: 30, within_ms: 86_400_000 };
 /// How often the target is searched for a blob that it lacks.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(3600);
 /// Number of blobs that are restored at once.
@@ -61,6 +61,9 @@ struct Backups {
     target: Target,
     /// Selects this cluster's snapshots.
     host: String,
+    line: Line,
+    /// Whether the cluster is a rehearsal, which only restores.
+    is_read_only: bool,
     is_open: bool,
     /// The catalog of the last backup.
     saved: Arc<Catalog>,
@@ -82,10 +85,13 @@ impl Registry {
         let mut current: Option<Backups> = None;
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let target = targets.borrow().as_ref().map(|current| current.target.clone());
-            if target.as_ref() != current.as_ref().map(|backups| &backups.target) {
+            let published = targets.borrow().clone();
+            let wanted = published.as_ref().map(|published| (&published.target, &published.line));
+            if wanted != current.as_ref().map(|backups| (&backups.target, &backups.line)) {
                 problems::clear(PROBLEM_SOURCE);
-                current = target.map(|target| Backups {
+                current = published.map(|ClusterTarget { target, line, is_read_only, .. }| Backups {
+                    line,
+                    is_read_only,
                     registry: self.clone(),
                     restic,
                     target,
@@ -117,6 +123,10 @@ impl Registry {
     }
 }
 
+fn now_ms() -> u64 {
+    UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX)
+}
+
 fn describe(error: &io::Error) -> Problem {
     let cause = format!("it can't back up or restore the cluster's images: {error}");
     let remedy = "each server needs restic, and access to the backup target of the volumes";
@@ -145,7 +155,25 @@ impl Backups {
     }
 
     async fn run(&self, arguments: &[&str]) -> io::Result<String> {
-        self.run_on(REPOSITORY, arguments).await
+        self.run_on(IMAGE_REPOSITORY, arguments).await
+    }
+
+    /// This cluster's snapshots, of all lines.
+    async fn listing(&self) -> io::Result<Listing<'_>> {
+        let snapshots =
+            Snapshot::parse_list(&self.run(&["snapshots", "--json", "--no-lock", &self.host]).await?)?;
+        Ok(Listing::new(IMAGE_REPOSITORY, Some(&self.line), snapshots))
+    }
+
+    async fn expire(&self) -> io::Result<()> {
+        let listing = self.listing().await?;
+        let deletion = listing.deletion(&listing.expired(RETENTION, now_ms()));
+        for ids in deletion.ids.chunks(1000) {
+            let mut arguments = vec!["forget", "--prune"];
+            arguments.extend(ids.iter().map(String::as_str));
+            self.run(&arguments).await?;
+        }
+        Ok(())
     }
 
     /// Runs one round: opens the repository, restores lost blobs, saves changes, and expires old snapshots when due.
@@ -159,20 +187,16 @@ impl Backups {
             self.is_open = true;
         }
         let restored = self.restore().await;
+        if self.is_read_only {
+            self.saved = self.registry.catalog();
+            return restored;
+        }
         let saved = self.save().await;
         // After a failed save, open the repository again, since it may have been deleted.
         self.is_open = saved.is_ok();
         restored.and(saved)?;
         if !is_restored && Instant::now() >= self.next_expiry {
-            self.run(&[
-                "forget",
-                &self.host,
-                "--group-by=host",
-                "--keep-within=1d",
-                "--keep-daily=30",
-                "--prune",
-            ])
-            .await?;
+            self.expire().await?;
             self.next_expiry = Instant::now() + EXPIRY_INTERVAL;
         }
         Ok(())
@@ -180,17 +204,18 @@ impl Backups {
 
     /// Creates the repository, or adds the images that were pushed after the restored backup of the cluster.
     async fn open(&self, is_restored: bool) -> io::Result<()> {
-        let Ok(list) = self.run(&["snapshots", "--json", "--no-lock", "--latest=1", &self.host]).await else {
+        let Ok(listing) = self.listing().await else {
             // Without the root repository, the target is not mounted here.
             self.run_on(ROOT_REPOSITORY, &["cat", "config", "--no-lock"]).await?;
-            return self.run(&["init"]).await.map(drop);
+            return if self.is_read_only { Ok(()) } else { self.run(&["init"]).await.map(drop) };
         };
-        // A null first element means that there is no snapshot yet.
-        if !is_restored || serde_json::from_str::<serde_json::Value>(&list)?[0].is_null() {
+        if !is_restored {
             return Ok(());
         }
-        let json =
-            self.run(&["dump", "--no-lock", &self.host, "latest", &format!("/{CATALOG_FILE}")]).await?;
+        let Some(last_id) = listing.seen().next_back().map(|snapshot| snapshot.backup.id.clone()) else {
+            return Ok(());
+        };
+        let json = self.run(&["dump", "--no-lock", &last_id, &format!("/{CATALOG_FILE}")]).await?;
         let mut saved: Catalog = serde_json::from_str(&json)?;
         // Restored apps may use images that were deleted later.
         for records in saved.repositories.values_mut() {
@@ -209,7 +234,8 @@ impl Backups {
         self.registry.repair().await;
         create_private(&self.registry.dir.join("blobs"))?;
         let exclude = format!("--exclude={PARTIAL_PREFIX}*");
-        self.run(&["backup", "--json", &self.host, &exclude, "blobs", CATALOG_FILE]).await?;
+        let tag_flag = self.listing().await?.next("", now_ms()).tag_flag();
+        self.run(&["backup", "--json", &self.host, &tag_flag, &exclude, "blobs", CATALOG_FILE]).await?;
         let stamps =
             catalog.repositories.values().flat_map(|records| records.live().map(|(_, entry)| entry.stamp));
         let backed_up = stamps.max().unwrap_or_default();
@@ -236,7 +262,8 @@ impl Backups {
         lost
     }
 
-    /// Restores lost blobs in batches: first from the latest snapshot, then from the older ones that have the rest.
+    /// Restores lost blobs in batches: first from the latest snapshot, then from the older ones that have the rest. Any
+    /// line will do, since a blob is checked against its digest.
     async fn restore(&mut self) -> io::Result<()> {
         self.searched.retain(|_, time| time.elapsed() < SEARCH_INTERVAL);
         let lost = self.lost_blobs().await;

@@ -63,7 +63,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         require_stopped(&former).await?;
         let snapshot = stopped::read(&former, &recover_flags.stopped, damage).await?;
         let summary = snapshot.summary()?;
-        let member = restore(&snapshot, &layout, &host, Goal::Production).await?;
+        let member = restore(&snapshot, &layout, &host, Goal::default()).await?;
         let mut json = summary.to_json();
         json["address"] = json!(member.address);
         Ok(print::result(as_json, &json, &format!("recovered {summary}\n{}", next_steps(&member)))?)

@@ -59,15 +59,12 @@ const AFTER_LOSS: &str = "\nIf the agents are lost too, join new ones, and bring
                           tepui agents remove --all_down --force --powered_off\n  \
                           tepui volume restore / --missing --to=AGENT";
 
-/// What a restore makes of a backup.
-#[derive(Clone, Copy)]
-pub(super) enum Goal<'a> {
-    Production,
-    /// `target` replaces the stored backup target, so that the rehearsal needs only read-only credentials.
-    Rehearsal {
-        settings: Rehearsal,
-        target: Option<&'a Target>,
-    },
+/// Where a backup comes from, and what a restore makes of it. The default is production, from a file.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Goal<'a> {
+    /// In a rehearsal it replaces the stored backup target, so that read-only credentials are enough.
+    pub target: Option<&'a Target>,
+    pub rehearsal: Option<Rehearsal>,
 }
 
 pub fn describe(command: Command) -> Command {
@@ -107,7 +104,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             return Ok(print::result(as_json, &json, &format!("{}: intact, with {summary}", name()))?);
         }
         let mut cluster_store = snapshot.store(Component::Cluster)?;
-        if let Goal::Rehearsal { .. } = goal {
+        if goal.rehearsal.is_some() {
             let production = cluster::stored_addresses(&cluster_store.records)?;
             rehearsal::require_spare_host(&work_dirs, &production, serving::address::is_own)?;
         }
@@ -138,13 +135,13 @@ fn read_goal<'a>(flags: &RestoreFlags, target: Option<&'a Target>) -> Result<Goa
         return if allows_egress {
             Err(usage("--allow_egress needs --rehearsal"))
         } else {
-            Ok(Goal::Production)
+            Ok(Goal { target, rehearsal: None })
         };
     }
     if flags.replace.get()? {
         return Err(usage("a rehearsal replaces no server; leave --replace out, and use a spare host"));
     }
-    Ok(Goal::Rehearsal { settings: Rehearsal { allows_egress }, target })
+    Ok(Goal { target, rehearsal: Some(Rehearsal { allows_egress }) })
 }
 
 /// Downloads the backup that the flags choose. Blocks.
@@ -249,17 +246,17 @@ async fn write_all(
             .write(records.into_iter().map(|(key, value)| RecordChange::Put { key, value }).collect())
             .await?;
         if component == Component::Master {
-            Box::pin(master::registry::prepare_restore(store)).await?;
+            Box::pin(master::registry::prepare_restore(store, goal.target.is_some())).await?;
         }
     }
     let records = snapshot.store(Component::Cluster)?.records;
-    let Goal::Rehearsal { settings, target } = goal else {
-        return Ok(cluster::restore(layout, host, &snapshot.keys, &records, None).await?);
-    };
-    let member = Box::pin(cluster::restore(layout, host, &snapshot.keys, &records, Some(settings))).await?;
+    let member = Box::pin(cluster::restore(layout, host, &snapshot.keys, &records, goal.rehearsal)).await?;
+    if goal.rehearsal.is_none() {
+        return Ok(member);
+    }
     let registry = Component::Master.file(layout);
     Box::pin(master::registry::prepare_rehearsal(FileStore::open(&registry)?)).await?;
-    if let Some(target) = target {
+    if let Some(target) = goal.target {
         Box::pin(master::registry::replace_backup_target(&registry, &layout.key(KeyFile::Secrets), target))
             .await?;
     }

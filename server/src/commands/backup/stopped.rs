@@ -90,10 +90,12 @@ pub(super) async fn read(
     let Membership { layout, address, view, .. } = member;
     super::rehearsal::refuse_saving(view)?;
     let keys =
-        Keys::read(layout).context("the cluster's keys are missing; run `tepui restore BACKUP --replace`")?;
+        Keys::read(layout).context("the cluster's keys are missing; unless another server has the state, run `tepui restore BACKUP --replace`")?;
     let stores = match &view.storage {
         Storage::Embedded { server } | Storage::Moving { from: server, .. } if server != address => {
-            bail!("only the server {server} has the cluster's state; run this there, or restore a backup")
+            bail!(
+                "only the server {server} has the cluster's state; run this there, or if it is lost, restore a backup"
+            )
         }
         Storage::Embedded { .. } | Storage::Moving { .. } => read_files(layout, damage).await?,
         Storage::ZooKeeper { ensemble: Ensemble::External { url } } => {

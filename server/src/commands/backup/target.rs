@@ -4,26 +4,26 @@
 //! The server with the leading master saves it at each interval, and after volumes were backed up. So the restored apps
 //! are about as recent as their data.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::fs;
+use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use cluster::{Backup, Handle};
+use command_line::print;
 use commands::backup::archive::{self, Archive};
 use commands::backup::passphrase::{Passphrase, Purpose};
 use model::problems::{Problem, ProblemKind, Subject};
-use model::volumes::backups::{ClusterTarget, ROOT_REPOSITORY, Target, retention_flags};
-use serde::Deserialize;
+use model::volumes::backups::{ClusterTarget, ROOT_REPOSITORY, Target};
+use model::volumes::lines::{LineSummary, Listing, Retention, STATE_REPOSITORY, Snapshot};
 use tokio::sync::{oneshot, watch};
 
 use super::api::fetch_snapshot;
 use super::schedule::Cadence;
 use crate::commands::server::Stores;
 
-/// Its name at the target, beside those of the volumes.
-const REPOSITORY: &str = "cluster";
 const FILE: &str = "cluster.backup";
 const PROBLEM_SOURCE: &str = "backup to the target";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -83,9 +83,9 @@ pub async fn keep_saving(
     let mut last_destination = None;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let current = targets.borrow().clone();
-        let last_volume_backup = current.as_ref().map_or(0, |current| current.last_volume_backup);
-        let destination = current.and_then(|current| Some((current.target, current.passphrase?)));
+        let current = targets.borrow().clone().filter(|current| !current.is_read_only);
+        let destination =
+            current.as_ref().and_then(|current| Some((current.target.clone(), current.passphrase.clone()?)));
         if destination != last_destination {
             serving::problems::clear(PROBLEM_SOURCE);
             timing = Timing::default();
@@ -93,13 +93,15 @@ pub async fn keep_saving(
         }
         let now = authority::now();
         timing.observe(now);
-        let Some((target, passphrase)) = destination else { continue };
+        let Some((current, (_, passphrase))) = current.zip(destination) else { continue };
+        let last_volume_backup = current.last_volume_backup;
         if !timing.is_due(now, cadence.interval.as_secs(), last_volume_backup) {
             continue;
         }
-        // Old backups are expired at most once a day.
-        let keep = (cadence.keep > 0 && now >= timing.expired + DAY).then_some(cadence.keep);
-        let saved = Box::pin(save(&handle, &stores, target, &passphrase, keep)).await;
+        // Old backups are expired at most once a day, and not before it is known which are this line's.
+        let is_expiry_due = cadence.keep > 0 && now >= timing.expired + DAY && !current.line.is_unsettled();
+        let keep = is_expiry_due.then_some(cadence.keep);
+        let saved = Box::pin(save(&handle, &stores, current, &passphrase, keep)).await;
         serving::problems::set(PROBLEM_SOURCE, saved.as_ref().err().map(failure));
         if saved.is_err() {
             timing.retry_at = authority::now() + RETRY;
@@ -123,82 +125,148 @@ fn failure(error: &anyhow::Error) -> Problem {
     Problem::critical(ProblemKind::BackupFailed, Subject::this_host(), cause, remedy)
 }
 
+/// Lists the saved states. `run` runs restic on a repository.
+fn list_states(run: impl Fn(&str, &[&str]) -> io::Result<String>) -> anyhow::Result<Vec<Snapshot>> {
+    Ok(Snapshot::parse_list(&run(STATE_REPOSITORY, &["snapshots", "--json", "--no-lock"])?)?)
+}
+
+/// One upload of the cluster's state.
+struct Upload {
+    destination: ClusterTarget,
+    /// Has the [`FILE`].
+    dir: PathBuf,
+    cluster_id: String,
+    host: String,
+}
+
+impl Upload {
+    fn restic(&self, repository: &str, arguments: &[&str]) -> io::Result<String> {
+        agent::run_restic(&self.destination.target, repository, &self.dir, arguments)
+    }
+
+    /// This cluster's states in the repository, which is created if necessary.
+    fn open(&self) -> anyhow::Result<Listing<'_>> {
+        let mut states = match list_states(|repository, arguments| self.restic(repository, arguments)) {
+            Ok(states) => states,
+            Err(error) => {
+                // Create it only if the root repository exists: otherwise the target isn't mounted.
+                self.restic(ROOT_REPOSITORY, &["cat", "config", "--no-lock"])?;
+                self.restic(STATE_REPOSITORY, &["init"]).map_err(|_| error)?;
+                Vec::new()
+            }
+        };
+        states.retain(|state| state.cluster == self.cluster_id);
+        Ok(Listing::new(STATE_REPOSITORY, Some(&self.destination.line), states))
+    }
+
+    /// Saves the file. With `keep`, older states are then expired. Blocks.
+    fn run(&self, keep: Option<usize>) -> anyhow::Result<()> {
+        let mut listing = self.open()?;
+        let now_ms = jiff::Timestamp::now().as_millisecond().unsigned_abs();
+        let state = listing.next(&self.host, now_ms);
+        let host_flag = format!("--host={}", self.cluster_id);
+        self.restic(STATE_REPOSITORY, &["backup", "--json", &host_flag, &state.tag_flag(), FILE])?;
+        listing.push(state);
+        let Some(keep) = keep else { return Ok(()) };
+        let expired = listing.expired(Retention { last: keep, daily: keep, within_ms: 0 }, now_ms);
+        for ids in listing.deletion(&expired).ids.chunks(1000) {
+            let mut arguments = vec!["forget", "--prune"];
+            arguments.extend(ids.iter().map(String::as_str));
+            if let Err(error) = self.restic(STATE_REPOSITORY, &arguments) {
+                tracing::warn!("keeping expired backups of the cluster for now: {error}");
+            }
+        }
+        Ok(())
+    }
+}
+
 /// Uploads a backup of the cluster with restic. With `keep`, older backups are then expired.
 async fn save(
     handle: &Handle,
     stores: &Stores,
-    target: Target,
+    destination: ClusterTarget,
     passphrase: &str,
     keep: Option<usize>,
 ) -> anyhow::Result<()> {
     let passphrase = Passphrase::parse(passphrase.as_bytes(), Purpose::Decrypt)?;
     let json = fetch_snapshot(handle, stores).await?;
-    let dir = handle.layout().root().join("target-backup");
-    // restic's host name holds the cluster's id.
-    let host_flag = format!("--host={}", handle.view().borrow().id);
-    let upload = move || {
-        let run = |repository, arguments: &[&str]| agent::run_restic(&target, repository, &dir, arguments);
-        authority::files::create_dir(&dir)?;
-        archive::write(&dir.join(FILE), &json, &passphrase)?;
-        let backup = ["backup", "--json", &host_flag, FILE];
-        if let Err(error) = run(REPOSITORY, &backup) {
-            // The repository may not exist yet. Create it only if the root repository exists: otherwise the target isn't mounted.
-            run(ROOT_REPOSITORY, &["cat", "config", "--no-lock"])?;
-            run(REPOSITORY, &["init"]).map_err(|_| error)?;
-            run(REPOSITORY, &backup)?;
-        }
-        if let Some(keep) = keep {
-            let forget = || {
-                let listed = run(REPOSITORY, &["snapshots", "--json", "--no-lock", &host_flag])?;
-                let saved: Vec<Saved> = serde_json::from_str(&listed)?;
-                let times = saved.iter().filter_map(|saved| saved.time.parse::<jiff::Timestamp>().ok());
-                let times = times.map(|time| time.as_second().unsigned_abs());
-                let [last, daily] = retention_flags(keep, keep, times, authority::now());
-                anyhow::Ok(run(
-                    REPOSITORY,
-                    &["forget", &host_flag, "--group-by=host", &last, &daily, "--prune"],
-                )?)
-            };
-            if let Err(error) = forget() {
-                tracing::warn!("keeping expired backups of the cluster for now: {error}");
-            }
-        }
-        anyhow::Ok(fs::remove_file(dir.join(FILE))?)
+    let upload = Upload {
+        destination,
+        dir: handle.layout().root().join("target-backup"),
+        cluster_id: handle.view().borrow().id.clone(),
+        host: handle.address().to_string(),
+    };
+    let run = move || {
+        let file = upload.dir.join(FILE);
+        authority::files::create_dir(&upload.dir)?;
+        archive::write(&file, &json, &passphrase)?;
+        upload.run(keep)?;
+        anyhow::Ok(fs::remove_file(file)?)
     };
     let (sender, uploaded) = oneshot::channel();
     // Use a plain thread: a blocking task of the runtime would delay the server's shutdown.
-    std::thread::Builder::new().spawn(move || drop(sender.send(upload())))?;
+    std::thread::Builder::new().spawn(move || drop(sender.send(run())))?;
     uploaded.await?
 }
 
-/// An entry in the output of `restic snapshots`.
-#[derive(Deserialize)]
-struct Saved {
-    id: String,
-    /// The cluster's id.
-    hostname: String,
-    /// RFC 3339, in the server's time zone.
-    time: String,
+/// The starts of the ids that select the state to restore. An empty one selects all.
+pub(super) struct Choice<'a> {
+    pub cluster: &'a str,
+    pub line: &'a str,
 }
 
-/// The latest backup of the cluster whose id begins with `cluster`. A new cluster may have been given the same target.
-fn choose(mut backups: Vec<Saved>, cluster: &str) -> anyhow::Result<Saved> {
-    backups.sort_unstable_by_key(|saved| saved.time.parse::<jiff::Timestamp>().ok());
-    // Later backups replace earlier ones, which leaves the latest of each cluster.
-    let mut latest = BTreeMap::new();
-    latest.extend(
-        backups
-            .into_iter()
-            .filter(|saved| saved.hostname.starts_with(cluster))
-            .map(|saved| (saved.hostname.clone(), saved)),
-    );
-    if latest.len() > 1 {
-        let lines = latest
-            .values()
-            .map(|saved| format!("\n  --cluster={} (last saved {:.19})", saved.hostname, saved.time));
-        bail!("the target has the state of several clusters; choose one:{}", String::from_iter(lines));
+/// The target has the state of several lines, and the user has chosen none.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Ambiguity(String);
+
+impl Ambiguity {
+    fn of(listing: &Listing<'_>, mut lines: Vec<LineSummary>) -> Ambiguity {
+        let clusters: BTreeSet<&String> = listing.all().iter().map(|state| &state.cluster).collect();
+        lines.sort_by_key(|line| line.began);
+        let mut text =
+            "the target has the state of several clusters, as after an earlier restore; choose one:"
+                .to_owned();
+        for line in &lines {
+            text.extend(["\n  ", &line.choice()]);
+            let state = listing.all().iter().find(|state| state.backup.line == line.id);
+            if let Some(state) = state
+                && clusters.len() > 1
+            {
+                text.extend([", of --cluster=", &print::visible(&state.cluster)]);
+            }
+        }
+        Ambiguity(text)
     }
-    latest.into_values().next().context("the target has no backup of such a cluster")
+}
+
+/// The id of the last state of the only line that is selected.
+fn choose(states: &[Snapshot], choice: &Choice<'_>) -> anyhow::Result<String> {
+    let [cluster, line] = [choice.cluster, choice.line].map(|id| id.trim().to_ascii_lowercase());
+    let is_selected =
+        |state: &&Snapshot| state.cluster.starts_with(&cluster) && state.backup.line.starts_with(&line);
+    let listing = Listing::new(STATE_REPOSITORY, None, states.iter().filter(is_selected).cloned().collect());
+    let lines = listing.lines();
+    if lines.len() > 1 {
+        return Err(Ambiguity::of(&listing, lines).into());
+    }
+    let last = listing.all().last();
+    let last = last.context(
+        "the target has no backup of such a cluster; without --line and --cluster, this lists all",
+    )?;
+    Ok(last.backup.id.clone())
+}
+
+/// Like [`choose`], but lets a user at a terminal decide between lines.
+fn choose_or_ask(states: &[Snapshot], choice: &Choice<'_>) -> anyhow::Result<String> {
+    match choose(states, choice) {
+        Err(error) if error.is::<Ambiguity>() && io::stdin().is_terminal() => {
+            print::note(format_args!("{error}\nID of the line:"));
+            let answer = io::stdin().lines().next().transpose()?.unwrap_or_default();
+            choose(states, &Choice { line: answer.trim().trim_start_matches("--line="), ..*choice })
+        }
+        chosen => chosen,
+    }
 }
 
 /// Removes the directory when it is dropped.
@@ -211,22 +279,22 @@ impl Drop for Scratch {
     }
 }
 
-/// Downloads the latest backup of a cluster. Blocks.
-pub(super) fn download(target: &Target, cluster: &str) -> anyhow::Result<Archive> {
+/// Downloads the last state of a line. It only reads the target. Blocks.
+pub(super) fn download(target: &Target, choice: &Choice<'_>) -> anyhow::Result<Archive> {
     let name = format!("tepui-restore-{:x}", u64::from_le_bytes(authority::random()?));
     let scratch = Scratch(std::env::temp_dir().join(name));
     authority::files::create_dir(&scratch.0)?;
     let dir: &Path = &scratch.0;
-    let run = |repository, arguments: &[&str]| agent::run_restic(target, repository, dir, arguments);
-    let listed = match run(REPOSITORY, &["snapshots", "--json", "--no-lock"]) {
+    let run = |repository: &str, arguments: &[&str]| agent::run_restic(target, repository, dir, arguments);
+    let states = match list_states(run) {
         Err(_) if run(ROOT_REPOSITORY, &["cat", "config", "--no-lock"]).is_ok() => bail!(
             "the target has backups of volumes, but none of the cluster's state; restore a backup file, or start a new \
              cluster and run `tepui volume target set`"
         ),
         listed => listed?,
     };
-    let saved = choose(serde_json::from_str::<Option<_>>(&listed)?.unwrap_or_default(), cluster)?;
-    run(REPOSITORY, &["restore", &saved.id, "--no-lock", "--target=."])?;
+    let id = choose_or_ask(&states, choice)?;
+    run(STATE_REPOSITORY, &["restore", &id, "--no-lock", "--target=."])?;
     Ok(Archive::open(&dir.join(FILE))?)
 }
 
@@ -264,15 +332,26 @@ mod tests {
     }
 
     #[test]
-    fn a_restore_never_guesses_the_cluster() {
-        let chosen = |cluster| {
-            let all = [("old", 2), ("new", 3), ("old", 1)].map(|(host, time)| Saved {
-                id: format!("{host}{time}"),
-                hostname: host.to_owned(),
-                time: jiff::Timestamp::from_second(time).unwrap().to_string(),
-            });
-            choose(all.into(), cluster).map(|saved| saved.id).ok()
-        };
-        assert_eq!(["", "ol", "other"].map(chosen), [None, Some("old2".to_owned()), None]);
+    fn a_restore_never_guesses_the_cluster_or_its_line() {
+        let state = |id: &str, cluster: &str, year: u32, tags: &[&str]| serde_json::json!({"id": id, "hostname": cluster, "time": format!("{year}-01-01T00:00:00Z"), "tags": tags});
+        let listed = serde_json::json!([
+            state("released", "aa", 2020, &[]),
+            state("ahead", "aa", 2099, &["line=aa", "order=2000000000000"]),
+            state("upgraded", "aa", 2021, &["line=aa", "order=2000000000001", "host=m1"]),
+            state("restored", "aa", 2022, &["line=bb", "order=2000000000002", "host=m2", "ancestor=aa/"]),
+            state("other", "cc", 2020, &[]),
+        ]);
+        let states = Snapshot::parse_list(&listed.to_string()).unwrap();
+        let chosen = |states, cluster, line| choose(states, &Choice { cluster, line });
+        assert_eq!(chosen(&states[..3], "", "").unwrap(), "upgraded");
+        let question = chosen(&states, "a", "").unwrap_err().to_string();
+        assert!(
+            question.contains("--line=aa (on m1, began") && question.contains("--line=bb (on m2, restored"),
+            "{question}"
+        );
+        assert!(chosen(&states, "", "").unwrap_err().to_string().contains("--cluster=cc"));
+        assert_eq!(chosen(&states, "", " B").unwrap(), "restored");
+        assert_eq!(chosen(&states, "c", "").unwrap(), "other");
+        assert!(chosen(&states, "c", "bb").is_err());
     }
 }

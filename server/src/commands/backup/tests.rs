@@ -125,7 +125,7 @@ async fn a_restore_writes_everything_or_nothing() {
     let json = serde_json::to_vec(&snapshot_of_new_cluster(&old).await).unwrap();
     let snapshot = Snapshot::decode(&json).unwrap();
     let local = host(Ipv4Addr::LOCALHOST);
-    restore(&snapshot, &old, &local, Goal::Production).await.unwrap();
+    restore(&snapshot, &old, &local, Goal::default()).await.unwrap();
     let kept = fs::read_dir(old.root())
         .unwrap()
         .filter(|entry| Layout::new(entry.as_ref().unwrap().path()).cluster_store().exists());
@@ -133,10 +133,10 @@ async fn a_restore_writes_everything_or_nothing() {
 
     let new = Layout::new(dir.path().join("new"));
     fs::create_dir_all(new.agent()).unwrap();
-    restore(&snapshot, &new, &host(Ipv4Addr::new(192, 0, 2, 1)), Goal::Production).await.unwrap_err();
+    restore(&snapshot, &new, &host(Ipv4Addr::new(192, 0, 2, 1)), Goal::default()).await.unwrap_err();
     assert!(new.agent().exists() && !new.store("master").exists());
 
-    let member = restore(&snapshot, &new, &local, Goal::Production).await.unwrap();
+    let member = restore(&snapshot, &new, &local, Goal::default()).await.unwrap();
     assert_eq!(member.view.id, snapshot.cluster_id);
     assert_eq!(member.view.storage, Storage::Embedded { server: member.address });
     assert_eq!(Keys::read(&new).unwrap().get(KeyFile::Secrets), snapshot.keys.get(KeyFile::Secrets));
@@ -153,7 +153,7 @@ async fn a_rehearsal_has_new_keys_and_never_becomes_production() {
     let production = Layout::new(dir.path().join("production"));
     let snapshot = snapshot_of_new_cluster(&production).await;
     let spare = Layout::new(dir.path().join("spare"));
-    let goal = Goal::Rehearsal { settings: Rehearsal::default(), target: None };
+    let goal = Goal { rehearsal: Some(Rehearsal::default()), target: None };
     Box::pin(restore(&snapshot, &spare, &host(Ipv4Addr::LOCALHOST), goal)).await.unwrap();
 
     let view = Membership::read(&spare).unwrap().unwrap().view;

@@ -91,7 +91,7 @@ fn of_server(facts: &Facts, server: &Server) -> Vec<Problem> {
     let address = server.address;
     if !facts.is_reachable(address) {
         let remedy = if facts.view.storage.embedded_server() == Some(address) {
-            "start it, or if it is lost, run `tepui restore`".to_owned()
+            "start it, or if it is lost, run `tepui restore` with a backup".to_owned()
         } else if facts.leader_of(Component::Master).is_none() {
             "start it".to_owned()
         } else {
@@ -194,7 +194,7 @@ fn of_leaders(facts: &Facts) -> Vec<Problem> {
             Some(server) => format!("it needs the server {server}"),
             None if has_lost_majority(facts) => {
                 "start a majority of the servers. If they are lost, stop a surviving server and run `tepui recover` \
-                 there, or run `tepui restore` with a backup"
+                 there; only if none survives, run `tepui restore` with a backup"
                     .to_owned()
             }
             None => format!("it needs a majority of the ZooKeeper servers; if this lasts, {see_log}"),
