@@ -211,8 +211,9 @@ fn describe_removal(name: &str, volumes: &[Volume]) -> String {
         volumes.iter().filter(|volume| !volume.is_replaced).partition(|volume| volume.has_backup);
     for entry in backed_up {
         let volume = visible(&entry.volume);
-        text +=
-            &format!("\n{volume} has backups; `tepui volume restore {volume} --to=AGENT` brings it back.");
+        text += &format!(
+            "\n{volume} has backups; `tepui volume restore {volume} --to=AGENT` gets the last one, without any later writes."
+        );
     }
     if !without_backup.is_empty() {
         let names = Vec::from_iter(without_backup.iter().map(|volume| visible(&volume.volume))).join(", ");
@@ -225,7 +226,8 @@ fn describe_removal(name: &str, volumes: &[Volume]) -> String {
                  `tepui volume restore` gets the old ones.";
     }
     if without_backup.iter().any(|volume| volume.volume.starts_with('/')) {
-        text += "\nWorkloads wait for their named volumes; without a backup, `tepui volume forget` lets them start over.";
+        text += "\nWorkloads wait for their named volumes; if the host can't join again, `tepui volume forget` \
+                 lets them start over.";
     }
     text
 }

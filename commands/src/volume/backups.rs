@@ -10,11 +10,12 @@ use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable};
 use model::overview::VolumeState;
 use model::volumes::backups::{BackupStatus, DuePurge};
-use model::volumes::transfers::{Step, VolumeRef};
+use model::volumes::lines::UNTAGGED;
+use model::volumes::transfers::{Backup, Progress, Standing, Step, VolumeRef};
 use serde_json::{Value, json};
 
+use super::backup_list::BackupList;
 use super::list::fetch_unreachable;
-use super::lookup::choose;
 use super::quota::describe_share;
 use super::session::{Session, confirm, transfer, with_session};
 use super::{Volume, is_below, paths_for, volume_argument, volume_of};
@@ -25,6 +26,8 @@ model::flags! {
         scan: bool,
         /// First read all data of these backups, which clears a report of damage if it is intact. For admins.
         verify: bool,
+        /// Also list a volume's backups from partial sets and from other clusters, which `latest` never takes.
+        all: bool,
         change: super::delete::ChangeFlags,
     }
 }
@@ -46,28 +49,29 @@ pub(super) fn age(time: u64) -> String {
     client::status::span(now.saturating_sub(time))
 }
 
-/// Has the master record the backups in the target. Returns the number of their volumes.
-pub(super) async fn scan(session: &Session<'_>) -> anyhow::Result<usize> {
+/// Has the master record the backups in the target.
+pub(super) async fn scan(session: &Session<'_>) -> anyhow::Result<Progress> {
     let target = VolumeRef { role: "*".to_owned(), name: "target".to_owned() };
     let job = transfer(&session.reader(None).await?, &target, "scan", Step::Scan)?;
-    let found = session.complete(&job).await?.found;
-    Ok(found.iter().map(|status| &status.volume).collect::<BTreeSet<_>>().len())
+    session.complete(&job).await
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     if flags.typed::<BackupsFlags>().scan.get()? {
-        with_session(flags, async |session| scan(session).await)?;
+        super::target::note_choices(&with_session(flags, async |session| scan(session).await)?);
     }
     if flags.typed::<BackupsFlags>().verify.get()? {
         with_session(flags, async |session| verify(session, volume_of(matches)).await)?;
     }
-    let (table, result) = with_session(flags, async |session| fetch(session, volume_of(matches)).await)?;
+    let shows_all = flags.typed::<BackupsFlags>().all.get()?;
+    let (table, result) =
+        with_session(flags, async |session| fetch(session, volume_of(matches), shows_all).await)?;
     finish(if as_json { print::json(&result) } else { table.print() })
 }
 
 /// The table and JSON for the backups of one volume, or an overview of the volumes below a path or of all volumes.
-async fn fetch(session: &Session<'_>, target: &str) -> anyhow::Result<(TextTable, Value)> {
+async fn fetch(session: &Session<'_>, target: &str, shows_all: bool) -> anyhow::Result<(TextTable, Value)> {
     let mut volumes = session.volumes().await?;
     volumes.extend(Box::pin(fetch_unreachable(&session.master(), &session.marathon, &volumes)).await?);
     let mut rows = summarize(&session.backups.statuses, &volumes);
@@ -88,41 +92,69 @@ async fn fetch(session: &Session<'_>, target: &str) -> anyhow::Result<(TextTable
         }
     }
     let (volume, current) = session.resolve(&volumes, target).await?;
-    let (backups, names) =
-        session.list_with_earlier(&session.reader(current.as_ref()).await?, &volume).await?;
-    if backups.is_empty() {
+    let list = session.list_with_earlier(&session.reader(current.as_ref()).await?, &volume).await?;
+    let mut shown: Vec<&Backup> = list.complete.iter().collect();
+    if shows_all {
+        shown.extend(&list.others);
+        shown.sort_by_key(|backup| backup.rank());
+    } else if !list.others.is_empty() {
+        print::note(format_args!(
+            "backups from partial sets or other clusters: {}; --all lists them",
+            list.others.len()
+        ));
+    }
+    if list.all().next().is_none() {
         print::note(format_args!(
             "{volume} has no backups; `tepui volume backups` lists the volumes that have"
         ));
     }
     let mut table = TextTable::new(&["ID", "TIME", "AGE", "SIZE", "COPY", "KEPT"]);
-    for backup in &backups {
+    for backup in shown {
         let time = backup.time_ms / 1000;
-        let name = &names[&backup.id];
-        let copy = match find_copy(&volumes, &volume, &backup.copy) {
-            _ if *name != volume => format!("earlier ({name})"),
-            Some(copy) => format!("on {}", copy.host),
-            None if volume.path().is_some() => format!("earlier ({})", backup.copy),
-            None => GONE.to_owned(),
-        };
-        let is_purged = |purge: &&DuePurge| {
-            purge.volume == *name
-                && purge.id.as_ref().map_or(backup.time_ms <= purge.before_ms, |id| *id == backup.id)
-        };
-        let kept = match session.backups.purges.iter().find(is_purged) {
-            Some(purge) => format!("until {}", print::utc(purge.due)),
-            None => if backup.is_scheduled() { "by schedule" } else { "until purged" }.to_owned(),
-        };
         table.row([
             format!("{:.8}", backup.id),
             print::utc(time),
             age(time),
             print::bytes(backup.bytes),
-            copy,
-            kept,
+            describe_origin(&list, backup, &volumes),
+            describe_lifetime(session, list.name_in(backup), backup),
         ]);
     }
-    Ok((table, json!({"backups": backups})))
+    Ok((table, json!({"backups": list.complete, "other_backups": list.others})))
+}
+
+/// The copy that a backup is of.
+fn describe_origin(list: &BackupList, backup: &Backup, volumes: &[Volume]) -> String {
+    if backup.standing == Standing::OtherLine {
+        return format!("other cluster (line {:.8})", line_of(backup));
+    }
+    let name = list.name_in(backup);
+    let copy = match find_copy(volumes, &list.volume, &backup.copy) {
+        _ if *name != list.volume => format!("earlier ({name})"),
+        Some(copy) => format!("on {}", copy.host),
+        None if name.path().is_some() => format!("earlier ({})", backup.copy),
+        None => GONE.to_owned(),
+    };
+    if backup.standing == Standing::Partial { format!("{copy}, partial set") } else { copy }
+}
+
+fn line_of(backup: &Backup) -> &str {
+    if backup.line.is_empty() { UNTAGGED } else { &backup.line }
+}
+
+/// How long a backup stays. `name` is its volume's at that time.
+fn describe_lifetime(session: &Session<'_>, name: &VolumeRef, backup: &Backup) -> String {
+    let is_seen = backup.standing != Standing::OtherLine;
+    let is_purged = |purge: &&DuePurge| match &purge.id {
+        _ if purge.volume != *name => false,
+        Some(id) => *id == backup.id,
+        None => is_seen && backup.time_ms <= purge.before_ms,
+    };
+    match session.backups.purges.iter().find(is_purged) {
+        Some(purge) => format!("until {}", print::utc(purge.due)),
+        None if is_seen && backup.is_scheduled() => "by schedule".to_owned(),
+        None => "until purged".to_owned(),
+    }
 }
 
 /// The volume on an agent that is this copy of `volume`; `None` if the copy is gone.
@@ -181,37 +213,95 @@ fn overview(rows: &[Row<'_>]) -> (TextTable, Value) {
     (table, json!({"volumes": rows}))
 }
 
-/// Deletes all backups of a volume, or the one whose id begins with `id_prefix`.
-pub(super) fn purge(
-    flags: &Flags,
-    target: &str,
-    id_prefix: Option<&str>,
-    is_confirmed: bool,
-) -> CommandResult {
+/// Which backups of a volume are purged. The texts are starts of ids.
+#[derive(Clone, Copy)]
+pub(super) enum Scope<'a> {
+    /// All that the cluster sees.
+    Cluster,
+    Backup(&'a str),
+    /// All of another line.
+    Line(&'a str),
+}
+
+/// A purge before it is confirmed.
+struct PurgePlan {
+    steps: Vec<Step>,
+    count: usize,
+    /// What it deletes.
+    subject: String,
+}
+
+impl PurgePlan {
+    fn of(list: &BackupList, scope: Scope<'_>) -> anyhow::Result<PurgePlan> {
+        let volume = &list.volume;
+        let forget = |backup: &Backup| Step::Forget { id: Some(backup.id.clone()), before_ms: 0 };
+        let (mut foreign, seen): (Vec<&Backup>, Vec<&Backup>) =
+            list.all().partition(|backup| backup.standing == Standing::OtherLine);
+        match scope {
+            Scope::Cluster => {
+                let rest = format!(
+                    "the backups that other clusters have made of {volume} stay ({}); `tepui volume backups {volume} --all` \
+                     lists their lines, and --line=ID purges one",
+                    foreign.len()
+                );
+                if !foreign.is_empty() {
+                    anyhow::ensure!(!seen.is_empty(), rest);
+                    print::note(rest);
+                }
+                let subject = format!("all backups of {volume} ({}), from every host", seen.len());
+                Ok(PurgePlan { steps: vec![Step::Purge], count: seen.len(), subject })
+            }
+            Scope::Backup(prefix) => {
+                let backup = list.choose(prefix, None, &[])?;
+                let owner = if backup.standing == Standing::OtherLine {
+                    ", which another cluster has made"
+                } else {
+                    ""
+                };
+                let subject = format!("the backup {:.8} of {volume}{owner}", backup.id);
+                Ok(PurgePlan { steps: vec![forget(&backup)], count: 1, subject })
+            }
+            Scope::Line(prefix) => {
+                foreign.retain(|backup| {
+                    !prefix.is_empty() && line_of(backup).starts_with(&prefix.to_ascii_lowercase())
+                });
+                let lines: BTreeSet<&str> = foreign.iter().copied().map(line_of).collect();
+                anyhow::ensure!(
+                    lines.len() == 1,
+                    "give --line one ID from `tepui volume backups {volume} --all`"
+                );
+                let subject =
+                    format!("the backups that another cluster has made of {volume} ({})", foreign.len());
+                Ok(PurgePlan {
+                    count: foreign.len(),
+                    steps: foreign.into_iter().map(forget).collect(),
+                    subject,
+                })
+            }
+        }
+    }
+}
+
+/// Deletes backups of a volume.
+pub(super) fn purge(flags: &Flags, target: &str, scope: Scope<'_>, is_confirmed: bool) -> CommandResult {
     let as_json = flags.json()?;
     let (volume, count, due) = with_session(flags, async |session| {
         let (volume, current) = session.resolve(&session.volumes().await?, target).await?;
         let agent = session.reader(current.as_ref()).await?;
-        let backups = session.list(&agent, &volume).await;
-        let backups =
-            backups.map_err(|error| error.context(format!("failed to purge the backups of {volume}")))?;
-        let (count, subject, step) = match id_prefix {
-            None => (
-                backups.len(),
-                format!("all backups of {volume} ({}), from every host", backups.len()),
-                Step::Purge,
-            ),
-            Some(prefix) => {
-                session.require_current_master()?;
-                let id = choose(backups, &volume, prefix)?.id;
-                (1, format!("the backup {id:.8} of {volume}"), Step::Forget { id: Some(id), before_ms: 0 })
-            }
-        };
-        confirm(&format!("This permanently deletes {subject}."), is_confirmed)?;
-        let due = session.complete(&transfer(&agent, &volume, "purge", step)?).await?.due;
-        Ok((volume, count, due))
+        let list = session.list(&agent, &volume).await;
+        let list = list.map_err(|error| error.context(format!("failed to purge the backups of {volume}")))?;
+        if !matches!(scope, Scope::Cluster) {
+            session.require_current_master()?;
+        }
+        let plan = PurgePlan::of(&list, scope)?;
+        confirm(&format!("This permanently deletes {}.", plan.subject), is_confirmed)?;
+        let mut due = None;
+        for step in plan.steps {
+            due = session.complete(&transfer(&agent, &volume, "purge", step)?).await?.due;
+        }
+        Ok((volume, plan.count, due))
     })?;
-    let subject = if id_prefix.is_some() { "backup" } else { "backups" };
+    let subject = if matches!(scope, Scope::Backup(_)) { "backup" } else { "backups" };
     let delay = due.map(|due| {
         format!(" as of {}; until then `tepui volume purge {volume} --cancel` undoes that", print::utc(due))
     });

@@ -51,7 +51,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         for copy in records.all().filter(|copy| copy.path == *path) {
             if copy.is_lost() {
-                bail!("{}", visible(&format!("{}; {}", copy.loss(), copy.loss_remedy())));
+                bail!("{}", visible(&format!("{}; {}", copy.loss(), copy.loss_remedy(None))));
             } else if copy.agent_id != agent.id && !copy.workloads.is_empty() {
                 print::note(visible(&format!("{} has {path} too, and its workloads stay there", copy.host)));
             }

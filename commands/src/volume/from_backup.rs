@@ -1,6 +1,7 @@
 //! `tepui volume restore --backup`: restores a volume in place, on another agent, or as a copy.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use api::PathId;
@@ -11,16 +12,23 @@ use command_line::print::{self, visible};
 use model::overview::VolumeState;
 use model::volumes::backups::BackupStatus;
 use model::volumes::operations::Source;
-use model::volumes::transfers::{Backup, VolumeRef};
+use model::volumes::transfers::{Backup, Companion, VolumeRef};
 use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
 
+use super::backup_list::{BackupList, NoBackups};
 use super::backups::age;
 use super::follow::Interrupted;
-use super::lookup::{Host, choose};
-use super::session::{Session, confirm, with_session};
+use super::lookup::Host;
+use super::named::Records;
+use super::session::{RETRY_INTERVAL, Session, confirm, with_session};
 use super::switch::Switch;
-use super::users::group_of;
+use super::users::{group_of, workloads};
 use super::{Volume, is_below, paths_for};
+
+const SCAN_TIMEOUT: Duration = Duration::from_secs(30);
+const UNSCANNED: &str =
+    "the cluster has not read its whole backup target yet; `tepui volume backups --scan` says why";
 
 pub(super) struct Request<'a> {
     pub volume: &'a str,
@@ -32,64 +40,133 @@ pub(super) struct Request<'a> {
     pub is_confirmed: bool,
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error("{0} has no backups")]
-struct NoBackups(VolumeRef);
+/// The backup that a volume gets.
+struct Choice {
+    volume: VolumeRef,
+    /// The volume's name in the backup.
+    from: VolumeRef,
+    backup: Backup,
+    /// The id of the copy that gets replaced, if the volume has one.
+    copy_id: Option<String>,
+}
+
+impl Choice {
+    fn of(list: &BackupList, backup: Backup) -> Choice {
+        Choice { volume: list.volume.clone(), from: list.name_in(&backup).clone(), backup, copy_id: None }
+    }
+
+    fn current<'a>(&self, volumes: &'a [Volume]) -> Option<&'a Volume> {
+        volumes.iter().find(|volume| Some(&volume.id) == self.copy_id.as_ref())
+    }
+
+    fn source(&self) -> Source {
+        Source::Backup { from: self.from.clone(), id: self.backup.id.clone() }
+    }
+}
+
+/// A volume that has got the data of a backup.
+struct Restored {
+    volume: VolumeRef,
+    to: Host,
+    backup_id: String,
+}
+
+impl Restored {
+    fn to_json(&self) -> Value {
+        json!({"volume": self.volume.name, "agent_id": self.to.id, "host": self.to.name, "backup": self.backup_id})
+    }
+
+    fn describe(&self) -> String {
+        visible(&format!("{} on {}: restored from {:.8}", self.volume, self.to.name, self.backup_id))
+    }
+}
 
 pub(super) fn run(flags: &Flags, request: &Request<'_>) -> CommandResult {
     let as_json = flags.json()?;
-    let (volume, to, id) = with_session(flags, async |session| Box::pin(restore(session, request)).await)?;
-    let (result, text) = describe(&volume, &to, &id);
-    finish(print::result(as_json, &json!({"restored": result}), &text))
+    let restored = with_session(flags, async |session| {
+        let choice = Box::pin(choose(session, request)).await?;
+        if request.copy.is_none() {
+            note_left_out(&session.volumes().await?, &choice, &[&choice]);
+        }
+        Box::pin(restore(session, request, &choice)).await
+    })?;
+    finish(print::result(as_json, &json!({"restored": restored.to_json()}), &restored.describe()))
 }
 
-fn describe(volume: &VolumeRef, to: &Host, id: &str) -> (Value, String) {
-    let result = json!({"volume": volume.name, "agent_id": to.id, "host": to.name, "backup": id});
-    (result, visible(&format!("{volume} on {}: restored from {id:.8}", to.name)))
-}
-
-/// Leaves out the backups of other hosts' copies. Fails if the volume was recreated, so that "latest" is ambiguous.
-fn keep_own(backups: &mut Vec<Backup>, volumes: &[Volume], current: &Volume) -> anyhow::Result<()> {
-    let others = volumes.iter().filter(|volume| volume.volume == current.volume && volume.id != current.id);
-    let copies: Vec<&String> = others.map(Volume::copy).collect();
-    backups.retain(|backup| !copies.contains(&&backup.copy));
-    let Some(record) = &current.record else { return Ok(()) };
-    let is_of_current_copy =
-        |backup: &Backup| backup.copy == record.id || record.replaces.contains(&backup.copy);
-    if !backups.iter().any(is_of_current_copy) || record.is_only_backed_up() {
-        return Ok(());
+/// Finds the backup that a request means, and tells the user about it.
+async fn choose(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result<Choice> {
+    let volumes = session.volumes().await?;
+    let (volume, current) = session.resolve(&volumes, request.volume).await?;
+    let is_persistent = volume.path().is_none() && request.copy.is_none();
+    ensure!(is_persistent || request.app.is_none(), "a named volume belongs to no app; omit the app");
+    let to = session.destination(request.to, current.as_ref()).await?;
+    let list = session.list_with_earlier(&to.id, &volume).await?;
+    let backup = list.choose(request.backup, current.as_ref(), &volumes)?;
+    let backup_age = age(backup.time_ms / 1000);
+    let size = print::bytes(backup.bytes);
+    print::note(visible(&format!(
+        "{volume}: the backup {:.8} is {backup_age} old, and has {size}",
+        backup.id
+    )));
+    for remark in list.remarks_on(&backup, request.backup.eq_ignore_ascii_case("latest")) {
+        print::note(remark);
     }
-    let describe = |backup: &Backup| {
-        format!(
-            "--backup={:.8} ({}, {} old)",
-            backup.id,
-            print::bytes(backup.bytes),
-            age(backup.time_ms / 1000)
-        )
-    };
-    // A restore has already chosen among the earlier backups. Later backups of another copy still count: they are of a
-    // copy that a restored cluster doesn't know.
-    let is_settled = record.is_restored && backups.last().is_some_and(is_of_current_copy);
-    let other_history = if is_settled {
-        None
-    } else {
-        backups.iter().rfind(|backup| !is_of_current_copy(backup)).map(describe)
-    };
-    backups.retain(is_of_current_copy);
-    if let Some((other_history, latest)) = other_history.zip(backups.last()) {
-        bail!(
-            "the backups of {} have two histories, since it was created again; give {} for this copy's data, or \
-             {other_history} for that of the other one",
-            current.reference(),
-            describe(latest)
-        );
-    }
-    Ok(())
+    Ok(Choice { copy_id: current.map(|copy| copy.id), ..Choice::of(&list, backup) })
 }
 
-/// The source for restoring a backup. `names` has the volume under which each backup was made, by backup id.
-fn source(names: &BTreeMap<String, VolumeRef>, backup: &Backup) -> Source {
-    Source::Backup { from: names[&backup.id].clone(), id: backup.id.clone() }
+/// Whether two volumes belong to one instance, which adopts all of its persistent volumes at once.
+fn are_siblings(volume: &VolumeRef, other: &VolumeRef) -> bool {
+    other.role == volume.role && other.instance().is_some() && other.instance() == volume.instance()
+}
+
+/// Names the volumes that belong with a restored one, but keep their data. `chosen` are all that the command restores.
+fn note_left_out(volumes: &[Volume], choice: &Choice, chosen: &[&Choice]) {
+    let is_restored = |other: &VolumeRef| {
+        chosen.iter().any(|choice| {
+            [&choice.volume, &choice.from].into_iter().any(|name| name == other || are_siblings(name, other))
+        })
+    };
+    let companions = &choice.backup.companions;
+    // The other instances of an app share a set, but no data.
+    let is_related = |other: &VolumeRef| other.path().is_some() || choice.from.path().is_some();
+    for Companion { volume, id } in companions {
+        if is_related(volume) && !is_restored(volume) {
+            print::note(format_args!(
+                "{volume}: was backed up at the same moment, and is not restored by this command; for that, run `tepui \
+                 volume restore {volume} --backup={id:.8}`"
+            ));
+        }
+    }
+    let Some(current) = choice.current(volumes) else { return };
+    for other in group_of(volumes, current).iter().map(Volume::reference) {
+        if !is_restored(&other) && companions.iter().all(|companion| companion.volume != other) {
+            print::note(format_args!("{other}: has the same users, and is not restored by this command"));
+        }
+    }
+}
+
+/// Warns about volumes of one workload or one set whose latest backups are of different moments.
+fn warn_of_different_moments(volumes: &[Volume], chosen: &[&Choice]) {
+    let users = |choice: &Choice| choice.current(volumes).map(workloads).unwrap_or_default();
+    let was_with = |choice: &Choice, other: &Choice| {
+        other.from.path().is_some()
+            && choice.backup.companions.iter().any(|companion| companion.volume == other.from)
+    };
+    for (index, choice) in chosen.iter().enumerate() {
+        let is_apart = |other: &&&Choice| {
+            let is_tied = !users(other).is_disjoint(&users(choice))
+                || was_with(choice, other)
+                || was_with(other, choice);
+            is_tied && other.backup.time_ms != choice.backup.time_ms
+        };
+        if let Some(other) = chosen[..index].iter().find(is_apart) {
+            print::note(format_args!(
+                "warning: {} and {} have the same users, but their last backups are of different moments; a schedule that \
+                 covers both saves them together",
+                other.volume, choice.volume
+            ));
+        }
+    }
 }
 
 /// The names of the volumes at or below a path that are gone. For a persistent instance with backups,
@@ -131,9 +208,24 @@ async fn find_missing(session: &Session<'_>, target: &str) -> anyhow::Result<Vec
     Ok(names)
 }
 
+/// Waits until a restored cluster has found the backups that followed its state. Returns false if that takes too long.
+async fn await_scan(session: &Session<'_>) -> anyhow::Result<bool> {
+    let deadline = Instant::now() + SCAN_TIMEOUT;
+    while Records::fetch(&session.master()).await?.list.awaits_scan {
+        if Instant::now() > deadline {
+            print::note(format_args!("warning: {UNSCANNED}"));
+            return Ok(false);
+        }
+        sleep(RETRY_INTERVAL).await;
+    }
+    Ok(true)
+}
+
 /// Restores the latest backups of all missing volumes at or below a path. A failure doesn't stop the others.
 pub(super) fn run_for_missing(flags: &Flags, request: &Request<'_>) -> CommandResult {
     let as_json = flags.json()?;
+    // The next session then knows all that the target has.
+    let is_scanned = with_session(flags, async |session| await_scan(session).await)?;
     let restored = with_session(flags, async |session| {
         let names = Box::pin(find_missing(session, request.volume)).await?;
         ensure!(
@@ -143,61 +235,95 @@ pub(super) fn run_for_missing(flags: &Flags, request: &Request<'_>) -> CommandRe
         );
         session.destination(request.to, None).await?;
         confirm(
-            &format!("This restores {} missing volumes, even if their hosts return.", names.len()),
+            &format!(
+                "This restores {} missing volumes, even if their hosts return with later writes.",
+                names.len()
+            ),
             request.is_confirmed,
         )?;
-        let mut restored = Vec::new();
-        let mut has_failed = false;
-        for name in &names {
-            let volume_request =
-                Request { volume: name, backup: "latest", app: None, is_confirmed: true, ..*request };
-            match Box::pin(restore(session, &volume_request)).await {
-                Ok(done) => restored.push(done),
-                Err(error) if error.is::<Interrupted>() => return Err(error),
-                Err(error) if error.is::<NoBackups>() => {
-                    print::note(format_args!(
-                        "warning: {error}, and stays missing until `tepui volume forget {name}`"
-                    ));
-                }
-                Err(error) => {
-                    print::note(format_args!("tepui: {error:#}"));
-                    has_failed = true;
-                }
-            }
-        }
-        if has_failed || restored.is_empty() {
-            restored.iter().for_each(|(volume, to, id)| print::note(describe(volume, to, id).1));
-            bail!("{} of {} volumes were restored", restored.len(), names.len());
+        let restored = Box::pin(restore_missing(session, request, &names)).await?;
+        if !is_scanned {
+            restored.iter().map(Restored::describe).for_each(print::note);
+            bail!("more volumes may be missing: {UNSCANNED}");
         }
         Ok(restored)
     })?;
-    let (results, lines): (Vec<_>, Vec<_>) =
-        restored.iter().map(|(volume, to, id)| describe(volume, to, id)).unzip();
+    let results: Vec<Value> = restored.iter().map(Restored::to_json).collect();
+    let lines: Vec<String> = restored.iter().map(Restored::describe).collect();
     finish(print::result(as_json, &json!({"restored": results}), &lines.join("\n")))
 }
 
-/// Restores a backup as a new copy, or in place with the other volumes of its instance. Returns the restored volume, its
-/// host and the backup's id.
-async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result<(VolumeRef, Host, String)> {
+/// Chooses all backups first, so that the volumes of a set stay together whatever reaches the target meanwhile.
+async fn restore_missing(
+    session: &Session<'_>,
+    request: &Request<'_>,
+    names: &[String],
+) -> anyhow::Result<Vec<Restored>> {
+    let common = Request { backup: "latest", app: None, is_confirmed: true, ..*request };
+    let mut has_failed = false;
+    let mut report = |error: anyhow::Error| {
+        print::note(format_args!("tepui: {error:#}"));
+        has_failed = true;
+    };
+    let mut choices = Vec::new();
+    for name in names {
+        match Box::pin(choose(session, &Request { volume: name, app: None, ..common })).await {
+            Ok(choice) => choices.push((name, choice)),
+            Err(error) if error.is::<NoBackups>() => print::note(format_args!(
+                "warning: {error}, and stays missing; if its host can't return, `tepui volume forget {name}` gives it up"
+            )),
+            Err(error) => report(error),
+        }
+    }
+    let volumes = session.volumes().await?;
+    let chosen: Vec<&Choice> = choices.iter().map(|(_, choice)| choice).collect();
+    warn_of_different_moments(&volumes, &chosen);
+    for choice in &chosen {
+        note_left_out(&volumes, choice, &chosen);
+    }
+    let mut restored = Vec::new();
+    for (name, choice) in &choices {
+        match Box::pin(restore(session, &Request { volume: name, app: None, ..common }, choice)).await {
+            Ok(done) => restored.push(done),
+            Err(error) if error.is::<Interrupted>() => return Err(error),
+            Err(error) => report(error),
+        }
+    }
+    if has_failed || restored.is_empty() {
+        restored.iter().map(Restored::describe).for_each(print::note);
+        bail!("{} of {} volumes were restored", restored.len(), names.len());
+    }
+    Ok(restored)
+}
+
+/// The backup of another volume of the same instance: that of the same set, or else the nearest one.
+async fn choose_sibling(
+    session: &Session<'_>,
+    to: &Host,
+    sibling: &VolumeRef,
+    first: &Backup,
+) -> anyhow::Result<Choice> {
+    let list = session.list_with_earlier(&to.id, sibling).await?;
+    let companion =
+        list.all().find(|backup| first.companions.iter().any(|companion| companion.id == backup.id));
+    let nearest = || list.complete.iter().min_by_key(|backup| backup.time_ms.abs_diff(first.time_ms));
+    let backup = companion.or_else(nearest);
+    let backup =
+        backup.with_context(|| format!("{sibling} of the same instance has no backup; use --as=NAME"))?;
+    let moment = if backup.time_ms == first.time_ms { "" } else { ", and of another moment" };
+    print::note(format_args!(
+        "{sibling}: restored too, from a backup that is {} old{moment}",
+        age(backup.time_ms / 1000)
+    ));
+    Ok(Choice::of(&list, backup.clone()))
+}
+
+/// Restores a backup as a new copy, or in place with the other volumes of its instance.
+async fn restore(session: &Session<'_>, request: &Request<'_>, choice: &Choice) -> anyhow::Result<Restored> {
     let volumes = session.volumes().await?;
     let (volume, current) = session.resolve(&volumes, request.volume).await?;
-    let is_persistent = volume.path().is_none() && request.copy.is_none();
-    ensure!(is_persistent || request.app.is_none(), "a named volume belongs to no app; omit the app");
     let to = session.destination(request.to, current.as_ref()).await?;
-    let (mut backups, names) = session.list_with_earlier(&to.id, &volume).await?;
-    if request.backup.eq_ignore_ascii_case("latest")
-        && let Some(current) = &current
-    {
-        keep_own(&mut backups, &volumes, current)?;
-    }
-    ensure!(!backups.is_empty(), NoBackups(volume));
-    let backup = choose(backups, &volume, request.backup)?;
-    let backup_age = age(backup.time_ms / 1000);
-    let size = print::bytes(backup.bytes);
-    print::note(visible(&format!(
-        "{volume}: the backup {:.8} is {backup_age} old, and has {size}",
-        backup.id
-    )));
+    let backup_id = choice.backup.id.clone();
     if let Some(name) = request.copy {
         let copy = match volume.path() {
             Some(path) if !name.contains('/') => {
@@ -210,50 +336,26 @@ async fn restore(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result
             "{copy} exists; choose another name"
         );
         let switch = Switch::plan(session, &volumes, Vec::new(), to.clone()).await?;
-        Box::pin(switch.run(vec![(copy.clone(), source(&names, &backup))])).await?;
-        return Ok((copy, to, backup.id));
+        Box::pin(switch.run(vec![(copy.clone(), choice.source())])).await?;
+        return Ok(Restored { volume: copy, to, backup_id });
     }
-    // An instance adopts all of its persistent volumes at once.
-    let known_volumes = session
-        .backups
-        .statuses
-        .iter()
-        .map(|status| status.volume.clone())
-        .chain(volumes.iter().map(Volume::reference));
-    let is_sibling = |other: &VolumeRef| {
-        other.role == volume.role && other.instance().is_some() && other.instance() == volume.instance()
-    };
+    let backed_up = session.backups.statuses.iter().map(|status| status.volume.clone());
+    let known_volumes = backed_up.chain(volumes.iter().map(Volume::reference));
     let siblings: BTreeSet<VolumeRef> =
-        known_volumes.filter(|other| *other != volume && is_sibling(other)).collect();
-    let mut parts = vec![(volume.clone(), source(&names, &backup))];
+        known_volumes.filter(|other| *other != volume && are_siblings(&volume, other)).collect();
+    let mut parts = vec![(volume.clone(), choice.source())];
     for sibling in &siblings {
-        let (backups, names) = session.list_with_earlier(&to.id, sibling).await?;
-        let nearest = backups.into_iter().min_by_key(|candidate| candidate.time_ms.abs_diff(backup.time_ms));
-        let nearest = nearest
-            .with_context(|| format!("{sibling} of the same instance has no backup; use --as=NAME"))?;
-        print::note(format_args!(
-            "{sibling}: restored too, from a backup that is {} old",
-            age(nearest.time_ms / 1000)
-        ));
-        parts.push((sibling.clone(), source(&names, &nearest)));
+        let sibling_choice = Box::pin(choose_sibling(session, &to, sibling, &choice.backup)).await?;
+        parts.push((sibling.clone(), sibling_choice.source()));
     }
-    let tied = current.iter().flat_map(|current| group_of(&volumes, current)).skip(1);
-    let (restored_too, not_restored): (Vec<Volume>, Vec<Volume>) =
-        tied.partition(|other| siblings.contains(&other.reference()));
-    for other in not_restored {
-        print::note(format_args!(
-            "{}: has the same users, and is not restored by this command",
-            other.reference()
-        ));
-    }
-    let mut switch =
-        Switch::plan(session, &volumes, current.into_iter().chain(restored_too).collect(), to.clone())
-            .await?;
+    let mut replaced: Vec<Volume> = current.iter().flat_map(|current| group_of(&volumes, current)).collect();
+    replaced.retain(|copy| copy.reference() == volume || siblings.contains(&copy.reference()));
+    let mut switch = Switch::plan(session, &volumes, replaced, to.clone()).await?;
     switch.app.clone_from(&request.app);
     switch.instance = request.instance.map(str::to_owned);
-    if is_persistent || switch.replaces_data() {
+    if volume.path().is_none() || switch.replaces_data() {
         confirm(&switch.consequence(), request.is_confirmed)?;
     }
     Box::pin(switch.run(parts)).await?;
-    Ok((volume, to, backup.id))
+    Ok(Restored { volume, to, backup_id })
 }

@@ -1,21 +1,16 @@
-//! Finds the volume, agent and backup that a command means. A volume may be gone and still have backups.
-
-use std::collections::BTreeMap;
+//! Finds the volume and agent that a command means. A volume may be gone and still have backups.
 
 use anyhow::{Context as _, bail, ensure};
 use clap::{Arg, ArgMatches};
 use command_line::print::visible;
 use model::named_volumes::VolumePath;
 use model::overview::VolumeState;
-use model::volumes::transfers::{Backup, Step, VolumeRef};
+use model::volumes::transfers::VolumeRef;
 
 use super::list::fetch_unreachable;
 use super::named::Records;
-use super::session::{Session, transfer};
+use super::session::Session;
 use super::{Volume, fetch_all, find, paths_for};
-
-/// How many names of one persistent volume are searched for backups.
-const MAX_NAMES: usize = 20;
 
 /// An agent that gets data.
 #[derive(Clone)]
@@ -60,7 +55,7 @@ impl Volume {
         let name = self.reference();
         ensure!(
             ![VolumeState::Missing, VolumeState::Unreachable].contains(&self.state),
-            "{name} on {} is {}; bring it back, or run `tepui volume restore {name} --backup=latest --to=AGENT`",
+            "{name} on {} is {}; bring it back, or see `tepui status` for what else can be done",
             visible(&self.host),
             self.state
         );
@@ -144,73 +139,5 @@ impl Session<'_> {
         let found =
             up.iter().find(|host| up.len() == 1 || current.is_some_and(|volume| volume.agent_id == host.id));
         found.cloned().context("choose an agent for the data with --to=AGENT")
-    }
-
-    /// The backups of a volume, oldest first.
-    pub async fn list(&self, agent: &str, volume: &VolumeRef) -> anyhow::Result<Vec<Backup>> {
-        Ok(self.complete(&transfer(agent, volume, "list", Step::List)?).await?.backups)
-    }
-
-    /// Like `list`, with the backups under a persistent volume's former names. Also returns the volume name by backup id.
-    pub async fn list_with_earlier(
-        &self,
-        agent: &str,
-        volume: &VolumeRef,
-    ) -> anyhow::Result<(Vec<Backup>, BTreeMap<String, VolumeRef>)> {
-        let predecessor = |volume: &&VolumeRef| {
-            let statuses = self.backups.statuses.iter().filter(|status| status.volume == **volume);
-            statuses.filter_map(|status| status.history.predecessor.as_ref()).next_back()
-        };
-        let mut backups = Vec::new();
-        let mut names = BTreeMap::new();
-        for name in std::iter::successors(Some(volume), predecessor).take(MAX_NAMES) {
-            let listed = self.list(agent, name).await?;
-            names.extend(listed.iter().map(|backup| (backup.id.clone(), name.clone())));
-            // The backups under a former name are older, so they go first.
-            backups.splice(..0, listed);
-        }
-        Ok((backups, names))
-    }
-}
-
-/// The seconds by which the clocks of a cluster may differ.
-const MAX_CLOCK_SKEW: u64 = 300;
-
-/// The backup whose id begins with `selector`, or for `latest` the last one.
-pub(super) fn choose(mut backups: Vec<Backup>, volume: &VolumeRef, selector: &str) -> anyhow::Result<Backup> {
-    let selector = selector.to_ascii_lowercase();
-    if selector != "latest" {
-        backups.retain(|backup| !selector.is_empty() && backup.id.starts_with(&selector));
-        ensure!(backups.len() < 2, "the IDs of several backups begin with '{}'", visible(&selector));
-    } else if let Some(last) = backups.last() {
-        let is_future = |backup: &Backup| backup.time_ms / 1000 > authority::now() + MAX_CLOCK_SKEW;
-        ensure!(
-            !is_future(last) || backups.iter().all(is_future),
-            "the backup {:.8} of {volume} is dated in the future, so it may not be the latest; choose one from `tepui \
-             volume backups {volume}`, and give its ID as --backup",
-            last.id
-        );
-    }
-    backups.pop().with_context(|| {
-        format!("{volume} has no backup '{}'; see `tepui volume backups {volume}`", visible(&selector))
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_backup_from_the_future_is_not_taken_for_the_latest() {
-        let backup = |id: &str, seconds: u64| Backup {
-            id: id.to_owned(),
-            time_ms: seconds * 1000,
-            ..Backup::default()
-        };
-        let backups = vec![backup("aa", authority::now()), backup("bb", authority::now() + 86_400)];
-        let chosen = |backups: &[Backup], wanted| choose(backups.to_vec(), &VolumeRef::default(), wanted);
-        assert!(chosen(&backups, "latest").unwrap_err().to_string().contains("bb of"));
-        assert_eq!(chosen(&backups, "b").unwrap().id, "bb");
-        assert_eq!(chosen(&backups[..1], "latest").unwrap().id, "aa");
     }
 }

@@ -4,6 +4,7 @@
 //! its trash, and the directories that Mesos has left.
 
 mod backup;
+mod backup_list;
 mod backups;
 mod constraints;
 mod create;

@@ -1,19 +1,25 @@
 //! `tepui volume purge`: deletes the data of a trashed or orphaned volume at once.
 
+use std::io::{self, IsTerminal as _};
+
 use anyhow::{Context as _, bail};
 use api::labels::RESERVATION_LABEL;
 use clap::{ArgMatches, Command};
 use client::Master;
 use command_line::connection::{Connection, with_master};
 use command_line::flags::{FlagSet, Flags};
-use command_line::invocation::{CommandResult, finish};
+use command_line::invocation::{CommandResult, finish, usage};
 use command_line::print::{self, visible};
+use model::flags::Setting;
 use model::overview::VolumeState;
 use serde_json::json;
 use wire::query::encode;
 
+use super::backups::Scope;
+use super::session::confirm;
 use super::{
-    Volume, change_trash, fetch_all, fetch_trash, find, is_live_named, label, volume_argument, volume_of,
+    Kind, Volume, change_trash, fetch_all, fetch_trash, find, is_live_named, label, volume_argument,
+    volume_of,
 };
 use crate::reservation;
 use crate::reservation::release::release;
@@ -24,9 +30,11 @@ model::flags! {
         backups: bool,
         /// Delete only the backup with this ID from `tepui volume backups`.
         backup: Option<String>,
+        /// Delete the backups that another cluster has made of the volume, by a line from `tepui volume backups --all`.
+        line: Option<String>,
         /// Cancel the deletions of the volume's backups that have not taken effect yet.
         cancel: bool,
-        /// Delete the backups without asking.
+        /// Delete backups, or a copy that may have later writes, without asking.
         yes: bool,
         change: super::delete::ChangeFlags,
     }
@@ -43,26 +51,67 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let purge_flags: PurgeFlags = flags.typed();
-    let backup_id = purge_flags.backup.text().map(str::trim);
     if purge_flags.cancel.get()? {
         return super::backups::cancel_purge(flags, volume_of(matches));
-    } else if purge_flags.backups.get()? || purge_flags.backup.is_given() {
-        let id_prefix = purge_flags.backup.is_given().then(|| backup_id.unwrap_or_default());
-        return super::backups::purge(flags, volume_of(matches), id_prefix, purge_flags.yes.get()?);
+    }
+    let id_in = |flag: &Setting<Option<String>>| flag.text().unwrap_or_default().trim().to_owned();
+    let backup_id = id_in(&purge_flags.backup);
+    let line = id_in(&purge_flags.line);
+    let scope = if purge_flags.backup.is_given() && purge_flags.line.is_given() {
+        return Err(usage("give either --backup or --line"));
+    } else if purge_flags.backup.is_given() {
+        Some(Scope::Backup(&backup_id))
+    } else if purge_flags.line.is_given() {
+        Some(Scope::Line(&line))
+    } else {
+        purge_flags.backups.get()?.then_some(Scope::Cluster)
+    };
+    if let Some(scope) = scope {
+        return super::backups::purge(flags, volume_of(matches), scope, purge_flags.yes.get()?);
     }
     let marathon = Connection::new(flags).marathon()?;
     let as_json = flags.json()?;
+    let is_confirmed = purge_flags.yes.get()?;
     let volume = with_master(flags, async |master| {
-        let volume =
-            find(flags, &master, &fetch_all(&master, &marathon).await?, volume_of(matches), |volume| {
-                !is_live_named(volume)
-            })
+        let volumes = fetch_all(&master, &marathon).await?;
+        let volume = find(flags, &master, &volumes, volume_of(matches), |volume| !is_live_named(volume))
             .await?
             .clone();
+        if let Some(risk) = describe_risk(&volume, &volumes) {
+            // Scripts need no `--yes` for a copy that they have knowingly replaced.
+            let needs_consent = volume.is_diverged || io::stdin().is_terminal();
+            if volume.state == VolumeState::Trashed && needs_consent && !is_confirmed {
+                confirm(&risk, false)?;
+            } else {
+                print::note(visible(&risk));
+            }
+        }
         purge(&master, &volume).await.map(|()| volume)
     })?;
     let text = format!("{} on {}: purged", volume.volume, volume.host);
     finish(print::result(as_json, &json!({"purged": volume}), &visible(&text)))
+}
+
+/// What may be lost with a replaced copy. `None` for other volumes, and for the leftover of a move whose data lives on.
+fn describe_risk(copy: &Volume, volumes: &[Volume]) -> Option<String> {
+    let Volume { id, volume, host, .. } = copy;
+    if copy.is_diverged {
+        return Some(format!(
+            "This copy of {volume} has returned on {host} after it was replaced, and may have writes that no other copy \
+             or backup has. `tepui status` says how to look at it."
+        ));
+    }
+    let records = volumes.iter().filter_map(|other| other.record.as_ref());
+    let is_only_moved = records
+        .filter(|record| record.path == *volume && !record.is_lost())
+        .any(|record| !record.is_restored && !record.replaces_sealed.is_empty());
+    if !copy.is_kept || copy.kind != Kind::Named || is_only_moved {
+        return None;
+    }
+    Some(format!(
+        "The copy {id} of {volume} was replaced, and may have data that the volume lacks since a restore, an import or \
+         a deletion."
+    ))
 }
 
 /// Erases a volume from its agent's trash. An orphan is first destroyed, which moves it there. Other states are refused.
@@ -112,4 +161,30 @@ async fn release_orphan(master: &Master, volume: &Volume) -> anyhow::Result<()> 
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use model::volumes::VolumeRecord;
+
+    use super::*;
+
+    #[test]
+    fn only_the_leftover_of_a_move_is_purged_without_a_warning() {
+        let kept = Volume { volume: "/db".to_owned(), kind: Kind::Named, is_kept: true, ..Volume::default() };
+        let current = |is_restored| {
+            let record = VolumeRecord {
+                path: "/db".to_owned(),
+                replaces_sealed: vec!["old".to_owned()],
+                is_restored,
+                ..VolumeRecord::default()
+            };
+            [Volume { record: Some(record), ..Volume::default() }]
+        };
+        assert_eq!(describe_risk(&kept, &current(false)), None);
+        assert!(describe_risk(&kept, &current(true)).unwrap().contains("was replaced"));
+        assert!(describe_risk(&kept, &[]).is_some());
+        let returned = Volume { is_diverged: true, ..kept };
+        assert!(describe_risk(&returned, &current(false)).unwrap().contains("has returned"));
+    }
 }

@@ -1,6 +1,6 @@
 //! `tepui volume target`: shows, sets or removes the place where backups of volumes go.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use anyhow::Context as _;
@@ -11,11 +11,14 @@ use command_line::invocation::{CommandError, CommandResult, finish, usage};
 use command_line::print::{self, visible};
 use model::flags::Setting;
 use model::volumes::backups::Target;
+use model::volumes::lines::{LineSummary, NO_LINE};
+use model::volumes::transfers::Progress;
 use serde_json::json;
 
+use super::backups::scan;
 use super::delete::ChangeFlags;
 use super::lookup::text_of;
-use super::session::with_session;
+use super::session::{Session, with_session};
 use crate::backup::passphrase::{Passphrase, PassphraseFlag, Purpose};
 
 const MAX_ENV_FILE: u64 = 64 << 10;
@@ -28,6 +31,9 @@ model::flags! {
         /// File with another passphrase, with which the servers save the cluster's state in the target. No agent
         /// learns it. Default: the one that was given last.
         cluster_passphrase_file: Option<PathBuf>,
+        /// ID of the line whose backups this cluster continues, if the target has those of several clusters. It needs
+        /// no URL once the target is set.
+        line: Option<String>,
         change: ChangeFlags,
     }
 }
@@ -83,10 +89,86 @@ fn read_cluster_passphrase(flag: &Setting<Option<PathBuf>>) -> Result<Option<Str
     Ok(passphrase.map(|passphrase| String::from_utf8_lossy(passphrase.as_bytes()).into_owned()))
 }
 
+fn list_choices(lines: &[LineSummary]) -> String {
+    let with_volumes = lines.iter().filter(|line| line.has_volumes());
+    let choices = with_volumes
+        .map(LineSummary::choice)
+        .chain([format!("--line={NO_LINE} (only this cluster's own backups)")]);
+    choices.flat_map(|choice| ["\n  ".to_owned(), choice]).collect()
+}
+
+/// Lets the cluster continue the line whose id begins with `prefix`.
+async fn choose_line(session: &Session<'_>, prefix: &str) -> anyhow::Result<()> {
+    if prefix.eq_ignore_ascii_case(NO_LINE) {
+        return session.post(json!({"line": NO_LINE})).await.map(drop);
+    }
+    let lines =
+        Box::pin(scan(session)).await?.lines.context("the agents are too old for --line; upgrade them")?;
+    let matches: Vec<&LineSummary> =
+        lines.iter().filter(|line| line.id.starts_with(&prefix.to_ascii_lowercase())).collect();
+    let [line] = matches[..] else {
+        anyhow::bail!("'{}' is not one of the target's lines:{}", visible(prefix), list_choices(&lines));
+    };
+    session.post(json!({"line": line.id})).await.map(drop)
+}
+
+/// Has the cluster find the backups in a target that was just set, and says what it has found.
+async fn find_backups(session: &Session<'_>, line: Option<&str>) -> anyhow::Result<()> {
+    if let Some(line) = line {
+        Box::pin(choose_line(session, line)).await.context("the target is set, but no line was chosen")?;
+    }
+    let scanned = match Box::pin(scan(session)).await {
+        Ok(scanned) => scanned,
+        Err(error) => {
+            print::note(format_args!(
+                "warning: earlier backups are not listed until `tepui volume backups --scan` succeeds: {error:#}"
+            ));
+            return Ok(());
+        }
+    };
+    let count = scanned.found.iter().map(|status| &status.volume).collect::<BTreeSet<_>>().len();
+    if count > 0 {
+        print::note(format_args!(
+            "volumes with backups in the target: {count}; `tepui volume backups` lists them"
+        ));
+    }
+    note_choices(&scanned);
+    Ok(())
+}
+
+/// Lists the lines of a scan, if an admin has to choose one.
+pub(super) fn note_choices(scanned: &Progress) {
+    if scanned.is_undecided {
+        print::note(format_args!(
+            "warning: the target has the backups of several clusters, so none of them counts as the latest; run `tepui \
+             volume target set` with one of these:{}",
+            list_choices(scanned.lines.as_deref().unwrap_or_default())
+        ));
+    }
+}
+
+/// `tepui volume target set --line=ID` keeps the target.
+fn run_for_line(flags: &Flags, line: &str) -> CommandResult {
+    let as_json = flags.json()?;
+    let url = with_session(flags, async |session| {
+        Box::pin(choose_line(session, line)).await?;
+        Box::pin(scan(session)).await.map(|_| session.backups.target.clone().unwrap_or_default())
+    })?;
+    finish(print::result(
+        as_json,
+        &json!({"target": url}),
+        &visible(&format!("backup target: {url}, line {line}")),
+    ))
+}
+
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let action = text_of(matches, "action");
     let target_flags: TargetFlags = flags.typed();
+    let line = target_flags.line.trimmed();
+    if let (Some("set"), None, Some(line)) = (action, text_of(matches, "url"), line) {
+        return run_for_line(flags, line);
+    }
     let cluster_passphrase = read_cluster_passphrase(&target_flags.cluster_passphrase_file)?;
     let target = match (action, text_of(matches, "url")) {
         (Some("set"), Some(url)) => Some(read_target(
@@ -97,6 +179,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         (Some("set"), None) | (_, Some(_)) => return Err(usage("write `tepui volume target set URL`")),
         _ => None,
     };
+    if target.is_none() {
+        target_flags.line.refuse("this is for `tepui volume target set`")?;
+    }
     let url = with_session(flags, async |session| {
         if action == Some("show") {
             return Ok(session.backups.target.clone());
@@ -122,15 +207,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             )));
         }
         if new_target.is_some() {
-            match Box::pin(super::backups::scan(session)).await {
-                Ok(0) => {}
-                Ok(count) => print::note(format_args!(
-                    "volumes with backups in the target: {count}; `tepui volume backups` lists them"
-                )),
-                Err(error) => print::note(format_args!(
-                    "warning: earlier backups are not listed until `tepui volume backups --scan` succeeds: {error:#}"
-                )),
-            }
+            Box::pin(find_backups(session, line)).await?;
         }
         Ok(new_target)
     })?;

@@ -321,6 +321,11 @@ impl<'a> Placer<'a> {
         {
             return Err(PlacementError::Unreachable { volume: volume.path.clone(), host: host.to_owned() });
         }
+        if self.map.context.awaits_scan
+            && let Some(volume) = new_volumes.first()
+        {
+            return Err(Obstacle::Unscanned { path: volume.path.clone() }.into());
+        }
         let pinned_agent = pinned_agent.filter(|pinned_agent| {
             accepts(set, pinned_agent) && (pinned_agent.volumes.is_some() || new_volumes.is_empty())
         });
