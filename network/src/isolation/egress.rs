@@ -120,7 +120,7 @@ fn write(filter: &Netlink, table: &str, rules: &EgressRules) -> Result<(), Errno
     // The output hook still sees the interface that was chosen before DNAT.
     for range in &rules.ranges {
         transaction.rule("confined", |rule| {
-            rule.translated().family(IPV4).sent_to_range(*range).end(Verdict::Accept)
+            rule.translated().family(IPV4).sent_to_range(*range).end(Verdict::Accept);
         });
     }
     transaction.rule("confined", |rule| rule.end(Verdict::Goto("refuse")));

@@ -207,8 +207,8 @@ impl View {
         let volume = awaited_backups(&context.backed_up, &self.reservations, app).into_iter().next()?;
         let headline = format!("An instance waits for its volume {volume}, which is gone and has backups.");
         Some(Explanation::new(headline).with_remedy(format!(
-            "`tepui volume restore {app} --missing --to=AGENT` brings the data back, and `tepui volume forget {volume}` \
-             gives it up."
+            "If its host can't return, `tepui volume restore {app} --missing --to=AGENT` gets the last backup, without \
+             any later writes, and `tepui volume forget {volume}` gives it up."
         )))
     }
 
