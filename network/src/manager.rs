@@ -353,7 +353,12 @@ impl Networks {
             self.runtime.root_cgroup_id().context("can't confine the containers of this rehearsal")?;
         let mut hosts = self.ports.hosts();
         hosts.extend(settings.servers.ipv4().iter().map(|server| *server.ip()));
-        self.egress.maintain(EgressRules { cgroup, hosts, ranges: settings.ranges.clone() })
+        self.egress.maintain(EgressRules {
+            cgroup,
+            hosts,
+            ranges: settings.ranges.clone(),
+            name_servers: settings.dns.ipv4(),
+        })
     }
 
     /// Repairs the rules of a rehearsal, and lists a failure as a problem. Blocks.

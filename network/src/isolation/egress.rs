@@ -8,10 +8,12 @@
 //! chain forward    iifname tepui* goto confined
 //! chain output     socket cgroupv2 ROOT goto confined
 //! chain confined   replies, @hosts, this host and its containers pass; the rest is rejected
+//! chain queries    socket cgroupv2 ROOT goto dns
+//! chain dns        port 53 of a name server is translated to its actual port
 //! ```
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Mutex;
@@ -31,6 +33,8 @@ pub(crate) const TABLES: &str = "tepui_rehearsal-";
 const HOSTS: &str = "hosts";
 /// After the DNAT of VIPs and mapped ports.
 const PRIORITY: i32 = -10;
+/// Before VIPs and mapped ports, since a task may map port 53.
+const DNS_PRIORITY: i32 = -110;
 /// The cgroup is looked for at each level: older kernels count from the host's root, which a cgroup namespace hides.
 const MAX_CGROUP_LEVEL: u32 = 16;
 
@@ -43,6 +47,8 @@ pub(crate) struct EgressRules {
     pub hosts: BTreeSet<Ipv4Addr>,
     /// The ranges of the bridge network.
     pub ranges: Vec<Subnet>,
+    /// The cluster's DNS servers, whose addresses containers on the host's network have in their resolv.conf.
+    pub name_servers: Vec<SocketAddrV4>,
 }
 
 /// The table of one agent. It stays in force without the agent.
@@ -128,11 +134,37 @@ fn write(filter: &Netlink, table: &str, rules: &EgressRules) -> Result<(), Errno
     transaction.base_chain("forward", "filter", Hook::Forward, PRIORITY);
     transaction.rule("forward", |rule| rule.sent_by_container().end(Verdict::Goto("confined")));
     transaction.base_chain("output", "filter", Hook::Output, PRIORITY);
-    for level in 1..=MAX_CGROUP_LEVEL {
-        transaction
-            .rule("output", |rule| rule.sent_by_cgroup(level, rules.cgroup).end(Verdict::Goto("confined")));
-    }
+    divert_cgroup(&mut transaction, rules.cgroup, "output", "confined");
+    redirect_queries(&mut transaction, rules);
     transaction.commit(filter)
+}
+
+/// Continues in the chain `target` with the packets of `chain` that come from the cgroup.
+fn divert_cgroup(transaction: &mut Transaction<'_>, cgroup: u64, chain: &str, target: &str) {
+    for level in 1..=MAX_CGROUP_LEVEL {
+        transaction.rule(chain, |rule| rule.sent_by_cgroup(level, cgroup).end(Verdict::Goto(target)));
+    }
+}
+
+/// Leads queries to the name servers that `--dns_port` has moved. A resolv.conf can't name a port, and port 53 of such a
+/// host may have a resolver that passes queries on.
+fn redirect_queries(transaction: &mut Transaction<'_>, rules: &EgressRules) {
+    if rules.name_servers.iter().all(|server| server.port() == DNS_PORT) {
+        return;
+    }
+    transaction.chain("dns");
+    for server in &rules.name_servers {
+        for protocol in [Protocol::Udp, Protocol::Tcp] {
+            transaction.rule("dns", |rule| {
+                rule.family(IPV4)
+                    .sent_to(*server.ip())
+                    .sent_to_port(protocol, DNS_PORT)
+                    .translate_to(*server);
+            });
+        }
+    }
+    transaction.base_chain("queries", "nat", Hook::Output, DNS_PRIORITY);
+    divert_cgroup(transaction, rules.cgroup, "queries", "dns");
 }
 
 #[cfg(test)]
@@ -189,18 +221,21 @@ mod tests {
             let from_bridge =
                 |to: Ipv4Addr| container.run(|| TcpStream::connect((to, PORT)).is_ok()).unwrap();
             let cgroup = runtime.root_cgroup_id().unwrap();
-            let from_host_network = |to: &str| {
+            let connects_from_cgroup = |to: &str, port: u16| {
                 let mounts = "/sys/fs/cgroup/unified /sys/fs/cgroup";
                 let script = format!(
                     "for m in {mounts}; do [ -e $m/{root}/cgroup.procs ] && echo $$ >$m/{root}/cgroup.procs; done
-                     : </dev/tcp/{to}/{PORT}"
+                     : </dev/tcp/{to}/{port}"
                 );
                 Command::new("bash").args(["-c", &script]).output().unwrap().status.success()
             };
+            let from_host_network = |to: &str| connects_from_cgroup(to, PORT);
             let outside = [PRODUCTION.to_string(), PRODUCTION_IPV6.to_owned()];
             assert!(from_bridge(PRODUCTION) && outside.iter().all(|to| from_host_network(to)));
             let table = EgressTable::new(dir.path());
-            let rules = EgressRules { cgroup, hosts: [MEMBER].into(), ranges: vec![host.range()] };
+            let name_servers = vec![SocketAddrV4::new(MEMBER, PORT)];
+            let rules =
+                EgressRules { cgroup, hosts: [MEMBER].into(), ranges: vec![host.range()], name_servers };
             for script in ["true".to_owned(), format!("nft delete table inet {}", table.name)] {
                 shell(&script);
                 table.maintain(rules.clone()).unwrap();
@@ -208,6 +243,11 @@ mod tests {
                 assert!(from_bridge(MEMBER) && from_host_network(&MEMBER.to_string()));
                 assert!(from_bridge(Ipv4Addr::new(192, 0, 2, 1)) && from_host_network("127.0.0.1"));
                 assert!(TcpStream::connect((PRODUCTION, PORT)).is_ok(), "the agent pulls images");
+                assert!(connects_from_cgroup(&MEMBER.to_string(), DNS_PORT), "queries reach the moved port");
+                assert!(
+                    TcpStream::connect((MEMBER, DNS_PORT)).is_err(),
+                    "the agent's queries stay as they are"
+                );
             }
             table.remove();
             assert!(from_bridge(PRODUCTION));

@@ -12,11 +12,22 @@ use rustix::fs::{CWD, Mode, OFlags, openat};
 use super::host_files;
 use crate::kernel::{Mounts, chown};
 use crate::outcome::{Failure, OrFailure, Stage};
-use crate::spec::{ContainerSpec, Network};
+use crate::spec::{ContainerSpec, NameResolution, Network};
 
 /// Whether the container gets these files, instead of the host's or none.
 pub(super) fn are_needed(spec: &ContainerSpec) -> bool {
-    matches!(spec.isolation.network, Network::Attached(_) | Network::Container(_)) || !spec.names.is_empty()
+    matches!(spec.isolation.network, Network::Attached(_) | Network::Container(_))
+        || !changes(spec).is_empty()
+}
+
+/// The changes to the files that the container gets from its network.
+fn changes(spec: &ContainerSpec) -> NameResolution {
+    let mut changes = spec.names.clone();
+    // By now a container whose parent is on the host's network has that in its own spec.
+    if spec.isolation.network == Network::Host && !spec.host_network_dns.is_empty() {
+        changes.servers.clone_from(&spec.host_network_dns);
+    }
+    changes
 }
 
 /// Creates the mount points that a volume at `/etc` lacks, as Docker does. It replaces nothing, and a read-only volume
@@ -50,9 +61,10 @@ pub(crate) fn bind(
         Network::Host => (read_host_file("/etc/resolv.conf"), read_host_file("/etc/hosts")),
         Network::None | Network::Container(_) => (String::new(), hosts(&[], &name)),
     };
+    let changes = changes(spec);
     let files = [
-        ("resolv.conf", spec.names.resolv_conf(&resolv_conf)),
-        ("hosts", spec.names.hosts(&hosts)),
+        ("resolv.conf", changes.resolv_conf(&resolv_conf)),
+        ("hosts", changes.hosts(&hosts)),
         ("hostname", format!("{name}\n")),
     ];
     files.iter().try_for_each(|(file, content)| {
@@ -117,6 +129,20 @@ fn hosts(addresses: &[IpAddr], name: &str) -> String {
 mod tests {
     use super::*;
     use crate::spec::ContainerId;
+
+    #[test]
+    fn name_servers_for_the_host_network_apply_only_there() {
+        let mut spec = ContainerSpec::new(ContainerId::new("c").unwrap(), vec!["true".to_owned()]);
+        spec.isolation.network = Network::Host;
+        assert!(!are_needed(&spec));
+        spec.host_network_dns = vec![[10, 0, 0, 1].into()];
+        assert!(are_needed(&spec));
+        spec.names.servers = vec![[10, 0, 0, 2].into()];
+        let host_file = "nameserver 127.0.0.53\nsearch example.com\n";
+        assert_eq!(changes(&spec).resolv_conf(host_file), "search example.com\nnameserver 10.0.0.1\n");
+        spec.isolation.network = Network::None;
+        assert_eq!(changes(&spec), spec.names);
+    }
 
     #[test]
     fn the_hosts_file_has_the_name_of_the_container() {

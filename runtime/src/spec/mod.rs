@@ -1,6 +1,7 @@
 //! Specification of a container: one command, its root filesystem, its limits, its isolation.
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -162,6 +163,10 @@ pub struct ContainerSpec {
     /// Changes to the files for name resolution; not possible in the network of another container.
     #[serde(default, skip_serializing_if = "NameResolution::is_empty")]
     pub names: NameResolution,
+    /// Unless empty, these replace all other name servers if the container is on the host's network, by itself or through
+    /// the container whose network it joins.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub host_network_dns: Vec<IpAddr>,
     /// Sysctls of the container's own namespaces, by their dotted names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sysctls: BTreeMap<String, String>,
@@ -284,6 +289,7 @@ impl ContainerSpec {
             rotation: None,
             hostname: None,
             names: NameResolution::default(),
+            host_network_dns: Vec::new(),
             sysctls: BTreeMap::new(),
             oom_score_adj: 0,
             limits: Limits::default(),

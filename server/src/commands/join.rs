@@ -77,8 +77,10 @@ pub fn agent_config(
     config.has_host_id = true;
     config.is_rehearsal = membership.view.is_rehearsal();
     config.networks.blocks_egress = membership.view.blocks_egress();
+    // A rehearsal may be started with production's flags, whose --dns its containers can't reach.
+    let uses_cluster_dns = flags.dns.text().is_none() || config.networks.blocks_egress;
     // An agent outside the servers' network can't reach their DNS service, and keeps its host's resolvers.
-    if flags.dns.text().is_none() && membership.external.is_empty() {
+    if uses_cluster_dns && membership.external.is_empty() {
         let master = master.leader();
         config.networks.splits_dns = true;
         config.networks.dns.set(dns_servers(&view.borrow(), master.borrow().as_ref()));

@@ -1,6 +1,7 @@
 //! Converts a launch to the runtime's container spec: the environment, user, capabilities, limits and namespaces of all
 //! processes in the container. Does no I/O.
 
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -79,6 +80,10 @@ pub(super) fn spec(
         share_limits(launch, task, parent.as_ref(), &mut spec)?;
     }
     parameters::add_to_spec(config, parameters::options(task)?, prepared, &mut spec)?;
+    if config.networks.blocks_egress {
+        // The host's resolvers are blocked. The network's rules lead port 53 to the servers' actual port.
+        spec.host_network_dns = config.networks.dns.get().iter().map(SocketAddr::ip).collect();
+    }
     privileges::grant(config, task, &mut spec)?;
     add_user_namespace(config, &mut spec)?;
     spec.rlimits = rlimits(task)?;

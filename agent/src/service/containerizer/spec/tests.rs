@@ -147,6 +147,19 @@ pub(super) fn overlay() -> Rootfs {
 }
 
 #[test]
+fn the_host_network_gets_the_clusters_dns_only_while_egress_is_blocked() {
+    let mut config = defaults();
+    let server = SocketAddr::from(([10, 0, 0, 9], 6053));
+    config.networks.dns.set(vec![server]);
+    for (blocks_egress, expected) in [(false, vec![]), (true, vec![server.ip()])] {
+        config.networks.blocks_egress = blocks_egress;
+        let launch = launch(task("cpus:0.5;mem:64"));
+        let spec = spec(&config, &launch, Path::new("/srv/s"), None, Network::Host).unwrap();
+        assert_eq!(spec.host_network_dns, expected);
+    }
+}
+
+#[test]
 fn task_spec_combines_task_and_image_settings() {
     let image = image();
     let spec = spec(

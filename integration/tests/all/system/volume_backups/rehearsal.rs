@@ -64,6 +64,7 @@ pub fn check(cluster: &mut Cluster, mut writer: TestCommand) -> FreshHost {
     // The real recovery must not bring this back.
     database.add_mark("rehearsal");
     assert_confined(cluster, &host);
+    assert_names_resolve(cluster, &host);
     assert_writes_are_refused(cluster);
     delete(cluster, &host);
 
@@ -110,6 +111,14 @@ fn assert_confined(cluster: &Cluster, host: &FreshHost) {
             );
         }
     }
+}
+
+/// The host has no name server, so a task on its network must have got the rehearsal's.
+fn assert_names_resolve(cluster: &Cluster, host: &FreshHost) {
+    let address = host.network.socket(GATEWAY_PORT).ip();
+    cluster.retry(&format!(
+        "{IN_REHEARSAL} tepui run --quiet -- busybox nslookup -type=a leader.mesos | grep -Fx 'Address: {address}'"
+    ));
 }
 
 fn assert_writes_are_refused(cluster: &Cluster) {
