@@ -20,6 +20,7 @@ mod ci_token;
 pub mod client;
 mod error;
 pub mod files;
+pub mod guarded_view;
 pub mod install;
 mod layout;
 mod login;

@@ -14,6 +14,7 @@ use crate::{ClusterError, ClusterView, HostKind, JoinToken, KeyFile, Layout, Nam
 struct Stored {
     address: IpAddr,
     kind: HostKind,
+    #[serde(with = "crate::guarded_view")]
     view: ClusterView,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     external: Vec<ServerAddress>,

@@ -168,6 +168,7 @@ pub struct Applicant {
 pub struct Admission {
     #[serde(flatten)]
     pub issued: Issued,
+    #[serde(with = "crate::guarded_view")]
     pub view: ClusterView,
     /// Only for a server that joins.
     pub keys: Option<Keys>,

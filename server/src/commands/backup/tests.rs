@@ -5,7 +5,7 @@ use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use cluster::{HostOptions, KeyFile, Keys, Layout, Membership, Rehearsal, Storage};
+use cluster::{ClusterView, HostOptions, KeyFile, Keys, Layout, Membership, Rehearsal, Storage};
 use commands::backup::archive::{self, Archive, ArchiveError};
 use commands::backup::passphrase::{Passphrase, Purpose};
 use coordination::{FencedStore as _, FileStore, StoreContents};
@@ -164,6 +164,16 @@ async fn a_rehearsal_has_new_keys_and_never_becomes_production() {
         assert_ne!(keys.get(file), snapshot.keys.get(file), "{file:?}");
     }
     refuse_saving(&view).unwrap_err();
+    // Released versions parse the plain form: from `cluster.json` at a start, and from the store in `tepui recover`.
+    for (layout, is_plain) in [(&production, true), (&spare, false)] {
+        let file: serde_json::Value =
+            serde_json::from_slice(&fs::read(layout.membership()).unwrap()).unwrap();
+        assert_eq!(serde_json::from_value::<ClusterView>(file["view"].clone()).is_ok(), is_plain);
+        let records =
+            FileStore::open(&layout.cluster_store()).unwrap().read().await.unwrap().unwrap().records;
+        assert_eq!(serde_json::from_slice::<ClusterView>(&records["cluster"]).is_ok(), is_plain);
+        assert_eq!(cluster::stored_view(&records).unwrap().is_rehearsal(), !is_plain);
+    }
     let dirs = [production.root().to_owned(), spare.root().to_owned()];
     refuse_earlier_rehearsal(&dirs[..1]).unwrap();
     assert!(refuse_earlier_rehearsal(&dirs).unwrap_err().to_string().contains("tepui uninstall --purge"));

@@ -119,9 +119,13 @@ pub(crate) struct Accepted {
     pub(crate) view: ClusterView,
 }
 
+/// The record at [`VIEW_KEY`].
+#[derive(Serialize, Deserialize)]
+struct ViewRecord(#[serde(with = "authority::guarded_view")] ClusterView);
+
 /// The view in the records of the cluster's store.
 pub fn stored_view(records: &BTreeMap<String, Vec<u8>>) -> Option<ClusterView> {
-    serde_json::from_slice(records.get(VIEW_KEY)?).ok()
+    serde_json::from_slice(records.get(VIEW_KEY)?).ok().map(|ViewRecord(view)| view)
 }
 
 /// Makes the records of a backup name it as the last one. The cluster has learned of it only after they were read.
@@ -129,7 +133,7 @@ pub fn record_own_backup(records: &mut BTreeMap<String, Vec<u8>>, time: u64) {
     let Some(mut view) = stored_view(records) else { return };
     view.last_backup =
         view.addresses().into_iter().next().map(|server| Backup { time, server, interval: None });
-    records.extend(serde_json::to_vec(&view).ok().map(|json| (VIEW_KEY.to_owned(), json)));
+    records.extend(serde_json::to_vec(&ViewRecord(view)).ok().map(|json| (VIEW_KEY.to_owned(), json)));
 }
 
 #[derive(Debug)]
@@ -234,7 +238,8 @@ impl State {
 
     /// The changes since the last call. They must be stored before any result or view is sent.
     pub(crate) fn take_changes(&mut self) -> Vec<RecordChange> {
-        let view = std::mem::take(&mut self.is_view_changed).then(|| put(VIEW_KEY.to_owned(), &self.view));
+        let view = std::mem::take(&mut self.is_view_changed)
+            .then(|| put(VIEW_KEY.to_owned(), &ViewRecord(self.view.clone())));
         self.ledger
             .take_changes()
             .chain(self.acme.files.take_changes())
