@@ -60,7 +60,8 @@ impl Registry {
         Ok(())
     }
 
-    /// Frees the room `needed` at a top-level path, and returns whether there is room now. Evicts nothing unless that is enough.
+    /// Frees the room `needed` at a top-level path, and returns whether there is room now. Evicts images only if
+    /// that covers the whole shortage.
     pub(crate) async fn make_room(self: &Arc<Self>, path: &str, needed: Room) -> Result<bool> {
         let _evicting = self.evicting.lock().await;
         self.refresh().await?;
@@ -76,11 +77,11 @@ impl Registry {
         if shortage == Room::default() {
             return Ok(true);
         }
-        let evict = |uses: &Uses| {
+        let plan_eviction = |uses: &Uses| {
             inventory.evict(uses, shortage, |repository, blob| self.blobs.is_awaited(repository, blob), now())
         };
         // Skip reading the schedulers' stores if evicting can't free enough even with no image in use.
-        if evict(&Uses::default()).is_none() {
+        if plan_eviction(&Uses::default()).is_none() {
             return Ok(false);
         }
         let Some(uses) = self.stored_uses().await else {
@@ -88,7 +89,7 @@ impl Registry {
                 "{path} has no room for more images, and none is evicted while it is unknown which are in use"
             )));
         };
-        let Some(change) = evict(&uses) else { return Ok(false) };
+        let Some(change) = plan_eviction(&uses) else { return Ok(false) };
         for (repository, records) in &change.repositories {
             for digest in records.images.keys() {
                 tracing::info!("evicting the image {repository}@{digest} to make room");

@@ -93,14 +93,17 @@ pub(crate) fn exposes(
         || is_in_gateway_group(task_labels, index)
 }
 
-/// marathon-lb: a group label alone exposes a port at its service port, unless the app configures specific ports.
+/// marathon-lb: `HAPROXY_{index}_GROUP` exposes its port. `HAPROXY_GROUP` exposes all ports, but once any port has a
+/// `_VHOST` or `_PORT` label, only those with a `_MODE` label.
 fn is_in_gateway_group(task_labels: &BTreeMap<String, String>, index: usize) -> bool {
     let has_port_label = |name: &str| task_labels.contains_key(&format!("HAPROXY_{index}_{name}"));
     let configures_a_port =
         |key: &String| key.starts_with("HAPROXY_") && (key.ends_with("_VHOST") || key.ends_with("_PORT"));
-    has_port_label("GROUP")
-        || (task_labels.contains_key("HAPROXY_GROUP")
-            && (has_port_label("MODE") || !task_labels.keys().any(configures_a_port)))
+    if has_port_label("GROUP") {
+        return true;
+    }
+    let is_selected = has_port_label("MODE") || !task_labels.keys().any(configures_a_port);
+    task_labels.contains_key("HAPROXY_GROUP") && is_selected
 }
 
 /// DC/OS: the port behind `/service/NAME/` at the gateway, by its index.
