@@ -51,9 +51,7 @@ impl Owners<'_> {
             }
             if let Some(owner) = self.find_other_stack(path) {
                 removal.spare(path, &format!("it belongs to the stack {owner}"));
-            } else if destroyed.contains(path)
-                && let Some(user) = self.find_other_user(&volume)
-            {
+            } else if let Some(user) = self.find_other_user(&volume) {
                 let why = format!(
                     "{user} has mounted it, and is not in this stack; if nothing needs it, `tepui volume delete {path}` \
                      removes it"
