@@ -50,6 +50,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             )));
         }
         for copy in records.all().filter(|copy| copy.path == *path) {
+            records.require_confirmed(copy)?;
             if copy.is_lost() {
                 bail!("{}", visible(&format!("{}; {}", copy.loss(), copy.loss_remedy(None))));
             } else if copy.agent_id != agent.id && !copy.workloads.is_empty() {

@@ -99,6 +99,13 @@ async fn choose(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result<
     let (volume, current) = session.resolve(&volumes, request.volume).await?;
     let is_persistent = volume.path().is_none() && request.copy.is_none();
     ensure!(is_persistent || request.app.is_none(), "a named volume belongs to no app; omit the app");
+    let is_latest = request.backup.eq_ignore_ascii_case("latest");
+    if let Some(record) = current.as_ref().and_then(|copy| copy.record.as_ref())
+        && is_latest
+        && request.copy.is_none()
+    {
+        Records::fetch(&session.master()).await?.require_confirmed(record)?;
+    }
     let to = session.destination(request.to, current.as_ref()).await?;
     let list = session.list_with_earlier(&to.id, &volume).await?;
     let backup = list.choose(request.backup, current.as_ref(), &volumes)?;
@@ -108,7 +115,7 @@ async fn choose(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result<
         "{volume}: the backup {:.8} is {backup_age} old, and has {size}",
         backup.id
     )));
-    for remark in list.remarks_on(&backup, request.backup.eq_ignore_ascii_case("latest")) {
+    for remark in list.remarks_on(&backup, is_latest) {
         print::note(remark);
     }
     Ok(Choice { copy_id: current.map(|copy| copy.id), ..Choice::of(&list, backup) })

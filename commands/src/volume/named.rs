@@ -55,6 +55,13 @@ impl Records {
         self.list.volumes.iter().map(|row| &row.record)
     }
 
+    /// Fails if a lost copy may have a successor on an agent that has not reported since the cluster was restored.
+    pub fn require_confirmed(&self, copy: &VolumeRecord) -> anyhow::Result<()> {
+        let Some(host) = self.to_map().find_possible_holder(copy).map(str::to_owned) else { return Ok(()) };
+        let obstacle = model::volumes::Obstacle::Unconfirmed { path: copy.path.clone(), host };
+        Err(anyhow::anyhow!("{}", command_line::print::visible(&obstacle.to_string())))
+    }
+
     pub fn to_map(&self) -> VolumeMap {
         let unlisted = self.list.unlisted.values().next().cloned();
         VolumeMap::of(

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use api::PathId;
 use api::definition::Definition;
-use command_line::print::visible;
+use command_line::print::{self, visible};
 use model::overview::VolumeState;
 use model::volumes::operations::{OldCopy, Part, Plan, Source};
 use model::volumes::transfers::{Step, VolumeRef};
@@ -98,8 +98,17 @@ impl<'a> Switch<'a> {
         let agent = agent.with_context(|| format!("{} has left the cluster", visible(&self.to.name)))?;
         let apps = self.users.fetch().await?;
         room::check(&agent, &moved, &apps)?;
-        apps.iter().try_for_each(|app| constraints::check(&Definition::of_app(&app.json), &agent))?;
-        self.jobs.check(&agent).await
+        let fit = apps.iter().try_for_each(|app| constraints::check(&Definition::of_app(&app.json), &agent));
+        match fit.and(self.jobs.check(&agent).await) {
+            // A spare host rarely meets production's constraints, and has none of its host paths.
+            Err(why) if self.session.backups.is_rehearsal => {
+                print::note(format_args!(
+                    "warning: outside of a rehearsal, this restore would be refused: {why:#}"
+                ));
+                Ok(())
+            }
+            checked => checked,
+        }
     }
 
     /// Whether any data is replaced, even data that is missing now.

@@ -292,7 +292,8 @@ pub(super) async fn set_schedule(api: &Api, path: &str, coverage: Coverage, call
 /// The backup settings and statuses of the roles that the client may see. Settings for `/` are shown to everyone.
 pub(super) fn overview(view: &ClientView<'_>, grants: &AccessRecord) -> BackupOverview {
     let may_view_role = |role: &str| view.rights.may(Action::ViewRole, &Object::role(role));
-    let mut overview = BackupOverview::default();
+    let mut overview =
+        BackupOverview { is_rehearsal: view.whole.volumes.is_read_only, ..BackupOverview::default() };
     for backup_entry in view.whole.volumes.backups.values() {
         match &**backup_entry {
             BackupEntry::Target(target) => overview.target = Some(target.url.clone()),

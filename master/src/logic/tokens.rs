@@ -155,7 +155,8 @@ pub(super) fn revived_key(state: &State) -> Vec<Problem> {
 /// Reports the logins and tokens from a restored backup, until an admin has kept or revoked them.
 pub(super) fn restored(state: &State) -> Vec<Problem> {
     let tokens = &state.policy.grants.tokens;
-    if !tokens.needs_review() {
+    // A rehearsal has another token key.
+    if !tokens.needs_review() || state.settings.is_rehearsal {
         return Vec::new();
     }
     let now = unix_secs(state);

@@ -72,15 +72,17 @@ pub(super) fn agents_up(view: &View) -> Vec<String> {
     up.map(|row| row.facts.id.to_string()).collect()
 }
 
-/// This agent, or during an upgrade one of the master's own version. An older one may know nothing of lines and sets.
+/// Whether an agent has the master's own version.
+fn is_upgraded(view: &View, agent: &str) -> bool {
+    view.agents.get(agent).is_some_and(|row| row.facts.release == serving::version::with_commit())
+}
+
+/// This agent, or during an upgrade one that is upgraded. An older one may know nothing of lines and sets.
 fn upgraded_agent(view: &View, preferred: &str) -> String {
-    let is_upgraded = |agent: &str| {
-        view.agents.get(agent).is_some_and(|row| row.facts.release == serving::version::with_commit())
-    };
-    if is_upgraded(preferred) {
+    if is_upgraded(view, preferred) {
         return preferred.to_owned();
     }
-    agents_up(view).into_iter().find(|agent| is_upgraded(agent)).unwrap_or_else(|| preferred.to_owned())
+    agents_up(view).into_iter().find(|agent| is_upgraded(view, agent)).unwrap_or_else(|| preferred.to_owned())
 }
 
 /// Decrypts the backup target. The error tells users what to do.
@@ -427,6 +429,10 @@ impl Transfers {
         for (agent, copies) in view.volumes.outdated.iter() {
             for (path, id) in copies.iter().filter(|(path, _)| only.is_none_or(|only| only == path)) {
                 let is_diverged = view.volumes.map.is_diverged(path, id);
+                // An older agent would trash it without the mark, like any leftover.
+                if is_diverged && !is_upgraded(&view, agent.as_str()) {
+                    continue;
+                }
                 let Ok(path) = path.parse() else { continue };
                 orders.push(self.new_transfer(
                     agent.as_str(),

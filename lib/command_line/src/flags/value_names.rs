@@ -82,7 +82,7 @@ fn of_end(end: &str) -> Option<&'static str> {
         "weights" => "ROLE=WEIGHT,…",
         "credentials" => "USER:PASSWORD",
         "soa_rname" => "EMAIL",
-        "framework" | "backup" => "ID",
+        "framework" | "backup" | "line" => "ID",
         "join" => "TOKEN",
         "master_state" | "marathon_state" | "chronos_state" => "DIR|URL",
         "cmd" => "COMMAND",

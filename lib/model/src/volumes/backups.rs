@@ -291,6 +291,8 @@ pub struct BackupOverview {
     pub purges: Vec<DuePurge>,
     /// The paths at which a former schedule still counts, each with until when.
     pub weakened: BTreeMap<String, u64>,
+    /// Whether the cluster is a rehearsal, which only reads the target.
+    pub is_rehearsal: bool,
 }
 
 impl BackupOverview {

@@ -14,13 +14,14 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
     problems.extend(super::operations::problems(state));
     problems.extend(shared_volumes(state));
     for (agent, copies) in state.volumes.outdated.iter() {
-        let cause =
-            format!("its replaced copy on {} is not in the trash yet", state.agents.display_name(agent));
-        let remedy = "stop the tasks that use it there, and free some disk space";
-        let problem = |path: &String| {
-            Problem::warning(ProblemKind::VolumeConflict, Subject::new("volume", path), &cause, remedy)
-        };
-        problems.extend(copies.iter().map(|(path, _)| problem(path).owned_by(path).on_agent(agent)));
+        let host = state.agents.display_name(agent);
+        for (path, id) in copies.iter() {
+            problems.push(
+                unretired(path, &host, state.volumes.map.is_diverged(path, id))
+                    .owned_by(path)
+                    .on_agent(agent),
+            );
+        }
     }
     for copies in state.volumes.map.paths.values() {
         for copy in copies.iter() {
@@ -46,6 +47,23 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
         Problem::warning(ProblemKind::VolumesUnknown, Subject::new("agent", host), cause, remedy).on_agent(agent)
     }));
     problems
+}
+
+/// A replaced copy that is still in its place.
+fn unretired(path: &str, host: &str, is_diverged: bool) -> Problem {
+    let subject = Subject::new("volume", path);
+    let cause = format!("its replaced copy on {host} is not in the trash yet");
+    let remedy = "stop the tasks that use it there, and free some disk space";
+    if !is_diverged {
+        return Problem::warning(ProblemKind::VolumeConflict, subject, cause, remedy);
+    }
+    let cause = format!("{cause}, and may have writes that the volume lacks");
+    Problem::warning(
+        ProblemKind::VolumeDiverged,
+        subject,
+        cause,
+        format!("upgrade that agent if it is older, {remedy}"),
+    )
 }
 
 /// The volumes of stacks that a grant below the stack's path reaches.
