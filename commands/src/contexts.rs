@@ -226,11 +226,18 @@ pub fn add(
 ) -> CommandResult {
     let store = ContextStore::open().map_err(failed)?;
     let contexts = read_all(&store).map_err(failed)?;
-    let context =
-        match contexts.iter().find(|context| Some(&context.profile.token_id) == new.token_id.as_ref()) {
-            Some(context) => repeat_login(context.clone(), new.gateways)?,
-            None => create(&store, &contexts, new, login)?,
-        };
+    let context = match contexts
+        .iter()
+        .find(|context| Some(&context.profile.token_id) == new.token_id.as_ref())
+    {
+        Some(ClusterContext { name, .. }) if new.wanted.as_ref().is_some_and(|wanted| wanted != name) => {
+            return Err(failed(anyhow!(
+                "this token has already made the context '{name}'; use that name, or log in with a new token"
+            )));
+        }
+        Some(context) => repeat_login(context.clone(), new.gateways)?,
+        None => create(&store, &contexts, new, login)?,
+    };
     store.set_current(Some(&context.name)).map_err(failed)?;
     warn_of_bypass(flags);
     let ClusterContext { name, profile, .. } = &context;

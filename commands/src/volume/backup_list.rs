@@ -167,7 +167,10 @@ impl BackupList {
         }
         for (standing, why) in [
             (Standing::Partial, "its set is partial: the upload of another volume did not finish"),
-            (Standing::OtherLine, "another cluster has made it"),
+            (
+                Standing::OtherLine,
+                "it is of another line; see `tepui volume backups --all` and `volume target set --line`",
+            ),
         ] {
             if is_latest
                 && let Some(newer) = self.last_with(standing).filter(|other| other.rank() > chosen.rank())

@@ -125,7 +125,7 @@ async fn fetch(session: &Session<'_>, target: &str, shows_all: bool) -> anyhow::
 
 /// The copy that a backup is of.
 fn describe_origin(list: &BackupList, backup: &Backup, volumes: &[Volume]) -> String {
-    if backup.standing == Standing::OtherLine {
+    if backup.is_shared {
         return format!("other cluster (line {:.8})", line_of(backup));
     }
     let name = list.name_in(backup);
@@ -144,15 +144,15 @@ fn line_of(backup: &Backup) -> &str {
 
 /// How long a backup stays. `name` is its volume's at that time.
 fn describe_lifetime(session: &Session<'_>, name: &VolumeRef, backup: &Backup) -> String {
-    let is_seen = backup.standing != Standing::OtherLine;
+    let is_exclusive = !backup.is_shared;
     let is_purged = |purge: &&DuePurge| match &purge.id {
         _ if purge.volume != *name => false,
         Some(id) => *id == backup.id,
-        None => is_seen && backup.time_ms <= purge.before_ms,
+        None => is_exclusive && backup.time_ms <= purge.before_ms,
     };
     match session.backups.purges.iter().find(is_purged) {
         Some(purge) => format!("until {}", print::utc(purge.due)),
-        None if is_seen && backup.is_scheduled() => "by schedule".to_owned(),
+        None if is_exclusive && backup.is_scheduled() => "by schedule".to_owned(),
         None => "until purged".to_owned(),
     }
 }
@@ -216,7 +216,7 @@ fn overview(rows: &[Row<'_>]) -> (TextTable, Value) {
 /// Which backups of a volume are purged. The texts are starts of ids.
 #[derive(Clone, Copy)]
 pub(super) enum Scope<'a> {
-    /// All that the cluster sees.
+    /// All that no other cluster may need.
     Cluster,
     Backup(&'a str),
     /// All of another line.
@@ -235,8 +235,8 @@ impl PurgePlan {
     fn of(list: &BackupList, scope: Scope<'_>) -> anyhow::Result<PurgePlan> {
         let volume = &list.volume;
         let forget = |backup: &Backup| Step::Forget { id: Some(backup.id.clone()), before_ms: 0 };
-        let (mut foreign, seen): (Vec<&Backup>, Vec<&Backup>) =
-            list.all().partition(|backup| backup.standing == Standing::OtherLine);
+        let (mut foreign, exclusive): (Vec<&Backup>, Vec<&Backup>) =
+            list.all().partition(|backup| backup.is_shared);
         match scope {
             Scope::Cluster => {
                 let rest = format!(
@@ -245,19 +245,15 @@ impl PurgePlan {
                     foreign.len()
                 );
                 if !foreign.is_empty() {
-                    anyhow::ensure!(!seen.is_empty(), rest);
+                    anyhow::ensure!(!exclusive.is_empty(), rest);
                     print::note(rest);
                 }
-                let subject = format!("all backups of {volume} ({}), from every host", seen.len());
-                Ok(PurgePlan { steps: vec![Step::Purge], count: seen.len(), subject })
+                let subject = format!("all backups of {volume} ({}), from every host", exclusive.len());
+                Ok(PurgePlan { steps: vec![Step::Purge], count: exclusive.len(), subject })
             }
             Scope::Backup(prefix) => {
                 let backup = list.choose(prefix, None, &[])?;
-                let owner = if backup.standing == Standing::OtherLine {
-                    ", which another cluster has made"
-                } else {
-                    ""
-                };
+                let owner = if backup.is_shared { ", which another cluster has made" } else { "" };
                 let subject = format!("the backup {:.8} of {volume}{owner}", backup.id);
                 Ok(PurgePlan { steps: vec![forget(&backup)], count: 1, subject })
             }

@@ -19,8 +19,8 @@ pub(super) fn check(definition: &Definition, agent: &Agent) -> anyhow::Result<()
         match pinned_host(std::slice::from_ref(constraint)) {
             Some(host) => ensure!(
                 host == agent.hostname || !definition.writes_to_host(),
-                "{name} is pinned to {host} and writes to a host path, which doesn't move; remove that mount or the \
-                 constraint first"
+                "{name} is pinned to {host} and writes to a host path, which doesn't move; save or give up the data there, \
+                 and remove the pin first (for an app, `tepui app update {name} --constraint=` removes all constraints)"
             ),
             None => ensure!(
                 agent.meets(constraint),

@@ -38,6 +38,8 @@ pub(super) struct Request<'a> {
     pub app: Option<PathId>,
     pub instance: Option<&'a str>,
     pub is_confirmed: bool,
+    /// Whether the other named volumes of the backup's set are restored too.
+    pub takes_set: bool,
 }
 
 /// The backup that a volume gets.
@@ -85,10 +87,15 @@ pub(super) fn run(flags: &Flags, request: &Request<'_>) -> CommandResult {
     let as_json = flags.json()?;
     let restored = with_session(flags, async |session| {
         let choice = Box::pin(choose(session, request)).await?;
-        if request.copy.is_none() {
-            note_left_out(&session.volumes().await?, &choice, &[&choice]);
+        let volumes = session.volumes().await?;
+        let companions = if request.takes_set { choose_companions(&volumes, &choice) } else { Vec::new() };
+        for Choice { volume, backup, .. } in &companions {
+            print::note(format_args!("{volume}: restored too, from {:.8} of the same moment", backup.id));
         }
-        Box::pin(restore(session, request, &choice)).await
+        if request.copy.is_none() {
+            note_left_out(&volumes, &choice, &Vec::from_iter([&choice].into_iter().chain(&companions)));
+        }
+        Box::pin(restore(session, request, &choice, &companions)).await
     })?;
     finish(print::result(as_json, &json!({"restored": restored.to_json()}), &restored.describe()))
 }
@@ -115,10 +122,43 @@ async fn choose(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result<
         "{volume}: the backup {:.8} is {backup_age} old, and has {size}",
         backup.id
     )));
+    if let Some(newer) = find_newer_stray(&session.backups.statuses, &volume) {
+        print::note(format_args!(
+            "{volume}: the app's volume {newer} has a later backup; `--missing` takes the latest ones"
+        ));
+    }
     for remark in list.remarks_on(&backup, is_latest) {
         print::note(remark);
     }
     Ok(Choice { copy_id: current.map(|copy| copy.id), ..Choice::of(&list, backup) })
+}
+
+/// A later volume of the same app, if only the target knows both. Nothing tells whether it has replaced this one.
+fn find_newer_stray<'a>(statuses: &'a [BackupStatus], volume: &VolumeRef) -> Option<&'a VolumeRef> {
+    let strays = || statuses.iter().filter(|status| status.history.is_foreign && !status.history.is_replaced);
+    let backed_up = strays().find(|status| status.volume == *volume)?.history.succeeded;
+    let app = VolumeRef::app_of(&volume.name);
+    let others = strays()
+        .filter(|other| VolumeRef::app_of(&other.volume.name) == app && !are_siblings(volume, &other.volume));
+    let newest = others.max_by_key(|other| other.history.succeeded)?;
+    (newest.history.succeeded > backed_up).then_some(&newest.volume)
+}
+
+/// The backups of the other named volumes in a set. A volume that was deleted since stays so.
+fn choose_companions(volumes: &[Volume], choice: &Choice) -> Vec<Choice> {
+    let agent = choice.current(volumes).map(|copy| &copy.agent_id);
+    let choose = |Companion { volume, id }: &Companion| {
+        let copies = volumes.iter().filter(|copy| copy.record.is_some() && copy.reference() == *volume);
+        let current = copies.max_by_key(|copy| (copy.is_bound(), Some(&copy.agent_id) == agent))?;
+        let backup = Backup { id: id.clone(), ..choice.backup.clone() };
+        Some(Choice {
+            volume: volume.clone(),
+            from: volume.clone(),
+            backup,
+            copy_id: Some(current.id.clone()),
+        })
+    };
+    choice.backup.companions.iter().filter_map(choose).collect()
 }
 
 /// Whether two volumes belong to one instance, which adopts all of its persistent volumes at once.
@@ -136,13 +176,19 @@ fn note_left_out(volumes: &[Volume], choice: &Choice, chosen: &[&Choice]) {
     let companions = &choice.backup.companions;
     // The other instances of an app share a set, but no data.
     let is_related = |other: &VolumeRef| other.path().is_some() || choice.from.path().is_some();
-    for Companion { volume, id } in companions {
-        if is_related(volume) && !is_restored(volume) {
-            print::note(format_args!(
-                "{volume}: was backed up at the same moment, and is not restored by this command; for that, run `tepui \
-                 volume restore {volume} --backup={id:.8}`"
-            ));
-        }
+    let left_out = companions
+        .iter()
+        .map(|companion| &companion.volume)
+        .filter(|other| is_related(other) && !is_restored(other));
+    let left_out: Vec<String> = left_out.map(VolumeRef::to_string).collect();
+    if !left_out.is_empty() {
+        print::note(format_args!(
+            "warning: this doesn't restore {}, from the same set. Volumes of different moments can break a database; \
+             `tepui volume restore {} --backup={:.8} --whole_set` restores the named ones together",
+            left_out.join(", "),
+            choice.volume,
+            choice.backup.id
+        ));
     }
     let Some(current) = choice.current(volumes) else { return };
     for other in group_of(volumes, current).iter().map(Volume::reference) {
@@ -237,7 +283,7 @@ pub(super) fn run_for_missing(flags: &Flags, request: &Request<'_>) -> CommandRe
         let names = Box::pin(find_missing(session, request.volume)).await?;
         ensure!(
             !names.is_empty(),
-            "no volume at {} is missing; remove lost agents first",
+            "no volume at {} is missing; if an agent is lost, remove it first",
             visible(request.volume)
         );
         session.destination(request.to, None).await?;
@@ -266,7 +312,7 @@ async fn restore_missing(
     request: &Request<'_>,
     names: &[String],
 ) -> anyhow::Result<Vec<Restored>> {
-    let common = Request { backup: "latest", app: None, is_confirmed: true, ..*request };
+    let common = Request { backup: "latest", app: None, is_confirmed: true, takes_set: false, ..*request };
     let mut has_failed = false;
     let mut report = |error: anyhow::Error| {
         print::note(format_args!("tepui: {error:#}"));
@@ -290,7 +336,7 @@ async fn restore_missing(
     }
     let mut restored = Vec::new();
     for (name, choice) in &choices {
-        match Box::pin(restore(session, &Request { volume: name, app: None, ..common }, choice)).await {
+        match Box::pin(restore(session, &Request { volume: name, app: None, ..common }, choice, &[])).await {
             Ok(done) => restored.push(done),
             Err(error) if error.is::<Interrupted>() => return Err(error),
             Err(error) => report(error),
@@ -325,8 +371,13 @@ async fn choose_sibling(
     Ok(Choice::of(&list, backup.clone()))
 }
 
-/// Restores a backup as a new copy, or in place with the other volumes of its instance.
-async fn restore(session: &Session<'_>, request: &Request<'_>, choice: &Choice) -> anyhow::Result<Restored> {
+/// Restores a backup as a new copy, or in place with `companions` and the other volumes of its instance.
+async fn restore(
+    session: &Session<'_>,
+    request: &Request<'_>,
+    choice: &Choice,
+    companions: &[Choice],
+) -> anyhow::Result<Restored> {
     let volumes = session.volumes().await?;
     let (volume, current) = session.resolve(&volumes, request.volume).await?;
     let to = session.destination(request.to, current.as_ref()).await?;
@@ -357,6 +408,10 @@ async fn restore(session: &Session<'_>, request: &Request<'_>, choice: &Choice) 
     }
     let mut replaced: Vec<Volume> = current.iter().flat_map(|current| group_of(&volumes, current)).collect();
     replaced.retain(|copy| copy.reference() == volume || siblings.contains(&copy.reference()));
+    for companion in companions {
+        parts.push((companion.volume.clone(), companion.source()));
+        replaced.extend(companion.current(&volumes).cloned());
+    }
     let mut switch = Switch::plan(session, &volumes, replaced, to.clone()).await?;
     switch.app.clone_from(&request.app);
     switch.instance = request.instance.map(str::to_owned);

@@ -37,6 +37,8 @@ model::flags! {
         instance: Option<String>,
         /// Restore the latest backups of all missing volumes at or below the path that is given as VOLUME.
         missing: bool,
+        /// Also restore the other named volumes that were backed up at the same moment. Their apps stop once for all.
+        whole_set: bool,
         /// Replace the data by that of a backup without asking, or copy a directory of Mesos again.
         yes: bool,
         connection: connection::ConnectionFlags,
@@ -91,13 +93,17 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if is_for_missing && has_single_volume_option {
         return Err(usage("--missing can be combined only with --to"));
     }
-    let is_from_backup = is_for_missing || backup.or(to).or(copy).is_some();
+    let takes_set = restore_flags.whole_set.get()?;
+    if takes_set && copy.is_some() {
+        return Err(usage("--whole_set restores volumes in place; leave out --as"));
+    }
+    let is_from_backup = is_for_missing || takes_set || backup.or(to).or(copy).is_some();
     if is_from_backup {
         let volume = volume_of(matches);
         let backup = backup.unwrap_or("latest");
         let is_confirmed = restore_flags.yes.get()?;
         let run = if is_for_missing { from_backup::run_for_missing } else { from_backup::run };
-        return run(flags, &Request { volume, backup, to, copy, app, instance, is_confirmed });
+        return run(flags, &Request { volume, backup, to, copy, app, instance, is_confirmed, takes_set });
     }
     let earlier = if restore_flags.yes.get()? { Earlier::Replace } else { Earlier::Keep };
     let mut is_changed = true;
@@ -195,7 +201,7 @@ fn note_other_copies(volumes: &[Volume], restored: &Volume) {
         print::note(visible(&format!(
             "tepui: warning: workloads keep using the other copy of {volume}, on {host}, which may have newer data. \
              `tepui volume export {volume}@HOST FILE` saves either one. To switch, stop the workloads, run `tepui volume \
-             delete {volume}@{host}`, and start them again"
+             delete {volume}@{host}`, move their other volumes to this agent, and start them again"
         )));
     }
 }

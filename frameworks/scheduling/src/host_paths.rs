@@ -62,8 +62,8 @@ pub fn advise(map: &VolumeMap, subject: &Subject, workload: &str, written: &[Str
         let path = shell_word(&path.to_string_lossy());
         let cause = format!("no backup covers its data in the host path {path}");
         let remedy = format!(
-            "stop it, run `tar -C {path} -c . | tepui volume import {} --to=AGENT` as root on its host, and mount that \
-             volume instead, or run `tepui volume schedule {} --never` if its host paths need none",
+            "stop it, run `tar -C {path} -c . | tepui volume import {} --to=AGENT` as root on its host, with a login, and \
+             mount that volume instead, or run `tepui volume schedule {} --never` if its host paths need none",
             shell_word(&volume),
             shell_word(&mark)
         );

@@ -5,7 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use locking::lock;
 use model::volumes::backups::ROOT_REPOSITORY;
 use model::volumes::lines::{Listing, Snapshot};
-use model::volumes::transfers::{Order, Standing, VolumeRef};
+use model::volumes::transfers::{Order, VolumeRef};
 use serde_json::Value;
 
 use super::backups::{LONG_PATIENCE, SHORT_PATIENCE};
@@ -67,7 +67,7 @@ impl Restic<'_> {
 }
 
 impl Transfers {
-    /// Deletes the volume's backup with this id and its data, or else those up to a time. Only an id reaches another line.
+    /// Deletes the volume's backup with this id and its data, or else those up to a time. Only an id reaches a shared one.
     pub(super) fn purge(&self, order: &Order, job: &Job, id: Option<&str>, before_ms: u64) -> Result<()> {
         let volume = &order.transfer.volume;
         let restic = self.restic(order, job, volume, LONG_PATIENCE)?;
@@ -75,7 +75,7 @@ impl Transfers {
         let listing = restic.listing(order)?;
         let is_purged = |snapshot: &&Snapshot| match id {
             Some(id) => snapshot.backup.id == id,
-            None => snapshot.backup.time_ms <= before_ms && listing.standing(snapshot) != Standing::OtherLine,
+            None => snapshot.backup.time_ms <= before_ms && !listing.is_shared(snapshot),
         };
         let backups = listing.all().iter().filter(|snapshot| snapshot.volume.as_ref() == Some(volume));
         let purged: Vec<&Snapshot> = backups.filter(is_purged).collect();

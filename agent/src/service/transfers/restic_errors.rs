@@ -143,7 +143,7 @@ impl ResticError {
         let message = match cause {
             Cause::Passphrase => {
                 format!(
-                    "the passphrase is wrong for {url}; give the one that `tepui volume target set` first got as --passphrase_file"
+                    "the passphrase is wrong for {url}; give the one that `tepui volume target set` first got as --passphrase_file, which `tepui restore` takes as --target_passphrase_file"
                 )
             }
             Cause::Locked => format!(

@@ -179,7 +179,7 @@ impl VolumeRecord {
         let backup = match has_backup {
             Some(true) => format!("{restore}, and "),
             Some(false) => String::new(),
-            None => format!("`tepui volume backups {path}` lists any backups, and "),
+            None => format!("restore a backup if `tepui volume backups {path}` lists one, or else "),
         };
         format!("{way_back}; only if that copy is gone, {backup}{forget}")
     }

@@ -92,7 +92,7 @@ pub enum Step {
     Backup,
     /// Lists the volume's backups.
     List,
-    /// Deletes all of them, except for those of other lines.
+    /// Deletes all of them, except for the [shared](Backup::is_shared) ones.
     Purge,
     /// Deletes the backup with this id, or without one those from before a time in milliseconds since the epoch.
     Forget {
@@ -302,6 +302,8 @@ pub struct Backup {
     pub replaces: Vec<String>,
     /// What it is to the cluster that has listed it.
     pub standing: Standing,
+    /// Whether another cluster has made it, and may still need it.
+    pub is_shared: bool,
     /// The rest of its set.
     pub companions: Vec<Companion>,
 }

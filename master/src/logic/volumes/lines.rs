@@ -72,10 +72,11 @@ pub(super) fn on_target_set(state: &mut State, is_new: bool) {
 
 /// Makes the cluster continue another line of its target.
 pub(super) fn choose(state: &mut State, id: &str) -> Result<(), String> {
+    let mut line = current_line(state);
+    let id = if id == line.id { NO_LINE } else { id };
     if ![UNTAGGED, NO_LINE].contains(&id) && state.volumes.entry(&other_line_key(id)).is_none() {
         return Err(format!("the backup target has no other line '{}'", id.escape_debug()));
     }
-    let mut line = current_line(state);
     line.choose(id);
     store(state, line);
     Ok(())

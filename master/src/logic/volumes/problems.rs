@@ -132,7 +132,14 @@ fn missing(state: &State, copy: &VolumeRecord) -> Problem {
         .volumes
         .statuses()
         .any(|status| status.volume.name == copy.path && status.history.succeeded.is_some());
-    let remedy = copy.loss_remedy(Some(has_backup));
+    // A rehearsal's former hosts are those of production.
+    let remedy = if !state.settings.is_rehearsal {
+        copy.loss_remedy(Some(has_backup))
+    } else if has_backup {
+        "run `tepui volume restore / --missing`".to_owned()
+    } else {
+        "it has no backup; give it a schedule in production".to_owned()
+    };
     Problem::critical(ProblemKind::VolumeMissing, Subject::new("volume", &copy.path), cause, remedy)
 }
 

@@ -72,7 +72,12 @@ impl VolumeTable {
             let users = record.tied_workloads().cloned().collect();
             let mut named = source(&record.agent_id, volume, &record.id, users);
             named.is_in_use = record.containers > 0;
-            named.member.replaces.clone_from(&record.replaces);
+            // A copy that came back from the trash beside the current one doesn't continue their common history.
+            let is_side_copy = record.workloads.is_empty()
+                && self.map.copies(&record.path).iter().any(|other| !other.workloads.is_empty());
+            if !is_side_copy {
+                named.member.replaces.clone_from(&record.replaces);
+            }
             named
         };
         let mut sources: Vec<BackupSource> = self

@@ -88,8 +88,8 @@ pub(super) fn next_steps(member: &Membership, start_command: &str) -> String {
          tepui status --context=rehearsal\n\
          When you are done, stop the server and delete the rehearsal:\n  \
          tepui uninstall --purge --work_dir={}\n  \
-         tepui context delete rehearsal\n  \
-         tepui context use PRODUCTION",
+         tepui context use PRODUCTION\n  \
+         tepui context delete rehearsal",
         member.layout.root().display()
     )
 }

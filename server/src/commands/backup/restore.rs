@@ -57,7 +57,11 @@ const FLAGS: FlagSet = FlagSet::of::<RestoreFlags>();
 
 const AFTER_LOSS: &str = "\nIf the agents are lost too, join new ones, and bring the volumes back:\n  \
                           tepui agents remove --all_down --force --powered_off\n  \
-                          tepui volume restore / --missing --to=AGENT";
+                          tepui volume restore / --missing --to=AGENT\n\
+                          The cluster uses its stored target and credentials, not those given here; `tepui volume target \
+                          set` changes them.";
+const NOT_A_TEST: &str = "This is a real restore: once started, it writes to the cluster's backup target. To only test the \
+                          backups, don't start it, and use --rehearsal on a spare host.";
 
 /// Where a backup comes from, and what a restore makes of it. The default is production, from a file.
 #[derive(Clone, Copy, Default)]
@@ -119,6 +123,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         snapshot.stores.insert(Component::Cluster.name().to_owned(), cluster_store.into());
         let member = Box::pin(restore(&snapshot, &layout, &host, goal)).await?;
         json["address"] = json!(member.address);
+        if target.is_some() && goal.rehearsal.is_none() {
+            print::note(NOT_A_TEST);
+        }
         let steps = if member.view.is_rehearsal() {
             json["rehearsal"] = json!(member.view.rehearsal);
             rehearsal::next_steps(&member, &start_command(&member))

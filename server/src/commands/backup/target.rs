@@ -224,11 +224,15 @@ impl Ambiguity {
     fn of(listing: &Listing<'_>, mut lines: Vec<LineSummary>) -> Ambiguity {
         let clusters: BTreeSet<&String> = listing.all().iter().map(|state| &state.cluster).collect();
         lines.sort_by_key(|line| line.began);
-        let mut text =
-            "the target has the state of several clusters, as after an earlier restore; choose one:"
-                .to_owned();
+        let mut text = "the target has the state of several clusters. If an earlier restore was a real recovery, choose the \
+                        line that it began; if it was a test, the one that it continued:"
+            .to_owned();
         for line in &lines {
             text.extend(["\n  ", &line.choice()]);
+            // The lines are sorted, so the last ancestor is the parent.
+            if let Some(parent) = lines.iter().rfind(|other| line.ancestors.contains_key(&other.id)) {
+                text += &print::visible(&format!(", continues {:.8}", parent.id));
+            }
             let state = listing.all().iter().find(|state| state.backup.line == line.id);
             if let Some(state) = state
                 && clusters.len() > 1
@@ -349,6 +353,7 @@ mod tests {
             question.contains("--line=aa (on m1, began") && question.contains("--line=bb (on m2, restored"),
             "{question}"
         );
+        assert!(question.ends_with("continues aa"), "{question}");
         assert!(chosen(&states, "", "").unwrap_err().to_string().contains("--cluster=cc"));
         assert_eq!(chosen(&states, "", " B").unwrap(), "restored");
         assert_eq!(chosen(&states, "c", "").unwrap(), "other");

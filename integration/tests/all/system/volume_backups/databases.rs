@@ -88,6 +88,7 @@ fn busy_databases_come_back_from_s3_after_the_loss_of_one_and_all_hosts() {
 
     let second_server = second_writer::start(&cluster, spare_host);
     sets.assert_backups_continue(&cluster);
+    sets.assert_set_returns_whole(&cluster);
     second_writer::wait_for_report(&cluster, &second_server);
 }
 

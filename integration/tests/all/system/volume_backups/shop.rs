@@ -168,4 +168,15 @@ impl LastSets {
         assert_eq!(short_id(&last["id"]), next.data);
         assert_ne!(last["line"], complete["line"]);
     }
+
+    /// The running database returns to an earlier set in one operation.
+    pub fn assert_set_returns_whole(&self, cluster: &Cluster) {
+        let database = Database::of_production(cluster);
+        database.add_mark("later");
+        cluster
+            .run(&format!("tepui volume restore {DATA} --backup={} --whole_set --yes", self.complete.data));
+        database.wait_until_ready();
+        assert_eq!(database.query("select mark from marks"), "complete");
+        assert!(database.count_orders() >= self.orders);
+    }
 }

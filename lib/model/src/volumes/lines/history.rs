@@ -44,8 +44,9 @@ pub fn latest<'a>(
     let family = family(&record.id, &record.replaces, backups.iter());
     let is_related = |backup: &&Backup| family.contains(backup.copy.as_str());
     let Some(mut current) = backups.iter().rfind(is_related) else { return Ok(backups.last()) };
-    // A copy's backups follow those of the copies that it has replaced, whatever the clock of an older agent says.
-    if record.replaces.contains(&current.copy) {
+    // Only a successor's backups beat the copy's own: not those of a copy that was put aside, nor those of an earlier one
+    // whose agent had a wrong clock.
+    if !current.replaces.contains(&record.id) {
         current = backups.iter().rfind(|backup| backup.copy == record.id).unwrap_or(current);
     }
     // Whoever has restored the copy has chosen among the backups that existed then.

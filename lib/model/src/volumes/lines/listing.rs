@@ -138,6 +138,7 @@ impl<'a> Listing<'a> {
         }
         let describe = |snapshot: &Snapshot| Backup {
             standing: self.standing(snapshot),
+            is_shared: self.is_shared(snapshot),
             companions: sets.get(snapshot.backup.set.as_str()).cloned().unwrap_or_default(),
             ..snapshot.backup.clone()
         };
@@ -202,6 +203,13 @@ impl<'a> Listing<'a> {
     /// Whether the cluster has found a line in its target, whose cluster may well be alive.
     fn has_joined(&self, id: &str) -> bool {
         self.line.and_then(|line| line.ancestor(id)).is_some_and(|ancestor| ancestor.is_joined)
+    }
+
+    /// Whether another cluster may need a backup, so that a purge takes it only by its id.
+    pub fn is_shared(&self, snapshot: &Snapshot) -> bool {
+        self.standing(snapshot) == Standing::OtherLine
+            || !self.is_owned(&snapshot.backup)
+            || (snapshot.backup.line.is_empty() && self.has_joined(UNTAGGED))
     }
 
     /// Whether a backup that the cluster sees is its alone. An ancestor that has gone on, or may have, still needs its own.

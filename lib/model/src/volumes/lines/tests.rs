@@ -409,6 +409,8 @@ fn a_cluster_that_has_only_joined_a_target_expires_nothing_of_others() {
         world.apply(1, &event);
     }
     assert_eq!(Vec::from_iter(world.present()), [0, 1, 4, 5]);
+    let backups = world.listing(&world.clusters[1].line).backups_of(&volume(0));
+    assert_eq!(Vec::from_iter(backups.iter().map(|backup| backup.is_shared)), [true, false]);
 }
 
 #[test]
@@ -422,6 +424,24 @@ fn the_last_backup_of_a_moved_persistent_volume_names_its_predecessor() {
     let statuses =
         Listing::new("root", None, Snapshot::parse_list(&listed.to_string()).unwrap()).last_backups();
     assert_eq!((&statuses[0].volume, &statuses[0].history.predecessor), (&name("3"), &Some(name("1"))));
+}
+
+#[test]
+fn only_a_successor_beats_the_backups_of_the_current_copy() {
+    let ids = |ids: &[&str]| Vec::from_iter(ids.iter().map(|id| (*id).to_owned()));
+    let backup =
+        |copy: &str, replaces| Backup { copy: copy.to_owned(), replaces: ids(replaces), ..Backup::default() };
+    let record = VolumeRecord {
+        id: "current".to_owned(),
+        agent_id: "a".to_owned(),
+        replaces: ids(&["first"]),
+        ..VolumeRecord::default()
+    };
+    let chosen = |last: Backup| {
+        latest(&[backup("current", &["first"]), last], Some(&record)).unwrap().unwrap().copy.clone()
+    };
+    assert_eq!(chosen(backup("aside", &["first"])), "current");
+    assert_eq!(chosen(backup("next", &["first", "current"])), "next");
 }
 
 #[test]
