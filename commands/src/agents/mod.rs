@@ -7,6 +7,8 @@ mod progress;
 mod reactivate;
 mod remove;
 
+use std::time::Duration;
+
 use anyhow::bail;
 use authority::HostInfo;
 use clap::{Arg, ArgMatches, Command};
@@ -20,6 +22,9 @@ use http::StatusCode;
 use model::overview::{Agent, Agents};
 use sdk::http::HttpResponse;
 use serde_json::{Value, json};
+
+const BUSY_RETRIES: usize = 10;
+const BUSY_PAUSE: Duration = Duration::from_millis(200);
 
 const COMMANDS: &[Member] = members![list, drain, deactivate, reactivate, remove];
 
@@ -124,7 +129,16 @@ async fn call(
 ) -> anyhow::Result<HttpResponse> {
     fields["agent_id"] = json!({"value": agent.id});
     let body = json!({"type": kind, kind.to_ascii_lowercase(): fields});
-    Ok(master.request(&json_request(&format!("/api/v1{query}"), &body)).await?)
+    let request = json_request(&format!("/api/v1{query}"), &body);
+    // The master refuses a call while it stores another change of the agent, such as that it is unreachable.
+    for _ in 0..BUSY_RETRIES {
+        let answer = Box::pin(master.request(&request)).await?;
+        if answer.status != StatusCode::SERVICE_UNAVAILABLE {
+            return Ok(answer);
+        }
+        tokio::time::sleep(BUSY_PAUSE).await;
+    }
+    Ok(Box::pin(master.request(&request)).await?)
 }
 
 /// Turns the master's refusal of an operator call into an error for the user.
