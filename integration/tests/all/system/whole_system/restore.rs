@@ -46,6 +46,11 @@ impl Run {
         };
         assert!(problems.iter().any(is_unknown), "{problems:#?}");
         self.follow_remedies("agent_down", "tepui agents remove", "");
+        // Until then an agent that the backup lacks may bring a missing volume.
+        eventually("the leader expects no further agents", || {
+            let problems = self.system.problems().ok()?;
+            problems.iter().all(|problem| !problem.cause.contains("still reconnecting")).then_some(())
+        });
         self.follow_remedies("volume_missing", "tepui volume forget", "");
         self.follow_remedies("restored_tokens", "tepui token keep", "");
         self.apply_expected();
