@@ -9,7 +9,8 @@
 //! - A *line* is a cluster's life from its creation, or from a restore, to the next restore. It sees its own backups, and
 //!   those that its ancestors had in the target when it first read that.
 //! - The *order* of a backup is the servers' time, but above that of all earlier backups in its repository. So it never
-//!   goes back, whatever a clock does.
+//!   goes back, unless the last backup is purged and the servers' time is behind its order. A child of the line could then
+//!   take a later backup for an inherited one.
 //! - A *set* is the volumes that were frozen together. It is complete once the target has had them all.
 //!
 //! All three are [tags](Snapshot) of restic's snapshots, and a [`Listing`] makes every choice from them.

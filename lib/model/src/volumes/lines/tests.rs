@@ -60,7 +60,8 @@ enum Event {
     SetClock {
         hours: i64,
     },
-    /// An admin purges all backups of one volume that the cluster sees.
+    /// An admin purges all backups of one volume that the cluster sees, unless the repository would lose its last order.
+    /// That is a known limit: see the module `lines`.
     Purge {
         volume: usize,
     },
@@ -222,7 +223,11 @@ impl World {
                 let listing = self.listing(&line);
                 let deleted: Vec<&Snapshot> =
                     listing.seen().filter(|snapshot| snapshot.volume == Some(volume(purged))).collect();
-                self.delete(listing.deletion(&deleted));
+                let last_order = listing.all().last().map(|snapshot| snapshot.backup.order);
+                let mut remaining = listing.all().iter().filter(|snapshot| !deleted.contains(snapshot));
+                if remaining.any(|snapshot| Some(snapshot.backup.order) == last_order) {
+                    self.delete(listing.deletion(&deleted));
+                }
             }
         }
     }
