@@ -190,7 +190,7 @@ async fn install_service(
     membership: &Membership,
 ) -> Result<(), CommandError> {
     let address = SocketAddr::new(membership.address, flags.port.get()?);
-    // The port may be in use by the installed service itself, which is no conflict.
+    // The port may be in use by the installed service itself, which is not a conflict.
     let former = installer.running.as_ref().and_then(|values| agent::Flags::from(values).port.get().ok());
     let former = former.map(|port| SocketAddr::new(membership.address, port));
     let is_port_held_by_service =

@@ -109,7 +109,7 @@ pub struct VolumeRecord {
     /// The ids of the copies that restores and moves have replaced by this one, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replaces: Vec<String>,
-    /// Those of them that were sealed and in reach when they were replaced. Any other may have writes that nobody knows of.
+    /// The replaced copies that were sealed and reachable at the time. The others may have diverged.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replaces_sealed: Vec<String>,
     /// The ids of the copies that its agent reports as replaced, but that have been used since.

@@ -26,7 +26,7 @@ fn wait_for_choice(cluster: &Cluster, text: &str) -> String {
 /// its state.
 pub fn start(cluster: &Cluster, mut host: FreshHost) -> FreshHost {
     let line_flag = wait_for_choice(cluster, &format!("on {}, restored", cluster.server.network.ip));
-    // The line from before the loss is no writer.
+    // The line from before the loss is not reported as a second writer.
     let status = cluster.site.user.try_run("tepui status --json").stdout;
     assert!(status.contains("problems") && !status.contains(SHARED), "{status}");
 

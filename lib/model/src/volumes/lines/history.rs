@@ -49,7 +49,7 @@ pub fn latest<'a>(
     if !current.replaces.contains(&record.id) {
         current = backups.iter().rfind(|backup| backup.copy == record.id).unwrap_or(current);
     }
-    // Whoever has restored the copy has chosen among the backups that existed then.
+    // The user who restored this copy already chose among the earlier backups.
     let is_settled = record.is_restored && backups.last().as_ref().is_some_and(is_related);
     match backups.iter().rfind(|backup| !is_related(backup)) {
         Some(other) if !is_settled => Err(TwoHistories { current, other }),

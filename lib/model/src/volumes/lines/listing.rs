@@ -89,7 +89,7 @@ impl<'a> Listing<'a> {
         next
     }
 
-    /// How far an ancestor had come in this repository; `None` if that isn't known yet, or if it is no ancestor.
+    /// The order of an ancestor's last inherited backup here; `None` if it is unknown, or `id` is not an ancestor.
     fn reach_of(&self, id: &str) -> Option<u64> {
         let reach = self.line?.ancestor(id)?.reach.as_ref()?;
         Some(reach.get(self.repository).copied().unwrap_or(0))

@@ -236,7 +236,7 @@ impl Line {
         })
     }
 
-    /// Continues the line of a new target's volumes, if there is no doubt about it.
+    /// Continues the line of a new target's volumes, unless the choice is ambiguous.
     fn join_target(&mut self, lines: &[LineSummary]) {
         self.is_undecided = false;
         let tagged: Vec<&LineSummary> =
