@@ -17,6 +17,7 @@ use crate::error::{Error, Result};
 use crate::text::visible;
 
 const NETWORKS: &str = "overlay networks";
+const RELEASES: &str = "/stacks/releases";
 
 /// The masters of a cluster, any of which may be the leader.
 pub struct Masters {
@@ -111,6 +112,15 @@ impl Master {
             };
         let list: StackList = parse(&reply.body).map_err(|why| Error::unexpected("/stacks", why))?;
         Ok(Some(list.stacks))
+    }
+
+    /// The content of a stack's release. `None` if it is gone, or the master keeps no releases.
+    pub async fn release(&self, stack: &str, number: u64) -> Result<Option<Value>> {
+        let path = format!("{RELEASES}?name={}&number={number}", escape(stack));
+        match self.send(&HttpRequest::get(path), "releases").await {
+            Err(Error::OldMaster { .. } | Error::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(None),
+            reply => parse(&reply?.body).map(Some).map_err(|why| Error::unexpected(RELEASES, why)),
+        }
     }
 
     pub async fn networks<T: Response>(&self) -> Result<T> {

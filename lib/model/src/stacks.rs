@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::releases::{NewRelease, ReleaseSummary};
+
 /// A lease that isn't renewed for this long can be taken by another client.
 pub const LEASE_TIME: Duration = Duration::from_secs(20);
 
@@ -54,6 +56,9 @@ pub struct StackRecord {
     /// The host names and paths that the stack keeps while its apps are deleted, as claims. Only the master sets them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub claims: BTreeSet<String>,
+    /// The releases whose content is stored, newest first. Only the master sets them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub releases: Vec<ReleaseSummary>,
 }
 
 impl StackRecord {
@@ -159,6 +164,9 @@ pub struct StackResult {
     /// The git commit of the files.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub commit: String,
+    /// The number of the release that it has deployed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub release: Option<u64>,
 }
 
 /// The message of an `apply` that still runs, or whose client has died.
@@ -206,6 +214,10 @@ pub enum StackChange {
         /// Its flags.
         settings: StackSettings,
     },
+    /// Stores what has been deployed, between `Begin` and `Finish`.
+    KeepRelease(NewRelease),
+    /// Marks the release with this number as good.
+    ConfirmRelease(u64),
     /// Records the outcome, and releases the lease.
     Finish {
         /// Whether the stack works.
