@@ -126,6 +126,11 @@ impl Cluster {
         cluster.start_master();
         cluster.start_agent();
         cluster.agent_id();
+        // The master lists the agent first. One that is killed before it has stored its id comes back with another.
+        if cluster.disk.is_none() {
+            let stored = cluster.work_dir().join("meta/slaves/latest/slave.info");
+            eventually("the agent has stored its id", || stored.exists().then_some(()));
+        }
         cluster
     }
 

@@ -81,9 +81,6 @@ fn silent_and_lost_agents_are_shown() {
     eventually("it answers again", || is_healthy(&cluster));
 
     let id = cluster.agent_id();
-    // The agent may have been stopped before it stored its id.
-    let stored = cluster.work_dir().join("meta/slaves/latest/slave.info");
-    eventually("the agent has stored its id", || stored.exists().then_some(()));
     cluster.kill_agent();
     cluster.kill_master();
     cluster.options().master = Options::default().short_ping_timeout().master;
