@@ -57,6 +57,7 @@ impl Route {
             }
             Route::Admission => Check::Objects(&[Action::EditApp]),
             Route::Forward => Check::Objects(FORWARD_ACTIONS),
+            Route::Listeners => Check::Objects(&[Action::ViewContainer]),
             Route::Network { takes_name } => Check::Objects(network_actions(takes_name)),
         }
     }

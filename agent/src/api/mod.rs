@@ -245,6 +245,7 @@ impl Api {
                 need_post(request.method())?;
                 trash::change(self, &query, &caller).await
             }
+            Route::Listeners => network::listeners(self, &query, &caller).await,
             Route::Ports => network::check_ports(self, &query).await,
             Route::Volumes => volumes::list(self, &caller).await,
             Route::ChangeVolumes => {

@@ -8,11 +8,13 @@ use std::io::Read as _;
 use std::time::Duration;
 
 use http::{Response, StatusCode};
+use model::endpoints::host_address;
 use model::{ContainerId, error_chain};
 use network::{Server, Target};
 use runtime::copy;
 use runtime::protocol::JoinRequest;
 use security::Caller;
+use security::access::Action;
 use tokio::time::timeout;
 use wire::media;
 use wire::query::Query;
@@ -60,6 +62,42 @@ pub(super) async fn handle(
     let report = report.map_err(|error| internal_error(error_chain(&error)))?;
     let json = serde_json::to_vec(&report).map_err(|error| internal_error(error.to_string()))?;
     Ok(with_type(StatusCode::OK, media::JSON, json.into()))
+}
+
+/// `/listeners`: the TCP ports on which a running task listens. The containers of a pod share theirs.
+pub(super) async fn listeners(
+    api: &Api,
+    query: &Query,
+    caller: &Caller,
+) -> Result<Response<Body>, ErrorResponse> {
+    let id = required(query.get("task_id"), "task_id")?;
+    let view = api.view(caller).await?;
+    // The task of a custom executor has no container of its own.
+    let container = view
+        .tasks()
+        .filter(|task| task.run.task.as_str() == id)
+        .map(|task| task.container.clone().unwrap_or_else(|| task.run.container.clone()))
+        .find(|container| view.is_live(container));
+    // Not 404, with which older agents answer.
+    let container =
+        container.ok_or_else(|| ErrorResponse::new(StatusCode::CONFLICT, "The task is not running"))?;
+    api.check_container(caller, &container, &[Action::ViewContainer], None).await?;
+    let (_, target) = find_target(api, &view, container.as_str())?;
+    let unknown =
+        || ErrorResponse::new(StatusCode::NOT_IMPLEMENTED, "This host can't list the sockets of the task");
+    let network = api.context.containers.network().ok_or_else(unknown)?;
+    let host = host_address(target.agent.ok_or_else(unknown)?, &view.settings.info.hostname);
+    let processes: Vec<u32> = view
+        .within(&target.owner)
+        .into_iter()
+        .filter(|row| row.is_running())
+        .filter_map(|row| row.pid)
+        .collect();
+    let listeners = network.listeners(target, processes, host).await;
+    let listeners = listeners
+        .map_err(|error| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &error_chain(&error)))?;
+    let json = serde_json::json!(listeners.ok_or_else(unknown)?);
+    Ok(with_type(StatusCode::OK, media::JSON, json.to_string().into_bytes().into()))
 }
 
 /// `/ports`: whether ports can be published on this host.

@@ -31,6 +31,8 @@ pub(super) enum Route {
     Network { takes_name: bool },
     /// `/api/forward`
     Forward,
+    /// `/listeners`
+    Listeners,
     /// `/ports`
     Ports,
     /// `/files/search`
@@ -72,7 +74,7 @@ impl Route {
             Route::Process(page) => page == ProcessPage::Logging && uri.query().is_some(),
             Route::Executor | Route::Absent | Route::Audit | Route::Health | Route::Prometheus => false,
             Route::Page(_) | Route::Trash | Route::Volumes | Route::Network { takes_name: false } => false,
-            Route::Admission | Route::Images | Route::Ports | Route::Search => false,
+            Route::Admission | Route::Images | Route::Listeners | Route::Ports | Route::Search => false,
         }
     }
 
@@ -100,7 +102,8 @@ impl Route {
             | Route::ChangeVolumes
             | Route::Network { takes_name: true } => Some(READWRITE),
             Route::Audit | Route::Process(_) | Route::Prometheus | Route::Page(_) | Route::Search => Some(READONLY),
-            Route::Ports | Route::Trash | Route::Volumes | Route::Network { takes_name: false } => Some(READONLY),
+            Route::Listeners | Route::Ports | Route::Trash | Route::Volumes => Some(READONLY),
+            Route::Network { takes_name: false } => Some(READONLY),
         }
     }
 }
@@ -129,6 +132,7 @@ pub(super) const ROUTES: &[(&str, Route)] = &[
     ("flags", Route::Process(ProcessPage::Flags)),
     ("health", Route::Health),
     ("images", Route::Images),
+    ("listeners", Route::Listeners),
     ("logging/toggle", Route::Process(ProcessPage::Logging)),
     ("metrics", Route::Prometheus),
     ("metrics/snapshot", Route::Process(ProcessPage::Metrics)),

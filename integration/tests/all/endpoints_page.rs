@@ -97,6 +97,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "blobs for [other agents](../workloads/images.md#peer-to-peer-distribution) that have a ticket",
     ),
     ("/images/pull", "[pulls an image on agents](../workloads/images.md#pre-pull-an-image)"),
+    ("/listeners", "the TCP sockets on which a running task listens"),
     ("/logging/toggle", "the [log level](../operations/monitoring.md#logs)"),
     ("/machine", "starts and stops the maintenance of machines"),
     ("/maintenance", "the [maintenance schedule](../mesos/components.md#maintenance) and its status"),
@@ -185,6 +186,10 @@ const REQUESTS: &[(&str, &str)] = &[
         "POST: `{image, force, secret, path, agents}`; returns up to 1000 `holders` and each agent's `state`: \
          `pulling` (repeat the request), `present` or `failed` (reported once), `unreachable`, `unsupported`. With \
          `resolve_only`: `image` (digest and configuration), `message`, `is_outage`",
+    ),
+    (
+        "/listeners",
+        "`task_id`; returns the addresses that are `open` to the ingress, and the `local` ones; 409 if it isn't running, 501 if the host can't tell",
     ),
     (
         "/monitor/history",

@@ -4,6 +4,7 @@ use coordination::{HostPort, MasterLocator};
 use http::{Method, StatusCode};
 use http_client::operator::OperatorClient;
 use http_client::{HttpClient, HttpError, HttpRequest, HttpResponse};
+use model::listeners::{self, Listeners};
 use model::overview::OverlayNetwork;
 use model::stacks::{StackList, StackRecord};
 use serde_json::Value;
@@ -182,6 +183,20 @@ impl Master {
             (Some(agent), None) => self.client_for(agent),
             _ => Err(error),
         }
+    }
+
+    /// The ports on which a running task listens. `None` if master or agent is too old, or can't tell.
+    pub async fn listeners(&self, agent_id: &str, task_id: &str) -> Result<Option<Listeners>> {
+        let path = listeners::path(agent_id, task_id);
+        let reply = self.http.send_request(&self.address, &HttpRequest::get(path.as_str())).await?;
+        if listeners::is_unavailable(reply.status.as_u16(), &reply.body) {
+            return Ok(None);
+        }
+        if !reply.status.is_success() {
+            let message = format!("{path} at {}: {} {}", reply.from, reply.status, visible(&reply.message()));
+            return Err(Error::refused(&reply, message));
+        }
+        serde_json::from_slice(&reply.body).map(Some).map_err(|why| Error::unexpected(&path, why))
     }
 
     pub fn client_for(&self, agent: &Agent) -> Result<AgentClient> {

@@ -9,3 +9,4 @@ pub(crate) mod netfilter;
 pub(crate) mod netlink;
 pub(crate) mod nftables;
 pub(crate) mod routes;
+pub(crate) mod sock_diag;

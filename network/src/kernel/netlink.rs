@@ -4,7 +4,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::net::netlink::{NETFILTER, SocketAddrNetlink};
+use rustix::net::netlink::{NETFILTER, SOCK_DIAG, SocketAddrNetlink};
 use rustix::net::sockopt::{Timeout, set_socket_send_buffer_size_force, set_socket_timeout};
 use rustix::net::{
     AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, connect, recv, send, socket_with,
@@ -162,6 +162,11 @@ impl Netlink {
     /// Opens a socket for nftables and connection tracking.
     pub(crate) fn netfilter() -> Result<Self, Errno> {
         Self::new(Some(NETFILTER))
+    }
+
+    /// Opens a socket that lists other sockets.
+    pub(crate) fn sock_diag() -> Result<Self, Errno> {
+        Self::new(Some(SOCK_DIAG))
     }
 
     fn new(protocol: Option<rustix::net::Protocol>) -> Result<Self, Errno> {
