@@ -60,10 +60,24 @@ impl Blob {
     }
 
     /// Reads up to `CHUNK_BYTES`, starting at the offset `from` within the blob.
-    pub fn chunk(&self, from: u64) -> io::Result<Vec<u8>> {
-        let mut bytes = vec![0; self.size.saturating_sub(from).min(CHUNK_BYTES) as usize];
+    fn chunk(&self, from: u64) -> io::Result<Vec<u8>> {
+        self.read(from, CHUNK_BYTES)
+    }
+
+    /// Reads up to `max_bytes`, starting at the offset `from` within the blob.
+    pub fn read(&self, from: u64, max_bytes: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; self.size.saturating_sub(from).min(max_bytes) as usize];
         File::open(&self.file)?.read_exact_at(&mut bytes, self.offset + from)?;
         Ok(bytes)
+    }
+
+    /// The suffix that its compression adds to a layer's media type; empty if it isn't compressed.
+    pub fn compression_suffix(&self) -> io::Result<&'static str> {
+        Ok(match self.read(0, 4)?[..] {
+            [0x1f, 0x8b, ..] => "+gzip",
+            [0x28, 0xb5, 0x2f, 0xfd] => "+zstd",
+            _ => "",
+        })
     }
 
     fn json(&self) -> anyhow::Result<Value> {
@@ -246,12 +260,7 @@ impl LocalImage {
         let mut layers = Vec::new();
         for (index, name) in items(&entry["Layers"]).iter().enumerate() {
             let blob = files.get(text(name))?;
-            let magic = Blob { size: blob.size.min(4), ..blob.clone() }.chunk(0)?;
-            let suffix = match magic[..] {
-                [0x1f, 0x8b, ..] => "+gzip",
-                [0x28, 0xb5, 0x2f, 0xfd] => "+zstd",
-                _ => "",
-            };
+            let suffix = blob.compression_suffix()?;
             let stated_digest = match text(name).strip_prefix("blobs/sha256/") {
                 Some(hex) => Some(format!("sha256:{hex}")),
                 None if suffix.is_empty() => {

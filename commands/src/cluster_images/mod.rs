@@ -3,6 +3,7 @@
 //!
 //! The crate `images` needs Linux, and its uploads know neither a context's trust rules nor its other gateways.
 
+mod chunks;
 pub(crate) mod local;
 pub(crate) mod registry;
 

@@ -10,16 +10,17 @@ use command_line::invocation::{CommandError, failed};
 use command_line::print::{self, visible};
 use coordination::HostPort;
 use futures_util::future::try_join_all;
-use http::header::{CONTENT_TYPE, LOCATION};
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE, LOCATION};
 use http::{Method, StatusCode};
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 use model::cluster_images::{
-    HOST, ImageList, LIST_PATH, MISSING_PATH, NewQuota, PRUNE_PATH, Prune, Pruned, QUOTA_PATH, QuotaUse,
-    Repository,
+    CHUNK_ENCODING, HOST, ImageList, LIST_PATH, MISSING_PATH, NewQuota, PRUNE_PATH, Prune, Pruned,
+    QUOTA_PATH, QuotaUse, Repository,
 };
 use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use serde_json::{Value, json};
 
+use super::chunks::{Chunks, Link};
 use super::local::{Blob, LocalImage};
 
 /// For one chunk on a slow link.
@@ -202,8 +203,9 @@ impl Registry {
                 .extend(batch.iter().zip(stored).filter(|(_, is_stored)| !is_stored).map(|(blob, _)| *blob));
         }
         let mut progress = Progress::new(repository, missing.iter().map(|(_, blob)| blob.size).sum());
+        let mut link = Link::default();
         for (digest, blob) in missing {
-            self.upload(repository, digest, blob, &mut progress).await?;
+            self.upload(repository, digest, blob, &mut link, &mut progress).await?;
             sent.blobs += 1;
             sent.bytes += blob.size;
         }
@@ -222,6 +224,7 @@ impl Registry {
         repository: &Repository,
         digest: &str,
         blob: &Blob,
+        link: &mut Link,
         progress: &mut Progress,
     ) -> anyhow::Result<()> {
         // With `size`, a full quota is reported before anything is sent.
@@ -229,19 +232,24 @@ impl Registry {
             format!("/v2/{repository}/blobs/uploads/?size={}", progress.total - progress.bar.position());
         let started = self.send(&request(Method::POST, start_path)).await?;
         let location = started.headers.get(LOCATION).context("the server has named no upload")?.to_str()?;
-        let mut offset = 0;
+        let mut chunks = Chunks::new(blob, &started.headers).context("failed to read the image")?;
         loop {
-            let chunk = blob.chunk(offset).context("failed to read the image")?;
-            let length = chunk.len() as u64;
-            offset += length;
-            let chunk_request = if offset == blob.size {
+            let chunk = chunks.next_chunk(link).await.context("failed to read the image")?;
+            let mut chunk_request = if chunks.is_finished() {
                 request(Method::PUT, format!("{location}?digest={digest}"))
             } else {
                 request(Method::PATCH, location.to_owned())
             };
-            self.send(&HttpRequest { body: chunk.into(), timeout: CHUNK_TIMEOUT, ..chunk_request }).await?;
-            progress.advance(length);
-            if offset == blob.size {
+            if chunk.is_compressed {
+                chunk_request = chunk_request.header(CONTENT_ENCODING, CHUNK_ENCODING);
+            }
+            let body_bytes = chunk.body.len() as u64;
+            let began = Instant::now();
+            self.send(&HttpRequest { body: chunk.body.into(), timeout: CHUNK_TIMEOUT, ..chunk_request })
+                .await?;
+            link.record(body_bytes, began.elapsed());
+            progress.advance(chunk.length);
+            if chunks.is_finished() {
                 return Ok(());
             }
         }

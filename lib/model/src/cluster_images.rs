@@ -20,6 +20,11 @@ pub const QUOTA_PATH: &str = "/cluster/images/quota";
 pub const PRUNE_PATH: &str = "/cluster/images/prune";
 /// Maximum size of a manifest in bytes.
 pub const MAX_MANIFEST_BYTES: usize = 256 << 10;
+/// The `Content-Encoding` that a chunk of an upload may have, if the server names it in `Accept-Encoding` when the upload
+/// begins. Each chunk is compressed by itself. Sizes, ranges and digests refer to the decoded bytes.
+pub const CHUNK_ENCODING: &str = "zstd";
+/// Maximum size of a compressed chunk in bytes, both before and after decoding.
+pub const MAX_COMPRESSED_CHUNK_BYTES: usize = 8 << 20;
 /// Maximum length of a repository's name.
 const MAX_LENGTH: usize = 230;
 

@@ -9,13 +9,14 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{any, get};
 use axum::{Extension, Router};
 use http::header::{
-    CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, LINK, LOCATION, RANGE, X_CONTENT_TYPE_OPTIONS,
+    ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_TYPE, LINK, LOCATION, RANGE,
+    X_CONTENT_TYPE_OPTIONS,
 };
 use http::request::Parts;
 use http::response::Builder;
 use http::{HeaderName, Method, StatusCode};
 use images::Digest;
-use model::cluster_images::{HOST, MAX_MANIFEST_BYTES, Repository};
+use model::cluster_images::{CHUNK_ENCODING, HOST, MAX_MANIFEST_BYTES, Repository};
 use security::access::Action;
 use security::{Caller, TlsPeer};
 use serde_json::json;
@@ -191,6 +192,7 @@ impl Call {
         let response = status(code)
             .header(LOCATION, format!("/v2/{}/blobs/uploads/{}", self.repository, partial.id()))
             .header("docker-upload-uuid", partial.id())
+            .header(ACCEPT_ENCODING, CHUNK_ENCODING)
             .header(RANGE, format!("0-{}", partial.size().saturating_sub(1)));
         self.registry.suspend(partial);
         empty(response)
@@ -203,7 +205,12 @@ impl Call {
         if start.is_some_and(|start| start != partial.size()) {
             return self.suspend(partial, StatusCode::RANGE_NOT_SATISFIABLE);
         }
-        let partial = self.registry.receive(partial, body).await?;
+        // Other encodings are ignored, so such a body is stored only if it has the digest as it is.
+        let partial = if self.header(CONTENT_ENCODING).eq_ignore_ascii_case(CHUNK_ENCODING) {
+            self.registry.receive_compressed(partial, body).await?
+        } else {
+            self.registry.receive(partial, body).await?
+        };
         if self.head.method != Method::PUT && self.query.get("digest").is_none() {
             return self.suspend(partial, StatusCode::ACCEPTED);
         }

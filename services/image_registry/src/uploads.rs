@@ -8,11 +8,11 @@ use axum::body::Body;
 use futures_util::StreamExt as _;
 use images::Digest;
 use locking::lock;
-use model::cluster_images::{QuotaUse, Repository};
+use model::cluster_images::{MAX_COMPRESSED_CHUNK_BYTES, QuotaUse, Repository};
 
 use crate::blobs::{Partial, modified};
 use crate::buffer::{Buffer, FOR_WRITES};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, invalid};
 use crate::{Registry, now};
 
 const DEFAULT_QUOTA: u64 = 10 << 30;
@@ -27,6 +27,30 @@ pub(crate) const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The uploads that wait for their next request, by id, each with the time of its last one.
 pub(crate) type Sessions = Mutex<BTreeMap<String, (Instant, Partial)>>;
+
+fn oversized_chunk() -> Error {
+    invalid(format!(
+        "a compressed chunk may have at most {MAX_COMPRESSED_CHUNK_BYTES} bytes, also after decoding"
+    ))
+}
+
+/// Decodes a chunk in one pass, which needs no memory for a window, whatever size the frame asks for. Blocks.
+fn decompress(compressed: &[u8]) -> Result<Buffer> {
+    let mut buffer = FOR_WRITES.take();
+    // The capacity limits the output. That of a reused buffer can be larger.
+    buffer.bytes.reserve_exact(MAX_COMPRESSED_CHUNK_BYTES);
+    let length = zstd::bulk::Decompressor::new()?
+        .decompress_to_buffer(compressed, &mut buffer.bytes)
+        .map_err(|error| {
+            invalid(format!(
+                "a chunk is not valid zstd of at most {MAX_COMPRESSED_CHUNK_BYTES} bytes: {error}"
+            ))
+        })?;
+    if length > MAX_COMPRESSED_CHUNK_BYTES {
+        return Err(oversized_chunk());
+    }
+    Ok(buffer)
+}
 
 impl Registry {
     /// The quota of a top-level path in bytes. One that was set for a deleted team doesn't count.
@@ -95,6 +119,25 @@ impl Registry {
             }
         }
         if buffer.bytes.is_empty() { Ok(partial) } else { self.append(partial, buffer).await }
+    }
+
+    /// Like [`Registry::receive`], for a body that is compressed with zstd. The decoded bytes count for the quota.
+    pub(crate) async fn receive_compressed(
+        self: &Arc<Self>,
+        partial: Partial,
+        body: Body,
+    ) -> Result<Partial> {
+        let mut pieces = body.into_data_stream();
+        let mut compressed = FOR_WRITES.take();
+        while let Some(piece) = pieces.next().await {
+            let piece = piece.map_err(|_| Error::NoUpload)?;
+            if compressed.bytes.len() + piece.len() > MAX_COMPRESSED_CHUNK_BYTES {
+                return Err(oversized_chunk());
+            }
+            compressed.bytes.extend_from_slice(&piece);
+        }
+        let buffer = self.blocking(move |_| decompress(compressed.as_ref())).await?;
+        self.append(partial, buffer).await
     }
 
     /// Checks the quota and reserves the bytes under one lock, then writes them without it. Blocks.

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use integration::docker::Docker;
-use integration::images::busybox;
+use integration::images::{Image, Layer, Packing, busybox};
 use integration::{FreshHost, OrFail, needs, within};
 
 use crate::app_commands::assert_contains;
@@ -88,6 +88,7 @@ fn built_image_outlives_the_server_that_received_it_and_returns_after_a_restore(
     assert_reads(&site, "/answer", "two");
     user.run("tepui app rollback /shop/web");
     assert_reads(&site, "/answer", "one");
+    check_slow_link(user);
 
     let join = site.join_command("agent");
     user.run("tepui agents deactivate h4");
@@ -101,6 +102,17 @@ fn built_image_outlives_the_server_that_received_it_and_returns_after_a_restore(
     site.wait_for("tepui agents list", |output| output.stdout.contains(&new_agent.network.ip.to_string()));
     site.wait_for("tepui run tepui.internal/tool:1 echo pulled", |output| output.stdout == "pulled\n");
     check_restore(&site, others);
+}
+
+/// The server checks the digest of what it has decoded.
+fn check_slow_link(user: &FreshHost) {
+    let layer = Layer::new().packed(Packing::Plain).file("text", "line\n".repeat(2 << 20));
+    Image::of(layer).write(&user.path("text"));
+    user.network.shell("tc qdisc add dev eth0 root tbf rate 20mbit burst 32kb latency 100ms");
+    user.run("tepui image push oci:text tepui.internal/text:1");
+    let sent = user.run("tc -s qdisc show dev eth0 | awk '/Sent/ { print $2 }'");
+    user.network.shell("tc qdisc delete dev eth0 root");
+    assert!(sent.parse::<u64>().or_fail(&sent) < 3 << 20, "{sent} bytes were sent for a layer of 10 MiB");
 }
 
 /// The image `later` is pushed to two of three servers, and after the cluster's backup.

@@ -12,6 +12,7 @@ use serving::{HttpFlags, HttpServer, HttpSettings};
 use super::*;
 
 mod catch_up;
+mod compression;
 mod history;
 
 #[derive(Default)]
