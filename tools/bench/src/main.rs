@@ -24,6 +24,7 @@ mod names;
 mod networks;
 mod peers;
 mod pull;
+mod push;
 mod reads;
 mod rollout;
 mod run;
@@ -66,6 +67,7 @@ const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("jobs", jobs::run),
     ("stack", stack::run),
     ("build", build::run),
+    ("push", push::run),
     ("volumes", volumes::run),
     ("volume_backups", volume_backups::run),
     ("volume_pauses", volume_pauses::run),

@@ -1,0 +1,129 @@
+//! Benchmark of the first deploy of a built image of Debian with Python, over a slow link and on loopback. The peer is the
+//! last release that pushed without compression, as both CLI and server.
+//!
+//! `TEST_RELEASED_BIN` and `TEPUI_BIN` replace the release's binary and the one under test. Both must be optimised.
+
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+use std::{env, fs};
+
+use anyhow::{Context as _, Result, ensure};
+use integration::FreshHost;
+use integration::cluster::binary;
+use integration::images::debian;
+use integration::network::Network;
+
+use crate::cluster::wait_until;
+use crate::figures::{Figures, millis, percentile};
+
+const RELEASE: &str = "644b0bac";
+const DEPLOY_TIMEOUT: Duration = Duration::from_secs(300);
+const DOCKERFILE: &str = r#"FROM localhost/python
+COPY answer /
+CMD ["/bin/sleep", "9999"]
+"#;
+/// Adds this host's Python to the layout in `debian`.
+const BUILD_BASE: &str = "set -e; mkdir base; tar -cf base/python.tar /usr/bin/python3* /usr/lib/python3.*
+    buildah tag $(buildah pull --quiet oci:debian:latest) localhost/debian
+    printf 'FROM localhost/debian\\nADD python.tar /\\n' >base/Dockerfile
+    buildah build --layers --format=docker --tag=localhost/python base";
+
+/// The connection between CLI and server.
+struct Link {
+    name: &'static str,
+    /// The upload rate as `tc` spells it. Without one, CLI and server share a host's network.
+    rate: Option<&'static str>,
+    rounds: usize,
+    max_ratio: f64,
+}
+
+const LINKS: [Link; 2] = [
+    Link { name: "20 Mbit/s", rate: Some("20mbit"), rounds: 1, max_ratio: 0.5 },
+    Link { name: "loopback", rate: None, rounds: 5, max_ratio: 1.1 },
+];
+
+pub fn run(figures: &mut Figures) -> Result<()> {
+    let programs = [fs::canonicalize(binary()).context("finding tepui")?, released_binary()?];
+    let storage = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/var/tmp")?;
+    build_base(storage.path());
+    for link in &LINKS {
+        let mut samples: [Vec<Duration>; 2] = Default::default();
+        for _ in 0..link.rounds {
+            for (times, program) in samples.iter_mut().zip(&programs) {
+                times.push(deploy(program, link, storage.path())?);
+            }
+        }
+        let [ours, released] = samples.map(|times| percentile(&times, 50));
+        let what = format!("first deploy, {}", link.name);
+        figures.note(&what, &format!("{}; {RELEASE}: {}", millis(ours), millis(released)));
+        figures.at_most(
+            &format!("{what}: ratio to {RELEASE}"),
+            ours.div_duration_f64(released),
+            "",
+            link.max_ratio,
+        );
+    }
+    Ok(())
+}
+
+fn released_binary() -> Result<PathBuf> {
+    if let Some(path) = env::var_os("TEST_RELEASED_BIN") {
+        return fs::canonicalize(path).context("finding TEST_RELEASED_BIN");
+    }
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/released_binary.sh");
+    let output = Command::new(script).arg(RELEASE).stderr(Stdio::inherit()).output().context(script)?;
+    ensure!(output.status.success(), "{script} failed with {}", output.status);
+    Ok(PathBuf::from(String::from_utf8(output.stdout)?.trim()))
+}
+
+/// Boots the user's machine, whose buildah keeps its images in `storage`.
+fn boot_laptop(network: &Network, storage: &Path) -> FreshHost {
+    let laptop = FreshHost::boot(network.host(0), "laptop");
+    laptop.run(&format!(
+        "mkdir -p /var/lib/containers && mount --bind '{}' /var/lib/containers",
+        storage.display()
+    ));
+    laptop
+}
+
+fn build_base(storage: &Path) {
+    // This may need the package mirror, which the test hosts can't reach.
+    let layout = debian();
+    let network = Network::with_hosts(1);
+    let laptop = boot_laptop(&network, storage);
+    laptop.run(&format!("cp -r '{}' debian", layout.display()));
+    laptop.spawn(BUILD_BASE).wait_within(DEPLOY_TIMEOUT).expect(0);
+}
+
+/// Starts a new cluster, and returns how long `apply` takes to build, push and start the service.
+fn deploy(program: &Path, link: &Link, storage: &Path) -> Result<Duration> {
+    let network = Network::with_hosts(2);
+    let laptop = boot_laptop(&network, storage);
+    let mut host = FreshHost::boot(network.host(usize::from(link.rate.is_some())), "bench");
+    laptop.install(program);
+    host.install(program);
+    let server = host.start("tepui server --agent");
+    wait_until("the login", || {
+        let printed = server.stdout();
+        let token = printed.split_whitespace().find(|word| word.starts_with("--join=tepui-user@"));
+        token.is_some_and(|token| laptop.try_run(&format!("tepui login {token}")).code == 0)
+    })?;
+    wait_until("the agent", || laptop.try_run("tepui run -- true").code == 0)?;
+
+    // No round finds its last layer in the builder's cache.
+    let answer = laptop.run("mkdir app && date +%s.%N | tee app/answer");
+    fs::write(laptop.path("app/Dockerfile"), DOCKERFILE)?;
+    fs::write(laptop.path("app/compose.yaml"), "services: {web: {build: .}}")?;
+    if let Some(rate) = link.rate {
+        laptop.network.shell(&format!("tc qdisc add dev eth0 root tbf rate {rate} burst 32kb latency 100ms"));
+    }
+    // No round pays for writing back the files of the one before.
+    rustix::fs::sync();
+    let began = Instant::now();
+    let applied = laptop.spawn("tepui apply -f app --builder=buildah").wait_within(DEPLOY_TIMEOUT);
+    let time = began.elapsed();
+    ensure!(applied.code == 0, "apply has failed: {}", applied.stderr);
+    ensure!(laptop.run("tepui exec /app/web /bin/cat /answer") == answer, "the service runs another image");
+    Ok(time)
+}
