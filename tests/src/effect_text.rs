@@ -35,6 +35,7 @@ pub fn change_text(change: &RegistryOperation) -> String {
         RegistryOperation::ChangeSecret(change) => format!("change secret {}", change.path),
         RegistryOperation::ChangeVolumes(changes) => format!("change {} volumes", changes.records.len()),
         RegistryOperation::SetStack(name, _) => format!("change the stack {name}"),
+        RegistryOperation::SetRelease(key, _) => format!("change a release of the stack {}", key.stack),
         RegistryOperation::ChangeClaims(changes) => format!("change {} claims", changes.len()),
         RegistryOperation::SetGrants(grants) => format!("set grants {}", grants.version),
         RegistryOperation::ChangeVips(changes) => {

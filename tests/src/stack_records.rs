@@ -1,15 +1,17 @@
 //! A stack's record under the real master, with clients that compete for its lease, stall and seize it.
 //!
 //! Registry writes are late, and a failover loses the pending ones. Only the holder of the lease may change the record,
-//! and no acknowledged change is lost. `SIM_SEEDS` sets the number of seeds, and `SIM_SEED` selects one.
+//! and no acknowledged change is lost. Exactly the listed releases have content.
+//! `SIM_SEEDS` sets the number of seeds, and `SIM_SEED` selects one.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use master::logic::{
-    CallId, Effect, Event, OperatorAction, RegistryOperation, RegistryState, State, WriteId,
+    CallId, Effect, Event, OperatorAction, RegistryOperation, RegistryState, ReleaseKey, State, WriteId,
 };
 use model::random::SeededRng;
+use model::releases::NewRelease;
 use model::stacks::{LEASE_TIME, Origin, StackChange, StackRequest, StackSettings};
 use model::{Instant, Moment};
 
@@ -28,6 +30,9 @@ struct Facts {
     directory: String,
     pull_secret: Option<String>,
     is_success: Option<bool>,
+    has_begun: bool,
+    /// The digests of the releases, newest first.
+    releases: Vec<String>,
 }
 
 struct Cluster {
@@ -90,7 +95,9 @@ impl Cluster {
 
     fn send(&mut self, client: String, change: StackChange) {
         let is_free = self.expected.holder.is_none() || self.now >= self.renewed + LEASE_TIME;
-        let is_allowed = self.expected.holder.as_ref() == Some(&client)
+        let is_holder = self.expected.holder.as_ref() == Some(&client);
+        let is_too_early = matches!(change, StackChange::KeepRelease(_)) && !self.expected.has_begun;
+        let is_allowed = is_holder && !is_too_early
             || matches!(change, StackChange::Seize)
             || matches!(change, StackChange::Acquire) && is_free;
         let request = StackRequest { name: STACK.to_owned(), lease: client.clone(), change: change.clone() };
@@ -105,11 +112,17 @@ impl Cluster {
         self.renewed = self.now;
         let facts = &mut self.expected;
         facts.holder = Some(client);
+        facts.has_begun &= is_holder;
         match change {
             StackChange::Begin { origin, settings } => {
                 facts.directory = origin.directory;
                 facts.pull_secret = settings.pull_secret;
                 facts.is_success = Some(false);
+                facts.has_begun = true;
+            }
+            StackChange::KeepRelease(release) => {
+                facts.releases.retain(|digest| *digest != release.digest);
+                facts.releases.insert(0, release.digest);
             }
             StackChange::Finish { is_success, .. } => {
                 facts.is_success = Some(is_success);
@@ -119,6 +132,7 @@ impl Cluster {
             StackChange::Delete(_) => *facts = Facts::default(),
             _ => {}
         }
+        facts.has_begun &= facts.holder.is_some();
         if !is_immediate {
             self.unanswered.push_back(facts.clone());
         }
@@ -131,12 +145,22 @@ impl Cluster {
             directory: record.origin.directory.clone(),
             pull_secret: record.settings.pull_secret.clone(),
             is_success: record.last_result.as_ref().map(|result| result.is_success),
+            has_begun: record.lease.as_ref().is_some_and(|lease| lease.has_begun),
+            releases: record.releases.iter().map(|summary| summary.digest.clone()).collect(),
+        }
+    }
+
+    fn check_releases(&self) {
+        assert_eq!(self.master.releases.len(), self.expected.releases.len());
+        for summary in self.master.stacks.values().flat_map(|record| &record.releases) {
+            let stored = self.master.releases.get(&ReleaseKey::new(STACK, summary.number));
+            assert_eq!(stored.map(|release| &release.json), Some(&summary.digest));
         }
     }
 }
 
 fn random_change(random: &mut SeededRng, step: u64) -> StackChange {
-    match random.below(13) {
+    match random.below(18) {
         0..3 => StackChange::Acquire,
         3 => StackChange::Seize,
         4..6 => StackChange::Renew,
@@ -146,6 +170,11 @@ fn random_change(random: &mut SeededRng, step: u64) -> StackChange {
         },
         9..11 => StackChange::Finish { is_success: random.below(2) == 0, message: String::new() },
         11 => StackChange::Release,
+        12..17 => {
+            let content = random.below(5);
+            let digest = content.to_string();
+            StackChange::KeepRelease(NewRelease { digest, is_good: true, content: content.into() })
+        }
         _ => StackChange::Delete(BTreeSet::new()),
     }
 }
@@ -165,10 +194,12 @@ fn only_the_lease_holder_changes_a_record_and_acknowledged_changes_survive_failo
                 _ => cluster.send(random.below(CLIENTS).to_string(), random_change(&mut random, step)),
             }
             assert_eq!(cluster.facts(), cluster.expected, "step {step}");
+            cluster.check_releases();
         }
         while !cluster.writes.is_empty() {
             cluster.store();
         }
         assert_eq!(cluster.acknowledged, cluster.expected);
+        assert!(cluster.registry.releases.keys().eq(cluster.master.releases.keys()));
     }
 }

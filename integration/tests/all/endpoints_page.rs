@@ -56,6 +56,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ),
     ("/audit", "the [audit log](../security/audit.md)"),
     ("/stacks", "[records of stacks](../workloads/stacks.md#the-stacks-record)"),
+    ("/stacks/releases", "releases of stacks, for those who may change them"),
     ("/claims", "[ownership of names](../security/teams.md#name-ownership)"),
     ("/cluster/audit", "like `/audit`, for tokens, hosts and backups on all servers"),
     ("/cluster/backups", "records that a backup was taken"),
@@ -208,6 +209,10 @@ const REQUESTS: &[(&str, &str)] = &[
         "/secrets",
         "GET. PUT `/PATH` with the value (`allow_empty=true`). DELETE `/PATH`. \
          POST: `{directory, hashes}` (SHA-256); returns keyed `digests`",
+    ),
+    (
+        "/stacks/releases",
+        "GET: `name` and `number` return the definitions. Without `number`: the image digests and file copies of each",
     ),
     ("/tasks", "those of Mesos, and `state=live`"),
     (

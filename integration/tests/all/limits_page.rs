@@ -35,6 +35,9 @@ pushed images of a top-level path | services/image_registry/src/manifests.rs MAX
 disk of a server's pushed images | services/image_registry/src/blobs.rs MIN_FREE_BYTES
 versions of an app | frameworks/marathon/src/logic/state.rs MAX_VERSIONS
 applies of a stack | lib/model/src/stacks.rs MAX_HISTORY
+releases of a stack | lib/model/src/stacks.rs MAX_HISTORY
+releases of a stack | master/src/logic/releases/mod.rs MAX_RELEASE_BYTES
+releases of all stacks | master/src/logic/releases/room.rs MAX_TOTAL_BYTES MAX_PATH_BYTES
 overlay networks | master/src/logic/networks/settings.rs MAX_NETWORKS
 addresses of an overlay network | master/src/logic/networks/addresses.rs BLOCK_SIZE
 claims per team | master/src/logic/claims/table.rs MAX_PER_TEAM

@@ -6,6 +6,7 @@ use http_client::operator::OperatorClient;
 use http_client::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use model::listeners::{self, Listeners};
 use model::overview::OverlayNetwork;
+use model::releases::{ReleaseList, ReleaseUses};
 use model::stacks::{StackList, StackRecord};
 use serde_json::Value;
 use wire::v1::master::call::Type;
@@ -117,8 +118,17 @@ impl Master {
 
     /// The content of a stack's release. `None` if it is gone, or the master keeps no releases.
     pub async fn release(&self, stack: &str, number: u64) -> Result<Option<Value>> {
-        let path = format!("{RELEASES}?name={}&number={number}", escape(stack));
-        match self.send(&HttpRequest::get(path), "releases").await {
+        self.get_releases(&format!("name={}&number={number}", escape(stack))).await
+    }
+
+    /// What the releases of this stack refer to; for an empty name, those of all stacks that the caller may change.
+    pub async fn release_uses(&self, stack: &str) -> Result<Vec<ReleaseUses>> {
+        let list = self.get_releases::<ReleaseList>(&format!("name={}", escape(stack))).await?;
+        Ok(list.unwrap_or_default().releases)
+    }
+
+    async fn get_releases<T: Response>(&self, query: &str) -> Result<Option<T>> {
+        match self.send(&HttpRequest::get(format!("{RELEASES}?{query}")), "releases").await {
             Err(Error::OldMaster { .. } | Error::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(None),
             reply => parse(&reply?.body).map(Some).map_err(|why| Error::unexpected(RELEASES, why)),
         }

@@ -1,18 +1,21 @@
 //! Releases: what a successful `apply` has deployed, so that a stack can return to it without its files.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 /// What a stack's record says about one of its releases. The content is stored apart from the record.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReleaseSummary {
-    /// Counts from 1 within the stack. The master assigns it, and never uses it again.
+    /// Counts from 1 within the stack. The master assigns it, and doesn't use it again while the stack has a record.
     pub number: u64,
-    /// Identifies the content. An apply with the digest of the newest release gets that release's number.
+    /// Identifies the content. An apply with the digest of a stored release makes that the newest, with its number,
+    /// commit and content.
     pub digest: String,
     /// Whether the stack was seen to work on it. `compose up -d` returns before that is known.
     pub is_good: bool,
-    /// When it was recorded, in seconds since the epoch.
+    /// When it last became the newest, in seconds since the epoch.
     pub time: f64,
     /// The git commit of its files.
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -29,4 +32,28 @@ pub struct NewRelease {
     pub is_good: bool,
     /// The definitions, in the client's format. Servers only search it for the names of images and file copies.
     pub content: serde_json::Value,
+}
+
+/// The response to `GET /stacks/releases` without a number.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReleaseList {
+    /// By stack, newest first.
+    pub releases: Vec<ReleaseUses>,
+}
+
+/// What a release refers to on the servers.
+#[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ReleaseUses {
+    /// The name of its stack.
+    pub stack: String,
+    /// See [`ReleaseSummary::number`].
+    pub number: u64,
+    /// See [`ReleaseSummary::time`].
+    pub time: f64,
+    /// Whether a command is returning to it.
+    pub is_held: bool,
+    /// The digests of its images, as `sha256:HEX`, and the paths of its file copies.
+    pub names: BTreeSet<String>,
 }

@@ -56,9 +56,12 @@ pub struct StackRecord {
     /// The host names and paths that the stack keeps while its apps are deleted, as claims. Only the master sets them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub claims: BTreeSet<String>,
-    /// The releases whose content is stored, newest first. Only the master sets them.
+    /// The releases whose content is stored, the last deployed first. Only the master sets them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub releases: Vec<ReleaseSummary>,
+    /// The highest number that a release has had. Only the master sets it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub highest_release: Option<u64>,
 }
 
 impl StackRecord {
@@ -147,6 +150,9 @@ pub struct Lease {
     /// Whether the record's `last_result` is that of this command.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_begun: bool,
+    /// See [`StackChange::HoldRelease`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub held_release: Option<u64>,
 }
 
 /// The outcome of an `apply`.
@@ -214,10 +220,12 @@ pub enum StackChange {
         /// Its flags.
         settings: StackSettings,
     },
-    /// Stores what has been deployed, between `Begin` and `Finish`.
+    /// Stores what has been deployed, between `Begin` and `Finish`. It becomes the release of this command's result.
     KeepRelease(NewRelease),
     /// Marks the release with this number as good.
     ConfirmRelease(u64),
+    /// Protects the release with this number, its images and its file copies from eviction while the lease lasts.
+    HoldRelease(u64),
     /// Records the outcome, and releases the lease.
     Finish {
         /// Whether the stack works.
@@ -233,6 +241,6 @@ pub enum StackChange {
     KeepImages(BTreeMap<String, String>),
     /// Adds to [`StackSettings::hosts`].
     KeepHosts(BTreeMap<String, String>),
-    /// Removes the record. If these volumes, its hosts, images or claims remain, it stays without a result.
+    /// Removes the record and its releases. If these volumes, its hosts, images or claims remain, it stays without a result.
     Delete(BTreeSet<String>),
 }

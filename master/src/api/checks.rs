@@ -62,6 +62,7 @@ impl Route {
             Route::Claims | Route::Stacks => {
                 by_method(Check::Filter(&[Action::ViewApp]), Check::Objects(&[Action::EditApp]))
             }
+            Route::Releases => Check::Objects(&[Action::EditApp]),
             Route::PullImage => Check::Objects(&[Action::RunTask]),
             Route::Secrets => {
                 by_method(Check::Filter(&[Action::ListSecrets]), Check::Objects(&[Action::ChangeSecret]))

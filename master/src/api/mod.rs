@@ -251,6 +251,7 @@ impl Api {
             Route::AcmeChallenges => Box::pin(acme::handle(self, request, &connection)).await,
             Route::Ingress => Box::pin(ingress::handle(self, request, &caller, &connection)).await,
             Route::Stacks => stacks::handle(self, request, caller).await,
+            Route::Releases => stacks::releases(self, request, caller).await,
             Route::Claims => claims::handle(self, request, caller).await,
             Route::PullImage => Box::pin(images::handle(self, request, caller)).await,
             Route::Secrets => secrets::handle(self, request, caller).await,

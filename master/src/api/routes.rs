@@ -37,6 +37,7 @@ pub enum Route {
     Secrets,
     Claims,
     Stacks,
+    Releases,
     PullImage,
     AcmeChallenges,
     Ingress,
@@ -95,6 +96,8 @@ impl Route {
             // Mesos: also for reading.
             Route::Quota | Route::Weights => Some(READWRITE),
             Route::AcmeChallenges | Route::Ingress | Route::PullImage => Some(READWRITE),
+            // Only those who may change a stack read its releases.
+            Route::Releases => Some(READWRITE),
             Route::Offers | Route::Problems => Some(READONLY),
             Route::Scheduler => Some(SCHEDULER),
             Route::Legacy(_)
@@ -162,6 +165,7 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("secrets", Route::Secrets),
     ("slaves", Route::Legacy(LegacyEndpoint::Slaves)),
     ("stacks", Route::Stacks),
+    ("stacks/releases", Route::Releases),
     ("state", Route::Legacy(LegacyEndpoint::State)),
     ("state-summary", Route::Legacy(LegacyEndpoint::StateSummary)),
     ("system/stats.json", Route::Process(ProcessPage::System)),

@@ -1,15 +1,17 @@
-//! `/stacks`: lists the records of stacks, and changes one under its lease.
+//! `/stacks`: lists the records of stacks, and changes one under its lease. `/stacks/releases` reads their releases.
 
-use http::{Method, Response};
+use http::{Method, Response, StatusCode};
+use model::releases::{ReleaseList, ReleaseUses};
 use model::stacks::{StackChange, StackList, StackRecord, StackRequest};
 use security::Caller;
 use security::access::{Action, Object, Path};
 use serde_json::json;
+use serving::responses::{ErrorResponse, bad_request, with_type};
 
 use super::{
     Api, Body, HttpRequest, HttpResult, is_read, json_response, not_allowed, operator, query_of, routes,
 };
-use crate::logic::OperatorAction;
+use crate::logic::{OperatorAction, ReleaseKey};
 use crate::view::ClientView;
 
 pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
@@ -28,11 +30,15 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     let verb = match stack_request.change {
         StackChange::Begin { .. } => "apply",
         StackChange::Finish { .. } => "record the result of",
+        StackChange::KeepRelease(_) => "record a release of",
         StackChange::Delete(_) => "delete",
         StackChange::Seize => "take the lease of",
         _ => "update the record of",
     };
     serving::audit::set_summary(format!("{verb} the stack /{}", stack_request.name));
+    if matches!(stack_request.change, StackChange::KeepRelease(_)) {
+        serving::full_disk::require_room()?;
+    }
     let is_routine =
         matches!(stack_request.change, StackChange::Acquire | StackChange::Renew | StackChange::Release);
     let response = operator::operate(api, OperatorAction::Stack(stack_request.into()), caller).await?;
@@ -41,13 +47,69 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     Ok(response)
 }
 
+/// Answers with the content of a release or, without a number, with what the releases refer to.
+pub async fn releases(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
+    api.need_leader(request.uri())?;
+    routes::need_exact_path(request.uri().path())?;
+    if !is_read(request.method()) {
+        return Err(not_allowed(request.method(), "GET"));
+    }
+    let query = query_of(request.uri());
+    let name = query.get("name").unwrap_or_default().to_owned();
+    let Some(number) = query.get("number") else {
+        return api.encode(&api.encoders, caller, move |_, view| list_releases(view, &name)).await;
+    };
+    let number: u64 = number.parse().map_err(|_| bad_request("`number` must be the number of a release"))?;
+    let path = Path::of(&name);
+    serving::audit::set_target([&path]);
+    let allowed = api.policy().require(&caller.subject(), Action::EditApp, &Object::at(path));
+    allowed.map_err(|denied| denied.attempting("read the releases of this stack"))?;
+    let key = ReleaseKey { stack: name, number };
+    api.encode(&api.encoders, caller, move |_, view| release_content(view, &key)).await
+}
+
+fn release_content(view: &ClientView<'_>, key: &ReleaseKey) -> Response<Body> {
+    match view.whole.releases.get(key) {
+        Some(release) => with_type(StatusCode::OK, wire::media::JSON, release.json.clone().into()),
+        None => ErrorResponse::new(StatusCode::NOT_FOUND, "there is no such release").into(),
+    }
+}
+
+/// Lists the releases of the stack `name`, or of all stacks that the client may change if `name` is empty.
+fn list_releases(view: &ClientView<'_>, name: &str) -> Response<Body> {
+    let now = unix_seconds();
+    let mut releases = Vec::new();
+    for record in find_stacks(view, name, Action::EditApp) {
+        let lease = record.lease.as_ref().filter(|lease| lease.expires > now);
+        for summary in &record.releases {
+            let stored = view.whole.releases.get(&ReleaseKey::new(&record.name, summary.number));
+            releases.push(ReleaseUses {
+                stack: record.name.clone(),
+                number: summary.number,
+                time: summary.time,
+                is_held: lease.is_some_and(|lease| lease.held_release == Some(summary.number)),
+                names: stored.map(|release| release.names.clone()).unwrap_or_default(),
+            });
+        }
+    }
+    json_response(&json!(ReleaseList { releases }))
+}
+
+fn unix_seconds() -> f64 {
+    std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64()
+}
+
+/// The stack `name`, or all if `name` is empty, as far as the client is allowed `action` on them.
+fn find_stacks<'a>(view: &'a ClientView<'_>, name: &str, action: Action) -> Vec<&'a StackRecord> {
+    let matches = view.whole.stacks.values().filter(|record| name.is_empty() || record.name == name);
+    let allowed = matches.filter(|record| view.rights.may(action, &Object::at(Path::of(&record.name))));
+    allowed.map(|record| &**record).collect()
+}
+
 /// Lists the stack `name`, or all visible stacks if `name` is empty. Expired leases are left out.
 fn list(view: &ClientView<'_>, name: &str) -> Response<Body> {
-    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs_f64();
-    let matches = view.whole.stacks.values().filter(|record| name.is_empty() || record.name == name);
-    let shown =
-        matches.filter(|record| view.rights.may(Action::ViewApp, &Object::at(Path::of(&record.name))));
-    let stacks = shown.map(|record| StackRecord {
+    let now = unix_seconds();
+    let stacks = find_stacks(view, name, Action::ViewApp).into_iter().map(|record| StackRecord {
         lease: record.lease.clone().filter(|lease| lease.expires > now),
         ..StackRecord::clone(record)
     });

@@ -21,6 +21,7 @@ pub(super) fn problems(state: &State) -> Vec<Problem> {
     let mut problems = [
         super::secrets::limit_problems(state),
         super::stacks::limit_problems(&state.stacks),
+        super::releases::limit_problems(state),
         super::volumes::limit_problems(state),
         state.claims.table.limit_problems(),
         network_problems(state),

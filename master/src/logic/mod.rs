@@ -46,6 +46,7 @@ mod problems;
 mod reconcile;
 mod recovery;
 mod registry;
+mod releases;
 mod report;
 mod reregistration;
 mod restore;
@@ -97,6 +98,7 @@ pub use networks::{
 pub(crate) use networks::{MAX_NETWORKS, check_subnet};
 pub(crate) use operations::valid_resource;
 pub use registry::{RegistryOperation, RegistryState};
+pub use releases::{ReleaseKey, ReleaseTable, StoredRelease};
 pub use report::{AgentRegistration, AgentReport, ReportedExecutor, ReportedTask};
 pub use roles::{
     ExplainRequest, ExplainSubject, ExplainedPart, RoleAction, RoleChange, RoleConfig, RoleQuota, RoleTable,

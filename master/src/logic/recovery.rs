@@ -36,6 +36,7 @@ pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
     state.vips.addresses = contents.virtual_addresses.into();
     super::volumes::on_elected(state, contents.volumes);
     super::stacks::on_elected(state, contents.stacks);
+    super::releases::on_elected(state, contents.releases);
     super::claims::on_elected(state, contents.claims);
     maintenance::on_elected(state, contents.maintenance);
     state.liveness.recovered_at_election = state.agents.recovered().len();

@@ -12,6 +12,7 @@ use super::claims::{ClaimChanges, ClaimRecords};
 use super::identity::Identity;
 use super::maintenance::{MaintenanceChange, MaintenanceRecords};
 use super::networks::{NetworkChange, NetworkTable, remove_agents};
+use super::releases::{ReleaseKey, StoredRelease};
 use super::roles::{RoleChange, RoleTable, apply_role_changes};
 use super::secrets::{SecretChange, SecretTable};
 use super::tables::LostAgent;
@@ -45,6 +46,8 @@ pub struct RegistryState {
     /// The names that belong to top-level paths.
     pub claims: ClaimRecords,
     pub stacks: BTreeMap<String, StackRecord>,
+    /// The content of the stacks' releases.
+    pub releases: BTreeMap<ReleaseKey, Arc<StoredRelease>>,
 }
 
 /// One change of the registry, small enough for a transaction.
@@ -73,6 +76,8 @@ pub enum RegistryOperation {
     ChangeClaims(ClaimChanges),
     /// Sets or removes the record of a stack.
     SetStack(String, Option<Box<StackRecord>>),
+    /// Sets or removes the content of a release.
+    SetRelease(ReleaseKey, Option<Arc<StoredRelease>>),
     ChangeVolumes(VolumeChanges),
     ChangeNetworks(Vec<NetworkChange>),
     ChangeVips(Vec<VipChange>),
@@ -130,6 +135,10 @@ impl RegistryState {
                 self.stacks.insert(name.clone(), (**record).clone());
             }
             RegistryOperation::SetStack(name, None) => drop(self.stacks.remove(name)),
+            RegistryOperation::SetRelease(key, Some(release)) => {
+                self.releases.insert(key.clone(), release.clone());
+            }
+            RegistryOperation::SetRelease(key, None) => drop(self.releases.remove(key)),
             RegistryOperation::ChangeVolumes(changes) => self.volumes.apply(changes),
             RegistryOperation::ChangeClaims(changes) => {
                 for (number, row) in changes {

@@ -17,6 +17,7 @@ use super::calls::OperatorCall;
 use super::ids::CallId;
 use super::pending_writes::PendingWrite;
 use super::registry::RegistryOperation;
+use super::releases;
 use super::state::State;
 
 const MAX_NAME_LENGTH: usize = 200;
@@ -51,12 +52,16 @@ pub(super) fn on_clock_jump(state: &mut State, before_jump: Moment) {
 }
 
 /// Handles a request for a stack. A renewal is answered at once and not stored; other changes are answered when stored.
-pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: StackRequest) {
+pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, mut request: StackRequest) {
     let name = request.name.clone();
     let is_renewal = matches!(request.change, StackChange::Renew);
     let is_deletion = matches!(request.change, StackChange::Delete(_));
     let is_start = matches!(request.change, StackChange::Acquire | StackChange::Seize);
     let user = call.caller.subject().name.unwrap_or_else(|| "anonymous".to_owned());
+    let content = match &mut request.change {
+        StackChange::KeepRelease(release) => Some(release.content.take()),
+        _ => None,
+    };
     match decide(&state.stacks, state.now.wall, user, request) {
         Err(error) => state.answer(call.id, Err(error)),
         Ok(Some(record)) if is_renewal => {
@@ -64,6 +69,11 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: StackR
             state.answer(call.id, Ok(()));
         }
         Ok(mut record) => {
+            if let (Some(record), Some(content)) = (&mut record, &content)
+                && let Err(error) = releases::store_newest(state, record, content)
+            {
+                return state.answer(call.id, Err(error));
+            }
             if let Some(deleted) = find_evicted(&state.stacks, &name) {
                 write(state, deleted, None, None);
             }
@@ -155,12 +165,14 @@ pub(super) fn remove_below(state: &mut State, path: &Path) {
 }
 
 /// Sets or, with `None`, removes a record at once, and starts its registry write. The call is answered when that is done.
+/// The content of releases that it no longer lists is removed too.
 fn write(state: &mut State, name: String, record: Option<StackRecord>, call: Option<CallId>) {
     match &record {
         Some(record) => state.stacks.insert(name.clone(), record.clone()),
         None => state.stacks.remove(&name),
     };
-    state.persist(RegistryOperation::SetStack(name, record.map(Box::new)), PendingWrite::Stack(call));
+    state.persist(RegistryOperation::SetStack(name.clone(), record.map(Box::new)), PendingWrite::Stack(call));
+    releases::remove_unlisted(state, &name);
 }
 
 /// The record after a request; `None` removes it.
@@ -185,21 +197,35 @@ fn decide(
         archive_result(&mut record);
     }
     let time = now.as_secs_f64();
-    let result = |is_success, message: &str, origin: &Origin| {
+    let kept_release = record.last_result.as_ref().and_then(|result| result.release);
+    let result = |is_success, message: &str, origin: &Origin, release| {
         let commit = if is_commit(&origin.commit) { origin.commit.clone() } else { String::new() };
-        Some(StackResult { is_success, message: message.to_owned(), user: user.clone(), time, commit })
+        Some(StackResult {
+            is_success,
+            message: message.to_owned(),
+            user: user.clone(),
+            time,
+            commit,
+            release,
+        })
     };
     match change {
         StackChange::Acquire | StackChange::Seize | StackChange::Renew => {}
         StackChange::Begin { origin, settings } => {
             // This provisional result remains if the client dies before `Finish`.
-            record.last_result = result(false, NOT_FINISHED, &origin);
+            record.last_result = result(false, NOT_FINISHED, &origin, kept_release);
             record.origin = origin;
             record.settings = settings;
             record.lease = record.lease.map(|lease| Lease { has_begun: true, ..lease });
         }
+        StackChange::KeepRelease(release) => releases::add_summary(&mut record, release, time)?,
+        StackChange::ConfirmRelease(number) => releases::find_summary(&mut record, number)?.is_good = true,
+        StackChange::HoldRelease(number) => {
+            releases::find_summary(&mut record, number)?;
+            record.lease = record.lease.map(|lease| Lease { held_release: Some(number), ..lease });
+        }
         StackChange::Finish { is_success, message } => {
-            record.last_result = result(is_success, &message, &record.origin);
+            record.last_result = result(is_success, &message, &record.origin, kept_release);
             record.lease = None;
         }
         StackChange::Release => record.lease = None,
@@ -211,7 +237,8 @@ fn decide(
                 record.origin = Origin::default();
             }
             record.settings = surviving_settings(StackSettings { volumes, ..record.settings });
-            record.last_result = result(true, "deleted", &Origin::default());
+            record.last_result = result(true, "deleted", &Origin::default(), None);
+            record.releases.clear();
             archive_result(&mut record);
             record.lease = None;
         }
@@ -245,7 +272,7 @@ fn renew_or_take_lease(
             Err(CallError::Conflict(format!("{} is changing the stack {name}", holder.user)))
         }
         (_, StackChange::Acquire | StackChange::Seize) => {
-            Ok(Lease { id: id.clone(), user: user.to_owned(), since: time, expires, has_begun: false })
+            Ok(Lease { id: id.clone(), user: user.to_owned(), since: time, expires, ..Lease::default() })
         }
         _ => Err(CallError::Conflict(format!("another command has taken over the stack {name}"))),
     }

@@ -114,6 +114,7 @@ pub struct State {
     pub vips: VipState,
     pub claims: ClaimState,
     pub stacks: super::StackTable,
+    pub releases: super::ReleaseTable,
     pub volumes: VolumeTable,
     pub secrets: Secrets,
     /// The ACL file, which the service sets, and the grants as the registry has them.
@@ -189,6 +190,7 @@ impl State {
             vips: Default::default(),
             claims: Default::default(),
             stacks: Default::default(),
+            releases: Default::default(),
             volumes: Default::default(),
             volume_work: Default::default(),
             secrets: Default::default(),

@@ -20,7 +20,7 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 use wire::v1;
 
-use crate::logic::{BackupEntry, Identity, LostAgent, RegistryOperation, RegistryState};
+use crate::logic::{BackupEntry, Identity, LostAgent, RegistryOperation, RegistryState, StoredRelease};
 use crate::service::registry_store::{FILE, RegistryError, RegistryStore};
 use crate::service::seal_target;
 
@@ -241,6 +241,10 @@ pub(crate) fn to_text(contents: &RegistryState) -> String {
     if !contents.volumes.backups.is_empty() {
         document["volume_backups"] = json!(contents.volumes.backups);
     }
+    if !contents.releases.is_empty() {
+        let releases: Vec<&StoredRelease> = contents.releases.values().map(Arc::as_ref).collect();
+        document["releases"] = json!(releases);
+    }
     format!("{document:#}\n")
 }
 
@@ -323,7 +327,7 @@ fn read_owners(document: &Value, contents: &mut RegistryState) -> Result<(), Str
     Ok(())
 }
 
-/// Reads grants, claims, stacks and volumes, which exports of earlier versions lack.
+/// Reads grants, claims, stacks, releases and volumes, which exports of earlier versions lack.
 fn read_optional_sections(document: &Value, contents: &mut RegistryState) -> Result<(), String> {
     if let Some(grants) = document.get("access") {
         contents.grants =
@@ -337,6 +341,12 @@ fn read_optional_sections(document: &Value, contents: &mut RegistryState) -> Res
     if let Some(stacks) = document.get("stacks") {
         contents.stacks =
             serde_json::from_value(stacks.clone()).map_err(|why| format!("its stacks: {why}"))?;
+    }
+    if let Some(releases) = document.get("releases") {
+        let releases =
+            Vec::<StoredRelease>::deserialize(releases).map_err(|why| format!("its releases: {why}"))?;
+        contents.releases =
+            releases.into_iter().map(|release| (release.key.clone(), Arc::new(release))).collect();
     }
     if let Some(volumes) = document.get("volumes") {
         let records = Vec::deserialize(volumes).map_err(|why| format!("its volumes: {why}"))?;
@@ -426,6 +436,7 @@ mod tests {
             secrets: Default::default(),
             claims: Default::default(),
             stacks: Default::default(),
+            releases: Default::default(),
         }
     }
 

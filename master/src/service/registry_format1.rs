@@ -122,6 +122,7 @@ mod tests {
             secrets: Default::default(),
             claims: Default::default(),
             stacks: Default::default(),
+            releases: Default::default(),
             volumes: Default::default(),
         };
         let directory = tempfile::tempdir().unwrap();

@@ -169,7 +169,7 @@ impl RegistryStore {
         changes.extend(registry_networks::changes(&NetworkTable::new(), &state.networks));
         changes.push(registry_maintenance::change_of(&state.maintenance.schedule));
         changes.push(registry_roles::change_of(&state.roles));
-        changes.extend(registry_stacks::all(&state.stacks));
+        changes.extend(registry_stacks::all(state));
         changes.extend(registry_claims::all(&state.claims));
         changes.extend(registry_volumes::all(&state.volumes));
         changes.extend(registry_secrets::all(&state.secrets));
@@ -203,6 +203,7 @@ fn agents_of(operation: &RegistryOperation) -> Vec<&AgentId> {
         | RegistryOperation::ChangeSecret(_)
         | RegistryOperation::ChangeClaims(_)
         | RegistryOperation::SetStack(..)
+        | RegistryOperation::SetRelease(..)
         | RegistryOperation::ChangeVolumes(_)
         | RegistryOperation::ChangeNetworks(_)
         | RegistryOperation::ChangeVips(_) => Vec::new(),
@@ -248,6 +249,10 @@ fn state_of(contents: StoreContents) -> Result<RegistryState, RegistryError> {
         }
         if key.starts_with(registry_stacks::PREFIX) {
             registry_stacks::read(&mut state.stacks, &key, &value);
+            continue;
+        }
+        if key.starts_with(registry_stacks::RELEASE_PREFIX) {
+            registry_stacks::read_release(&mut state.releases, &key, &value);
             continue;
         }
         if let Some(number) = registry_claims::number_in(&key) {

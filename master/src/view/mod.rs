@@ -53,6 +53,7 @@ pub struct View {
     pub secrets: Secrets,
     pub claims: ClaimTable,
     pub stacks: crate::logic::StackTable,
+    pub releases: crate::logic::ReleaseTable,
     pub volumes: crate::logic::VolumeTable,
     pub virtual_ports: CowMap<VirtualPort, PortInstances>,
     pub counters: MasterCounters,
@@ -92,6 +93,7 @@ impl View {
             secrets: state.secrets.clone(),
             claims: state.claims.table.clone(),
             stacks: state.stacks.clone(),
+            releases: state.releases.clone(),
             volumes: state.volumes.clone(),
             virtual_ports: state.vips.ports.clone(),
             counters: state.counters.clone(),
@@ -130,6 +132,7 @@ impl View {
             secrets,
             claims,
             stacks,
+            releases,
             volumes,
             virtual_ports,
             counters: _,
@@ -159,6 +162,7 @@ impl View {
             && Arc::ptr_eq(virtual_addresses, &state.vips.addresses)
             && Arc::ptr_eq(&secrets.table, &state.secrets.table)
             && stacks.is_same(&state.stacks)
+            && releases.is_same(&state.releases)
             && claims.is_same(&state.claims.table)
             && volumes.is_same(&state.volumes)
             && virtual_ports.is_same(&state.vips.ports)

@@ -118,6 +118,7 @@ fn refused_changes(shop: &Shop) -> Vec<(&'static str, &'static str, String)> {
         ("POST", "/maintenance/schedule", schedule().to_string()),
         ("POST", "/machine/down", machines.clone()),
         ("POST", "/machine/up", machines),
+        ("GET", "/stacks/releases?name=shop&number=1", String::new()),
         ("GET", "/audit", String::new()),
         ("GET", "/ui/audit", String::new()),
         ("PUT", "/secrets/shop/password", "x".to_owned()),
