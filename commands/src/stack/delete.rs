@@ -97,7 +97,11 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
                     Box::pin(super::one_off::stop_all(&clients.master, name)).await?;
                 }
                 teardown::run(&clients, name, &removal).await?;
-                secrets::prune(&clients, name, None).await
+                if matches!(last_change, StackChange::Delete(_)) {
+                    secrets::prune_deleted(&clients, name).await
+                } else {
+                    secrets::prune(&clients, name, None).await
+                }
             };
             with_timeout(timeout, Box::pin(changes)).await?;
             let outcome = match last_change {

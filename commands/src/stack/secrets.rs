@@ -34,8 +34,14 @@ pub(super) struct Applied<'a> {
     pub is_pruning: bool,
 }
 
-async fn list(master: &Master) -> anyhow::Result<BTreeSet<String>> {
-    Ok(master.get::<SecretList>(PATH).await?.secrets.into_iter().map(|secret| secret.path).collect())
+/// The paths of a stack's stored entries.
+async fn list_entries(master: &Master, stack: &str) -> anyhow::Result<BTreeSet<String>> {
+    let directory = PathId::new(stack);
+    let paths = master.get::<SecretList>(PATH).await?.secrets.into_iter().map(|secret| secret.path);
+    let is_entry = |path: &String| {
+        without_digest(path).is_some() && PathId::new(path).parent().as_ref() == Some(&directory)
+    };
+    Ok(paths.filter(is_entry).collect())
 }
 
 /// Names the stack's entries by their digests, and checks its external secrets. Returns the entries to create.
@@ -115,27 +121,44 @@ async fn create(master: &Master, path: &str, content: &[u8]) -> anyhow::Result<(
     Ok(())
 }
 
-/// Deletes the stack's entries that no job and no stored version of an app or pod uses. With `applied`, the entries of
-/// all its objects stay, also of those that were not selected.
+/// Deletes the stack's entries that no release, no job and no stored version of an app or pod uses. With `applied`, the
+/// entries of all its objects stay, also of those that were not selected.
 pub(super) async fn prune(clients: &Clients, name: &str, applied: Option<Applied<'_>>) -> anyhow::Result<()> {
     // Stacks without mounted files also run on masters without a secret store.
     if applied.as_ref().is_some_and(|applied| !applied.is_pruning && applied.stack.secrets.is_empty()) {
         return Ok(());
     }
-    let directory = PathId::new(name);
-    let mut unused = list(&clients.master).await?;
+    let mut unused = list_entries(&clients.master, name).await?;
     for object in applied.iter().flat_map(|applied| &applied.stack.objects) {
         remove_mentioned(&object.definition.to_json(), &mut unused);
     }
-    unused.retain(|path| {
-        without_digest(path).is_some() && PathId::new(path).parent().as_ref() == Some(&directory)
-    });
+    if !unused.is_empty() {
+        for release in clients.master.release_uses(name).await? {
+            unused.retain(|path| !release.names.contains(path));
+        }
+    }
+    delete_unless_deployed(clients, name, unused, applied.is_none_or(|applied| applied.is_pruning)).await
+}
+
+/// Deletes the entries of a stack that is deleted as a whole, and loses its releases.
+pub(super) async fn prune_deleted(clients: &Clients, name: &str) -> anyhow::Result<()> {
+    delete_unless_deployed(clients, name, list_entries(&clients.master, name).await?, true).await
+}
+
+/// Deletes the entries in `unused` that no job and no stored version of an app or pod uses.
+async fn delete_unless_deployed(
+    clients: &Clients,
+    name: &str,
+    mut unused: BTreeSet<String>,
+    is_pruning: bool,
+) -> anyhow::Result<()> {
     if unused.is_empty() {
         return Ok(());
     }
+    let directory = PathId::new(name);
     let snapshot = Snapshot::fetch(clients).await?;
     // Chronos may be absent, or down with jobs that use these entries. So an apply without --prune keeps them.
-    if snapshot.chronos_error.is_some() && applied.is_some_and(|applied| !applied.is_pruning) {
+    if snapshot.chronos_error.is_some() && !is_pruning {
         return Ok(());
     }
     snapshot

@@ -15,6 +15,7 @@ use image_registry::{BoxFuture, Registry, Scope, Uses};
 use marathon::logic::{RecordChange, StoredState};
 use master::logic::SecretShortage;
 use model::cluster_images::Repository;
+use model::releases::ReleaseUses;
 use model::secrets::SecretPath;
 
 /// Where the workloads of `tepui server` or `tepui dev` are recorded.
@@ -33,7 +34,7 @@ pub(crate) struct Schedulers {
 struct Workloads {
     /// Each with a description, such as "a job".
     needed: Vec<(String, Vec<u8>)>,
-    /// Earlier definitions, each with its last version.
+    /// Earlier definitions with their last versions, and releases with their times. Both are milliseconds since the epoch.
     history: Vec<(i64, Vec<u8>)>,
     /// When each apply in progress has begun, by the path of its stack.
     applies: BTreeMap<String, f64>,
@@ -71,7 +72,7 @@ impl Workloads {
         Some(workloads)
     }
 
-    /// Marks the settings of all stacks as needed, and notes the applies in progress. `None` if they can't be read.
+    /// Marks the settings of all stacks as needed, and adds their releases and the applies in progress. `None` if they can't be read.
     async fn add_stacks(&mut self, master: &Master) -> Option<()> {
         for stack in master.find_stacks("").await.ok()?.into_iter().flatten() {
             self.needed.push(("a stack".to_owned(), serde_json::to_vec(&stack.settings).ok()?));
@@ -79,7 +80,20 @@ impl Workloads {
                 self.applies.entry(format!("/{}", stack.name)).or_insert(lease.since);
             }
         }
+        self.add_releases(master.release_uses("").await.ok()?);
         Some(())
+    }
+
+    /// Releases are history, except one to which a rollback is returning.
+    fn add_releases(&mut self, releases: Vec<ReleaseUses>) {
+        for release in releases {
+            let record = Vec::from_iter(release.names).join(" ").into_bytes();
+            if release.is_held {
+                self.needed.push((format!("a rollback of the stack {}", release.stack), record));
+            } else {
+                self.history.push(((release.time * 1000.0) as i64, record));
+            }
+        }
     }
 
     /// Marks the apps' current versions as needed, including those to which running deployments may roll back.
@@ -146,5 +160,39 @@ impl master::config::SecretHistory for History {
 impl marathon::api::ImageRegistry for History {
     fn lacks<'a>(&'a self, repository: &'a Repository, target: &'a str) -> BoxFuture<'a, bool> {
         self.registry.lacks(repository, target)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use master::logic::SecretSize;
+
+    use super::*;
+
+    #[test]
+    fn releases_rank_among_versions_and_a_held_one_stays() {
+        let path = |name: &str| format!("/shop/stack-{name}-0123456789abcdef");
+        let size = |name: &str| SecretSize { path: path(name).parse().unwrap(), bytes: 1, changed: 0.0 };
+        let release = |name: &str, time, is_held| ReleaseUses {
+            time,
+            is_held,
+            names: [path(name), format!("sha256:{}", "a".repeat(64))].into(),
+            ..ReleaseUses::default()
+        };
+        let mut workloads = Workloads::default();
+        workloads.history.push((2500, path("version").into_bytes()));
+        workloads.add_releases(vec![
+            release("new", 3.0, false),
+            release("old", 2.0, false),
+            release("held", 1.0, true),
+        ]);
+        let evict = |count| {
+            let neighbours = ["held", "new", "old", "version", "unused"].map(size).into();
+            let shortage = SecretShortage { new: size("next"), count, bytes: 0, neighbours };
+            let evicted = file_copies::choose_evicted(&shortage, &workloads);
+            evicted.iter().map(|path| path.as_str().to_owned()).collect::<Vec<_>>()
+        };
+        assert_eq!(evict(4), ["unused", "old", "version", "new"].map(path));
+        assert!(evict(5).is_empty());
     }
 }

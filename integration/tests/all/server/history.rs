@@ -37,6 +37,8 @@ pub(super) fn check_eviction(site: &Site, server: &FreshHost) {
         as_team(&format!("{new_files}; head -c 1M /dev/urandom >lab/assets/bundle; tepui apply -f lab"));
         assert_eq!(copies(), (2 * deploy.min(8)).to_string(), "deploy {deploy}");
     }
+    let releases = site.api(server, "/mesos/stacks/releases?name=lab").send().text;
+    assert_contains(&releases, &["\"number\":10", "\"sha256:", "\"/lab/stack-"]);
 
     let versions = || user.run("tepui app history /lab/web --json | jq -r '.versions[].version'");
     let before = versions();
