@@ -191,7 +191,7 @@ mod tests {
         let web =
             json!({"id": evil, "container": {"portMappings": [{"containerPort": 80, "labels": labels}]}});
         let result = json!({"is_success": false, "message": evil, "user": "anna", "time": 0.0});
-        let earlier = json!({"is_success": true, "message": "applied", "user": evil, "commit": "0123456789"});
+        let earlier = json!({"is_success": true, "message": "applied", "user": evil, "commit": "0123456789", "release": 7});
         let record = json!({"last_result": result, "earlier_results": [earlier]});
         let details = Details::new(&[client::view(&web)], &from_value(record).unwrap());
         let log = MergedLog::default();
@@ -207,6 +207,7 @@ mod tests {
             "every agent",
             "by anna, failed",
             ">0123456<",
+            "\"Release\">7<",
         ] {
             assert!(html.contains(text), "{text}: {html}");
         }
