@@ -52,7 +52,7 @@ impl Api {
         // Permissions are checked before the master is asked about the names.
         request.check_change(change)?;
         let Some(why) = claims_client.refusal(&added).await else {
-            return Box::pin(self.check_stack_names(request, &added)).await;
+            return Box::pin(self.check_holders(request, &added)).await;
         };
         if request.is_dry_run() {
             // The master's objection is only a text, so the app is found by asking for each one.
@@ -66,8 +66,8 @@ impl Api {
         Err(Refusal::rule("/", why))
     }
 
-    /// Refuses new host names whose stack the client may not edit.
-    async fn check_stack_names(&self, request: &ApiRequest, added: &AppClaims) -> Result<(), Refusal> {
+    /// Refuses new host names of workloads and stacks that the client may not edit.
+    async fn check_holders(&self, request: &ApiRequest, added: &AppClaims) -> Result<(), Refusal> {
         let may_edit = |path: &str| stack_volumes::may_edit(&request.rights, path);
         let mut teams = BTreeMap::<Path, NameHolders>::new();
         for (id, names) in added {
@@ -79,7 +79,7 @@ impl Api {
                 let path = format!("/claims?holders={}", encode(team.as_str()));
                 let Some(holders) = self.context.master.get(&path, MASTER_TIMEOUT).await else {
                     let why = format!(
-                        "the master doesn't say whether a stack owns the host names of {id}; try again"
+                        "the master doesn't say whether the host names of {id} are in use; try again"
                     );
                     return Err(Refusal::new(503, why));
                 };

@@ -1,4 +1,4 @@
-//! The host names of stacks, to which [`NameHolders`] applies its rule.
+//! The host names of workloads and stacks, to which [`NameHolders`] applies its rule.
 //!
 //! A stack owns the names of its apps. Each command that takes its lease copies them into its record, where they outlast
 //! a `down`. A name leaves the record when an app is updated without it, or when it is released.
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::problems::{Problem, ProblemKind, Subject};
 use model::stacks::StackRecord;
-use routing::claims::{Claim, Kind, NameHolders};
+use routing::claims::{Claim, Kind, NameHolder, NameHolders};
 use security::access::{Grant, Grants, Path};
 
 use super::table::{ClaimRow, ClaimTable, Source};
@@ -96,7 +96,7 @@ pub(super) fn release(state: &mut State, name: &Claim, is_selected: &dyn Fn(&Pat
     is_found
 }
 
-/// Reports host names of stacks that are also used by a workload which a grant can edit without covering the stack.
+/// Reports host names that are also used by a workload which a grant can edit without covering their stack or workload.
 pub(in crate::logic) fn shared_names(state: &State) -> Vec<Problem> {
     let grants: &Grants = (*state.policy.grants).as_ref();
     let narrow_grants: Vec<&Grant> =
@@ -105,30 +105,36 @@ pub(in crate::logic) fn shared_names(state: &State) -> Vec<Problem> {
     if teams.is_empty() {
         return Vec::new();
     }
-    // Finds a workload outside the stack with an overlapping name, and a grant that edits it but not the stack.
-    let describe = |holders: &NameHolders, name: &Claim, stack: Path| {
+    // Finds another workload with an overlapping name, and a grant that edits it but not the owner.
+    let describe = |holders: &NameHolders, name: &Claim, holder: &NameHolder| {
+        let owner = Path::of(&holder.path);
+        // The app of a stack is reported as that stack.
+        if !holder.is_stack && stacks_of(&state.stacks, &owner).next().is_some() {
+            return None;
+        }
         let others = holders.overlapping(name).into_iter().flat_map(|(_, holders)| holders);
         let (other, grant) = others
             .map(|other| Path::of(&other.path))
-            .filter(|other| !is_own(state, &stack, other))
+            .filter(|other| !is_own(state, &owner, other))
             .find_map(|other| {
-                let grant = narrow_grants.iter().find(|row| row.edits_without(&other, &stack))?;
+                let grant = narrow_grants.iter().find(|row| row.edits_without(&other, &owner))?;
                 Some((other, grant))
             })?;
+        let noun = if holder.is_stack { "stack" } else { "workload" };
         let cause = format!(
-            "{other} uses it too, so the role edit at {} reaches this host name of the stack {stack}",
+            "{other} uses it too, so the role edit at {} reaches this host name of the {noun} {owner}",
             grant.path
         );
         let remedy = "if that isn't intended, apply one of the two with another host name";
         let subject = Subject::new("host name", name.to_string().trim_start_matches("host:"));
-        Some(Problem::advice(ProblemKind::HostNameShared, subject, cause, remedy).owned_by(stack))
+        Some(Problem::advice(ProblemKind::HostNameShared, subject, cause, remedy).owned_by(owner))
     };
     let mut problems = Vec::new();
     for holders in
         state.claims.table.holders(&state.stacks, &|path| teams.contains(&path.top_level())).values()
     {
-        let hosts = holders.owned().filter(|(name, _)| name.kind() == Kind::Host);
-        problems.extend(hosts.filter_map(|(name, stack)| describe(holders, name, Path::of(stack))));
+        let hosts = holders.all().filter(|(name, _)| name.kind() == Kind::Host);
+        problems.extend(hosts.filter_map(|(name, holder)| describe(holders, name, holder)));
     }
     problems
 }

@@ -151,7 +151,20 @@ fn a_stack_owns_neither_the_names_of_other_apps_below_it_nor_anything_against_ot
     cluster.up("anna", "/shop", HOSTS[0]).unwrap();
     cluster.declare("/shop/plain", &[HOSTS[1]]).unwrap();
     cluster.down("anna", "/shop").unwrap();
-    cluster.up("prod", "/shop/prod", HOSTS[1]).unwrap();
+    let refusal = cluster.up("prod", "/shop/prod", HOSTS[1]).unwrap_err();
+    assert!(refusal.contains("belongs to the workload /shop/plain,"), "{refusal}");
     assert!(cluster.up("prod", "/shop/prod", HOSTS[0]).unwrap_err().contains("belongs to the stack /shop,"));
     cluster.declare("/bank/web", &[HOSTS[0]]).unwrap();
+}
+
+#[test]
+fn a_name_shared_with_an_app_outside_of_stacks_stays_shared_after_a_failover() {
+    let mut cluster = Cluster::with_narrow_grants();
+    cluster.declare("/shop/plain", &[HOSTS[0]]).unwrap();
+    cluster.up("anna", "/shop/prod", HOSTS[0]).unwrap();
+    cluster = cluster.fail_over(cluster.registry.clone());
+    cluster.subscribe("ops", "marathon", "marathon", "*");
+    cluster.up("prod", "/shop/prod", HOSTS[0]).unwrap();
+    assert_eq!(cluster.shared_names(), BTreeSet::from([HOSTS[0].to_owned()]));
+    cluster.up("other", "/shop/production", HOSTS[0]).unwrap_err();
 }
