@@ -19,6 +19,7 @@ mod hosts;
 mod invariants;
 mod operations;
 mod plan;
+mod releases;
 mod restore;
 mod volumes;
 mod workloads;
@@ -62,6 +63,7 @@ impl Run {
             Step::Update => self.update(),
             Step::BrokenUpdate => self.update_to_broken_version(),
             Step::Rollback => self.update_and_roll_back(),
+            Step::Release(release, rollback) => self.release_and_roll_back(release, rollback),
             Step::Scale(instances) => self.scale(instances),
             Step::ExceedQuota => self.exceed_quota(),
             Step::Restart(app) => self.restart(app),

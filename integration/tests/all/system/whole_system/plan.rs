@@ -20,12 +20,35 @@ pub enum Disk {
     AllNamedVolumes,
 }
 
+/// A new release of the stack, by what is wrong with it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Release {
+    Good,
+    Crash,
+    /// It passes its health check, but listens on another port.
+    WrongPort,
+    /// It has a label for which the ingress would close its route.
+    ClosedRoute,
+    FailedMigration,
+}
+
+/// How the stack returns to the release before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rollback {
+    /// `tepui apply --rollback`.
+    ByApply,
+    WithKilledCli,
+    /// The server is killed, and a new leader starts from its state.
+    WithFailover,
+}
+
 /// An operation or a fault. Each fault is repaired within its step.
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
     Update,
     BrokenUpdate,
     Rollback,
+    Release(Release, Rollback),
     Scale(usize),
     ExceedQuota,
     Restart(App),
@@ -52,8 +75,11 @@ impl Step {
     /// The routes on which no request may fail: the step stops no instance that serves, and doesn't cut them.
     pub fn hitless_routes(self) -> &'static [Route] {
         match self {
-            Step::BrokenUpdate | Step::KillAgent(_) | Step::MasterPartition => &[Route::Vip, Route::Ingress],
-            Step::KillServer => &[Route::Vip],
+            // The only ingress is on the server.
+            Step::KillServer | Step::Release(_, Rollback::WithFailover) => &[Route::Vip],
+            Step::BrokenUpdate | Step::Release(..) | Step::KillAgent(_) | Step::MasterPartition => {
+                &[Route::Vip, Route::Ingress]
+            }
             _ => &[],
         }
     }
@@ -95,6 +121,30 @@ pub fn generate(seed: u64, count: usize) -> Vec<Step> {
     });
     if testkit::is_soak() {
         steps.extend([Step::RestoreOldBackup, Step::LoseHost, Step::MoveVolume, Step::RestoreOldBackup]);
+    }
+    steps.extend(release_steps(seed, &mut random));
+    steps
+}
+
+/// Two successive seeds have each kind of bad release and of rollback. The long form also interrupts the rollback of a
+/// release whose instances serve.
+fn release_steps(seed: u64, random: &mut SeededRng) -> Vec<Step> {
+    let mut steps = match seed % 2 {
+        0 => vec![
+            Step::Release(Release::Crash, Rollback::WithKilledCli),
+            Step::Release(Release::ClosedRoute, Rollback::ByApply),
+            Step::Release(Release::FailedMigration, Rollback::WithFailover),
+        ],
+        _ => vec![Step::Release(Release::WrongPort, Rollback::ByApply)],
+    };
+    if testkit::is_soak() {
+        let interrupted = [Rollback::WithKilledCli, Rollback::WithFailover];
+        steps.extend(interrupted.map(|rollback| Step::Release(Release::Good, rollback)));
+        for release in [Release::Crash, Release::WrongPort, Release::FailedMigration] {
+            let rollback = pick(random, [Rollback::ByApply, Rollback::WithKilledCli, Rollback::WithFailover]);
+            steps.push(Step::Release(release, rollback));
+        }
+        random.shuffle(&mut steps);
     }
     steps
 }

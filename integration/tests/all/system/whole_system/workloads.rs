@@ -10,6 +10,7 @@ use integration::{OrFail, TestCommand, eventually};
 use serde_json::Value;
 
 use super::cluster::{PORTS, System, WORKERS};
+use super::releases::assert_urls_answer;
 
 pub const INITIAL_INSTANCES: usize = 3;
 pub const INITIAL_VERSION: &str = "0";
@@ -130,9 +131,14 @@ pub fn find_instance(system: &System, app: App) -> Instance {
 
 /// Starts `tepui apply` of the Compose stack, with these settings of the web app.
 pub fn apply(system: &System, version: &str, instances: usize) -> TestCommand {
+    apply_with(system, version, instances, "--strict")
+}
+
+/// Like [`apply`], with these flags.
+pub fn apply_with(system: &System, version: &str, instances: usize, flags: &str) -> TestCommand {
     let image = system.image_dir();
     let variables = format!("IMAGE=oci:{} VERSION={version} REPLICAS={instances}", image.display());
-    system.member.spawn(&format!("{variables} tepui apply --strict"))
+    system.member.spawn(&format!("{variables} tepui apply {flags}"))
 }
 
 /// Creates all apps as the team's member, with both stateful ones on the same agent.
@@ -145,7 +151,9 @@ pub fn deploy(system: &System) {
     for (name, content) in [("compose.yaml", include_str!("compose.yaml")), ("archive.yaml", &archive)] {
         fs::write(system.member.path(name), content).or_fail(name);
     }
-    apply(system, INITIAL_VERSION, INITIAL_INSTANCES).wait().expect(0);
+    let applied = apply(system, INITIAL_VERSION, INITIAL_INSTANCES).wait().expect(0);
+    // Also shows that the test recognizes URLs in the output.
+    assert_eq!(assert_urls_answer(system, &applied), 2, "{}", applied.stdout);
 
     let home = find_instance(system, App::Database).agent;
     let on_other_workers = |verb: &str| {
