@@ -29,6 +29,7 @@ const FEATURES: &[Feature] = &[
     Feature { set_up: create_mixed_volume, check: check_backup_order },
     Feature { set_up: |_| {}, check: check_history },
     Feature { set_up: deploy_and_delete_blog, check: check_host_names },
+    Feature { set_up: deploy_stack_without_release, check: check_rollback },
 ];
 
 pub fn set_up_all(cluster: &Cluster<'_>) {
@@ -186,4 +187,26 @@ fn check_host_names(cluster: &Cluster<'_>) {
          --instances=0 --ports=0:80 --expose=blog.example 2>&1",
     );
     assert!(refusal.contains("belongs to the stack /blog"), "{refusal}");
+}
+
+fn deploy_stack_without_release(cluster: &Cluster<'_>) {
+    let compose_file = "services: {app: {image: 'IMAGE', command: sleep 9999, stop_grace_period: 1s,\n  \
+                        environment: {EDITION: '${EDITION:-first}'}, deploy: {update_config: {monitor: 1s}}}}";
+    apply_stack(cluster, "news", compose_file);
+}
+
+/// The earlier version has recorded no release of the stack. An apply that changes nothing records the first one.
+fn check_rollback(cluster: &Cluster<'_>) {
+    if cluster.step != LAST_STEP {
+        return;
+    }
+    let edition = || cluster.run("tepui exec /news/app -- sh -c 'echo $EDITION'");
+    let refusal = cluster.run("! tepui rollback -p news 2>&1");
+    assert!(refusal.to_lowercase().contains("no release"), "{refusal}");
+    assert_eq!(cluster.run("tepui apply -f news"), "news: up to date");
+    cluster.run("EDITION=second tepui apply -f news");
+    assert_eq!(edition(), "second");
+    cluster.run("tepui rollback -p news");
+    assert_eq!(edition(), "first");
+    cluster.run("tepui diff -f news");
 }
