@@ -131,7 +131,7 @@ pub(super) async fn put(marathon: &Marathon, app: &App, change: &Value) -> anyho
         Some(_) => (pod_path(&id), change_pod(marathon.get(&pod_path(&id)).await?, change)),
         None => (app_path(&id), change.clone()),
     };
-    Ok(marathon.send(Method::PUT, &format!("{path}?force=true"), Some(&body)).await?)
+    Ok(marathon.send(Method::PUT, &format!("{path}?force=true&awaitPorts=true"), Some(&body)).await?)
 }
 
 pub(super) fn run(flags: &Flags, scope: &Scope, kind: Change<'_>) -> CommandResult {
@@ -247,7 +247,7 @@ impl Launch {
         match self {
             Launch::Change(change) => put(marathon, app, change).await,
             Launch::Restart => {
-                let path = format!("{}/restart?force=true", app_path(&PathId::new(&app.id)));
+                let path = format!("{}/restart?force=true&awaitPorts=true", app_path(&PathId::new(&app.id)));
                 Ok(marathon.send(Method::POST, &path, None).await?)
             }
         }

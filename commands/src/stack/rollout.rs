@@ -197,7 +197,8 @@ async fn deploy(
     let apps: Vec<&Definition> = changed(Kind::App).map(|(app, _)| &app.definition).collect();
     if !apps.is_empty() {
         // Never `PUT /v2/groups`, which deletes omitted apps with their persistent volumes.
-        let path = with_commit(&format!("/v2/apps?partialUpdate=false&force={force}"), &plan.origin.commit);
+        let path = format!("/v2/apps?partialUpdate=false&force={force}&awaitPorts=true");
+        let path = with_commit(&path, &plan.origin.commit);
         let accepted = marathon.send(Method::PUT, &path, Some(&json!(apps))).await?;
         started.extend(changed(Kind::App).map(|(app, _)| (app.id.clone(), Some(accepted.version.clone()))));
     }
