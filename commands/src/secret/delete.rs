@@ -1,16 +1,28 @@
-//! `tepui secret delete`: deletes a secret.
+//! `tepui secret delete`: deletes a secret, and names the workloads that use it.
+
+use std::io::{self, IsTerminal as _};
 
 use clap::{ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
-use command_line::invocation::{CommandResult, finish};
-use command_line::{connection, print};
+use command_line::invocation::{CommandResult, failed, finish};
+use command_line::print::{self, visible};
 use http::Method;
 use sdk::http::HttpRequest;
 use serde_json::json;
 
+use super::users::{self, SecretFlags};
 use super::{PATH, path_argument, path_of, send};
+use crate::volume::confirm;
 
-pub(super) const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();
+model::flags! {
+    pub struct DeleteFlags {
+        /// Don't ask at a terminal before a secret in use is deleted.
+        yes: bool,
+        cluster: SecretFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<DeleteFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -19,7 +31,23 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (path, as_json) = (path_of(flags, matches)?, flags.json()?);
+    let path = path_of(flags, matches)?;
+    let as_json = flags.json()?;
+    // Scripts are never asked, so that they keep working.
+    let asks = !flags.typed::<DeleteFlags>().yes.get()? && io::stdin().is_terminal();
+    let users = users::find(flags);
+    let usage = users
+        .names(path.as_str())
+        .map(|names| format!("{path} is used by {names}; new tasks fail without it"));
+    let warnings: Vec<String> = usage.into_iter().chain(users.caveat()).collect();
+    if asks && !warnings.is_empty() {
+        confirm(&warnings.join("; "), false).map_err(failed)?;
+    }
     send(flags, &HttpRequest { method: Method::DELETE, ..HttpRequest::get(format!("{PATH}{path}")) })?;
-    finish(print::result(as_json, &json!({"deleted": path.as_str()}), &format!("{path}: deleted")))
+    if !asks {
+        warnings.iter().for_each(|warning| print::note(visible(&format!("warning: {warning}"))));
+    }
+    let mut result = json!({"deleted": path.as_str()});
+    users.add_json(path.as_str(), &mut result);
+    finish(print::result(as_json, &result, &format!("{path}: deleted")))
 }

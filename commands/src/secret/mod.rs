@@ -3,6 +3,7 @@
 mod delete;
 mod list;
 mod set;
+pub(crate) mod users;
 pub mod uses;
 
 use clap::{Arg, ArgMatches, Command};

@@ -7,23 +7,22 @@ use clap::{Arg, ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
 use command_line::input::read_up_to;
 use command_line::invocation::{CommandError, CommandResult, finish, usage};
+use command_line::print::{self, visible};
 use command_line::process::forbid_core_files;
 use command_line::prompt::read_hidden;
-use command_line::{connection, print};
 use http::Method;
 use model::secrets::{MAX_SECRET_BYTES, SecretPath};
 use sdk::http::HttpRequest;
 use serde_json::json;
 
+use super::users::{self, SecretFlags};
 use super::{PATH, path_argument, path_of, send};
 
 model::flags! {
     pub struct SetFlags {
-        master: connection::MasterFlag,
         /// Read the value verbatim from this file; `-` is standard input.
         from_file: Option<PathBuf>,
-        json: connection::JsonFlag,
-        connection: connection::ConnectionFlags,
+        cluster: SecretFlags,
     }
 }
 
@@ -60,7 +59,15 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let request = HttpRequest::post(format!("{PATH}{path}"), "application/octet-stream", value.into());
     send(flags, &HttpRequest { method: Method::PUT, ..request })?;
     let text = format!("{path}: set for tasks in {} that start from now on", path.folder());
-    finish(print::result(as_json, &json!({"set": path.as_str()}), &text))
+    let users = users::find(flags);
+    let mut result = json!({"set": path.as_str()});
+    users.add_json(path.as_str(), &mut result);
+    let printed = print::result(as_json, &result, &text);
+    for outdated in users.outdated().iter().filter(|outdated| outdated.secret == path.as_str()) {
+        print::note(visible(&format!("note: {}", outdated.problem())));
+    }
+    users::print_caveat(&users);
+    finish(printed)
 }
 
 /// Reads `--from_file` verbatim, or else a prompt or standard input without the line end.

@@ -31,6 +31,7 @@ pub mod native;
 mod networks;
 pub(crate) mod one_off;
 pub(crate) mod origin;
+mod outdated_secrets;
 mod pack;
 mod placement;
 mod plan;

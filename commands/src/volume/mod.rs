@@ -57,6 +57,7 @@ use wire::media;
 
 use super::reservation;
 use named::Records;
+pub(crate) use session::confirm;
 pub use target::read_target;
 
 const COMMANDS: &[Member] = members![

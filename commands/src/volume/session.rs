@@ -71,7 +71,7 @@ pub(super) fn transfer(agent: &str, volume: &VolumeRef, job: &str, step: Step) -
     })
 }
 
-pub(super) fn confirm(consequence: &str, is_confirmed: bool) -> anyhow::Result<()> {
+pub(crate) fn confirm(consequence: &str, is_confirmed: bool) -> anyhow::Result<()> {
     if !is_confirmed {
         print::note(visible(consequence));
         ensure!(io::stdin().is_terminal(), "give --yes to confirm. Nothing was changed");

@@ -207,7 +207,7 @@ const REQUESTS: &[(&str, &str)] = &[
     ),
     (
         "/secrets",
-        "GET. PUT `/PATH` with the value (`allow_empty=true`). DELETE `/PATH`. \
+        "GET; `embed=tasks` adds their tasks. PUT `/PATH` with the value (`allow_empty=true`). DELETE `/PATH`. \
          POST: `{directory, hashes}` (SHA-256); returns keyed `digests`",
     ),
     (

@@ -116,8 +116,20 @@ fn secrets_never_appear_in_plaintext() {
     cluster.agent_id();
     let app = marathon.wait_healthy("shop/web", 1).remove(0);
     cluster.cli(&["exec", &app, "--", "sh", "-c", CHECK]).wait().expect(0);
+    let scheduler_flags =
+        [format!("--marathon={}", marathon.address()), format!("--chronos={}", chronos.address())];
+    let list =
+        cluster.cli(&["secret", "list", &scheduler_flags[0], &scheduler_flags[1]]).wait().expect(0).stdout;
+    assert!(list.trim_end().ends_with("app /shop/web, pod /shop/pod, job check"), "{list}");
+    let list = cluster.cli(&["secret", "list"]).wait().expect(0).stdout;
+    assert!(list.trim_end().ends_with("others unknown"), "{list}");
+    let mut terminal = cluster.cli_at_terminal(&["secret", "delete", "/shop/db", &scheduler_flags[0]]);
+    terminal.wait_for("is used by app /shop/web");
+    terminal.type_keys("n\n");
+    assert_eq!(terminal.wait(), 1);
 
-    let master_pages = ["/state", "/tasks", "/frameworks", "/flags", "/secrets", "/registrar(1)/registry"];
+    let master_pages =
+        ["/state", "/tasks", "/frameworks", "/flags", "/secrets?embed=tasks", "/registrar(1)/registry"];
     let pages = [
         (cluster.master(), &master_pages[..]),
         (cluster.agent(), &["/state", "/containers", "/flags"]),
@@ -204,6 +216,11 @@ fn tasks_and_executors_get_the_secrets_of_their_path() {
     cluster.start_master();
     cluster.agent_id();
     scheduler.resubscribe();
+    // The new leader knows from the agent's report which value the first task has.
+    eventually("the first task has an old value", || {
+        let list = cluster.cli(&["secret", "list"]).wait().expect(0).stdout;
+        list.contains("task first (old value)").then_some(())
+    });
     launch(&mut scheduler, "second");
     eventually("the second task has joined the executor", || {
         assert_eq!(scheduler.count_ends("second"), 0);

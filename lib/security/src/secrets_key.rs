@@ -121,6 +121,13 @@ impl SecretsKeys {
         hex::encode(&tag.as_ref()[..DIGEST_LENGTH])
     }
 
+    /// A short name for a secret's value, which may be shown. Clients can ask for a digest, but never for this.
+    pub fn revision(&self, path: &str, value: &[u8]) -> String {
+        // The input of a digest begins with a directory, and that of a derived key has no NUL.
+        let tag = hmac::sign(&self.0[0].digests, &[&b"\0"[..], path.as_bytes(), &b"\0"[..], value].concat());
+        hex::encode(&tag.as_ref()[..DIGEST_LENGTH])
+    }
+
     /// A key for another purpose, which reveals nothing about the secrets. All masters derive the same.
     pub fn derive_key(&self, purpose: &str) -> Vec<u8> {
         // This can't collide with `digest`, whose input always contains a NUL.

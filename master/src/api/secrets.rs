@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::secret_users::{LiveTasks, TaskOrigin, TaskSecrets};
 use http::{Method, Response, StatusCode};
 use model::secrets::{MAX_SECRET_BYTES, SecretPath};
 use security::Caller;
@@ -42,7 +43,8 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     if segments.is_empty() {
         return if is_read(&method) {
             let grants = api.policy().grants;
-            api.encode(&api.encoders, caller, move |_, view| list(view, &grants)).await
+            let has_tasks = query_of(request.uri()).get("embed") == Some("tasks");
+            api.encode(&api.encoders, caller, move |_, view| list(view, &grants, has_tasks)).await
         } else if method == Method::POST {
             digests(api, request, caller).await
         } else {
@@ -126,13 +128,14 @@ async fn seal(
     if value.is_empty() && !may_be_empty {
         return Err(bad_request("the value is empty"));
     }
-    let keys = api.handle.view().await.map_err(stopped)?.secrets.keys.clone();
-    let keys = keys.as_deref().map_err(|why| ErrorResponse::new(StatusCode::CONFLICT, why))?;
+    let secrets = api.handle.view().await.map_err(stopped)?.secrets.clone();
+    let keys = secrets.keys.as_deref().map_err(|why| ErrorResponse::new(StatusCode::CONFLICT, why))?;
     let sealed = keys.seal(path.as_str(), &value);
     let sealed =
         sealed.map_err(|why| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why.to_string()))?;
     let changed_by = caller.principal.clone().unwrap_or_default();
-    Ok(Arc::new(StoredSecret { sealed, changed: clock::now().wall, changed_by }))
+    let revision = secrets.next_revision(keys, path, &value);
+    Ok(Arc::new(StoredSecret { sealed, changed: clock::now().wall, changed_by, revision }))
 }
 
 /// Computes keyed digests, by which `tepui apply` names the secrets of files. Whoever may ask can test guesses, so
@@ -160,10 +163,12 @@ async fn digests(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult 
     api.encode(&api.encoders, caller, move |_, view| respond(view).unwrap_or_else(Into::into)).await
 }
 
+fn is_shown(view: &ClientView<'_>, path: &SecretPath) -> bool {
+    view.rights.may(Action::ListSecrets, &Object::at(Path::of(path.folder())))
+}
+
 /// Lists the metadata of the secrets that the client may see.
-fn list(view: &ClientView<'_>, grants: &AccessRecord) -> Response<Body> {
-    let is_shown =
-        |path: &SecretPath| view.rights.may(Action::ListSecrets, &Object::at(Path::of(path.folder())));
+fn list(view: &ClientView<'_>, grants: &AccessRecord, has_tasks: bool) -> Response<Body> {
     let describe = |(path, secret): (&SecretPath, &Arc<StoredSecret>)| {
         json!({
             "path": path.as_str(),
@@ -175,11 +180,44 @@ fn list(view: &ClientView<'_>, grants: &AccessRecord) -> Response<Body> {
         })
     };
     let secrets: Vec<_> =
-        view.secrets.table.iter().filter(|(path, _)| is_shown(path)).map(describe).collect();
+        view.secrets.table.iter().filter(|(path, _)| is_shown(view, path)).map(describe).collect();
     let mut answer = json!({ "secrets": secrets });
     // Marathon must not take a secret that is hidden from it for a missing one.
     if !view.rights.may_all(&[Action::ListSecrets]) {
         answer["partial"] = true.into();
     }
+    if has_tasks {
+        answer["tasks"] = json!(live_tasks(view));
+    }
     json_response(&answer)
+}
+
+/// The secrets of the tasks that the client may see, except those that have exited or are being killed.
+fn live_tasks(view: &ClientView<'_>) -> LiveTasks {
+    let revised = view.secrets.revised().filter(|path| is_shown(view, path));
+    let names = view.whole.frameworks.values().map(|framework| framework.info.name.as_str());
+    let mut live = LiveTasks {
+        revised: revised.map(SecretPath::to_string).collect(),
+        awaits_agents: !view.whole.recovered.is_empty(),
+        schedulers: names.filter(|name| ["marathon", "chronos"].contains(name)).map(str::to_owned).collect(),
+        ..LiveTasks::default()
+    };
+    for task in view.tasks.values().filter(|task| !task.latest_state.is_terminal() && task.kill.is_none()) {
+        let used = view.secrets.used_by(&task.info, task.is_reported);
+        if used.sources.is_empty() && !used.is_unlabelled {
+            continue;
+        }
+        let Some(framework) = view.frameworks.get(&task.framework) else { continue };
+        let origin = TaskOrigin {
+            framework: framework.id.as_str().to_owned(),
+            path: task.object(&framework.info).path.to_string(),
+        };
+        if used.is_unlabelled {
+            live.unlabelled.insert(origin.clone());
+        }
+        if !used.sources.is_empty() {
+            live.users.push(TaskSecrets { id: task.id.as_str().to_owned(), origin, ..used });
+        }
+    }
+    live
 }

@@ -166,7 +166,12 @@ mod tests {
     fn secrets_are_reported_where_a_team_is_limited_and_old_copies_of_files_do_not_count() {
         let mut state = state();
         let sealed = SecretsKeys::parse(&"a".repeat(32)).unwrap().seal("", b"x").unwrap();
-        let secret = Arc::new(StoredSecret { sealed, changed: Timestamp::ZERO, changed_by: String::new() });
+        let secret = Arc::new(StoredSecret {
+            sealed,
+            changed: Timestamp::ZERO,
+            changed_by: String::new(),
+            revision: String::new(),
+        });
         for number in 0..399 {
             assert_eq!(warnings(&state), [""; 0]);
             for prefix in ["/shop/", "/ops/", "/shop/stack-config-"] {

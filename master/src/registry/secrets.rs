@@ -19,6 +19,7 @@ pub(super) fn to_json(table: &SecretTable) -> Vec<Value> {
             "encrypted": STANDARD.encode(&secret.sealed.bytes),
             "micros": secret.changed.micros(),
             "changed_by": secret.changed_by,
+            "revision": secret.revision,
         })
     };
     table.iter().map(entry).collect()
@@ -37,6 +38,7 @@ pub(super) fn from_json(list: &Value) -> Result<SecretTable, String> {
             sealed: Sealed { key_id: key_id.to_owned(), bytes },
             changed: Timestamp::from_micros(entry["micros"].as_i64().unwrap_or_default()),
             changed_by: entry["changed_by"].as_str().unwrap_or_default().to_owned(),
+            revision: entry["revision"].as_str().unwrap_or_default().to_owned(),
         };
         if table.insert(path.clone(), Arc::new(secret)).is_some() {
             return Err(format!("the secret {path} is listed twice"));

@@ -30,6 +30,8 @@ pub(super) struct SecretRecord {
     changed: i64,
     #[prost(string, tag = "4")]
     changed_by: String,
+    #[prost(string, tag = "5")]
+    revision: String,
 }
 
 impl From<SecretRecord> for StoredSecret {
@@ -38,6 +40,7 @@ impl From<SecretRecord> for StoredSecret {
             sealed: Sealed { key_id: record.key_id, bytes: record.sealed },
             changed: Timestamp::from_micros(record.changed),
             changed_by: record.changed_by,
+            revision: record.revision,
         }
     }
 }
@@ -64,6 +67,7 @@ fn change_of(path: &SecretPath, secret: Option<&StoredSecret>) -> RecordChange {
         sealed: secret.sealed.bytes.clone(),
         changed: secret.changed.micros(),
         changed_by: secret.changed_by.clone(),
+        revision: secret.revision.clone(),
     });
     record_change(format!("{PREFIX}{path}"), secret.is_some().then(|| Record { secret, ..Record::default() }))
 }

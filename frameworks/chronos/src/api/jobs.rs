@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use api::secret_users::{Definition, Definitions, Workload, WorkloadKind};
 use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
 use model::overview::{Jobs, ListQuery};
 use model::text::shell_word;
 use scheduling::{ChangedItem, DryRunResponse, stack_volumes, with_warnings};
+use security::access::Path;
 use serde_json::{Value, json};
 
 use super::Refusal;
@@ -16,6 +18,7 @@ use super::json::Figure;
 use super::routes::Route;
 use super::schema::{ignored, read_body, read_job, read_name};
 use super::server::{Api, ApiRequest, ok, text};
+use crate::logic::spec::JobSecret;
 use crate::logic::{JobName, JobState, Request, RequestError, Trigger, View};
 
 /// Default number of jobs that a search returns.
@@ -24,6 +27,20 @@ const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn no_method() -> Refusal {
     Refusal::new(405, "this method is not allowed here")
+}
+
+/// The response to `GET /overview/secrets`.
+fn secret_users(view: &View) -> Definitions {
+    let mut workloads = Vec::new();
+    for (name, job) in view.jobs.iter().filter(|(_, job)| !job.spec.task.secrets.is_empty()) {
+        let path = Path::of(&job.spec.path(name)).to_string();
+        workloads.push(Definition {
+            workload: Workload { kind: WorkloadKind::Job, name: name.as_str().to_owned(), path },
+            sources: job.spec.task.secrets.iter().map(JobSecret::to_use).collect(),
+        });
+    }
+    let framework = view.framework.as_ref().map_or("", |id| id.as_str()).to_owned();
+    Definitions { framework, runs_apps: false, workloads }
 }
 
 impl Api {
@@ -200,6 +217,7 @@ impl ApiRequest {
         match route {
             Route::Jobs => Ok(ok(&list(&view, |_, _| true, 0, usize::MAX))),
             Route::Summary => Ok(ok(&view.summary_json())),
+            Route::Secrets => Ok(ok(&json!(secret_users(&view)))),
             Route::Search => self.search(&view),
             Route::Problems => {
                 let problems = [view.problems(self.now), self.admission(&view).limit_problems()].concat();

@@ -21,6 +21,8 @@ pub(super) enum Route {
     /// A summary of all jobs for the console.
     Overview,
     Problems,
+    /// The jobs that use secrets.
+    Secrets,
     Search,
     Job(String),
     /// Marks a job as successful.
@@ -52,6 +54,7 @@ impl Route {
             // Marathon's path, so that monitors can use the same one for both.
             ["v2", "info"] => return Some(Route::Info),
             ["overview", "problems"] => return Some(Route::Problems),
+            ["overview", "secrets"] => return Some(Route::Secrets),
             ["overview", "jobs"] => return Some(Route::Overview),
             _ => return None,
         };

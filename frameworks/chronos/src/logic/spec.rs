@@ -7,7 +7,7 @@ use api::JobName;
 use api::constraints::Rule;
 use model::Milli;
 use model::resources::Ranges;
-use model::secrets::FileMode;
+use model::secrets::{FileMode, SecretTarget, SecretUse};
 pub use scheduling::container::{Fetch, NetworkMode, Parameter, PortMapping, Volume, VolumeMode};
 use scheduling::{Agent, ResourceLimits, milli};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
@@ -198,6 +198,17 @@ pub struct JobSecret {
     pub file_mode: Option<FileMode>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub pull_config: bool,
+}
+
+impl JobSecret {
+    pub fn to_use(&self) -> SecretUse {
+        let target = match (&self.variable, &self.file) {
+            (Some(name), _) => SecretTarget::Variable(name.clone()),
+            (None, Some(path)) => SecretTarget::File(path.clone()),
+            (None, None) => SecretTarget::PullConfig,
+        };
+        SecretUse { source: self.source.clone(), target }
+    }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

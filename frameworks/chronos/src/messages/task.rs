@@ -1,7 +1,6 @@
 //! Converts launches to Mesos' `TaskInfo`.
 
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
-use model::secrets::{SecretTarget, SecretUse};
 use model::services::{EXTERNAL_NETWORK_LABEL, STACK_LABEL};
 use scheduling::milli::decimal;
 use scheduling::{has_port_variables, task_labels};
@@ -11,7 +10,7 @@ use wire::v1::command_info::Uri;
 
 use super::container::container;
 use crate::logic::Launch;
-use crate::logic::spec::{Fetch, JobSecret, Parameter, TaskSpec};
+use crate::logic::spec::{Fetch, Parameter, TaskSpec};
 
 /// Chronos: a command that begins like this is downloaded and run.
 const DOWNLOAD_SCHEMES: [&str; 3] = ["http://", "https://", "ftp://"];
@@ -52,7 +51,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         ..TaskDescription::default()
     };
     let mut info = description.into_task_info(&(&launch.agent.id).into(), &launch.resources);
-    task.secrets.iter().for_each(|secret| secret_use(secret).add_to(&mut info));
+    task.secrets.iter().for_each(|secret| secret.to_use().add_to(&mut info));
     info
 }
 
@@ -60,15 +59,6 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
 fn service_labels(launch: &Launch) -> impl Iterator<Item = (String, String)> {
     let copy = |key: &str| Some((key.to_owned(), launch.spec.about.labels.get(key)?.clone()));
     [STACK_LABEL, COPIED_LABEL, OWNERS_LABEL, EXTERNAL_NETWORK_LABEL].map(copy).into_iter().flatten()
-}
-
-fn secret_use(secret: &JobSecret) -> SecretUse {
-    let target = match (&secret.variable, &secret.file) {
-        (Some(name), _) => SecretTarget::Variable(name.clone()),
-        (None, Some(path)) => SecretTarget::File(path.clone()),
-        (None, None) => SecretTarget::PullConfig,
-    };
-    SecretUse { source: secret.source.clone(), target }
 }
 
 /// The task's command with its arguments. If `is_downloaded`, the job's command is a URL, and the fetched file is run.

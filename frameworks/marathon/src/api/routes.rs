@@ -20,6 +20,8 @@ pub(super) enum Route {
     /// A summary of all apps for the console.
     Overview,
     Problems,
+    /// The apps and pods that use secrets.
+    Secrets,
     Addresses,
     Stack,
     Plugins,
@@ -81,6 +83,7 @@ impl Route {
             ["logging"] => Route::Logging,
             ["overview", "apps"] => Route::Overview,
             ["overview", "problems"] => Route::Problems,
+            ["overview", "secrets"] => Route::Secrets,
             ["overview", "stack"] => Route::Stack,
             ["overview", "addresses"] => Route::Addresses,
             ["v2", "info"] => Route::Info,

@@ -111,6 +111,8 @@ kinds! {
     RouteConflict = "route_conflict",
     RoutesOutdated = "routes_outdated",
     SchedulerCutOff = "scheduler_cut_off",
+    SecretMissing = "secret_missing",
+    SecretOutdated = "secret_outdated",
     SecretsUnreadable = "secrets_unreadable",
     ServerDown = "server_down",
     ServiceRouting = "service_routing",

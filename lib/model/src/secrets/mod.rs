@@ -105,6 +105,24 @@ fn secrets_of_container(container: &mut v1::ContainerInfo) -> Vec<&mut v1::Secre
     secrets
 }
 
+/// The names of the secrets with which a container's images are pulled.
+pub fn pull_references(container: &v1::ContainerInfo) -> impl Iterator<Item = &str> {
+    let root_image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
+    let images =
+        root_image.into_iter().chain(container.volumes.iter().filter_map(|volume| volume.image.as_ref()));
+    images.filter_map(|image| reference_name(image.docker.as_ref()?.config.as_ref()?))
+}
+
+/// The names of the secrets that a container has as files.
+pub fn file_references(container: &v1::ContainerInfo) -> impl Iterator<Item = &str> {
+    container.volumes.iter().filter_map(|volume| reference_name(volume.source.as_ref()?.secret.as_ref()?))
+}
+
+/// The name of the stored secret to which a secret refers.
+pub fn reference_name(secret: &v1::Secret) -> Option<&str> {
+    secret.reference.as_ref().map(|reference| reference.name.as_str())
+}
+
 /// Former name of [`redact_task`].
 #[deprecated(note = "renamed to `redact_task`")]
 pub fn hide_in_task(task: &mut v1::Task) {

@@ -373,8 +373,12 @@ fn one_team_cannot_fill_the_secrets_store() {
     master.state.secrets.keys = Arc::new(Ok(keys.clone()));
     let mut set = |principal: &str, path: &str, size: usize| {
         let sealed = keys.seal(path, &vec![0; size]).unwrap();
-        let secret =
-            Some(Arc::new(StoredSecret { sealed, changed: Timestamp::ZERO, changed_by: String::new() }));
+        let secret = Some(Arc::new(StoredSecret {
+            sealed,
+            changed: Timestamp::ZERO,
+            changed_by: String::new(),
+            revision: String::new(),
+        }));
         master
             .operate(principal, OperatorAction::Secret(SecretChange { path: path.parse().unwrap(), secret }))
     };

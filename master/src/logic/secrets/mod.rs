@@ -1,9 +1,11 @@
 //! Stored secrets: operators set and delete them, and launches get their values. Events, the state and the registry have
-//! them only encrypted. A value is decrypted only into a message that launches a task or pulls its image.
+//! them only encrypted. A value is decrypted only into a message that launches a task or pulls its image, and to
+//! compare it with its replacement.
 
 mod limits;
 mod registry_logins;
 mod resolve;
+mod revisions;
 mod shortage;
 #[cfg(test)]
 mod tests;
@@ -42,6 +44,8 @@ pub struct StoredSecret {
     /// When it was set, and by which principal; empty without authentication.
     pub changed: Timestamp,
     pub changed_by: String,
+    /// Changes with the value. Empty until a version with revisions has changed that.
+    pub revision: String,
 }
 
 impl StoredSecret {

@@ -37,6 +37,7 @@ impl<'a> Resolver<'a> {
 
     /// Resolves the secrets of a task at a path, and those of its executor. The error is the task's status.
     pub fn resolve(&mut self, task: &mut v1::TaskInfo, workload: Path) -> Result<(), StatusUpdate> {
+        self.label_revisions(task, &workload);
         self.resolve_all(secrets_of_task(task), &workload)?;
         self.resolve_all(task.executor.as_mut().map(secrets_of_executor).unwrap_or_default(), &workload)?;
         task.container.iter_mut().for_each(|container| self.add_registry_logins(container, &workload));
@@ -53,6 +54,15 @@ impl<'a> Resolver<'a> {
         Ok(())
     }
 
+    /// The secret that a workload gets for a path. One that doesn't exist there is looked up below its top-level path.
+    pub(super) fn locate(&self, path: SecretPath, workload: &Path) -> SecretPath {
+        let exists = |path: &SecretPath| self.secrets.table.contains_key(path);
+        let team_path = path.in_top_level_of(workload.as_str()).filter(|team_path| {
+            !exists(&path) && (exists(team_path) || self.grants.team_id(workload).is_some())
+        });
+        team_path.unwrap_or(path)
+    }
+
     /// The value of a secret for a workload at a path.
     pub fn value(
         &mut self,
@@ -63,12 +73,7 @@ impl<'a> Resolver<'a> {
             .name
             .parse()
             .map_err(|why| StatusUpdate::new(TaskState::Error, Reason::TaskInvalid, why))?;
-        let exists = |path: &SecretPath| self.secrets.table.contains_key(path);
-        // A secret that doesn't exist at the given path is looked up below the workload's top-level path.
-        let team_path = path.in_top_level_of(workload.as_str()).filter(|team_path| {
-            !exists(&path) && (exists(team_path) || self.grants.team_id(workload).is_some())
-        });
-        let path = team_path.unwrap_or(path);
+        let path = self.locate(path, workload);
         // The permission is checked first, so that errors reveal nothing about the secrets of others.
         path.check_use(workload.as_str())
             .map_err(|why| StatusUpdate::new(TaskState::Error, Reason::TaskUnauthorized, why))?;

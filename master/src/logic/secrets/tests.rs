@@ -17,6 +17,7 @@ fn change(keys: &SecretsKeys, path: &str, value: Option<&[u8]>) -> SecretChange 
         sealed: keys.seal(path, value).unwrap(),
         changed: Timestamp::ZERO,
         changed_by: String::new(),
+        revision: keys.revision(path, value),
     };
     SecretChange { path: path.parse().unwrap(), secret: value.map(stored).map(Arc::new) }
 }
@@ -87,10 +88,41 @@ fn secrets_are_resolved_at_launch_and_redacted_back_to_references() {
     resolve(&mut resolved, "/shop/web").unwrap();
     assert!(wire::json::to_string(&resolved).contains("aHVzaA=="));
     redact_task_info(&mut resolved);
-    assert_eq!(resolved, task(&["shop/db"]));
+    assert_eq!(v1::TaskInfo { labels: None, ..resolved }, task(&["shop/db"]));
     // Whether a secret of others exists makes no difference.
     for source in ["/shop/db", "/shop/none"] {
         assert_eq!(resolve(&mut task(&[source]), "/blog").unwrap_err().state, TaskState::Error);
     }
     assert!(resolve(&mut task(&["/large"; 6]), "/").unwrap_err().message.contains("at most 1024 kB"));
+}
+
+#[test]
+fn a_task_is_outdated_only_by_another_value_of_its_variables_and_files() {
+    let copy = "/shop/stack-a-0123456789abcdef";
+    let with_value = |value: &[u8]| secrets(&[("/shop/db", value), ("/shop/pull", value), (copy, value)]);
+    let mut info = task(&[copy]);
+    let forged = v1::Label { key: "tepui.secrets".to_owned(), value: Some(r#"{"/bank/db": ""}"#.to_owned()) };
+    info.labels = Some(v1::Labels { labels: vec![forged] });
+    info.container.as_mut().unwrap().docker = Some(Default::default());
+    SecretUse { source: "db".to_owned(), target: SecretTarget::Variable("S".to_owned()) }.add_to(&mut info);
+    SecretUse { source: "/shop/pull".to_owned(), target: SecretTarget::PullConfig }.add_to(&mut info);
+    Resolver::new(&with_value(b"old"), &Default::default())
+        .resolve(&mut info, Path::of("/shop/web"))
+        .unwrap();
+    let row = v1::Task { labels: info.labels, container: info.container.map(Box::new), ..Default::default() };
+
+    let used = with_value(b"old").used_by(&row, true);
+    assert_eq!(Vec::from_iter(used.sources.delivered), ["/shop/db", copy]);
+    assert_eq!(Vec::from_iter(used.sources.pulls), ["/shop/pull"]);
+    assert!(used.outdated.is_empty() && !used.is_unlabelled);
+    assert_eq!(Vec::from_iter(with_value(b"new").used_by(&row, true).outdated), ["/shop/db"]);
+}
+
+#[test]
+fn the_same_value_keeps_its_revision_under_a_new_key() {
+    let both = Arc::new(SecretsKeys::parse(&format!("{}\n{}", "b".repeat(32), "a".repeat(32))).unwrap());
+    let rotated = Secrets { keys: Arc::new(Ok(both.clone())), ..secrets(&[("/a", b"old")]) };
+    let path: SecretPath = "/a".parse().unwrap();
+    assert_eq!(rotated.next_revision(&both, &path, b"old"), rotated.table[&path].revision);
+    assert_ne!(rotated.next_revision(&both, &path, b"new"), rotated.table[&path].revision);
 }

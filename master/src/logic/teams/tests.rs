@@ -108,8 +108,12 @@ impl Cluster {
     fn set_login(&mut self, path: &str, key: &str) {
         let value = json!({"auths": {key: {}}}).to_string();
         let sealed = self.state.secrets.keys.as_deref().unwrap().seal(path, value.as_bytes()).unwrap();
-        let secret =
-            Some(Arc::new(StoredSecret { sealed, changed: self.now.wall, changed_by: String::new() }));
+        let secret = Some(Arc::new(StoredSecret {
+            sealed,
+            changed: self.now.wall,
+            changed_by: String::new(),
+            revision: String::new(),
+        }));
         self.operate("ops", OperatorAction::Secret(SecretChange { path: path.parse().unwrap(), secret }))
             .unwrap();
     }

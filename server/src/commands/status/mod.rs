@@ -7,6 +7,7 @@ mod notify;
 mod probe;
 mod problems;
 mod report;
+mod secrets;
 #[cfg(test)]
 mod tests;
 

@@ -77,6 +77,7 @@ pub(super) struct Facts {
     pub(super) agents: Option<Vec<Agent>>,
     /// None unless the servers run ZooKeeper.
     pub(super) ensemble: Option<EnsembleStatus>,
+    pub(super) secret_problems: Vec<Problem>,
 }
 
 impl Facts {
@@ -144,7 +145,12 @@ async fn collect(handle: &Handle, zookeeper: &Access) -> Facts {
     let (mut probes, hosts, agents, ensemble) =
         tokio::join!(probes.join_all(), hosts, agents, zookeeper.status());
     probes.sort_by_key(|probe| (probe.server, probe.component));
-    Facts { view, probes, hosts, agents, ensemble }
+    let secret_problems = Box::pin(super::secrets::problems(handle, &probes)).await;
+    Facts { view, probes, hosts, agents, ensemble, secret_problems }
+}
+
+pub(super) fn component_address(handle: &Handle, server: IpAddr, component: Component) -> HostPort {
+    HostPort { host: server.to_string(), port: component.address(server, handle.ports()).port() }
 }
 
 pub(super) fn leading_master(handle: &Handle) -> Option<HostPort> {
@@ -171,8 +177,7 @@ pub(super) async fn fetch_agents(http: &HttpClient, master: &HostPort) -> Option
 
 /// Fetches a component's metrics from `path`. A cluster service or a leader is then also asked for its problems.
 async fn probe(handle: Handle, server: IpAddr, component: Component, path: &'static str) -> Probe {
-    let address =
-        HostPort { host: server.to_string(), port: component.address(server, handle.ports()).port() };
+    let address = component_address(&handle, server, component);
     let metrics = match get(handle.client(), &address, path).await {
         Ok(response) => Ok(parse(&String::from_utf8_lossy(&response.body))),
         Err(error) => Err(format!("{error:#}")),
@@ -181,7 +186,7 @@ async fn probe(handle: Handle, server: IpAddr, component: Component, path: &'sta
     let is_server = component == Component::Cluster && probe.metrics.is_ok();
     if is_server || probe.is_leader() {
         let path = if is_server { LOCAL_PROBLEMS_PATH } else { PROBLEMS_PATH };
-        let listing = fetch_problems(handle.client(), &address, path).await.and_then(|body| {
+        let listing = fetch_json(handle.client(), &address, path).await.and_then(|body| {
             probe.version = body["version"].as_str().map(str::to_owned);
             let peer = format!("that of the server {}", handle.address());
             let skew =
@@ -201,8 +206,8 @@ async fn probe(handle: Handle, server: IpAddr, component: Component, path: &'sta
     probe
 }
 
-/// Fetches a list of problems as JSON. Returns `Value::Null` if the server's version lacks the route.
-async fn fetch_problems(http: &HttpClient, address: &HostPort, path: &str) -> anyhow::Result<Value> {
+/// Fetches JSON. Returns `Value::Null` if the server's version lacks the route.
+pub(super) async fn fetch_json(http: &HttpClient, address: &HostPort, path: &str) -> anyhow::Result<Value> {
     let request = HttpRequest { timeout: PROBE_TIMEOUT, ..HttpRequest::get(path) };
     let response = http.send_request(address, &request).await?;
     if response.status == StatusCode::NOT_FOUND {

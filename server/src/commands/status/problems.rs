@@ -28,6 +28,7 @@ pub(super) fn list(facts: &Facts, now: u64) -> Vec<Problem> {
         facts.view.servers.iter().flat_map(|server| of_server(facts, server)).collect();
     problems.extend(of_leaders(facts));
     problems.extend(of_storage(facts));
+    problems.extend(facts.secret_problems.iter().cloned());
     problems.extend(unregistered_agents(facts, now));
     problems.extend(no_ready_agent(facts, &problems));
     problems.extend(hosts.iter().filter_map(|host| of_certificate(host, now)));

@@ -73,7 +73,14 @@ pub(super) fn healthy(count: u8) -> Facts {
     }
     let hosts = vec![host(1, HostKind::Server), host(9, HostKind::Agent)];
     let ensemble = EnsembleStatus { servers: (1..=3).map(member).collect(), has_quorum: true, problem: None };
-    Facts { view, probes, hosts: Some(hosts), agents: Some(vec![agent(9)]), ensemble: Some(ensemble) }
+    Facts {
+        view,
+        probes,
+        hosts: Some(hosts),
+        agents: Some(vec![agent(9)]),
+        ensemble: Some(ensemble),
+        secret_problems: Vec::new(),
+    }
 }
 
 fn member(id: u8) -> ServerStatus {

@@ -1,5 +1,8 @@
 //! `/ui/secrets`: what `tepui secret list` prints. The master's list has no values.
 
+use std::time::Duration;
+
+use api::secret_users::{DEFINITIONS_PATH, Definitions, INVENTORY_PATH, Inventory, SecretUsers};
 use axum::response::Response;
 use client::{SecretList, SecretRow};
 
@@ -7,17 +10,40 @@ use super::list::{Cell, List};
 use crate::frame::{NavItem, error_page};
 use crate::session::PageRequest;
 
+const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Asks the master, and the schedulers that the console is configured with.
+async fn fetch_users(request: &PageRequest) -> SecretUsers {
+    let Ok(inventory) = request.master().get::<Inventory>(INVENTORY_PATH).await else {
+        return SecretUsers::unavailable("the master doesn't list them".to_owned());
+    };
+    let mut definitions = Vec::new();
+    let mut unknown = Vec::new();
+    for (name, scheduler) in [("Marathon", request.marathon().ok()), ("Chronos", request.chronos().ok())] {
+        let Some(scheduler) = scheduler else { continue };
+        match Box::pin(scheduler.get_within::<Definitions>(DEFINITIONS_PATH, SCHEDULER_TIMEOUT)).await {
+            Ok(reported) => definitions.push(reported),
+            Err(_) => unknown.push(format!("{name} doesn't list them")),
+        }
+    }
+    let mut users = SecretUsers::new(&inventory, &definitions);
+    users.unknown.append(&mut unknown);
+    users
+}
+
 pub async fn show(request: PageRequest) -> Response {
     let secrets = match request.master().get::<SecretList>("/secrets").await {
         Ok(list) => list.secrets,
         Err(why) => return error_page(&request, NavItem::Secrets, "list of secrets", &why),
     };
+    let users = Box::pin(fetch_users(&request)).await;
     let row = |secret: &SecretRow| {
         vec![
             Cell::text(&secret.path),
             Cell::time(secret.changed),
             Cell::text(&secret.changed_by),
             Cell::code(&secret.key_id),
+            Cell::text(users.summary(&secret.path)),
         ]
     };
     let warning = |secret: &SecretRow| {
@@ -32,9 +58,9 @@ pub async fn show(request: PageRequest) -> Response {
         summary: "Only workloads get the values.",
         command: "tepui secret set",
         effect: "adds or changes one",
-        columns: &["Path", "Changed", "By", "Key"],
+        columns: &["Path", "Changed", "By", "Key", "Users"],
         rows: secrets.iter().map(row).collect(),
-        warnings: secrets.iter().filter_map(warning).collect(),
+        warnings: secrets.iter().filter_map(warning).chain(users.caveat()).collect(),
         ..List::default()
     };
     list.show(&request).await

@@ -1,0 +1,81 @@
+//! Tests the join of the reports of master and schedulers.
+
+use super::*;
+
+fn definition(kind: &str, name: &str, path: &str, sources: &Value) -> Value {
+    json!({"workload": {"kind": kind, "name": name, "path": path}, "sources": sources})
+}
+
+/// The app `/shop/web` has `/shop/db` by its plain name, the pod pulls with it, and the job has a missing secret too.
+fn users(inventory: Value) -> SecretUsers {
+    let schedulers = json!([
+        {"framework": "m", "runs_apps": true, "workloads": [
+            definition("app", "/shop/web", "/shop/web", &json!({"delivered": ["db"]})),
+            definition("pod", "/shop/pod", "/shop/pod", &json!({"pulls": ["shop/db"]})),
+        ]},
+        {"framework": "c", "runs_apps": false, "workloads": [
+            definition("job", "dump", "/shop/dump", &json!({"delivered": ["/shop/db", "/shop/gone"]})),
+        ]},
+    ]);
+    let schedulers: Vec<Definitions> = serde_json::from_value(schedulers).unwrap();
+    SecretUsers::new(&serde_json::from_value(inventory).unwrap(), &schedulers)
+}
+
+fn with_tasks(tasks: &Value) -> SecretUsers {
+    users(json!({"secrets": [{"path": "/shop/db"}, {"path": "/shop/spare"}], "tasks": tasks}))
+}
+
+fn lines(users: &SecretUsers, kind: &ProblemKind) -> Vec<String> {
+    users.problems().iter().filter(|problem| problem.kind == *kind).map(Problem::to_string).collect()
+}
+
+#[test]
+fn definitions_are_users_while_nothing_runs() {
+    let users = with_tasks(&json!({}));
+    assert_eq!(users.summary("/shop/db"), "app /shop/web, pod /shop/pod, job dump");
+    assert_eq!(users.summary("/shop/spare"), "-");
+    assert_eq!(users.summary("/shop/registry-login.docker.io"), "image pulls in /shop");
+    let problems = users.problems();
+    let [missing] = problems.as_slice() else { panic!("{problems:?}") };
+    assert!(missing.to_string().starts_with("job dump: it uses the secret /shop/gone,"), "{missing}");
+    assert_eq!(missing.path.as_deref(), Some("/shop/dump"));
+}
+
+#[test]
+fn an_outdated_task_counts_for_the_workload_of_its_framework() {
+    let task = |id: &str, framework: &str, path: &str| {
+        json!({
+            "id": id, "origin": {"framework": framework, "path": path},
+            "sources": {"delivered": ["/shop/db"]}, "outdated": ["/shop/db"],
+        })
+    };
+    let tasks = [task("1", "m", "/shop/web"), task("2", "m", "/shop/earlier"), task("3", "run", "/shop/pod")];
+    let cause = "it still runs with an old value of the secret /shop/db";
+    assert_eq!(
+        lines(&with_tasks(&json!({"users": tasks})), &ProblemKind::SecretOutdated),
+        [
+            format!("app /shop/earlier: {cause}; run `tepui app restart /shop/earlier`"),
+            format!("app /shop/web: {cause}; run `tepui app restart /shop/web`"),
+            format!("task 3: {cause}; stop the task, and start it again"),
+        ]
+    );
+}
+
+#[test]
+fn tasks_from_before_revisions_are_outdated_once_the_value_changes() {
+    let unlabelled =
+        json!([{"framework": "m", "path": "/shop/web"}, {"framework": "m", "path": "/shop/pod"}]);
+    assert!(with_tasks(&json!({"unlabelled": unlabelled})).outdated().is_empty());
+    let users = with_tasks(&json!({"unlabelled": unlabelled, "revised": ["/shop/db"]}));
+    assert_eq!(users.summary("/shop/db"), "app /shop/web (old value), pod /shop/pod, job dump");
+}
+
+#[test]
+fn incomplete_reports_never_say_unused_or_missing() {
+    let earlier_master = users(json!({"secrets": [{"path": "/shop/spare"}], "partial": true}));
+    for users in [earlier_master, SecretUsers::unavailable("no master".to_owned())] {
+        assert_eq!(users.summary("/shop/spare"), "unknown");
+        assert!(users.caveat().is_some() && users.problems().is_empty());
+    }
+    assert!(with_tasks(&json!({"awaits_agents": true})).summary("/shop/db").ends_with("others unknown"));
+}
