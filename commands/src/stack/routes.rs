@@ -1,57 +1,286 @@
-//! Refuses a change that would close a working route of the gateway, as an unset variable in a host name does.
+//! Refuses a change that would close a working route of the gateway, as an unsupported middleware or an unset variable
+//! in a host name does. It compares the whole stack, since a route may move to another router or service.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use api::definition::Definition;
-use routing::labels::{self, Exposures};
+use api::definition::{AppDefinition, Definition, Network, Port};
+use routing::labels::{self, Exposures, RouteAddress, SERVICE_PORTS, TaskPort, TaskPorts};
+use serde_json::Value;
 
 use super::Findings;
 use super::plan::Plan;
 use super::snapshot::{Key, Snapshot};
 
-/// Adds an error for each selected object whose new labels have a mistake that costs it an HTTP route.
+/// Adds an error for each selected object with a mistake that would cost the stack a working route.
 pub(super) fn check(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
-    for object in plan.stack.objects.iter().filter(|object| !plan.skipped.contains(&object.id)) {
-        let problem = snapshot.find(object).and_then(|old| find_closed(&old.definition, &object.definition));
-        if let Some(problem) = problem {
-            let text = format!("{}: this change would close a working route: {problem}", Key::of(object));
+    let keys: BTreeSet<Key> = plan.stack.objects.iter().map(Key::of).collect();
+    let deployed = snapshot
+        .objects
+        .iter()
+        .filter(|(key, deployed)| keys.contains(*key) || deployed.owner() == Some(plan.stack.name.as_str()));
+    let before: Routes =
+        deployed.map(|(key, deployed)| (key.clone(), routes_of(&deployed.definition))).collect();
+    let mut after = before.clone();
+    let stopped = plan.removal.stopped.iter().map(|stop| &stop.key);
+    for key in plan.removal.deleted.iter().chain(&plan.former_kinds).chain(stopped) {
+        after.remove(key);
+    }
+    let selected = || plan.stack.objects.iter().filter(|object| !plan.skipped.contains(&object.id));
+    after.extend(selected().map(|object| (Key::of(object), routes_of(&object.definition))));
+    let mistakes = find_mistakes(&before, &after);
+    for object in selected() {
+        let key = Key::of(object);
+        if let Some(problem) = mistakes.get(&key) {
+            let text = format!("{key}: this change would close a working route: {problem}");
             findings.errors.push(object.location.problem(text));
         }
     }
 }
 
-/// The gateway routes that an app's labels define, with the mistakes in them.
-fn exposures(definition: &Definition) -> Exposures {
-    let app_labels = definition.app().and_then(|app| app.labels.get()).into_iter().flatten();
-    let texts = app_labels.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())));
-    labels::read(&BTreeMap::from_iter(texts), "*")
+/// The routes of each workload: one item for an app, and one for each container of a pod.
+type Routes = BTreeMap<Key, Vec<Exposures>>;
+
+fn routes_of(definition: &Definition) -> Vec<Exposures> {
+    let json = definition.to_json();
+    // Marathon lists a pod as an app, with its definition in `pod`.
+    if let Some(containers) = json["containers"].as_array().or(json["pod"]["containers"].as_array()) {
+        return containers.iter().map(container_routes).collect();
+    }
+    definition.app().map(|app| app_routes(app, &json["labels"])).into_iter().collect()
 }
 
-/// The mistake in the new labels, if it costs the app a route.
-fn find_closed(old: &Definition, new: &Definition) -> Option<String> {
-    let old = exposures(old);
-    let new = exposures(new);
-    let is_lost = new.http.len() < old.http.len();
-    new.problems.into_iter().find(|problem| is_lost && !old.problems.contains(problem))
+fn app_routes(app: &AppDefinition, labels: &Value) -> Exposures {
+    // Marathon gives a port to an app whose definition doesn't mention any.
+    let default_port = [Port::default()];
+    let ports = match app.port_mappings() {
+        [] => app.declared_ports().map_or(&default_port[..], Vec::as_slice),
+        mappings => mappings,
+    };
+    let ports = ports.iter().map(|port| TaskPort {
+        name: port.name.as_str(),
+        number: port.host_port.get().copied().unwrap_or_default(),
+        container: port.container_port.get().copied(),
+    });
+    let ports: Vec<TaskPort<'_>> = ports.collect();
+    let is_on_host_network =
+        app.port_mappings().is_empty() && app.networks.items().iter().all(Network::is_host);
+    let mut labels = label_texts(labels);
+    if labels.keys().any(|key| key.starts_with("HAPROXY_")) {
+        // Marathon assigns the service ports. Here they only need to be distinct.
+        let numbers: Vec<String> = (1..=ports.len()).map(|number| number.to_string()).collect();
+        labels.insert(SERVICE_PORTS.to_owned(), numbers.join(","));
+    }
+    read(&labels, &TaskPorts { ports, is_on_host_network })
+}
+
+fn container_routes(container: &Value) -> Exposures {
+    let number = |value: &Value| value.as_u64().and_then(|number| u16::try_from(number).ok());
+    let ports = container["endpoints"].as_array().into_iter().flatten().map(|endpoint| TaskPort {
+        name: endpoint["name"].as_str().unwrap_or_default(),
+        number: number(&endpoint["hostPort"]).unwrap_or_default(),
+        container: number(&endpoint["containerPort"]),
+    });
+    read(&label_texts(&container["labels"]), &TaskPorts { ports: ports.collect(), is_on_host_network: false })
+}
+
+/// Labels as Marathon stores them: numbers and booleans become strings.
+fn label_texts(labels: &Value) -> BTreeMap<String, String> {
+    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    labels.as_object().into_iter().flatten().map(|(key, value)| (key.clone(), text(value))).collect()
+}
+
+fn read(labels: &BTreeMap<String, String>, ports: &TaskPorts<'_>) -> Exposures {
+    let mut routes = labels::read(labels, "*");
+    routes.close_missing_ports(ports);
+    routes
+}
+
+/// Where clients reach a route.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Place {
+    Http(RouteAddress),
+    /// A port that a label names.
+    Port(u16),
+    /// The service port of a workload, by its position.
+    ServicePort(Key, u16),
+}
+
+/// The route that gets the requests for a place.
+struct Winner<'a> {
+    key: &'a Key,
+    weight: i64,
+    /// The label that closes it.
+    closed_by: Option<&'a String>,
+}
+
+/// The winner of each place. As in the gateway, the larger weight wins, and then the workload that had it in `earlier`.
+fn winners<'a>(routes: &'a Routes, earlier: &BTreeMap<Place, Winner<'_>>) -> BTreeMap<Place, Winner<'a>> {
+    let mut winners = BTreeMap::<Place, Winner<'a>>::new();
+    let mut add = |place: Place, rival: Winner<'a>| {
+        let rank = |winner: &Winner<'_>| {
+            let is_earlier = earlier.get(&place).is_some_and(|former| former.key == winner.key);
+            (winner.weight, is_earlier, winner.closed_by.is_none())
+        };
+        if winners.get(&place).is_none_or(|winner| rank(&rival) > rank(winner)) {
+            winners.insert(place, rival);
+        }
+    };
+    for (key, tasks) in routes {
+        for (address, route) in tasks.iter().flat_map(Exposures::by_address) {
+            add(
+                Place::Http(address),
+                Winner { key, weight: route.weight, closed_by: route.options.closed_by.as_ref() },
+            );
+        }
+        for route in tasks.iter().flat_map(|task| &task.tcp) {
+            let winner = Winner { key, weight: 0, closed_by: None };
+            // The service port of an app with a host name is rarely open at the gateway, and doesn't count.
+            if route.is_named {
+                add(Place::Port(route.listen), winner);
+            } else if route.options.is_tcp {
+                add(Place::ServicePort(key.clone(), route.listen), winner);
+            }
+        }
+    }
+    winners
+}
+
+fn problems<'a>(routes: &'a Routes, key: &Key) -> Vec<&'a String> {
+    routes.get(key).into_iter().flatten().flat_map(|task| &task.problems).collect()
+}
+
+/// For each workload, a mistake by which a working route of `before` is closed or missing in `after`.
+fn find_mistakes(before: &Routes, after: &Routes) -> BTreeMap<Key, String> {
+    let old_winners = winners(before, &BTreeMap::new());
+    let new_winners = winners(after, &old_winners);
+    let mut new_problems = BTreeMap::new();
+    for key in after.keys() {
+        let known = problems(before, key);
+        if let Some(problem) = problems(after, key).into_iter().find(|problem| !known.contains(problem)) {
+            new_problems.insert(key, problem);
+        }
+    }
+    let mut mistakes = BTreeMap::new();
+    for (place, old) in old_winners.iter().filter(|(_, old)| old.closed_by.is_none()) {
+        if let Some(new) = new_winners.get(place) {
+            if let Some(label) = new.closed_by {
+                let problem =
+                    problems(after, new.key).into_iter().find(|problem| problem.starts_with(label.as_str()));
+                mistakes.insert(new.key.clone(), problem.unwrap_or(label).clone());
+            }
+            continue;
+        }
+        // The route is gone. That is on purpose, unless a new mistake explains it.
+        for (key, problem) in &new_problems {
+            if *key == old.key || may_be_meant_for(&after[*key], place) {
+                mistakes.entry(Key::clone(key)).or_insert_with(|| String::clone(problem));
+            }
+        }
+    }
+    mistakes
+}
+
+/// Whether another workload with a mistake may be meant to take over a place: it has a closed route on that host, or
+/// the gateway can't tell what its route is for.
+fn may_be_meant_for(tasks: &[Exposures], place: &Place) -> bool {
+    let routes = tasks.iter().flat_map(|task| &task.http);
+    let closed: Vec<_> = routes.filter(|route| route.options.closed_by.is_some()).collect();
+    closed.is_empty()
+        || matches!(place, Place::Http(address) if closed.iter().any(|route| route.hosts.contains(&address.host)))
 }
 
 #[cfg(test)]
 mod tests {
-    use api::definition::AppDefinition;
+    use compose::stack::Kind;
     use serde_json::json;
 
     use super::*;
 
+    const RULE: &str = "traefik.http.routers.web.rule";
+    const MIDDLEWARES: &str = "traefik.http.routers.web.middlewares";
+    const PORT: &str = "traefik.http.services.web.loadbalancer.server.port";
+    const SITE: &str = "Host(`a.example`)";
+    const OTHER: &str = "Host(`b.example`)";
+
+    /// The routes of apps with two ports, from their labels by id.
+    fn stack(apps: &Value) -> Routes {
+        let app = |(id, labels): (&String, &Value)| {
+            let container = json!({"portMappings": [{"containerPort": 80}, {"containerPort": 81}]});
+            let definition = Definition::of_app(&json!({"id": id, "labels": labels, "container": container}));
+            (Key::new(Kind::App, id), routes_of(&definition))
+        };
+        apps.as_object().unwrap().iter().map(app).collect()
+    }
+
+    /// The ids of the apps that are refused.
+    fn refused(before: &Value, after: &Value) -> String {
+        let mistakes = find_mistakes(&stack(before), &stack(after));
+        mistakes.into_keys().map(|key| key.id).collect::<Vec<_>>().join(" ")
+    }
+
     #[test]
     fn only_a_mistake_that_closes_a_route_is_refused() {
-        let app = |rule: Option<&str>| {
-            let labels = rule.map(|rule| json!({"traefik.http.routers.web.rule": rule}));
-            Definition::App(Box::new(AppDefinition::from_json(&json!({"id": "/web", "labels": labels}))))
-        };
-        let [working, empty, other] = ["Host(`a.example`)", "Host(``)", "Host(`b.example`)"].map(Some);
-        assert!(find_closed(&app(working), &app(empty)).is_some());
-        for (old, new) in [(working, other), (working, None), (None, empty), (empty, empty)] {
-            assert_eq!(find_closed(&app(old), &app(new)), None, "{old:?} -> {new:?}");
+        let site = json!({"web": {RULE: SITE}});
+        for labels in [
+            json!({RULE: "Host(``)"}),
+            json!({RULE: SITE, MIDDLEWARES: "undefined"}),
+            json!({RULE: OTHER, MIDDLEWARES: "undefined"}),
+            json!({RULE: SITE, MIDDLEWARES: "www", "traefik.http.middlewares.www.redirectregex.regex": "x"}),
+            json!({RULE: SITE, "traefik.http.routers.web.entrypoints": "admin"}),
+            json!({RULE: SITE, PORT: 82}),
+            json!({RULE: SITE, PORT: "name:http"}),
+            json!({RULE: SITE, "TEPUI_RESPONSE_TIMEOUT": "long"}),
+            json!({RULE: SITE, "traefik.http.routers.x.rule": SITE, "traefik.http.routers.x.middlewares": "undefined"}),
+            json!({"HAPROXY_2_VHOST": "a.example"}),
+            json!({"HAPROXY_0_VHOST": "a.example", "HAPROXY_0_AUTH": "x"}),
+        ] {
+            let broken = json!({"web": labels});
+            assert_eq!(refused(&site, &broken), "web", "{labels}");
+            assert_eq!(refused(&json!({}), &broken), "", "{labels}");
+            assert_eq!(refused(&broken, &broken), "", "{labels}");
         }
+        for labels in [
+            json!({}),
+            json!({RULE: OTHER}),
+            json!({RULE: SITE, PORT: 81}),
+            json!({RULE: SITE, "traefik.enable": false}),
+            json!({RULE: SITE, "traefik.http.routers.web.tls": true}),
+            json!({RULE: SITE, "traefik.http.routers.x.rule": OTHER, "traefik.http.routers.x.middlewares": "undefined"}),
+        ] {
+            assert_eq!(refused(&site, &json!({"web": labels})), "", "{labels}");
+        }
+    }
+
+    #[test]
+    fn a_route_is_followed_to_another_service() {
+        let site = json!({"web": {RULE: SITE}});
+        let closed = json!({RULE: SITE, MIDDLEWARES: "undefined"});
+        let both = json!({"web": {RULE: SITE}, "app": closed});
+        assert_eq!(refused(&site, &json!({"app": {RULE: SITE}})), "");
+        assert_eq!(refused(&site, &json!({"app": closed})), "app");
+        assert_eq!(refused(&site, &json!({"app": {RULE: "Host(``)"}})), "app");
+        assert_eq!(refused(&site, &json!({"app": {RULE: OTHER, MIDDLEWARES: "undefined"}})), "");
+        // The older app keeps the host name until it is pruned.
+        assert_eq!(refused(&site, &both), "");
+        assert_eq!(refused(&both, &json!({"app": closed})), "app");
+    }
+
+    #[test]
+    fn tcp_routes_and_pods_are_checked() {
+        for key in ["HAPROXY_0_PORT", "HAPROXY_GROUP"] {
+            let open = json!({"db": {key: "10000"}});
+            assert_eq!(
+                refused(&open, &json!({"db": {key: "10000", "HAPROXY_0_BIND_ADDR": "10.0.0.1"}})),
+                "db"
+            );
+            assert_eq!(refused(&open, &json!({"db": {}})), "");
+        }
+        let pod = |labels: Value| {
+            let container = json!({"name": "c", "labels": labels, "endpoints": [{"name": "http"}]});
+            let definition = Definition::of_app(&json!({"id": "/p", "pod": {"containers": [container]}}));
+            Routes::from([(Key::new(Kind::Pod, "/p"), routes_of(&definition))])
+        };
+        let mistakes = find_mistakes(&pod(json!({RULE: SITE})), &pod(json!({RULE: SITE, PORT: "name:web"})));
+        assert!(mistakes.values().any(|problem| problem.contains("the port named 'web'")), "{mistakes:?}");
     }
 }

@@ -11,6 +11,7 @@ mod header_edit;
 mod limits;
 mod marathon_lb;
 mod patterns;
+mod routes;
 mod traefik;
 mod traefik_rule;
 
@@ -23,6 +24,7 @@ pub use header_edit::HeaderEdit;
 pub use limits::MAX_ROUTES;
 pub use marathon_lb::SERVICE_PORTS;
 pub use patterns::{HostPattern, PathPattern, PortChoice};
+pub use routes::{RouteAddress, TaskPort, TaskPorts};
 
 /// Longest timeout for a response, as in HAProxy.
 pub const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_secs(24 * 86_400);

@@ -18,7 +18,7 @@ use serving::problems::{Problem, ProblemKind, ProblemList};
 use super::claims::{AppClaims, Claim, Claims, Place};
 use super::{RoutingTable, Workload};
 use crate::ingress::instances::Instance;
-use crate::ingress::labels::{self, EntryPoints, Exposure, Exposures, PortChoice, RouteOptions};
+use crate::ingress::labels::{self, EntryPoints, Exposure, Exposures, PortChoice, RouteOptions, TaskPort};
 
 /// How long an app without tasks keeps its routes, which answer 503, in case it starts again.
 const ABSENCE: Duration = Duration::from_secs(600);
@@ -386,21 +386,13 @@ fn port_index(task: &Task, port: &PortChoice) -> Option<usize> {
         };
     }
     let positions = first_protocols(ports);
-    match port {
-        PortChoice::Index(index) => positions.get(*index).copied(),
-        PortChoice::Name(name) => ports.iter().position(|other| other.name == *name),
-        // Only Marathon names the container's ports. For other tasks the only port must be the one.
-        PortChoice::Number(number) => {
-            let only_port = if let [index] = positions[..] { Some(index) } else { None };
-            let is_mapped =
-                |other: &DiscoveryPort| other.labels.get("container-port") == Some(&number.to_string());
-            ports
-                .iter()
-                .position(is_mapped)
-                .or_else(|| ports.iter().position(|other| other.number == *number))
-                .or(only_port)
-        }
-    }
+    let defined = positions.iter().map(|position| &ports[*position]).map(|port| TaskPort {
+        name: &port.name,
+        number: port.number,
+        container: port.labels.get("container-port").and_then(|number| number.parse().ok()),
+    });
+    let position = port.position(&defined.collect::<Vec<_>>())?;
+    Some(positions[position])
 }
 
 /// Positions of the ports in the app's definition. A port with both TCP and UDP is listed twice, and counts

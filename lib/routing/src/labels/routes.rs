@@ -1,0 +1,120 @@
+//! What the gateway makes of a task's labels: the port that a route leads to, and the route that gets an address.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use super::{EntryPoints, Exposure, Exposures, HostPattern, PathPattern, PortChoice, Problem};
+
+/// A port in the definition of a task. Numbers that are not assigned yet are 0.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TaskPort<'a> {
+    /// May be empty.
+    pub name: &'a str,
+    /// The port that the gateway connects to: that of the host, if it has one.
+    pub number: u16,
+    /// The port on which the task listens, if it is known.
+    pub container: Option<u16>,
+}
+
+impl PortChoice {
+    /// The position of the chosen port among those of a task.
+    pub fn position(&self, ports: &[TaskPort<'_>]) -> Option<usize> {
+        match self {
+            PortChoice::Index(index) => (*index < ports.len()).then_some(*index),
+            PortChoice::Name(name) => ports.iter().position(|port| port.name == name.as_str()),
+            // Only Marathon names the container's ports. For other tasks the only port must be the one.
+            PortChoice::Number(number) => ports
+                .iter()
+                .position(|port| port.container == Some(*number))
+                .or_else(|| ports.iter().position(|port| port.number == *number))
+                .or((ports.len() == 1).then_some(0)),
+        }
+    }
+}
+
+impl fmt::Display for PortChoice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            PortChoice::Index(index) => write!(f, "the port with the index {index}"),
+            PortChoice::Name(name) => write!(f, "the port named '{}'", name.escape_default()),
+            PortChoice::Number(number) => write!(f, "port {number}"),
+        }
+    }
+}
+
+/// The ports of a task.
+#[derive(Clone, Debug, Default)]
+pub struct TaskPorts<'a> {
+    pub ports: Vec<TaskPort<'a>>,
+    /// On the host's network, a number in Traefik's labels is used as it is.
+    pub is_on_host_network: bool,
+}
+
+impl TaskPorts<'_> {
+    /// The port on which the task must listen for a route; `None` if the task lacks the chosen one.
+    pub fn listening_port(&self, choice: &PortChoice) -> Option<u16> {
+        match choice {
+            PortChoice::Number(number) if self.is_on_host_network => Some(*number),
+            _ => {
+                let port = self.ports[choice.position(&self.ports)?];
+                Some(port.container.unwrap_or(port.number))
+            }
+        }
+    }
+}
+
+/// An address that one route serves.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RouteAddress {
+    pub host: HostPattern,
+    pub path: PathPattern,
+    pub is_encrypted: bool,
+}
+
+impl Exposures {
+    /// Closes the routes to ports that the task lacks, for which the gateway finds no instance.
+    pub fn close_missing_ports(&mut self, ports: &TaskPorts<'_>) {
+        let problem = |label: String, port: &PortChoice| Problem {
+            label,
+            why: format!(
+                "it leads to {port}, which the app doesn't have; add the port, or correct the label"
+            ),
+        };
+        let mut http = std::mem::take(&mut self.http);
+        for route in &mut http {
+            if route.options.closed_by.is_none() && ports.listening_port(&route.port).is_none() {
+                let host = route.hosts.first().map(ToString::to_string).unwrap_or_default();
+                route.options = self.close(problem(format!("the route for {host}"), &route.port));
+            }
+        }
+        self.http = http;
+        for route in std::mem::take(&mut self.tcp) {
+            if ports.listening_port(&route.port).is_some() {
+                self.tcp.push(route);
+            } else {
+                self.close(problem(format!("the route for port {}", route.listen), &route.port));
+            }
+        }
+    }
+
+    /// The route of each address, which may be closed. Of several routes for one address, the first wins.
+    pub fn by_address(&self) -> BTreeMap<RouteAddress, &Exposure> {
+        let mut routes = BTreeMap::new();
+        for route in &self.http {
+            let schemes: &[bool] = match route.entry_points {
+                EntryPoints::All => &[false, true],
+                EntryPoints::Http => &[false],
+                EntryPoints::Https => &[true],
+            };
+            for host in &route.hosts {
+                for path in &route.paths {
+                    for &is_encrypted in schemes {
+                        let address = RouteAddress { host: host.clone(), path: path.clone(), is_encrypted };
+                        routes.entry(address).or_insert(route);
+                    }
+                }
+            }
+        }
+        routes
+    }
+}
