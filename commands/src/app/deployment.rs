@@ -13,8 +13,9 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::pulls::Pulls;
+use super::reachability::{PORT_WAIT, Reachability};
 use super::stuck::StuckApps;
-use super::{expose, offers, status};
+use super::{offers, status};
 
 model::flags! {
     /// Flags of the commands that start a deployment.
@@ -121,6 +122,7 @@ impl Change {
         apps: &[PathId],
     ) -> anyhow::Result<()> {
         let (mut problems, mut app_definitions, mut has_waited) = (Vec::new(), Vec::new(), false);
+        let deadline = Instant::now() + PORT_WAIT;
         for id in apps {
             let mut app = marathon.find_app(id).await?;
             if !has_waited && app.as_deref().is_some_and(status::runs_unchecked) {
@@ -132,11 +134,11 @@ impl Change {
                 Ok(_) if options.json => {}
                 Ok(outcome) => {
                     print::line(&format!("{id}: {}", visible(&outcome)))?;
-                    let runs = app.as_ref().is_some_and(|app| app.instances > 0);
-                    let addresses =
-                        if runs { expose::addresses(marathon, id.as_str()).await } else { Vec::new() };
-                    for address in addresses {
-                        print::line(&format!("{id}: {}", visible(&address)))?;
+                    if app.as_ref().is_some_and(|app| app.instances > 0) {
+                        let routes = Box::pin(Reachability::of_routes(marathon, id.as_str(), deadline)).await;
+                        for address in routes.addresses() {
+                            print::line(&format!("{id}: {}", visible(&address)))?;
+                        }
                     }
                 }
                 Err(why) => {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::{AppDefinition, Port};
-use client::{Address, Marathon};
+use client::Address;
 use model::flags::{BadFlag, invalid_flag};
 
 use super::ports::Ports;
@@ -138,14 +138,9 @@ fn is_default(ports: &[Port]) -> bool {
     matches!(ports, [port] if port.name.as_str() == "default")
 }
 
-/// Where clients reach an app, in sentences. Empty if Marathon knows no address, or isn't tepui's Marathon.
-pub async fn addresses(marathon: &Marathon, app: &str) -> Vec<String> {
-    marathon.addresses(app).await.addresses.iter().map(describe).collect()
-}
-
 /// Says in one phrase how an address is reached. Fields that don't apply to the address are empty.
 pub fn describe(address: &Address) -> String {
-    let Address { address: name, url, command, ip, routed_to } = address;
+    let Address { address: name, url, command, ip, routed_to, .. } = address;
     match (url.as_str(), command.as_str()) {
         _ if !routed_to.is_empty() => {
             format!("{name} is routed to {routed_to} instead (older, or a larger weight)")

@@ -17,6 +17,7 @@ mod offers;
 mod pods;
 mod ports;
 pub(super) mod pulls;
+pub(super) mod reachability;
 mod reported;
 mod restart;
 mod rollback;

@@ -13,12 +13,14 @@ use compose::stack::{Kind, Object};
 use futures_util::future::join_all;
 use http::Method;
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::plan::{self, Action, Plan};
 use super::snapshot::Key;
 use super::watch::{self, Feed, Target, Wait};
 use super::{Clients, secrets, teardown};
-use crate::app::{expose, status};
+use crate::app::reachability::{PORT_WAIT, Reachability};
+use crate::app::status;
 use crate::git::with_commit;
 use crate::job::run::run_once;
 use crate::volume;
@@ -104,10 +106,11 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     let mut apps = Box::pin(watch::apps(marathon, name, targets, wait)).await?;
     apps.retain(|app| selected(plan).any(|(object, _)| object.id == app.id));
     Box::pin(super::agents::require_responsive(&clients.master, &apps)).await?;
+    let deadline = if wait == Wait::Works { Instant::now() + PORT_WAIT } else { Instant::now() };
     for app in &apps {
         let id = &app.id;
         if started.contains_key(id) {
-            report(marathon, app).await;
+            Box::pin(report(clients, app, deadline)).await;
         } else if app.instances == 0 {
             print::note(format_args!("{id}: stays scaled to 0"));
         }
@@ -126,14 +129,18 @@ fn selected(plan: &Plan) -> impl Iterator<Item = (&Object, &Action)> {
     plan.steps().filter(|(object, _)| !plan.skipped.contains(&object.id))
 }
 
-/// Prints the state and the addresses of an app. A closed pipe doesn't stop the command.
-async fn report(marathon: &Marathon, app: &App) {
+/// Prints the state and the addresses of an app, after waiting until `deadline` for its ports to open. A closed pipe
+/// doesn't stop the command.
+async fn report(clients: &Clients, app: &App, deadline: Instant) {
     // An empty version skips the check for a later change.
-    let mut lines = vec![status::outcome(Some(app), "").unwrap_or_else(|why| why)];
+    let outcome = status::outcome(Some(app), "").unwrap_or_else(|why| why);
     let has_no_ports = app.container.port_mappings.get().is_some_and(Vec::is_empty);
-    if app.tasks_running > 0 && (app.pod.is_some() || !has_no_ports) {
-        lines.extend(expose::addresses(marathon, &app.id).await);
-    }
+    let lines = if app.tasks_running > 0 && (app.pod.is_some() || !has_no_ports) {
+        let found = Reachability::of_service(&clients.marathon, &clients.master, &app.id, deadline).await;
+        [vec![found.with_port_remark(outcome)], found.addresses()].concat()
+    } else {
+        vec![outcome]
+    };
     for line in lines {
         let _ = print::line(&format!("{}: {}", app.id, visible(&line)));
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use routing::claims::{Claim, Kind, NameHolders};
 use routing::dns_labels::LabelRule;
-use routing::labels;
 use scheduling::stack_volumes;
 use security::access::Path;
 use wire::query::encode;
@@ -108,8 +107,8 @@ fn dns_warning(view: &View, id: &PathId) -> Option<String> {
 
 /// Explains why the gateway disables routes of an app.
 pub(super) fn closed_routes(view: &View, id: &PathId) -> Vec<String> {
-    let tasks = view.run_spec(id).into_iter().flat_map(|(_, goal)| goal.spec.named_tasks());
-    let problems = tasks.flat_map(|task| labels::read(&task.labels, "*").problems);
+    let tasks = view.run_spec(id).into_iter().flat_map(|(_, goal)| goal.spec.gateway_routes("*"));
+    let problems = tasks.flat_map(|routes| routes.problems);
     problems.map(|problem| format!("the gateway closes a route of {id}: {problem}")).collect()
 }
 

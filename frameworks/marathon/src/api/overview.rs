@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::Refusal;
 use super::admission::check_policy;
-use super::json::{addresses, dns_names, mark_lost_addresses, vip_ports};
+use super::json::{addresses, dns_names, mark_lost_addresses, running_instances, stopped_hosts, vip_ports};
 use super::server::{Api, ApiRequest, ok};
 use crate::logic::{PathId, View};
 
@@ -35,8 +35,12 @@ impl Api {
         request.view().cut_off_problems(&agents.into_iter().map(|agent| agent.id).collect())
     }
 
-    /// `GET /overview/addresses?id=/web`, of apps and pods.
+    /// `GET /overview/addresses?id=/web`, of apps and pods. With `stopped=GROUP`, gateways get the host names of the apps
+    /// without instances.
     pub(super) async fn addresses(&self, request: &ApiRequest) -> Result<Response, Refusal> {
+        if let Some(group) = request.parameters.get("stopped") {
+            return Ok(ok(&json!(stopped_hosts(&request.view(), group))));
+        }
         let id = PathId::new(request.parameters.get("id").unwrap_or_default().trim());
         let view = request.view();
         let (_, goal) = view.run_spec(&id).ok_or_else(|| Refusal::no_app(&id, None))?;
@@ -46,7 +50,7 @@ impl Api {
         } else {
             self.context.master.get("/virtual_addresses", MASTER_TIMEOUT).await.unwrap_or_default()
         };
-        let mut answer = addresses(&goal.spec, framework, gateway, &vips);
+        let mut answer = addresses(&goal.spec, &running_instances(&view, &id), framework, gateway, &vips);
         mark_lost_addresses(&view, &id, &mut answer["addresses"]);
         answer["names"] = json!(dns_names(&id, &goal.spec, framework));
         Ok(ok(&answer))

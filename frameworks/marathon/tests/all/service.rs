@@ -230,6 +230,11 @@ async fn the_explanation_of_an_app_names_its_closed_routes() {
     let overview = client.send_request(&api, &HttpRequest::get("/overview/apps?id=/web")).await.unwrap();
     let overview = String::from_utf8_lossy(&overview.body);
     assert!(overview.contains("closes a route of /web: HAPROXY_0_BACKEND_HEAD"), "{overview}");
+    for (group, hosts) in [("*", r#"["a.b"]"#), ("external", "[]")] {
+        let request = HttpRequest::get(format!("/overview/addresses?stopped={group}"));
+        let stopped = client.send_request(&api, &request).await.unwrap();
+        assert_eq!(String::from_utf8_lossy(&stopped.body).trim(), hosts);
+    }
     marathon.stop().await.unwrap();
     std::fs::remove_dir_all(directory).unwrap();
 }

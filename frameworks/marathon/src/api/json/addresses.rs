@@ -1,42 +1,151 @@
 //! The JSON of `/overview/addresses`: the ingress host names, VIPs and DNS names of an app. Marathon has no such API.
 
 use core::net::SocketAddr;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use model::TaskState;
 use model::overview::VirtualAddresses;
 use model::virtual_addresses::{self, DOMAIN, VirtualName, VirtualPort};
 use routing::dns_labels::{ALIASES_LABEL, LabelRule, alias_names};
-use routing::labels::{self, EntryPoints, Exposure, HostPattern};
+use routing::labels::{Exposure, Exposures, HostPattern, RouteAddress};
 use sdk::launch;
 use serde_json::{Value, json};
 
-use crate::logic::PathId;
+use super::route_conflicts::GROUP;
 use crate::logic::spec::Spec;
+use crate::logic::{PathId, View};
 
 /// The default domain of the DNS server. Marathon doesn't know if it has another one.
 const DNS_DOMAIN: &str = "mesos";
+/// Most instances whose ports a client is asked to check.
+const MAX_INSTANCES: usize = 3;
 
-type Labels = BTreeMap<String, String>;
+/// A running instance of an app's current definition.
+pub struct RunningInstance {
+    agent_id: String,
+    task_id: String,
+    host_ports: Vec<u16>,
+    /// Whether it has passed its health and readiness checks.
+    is_ready: bool,
+}
 
-/// Lists the host names and VIPs of an app. A host name comes with a `url` or a `command` that reaches the app, and a
-/// named VIP with its `ip`. `gateway` is the ingress address if host names aren't in DNS; `vips` has the cluster's
-/// VIPs.
+impl RunningInstance {
+    /// A port about which a client can ask the agent.
+    fn port_json(&self, port: u16) -> Value {
+        json!({"agent_id": self.agent_id, "task_id": self.task_id, "port": port})
+    }
+}
+
+/// Some running instances of an app's current definition, beginning with those that are ready.
+pub fn running_instances(view: &View, id: &PathId) -> Vec<RunningInstance> {
+    let Some((app, goal)) = view.run_spec(id) else { return Vec::new() };
+    let mut running = Vec::new();
+    for (id, instance) in view.instances_of(id) {
+        let record = &instance.record;
+        let is_current = app.record.any_config || record.config == goal.config;
+        // The containers of a pod share their network, but some may have finished.
+        let mut containers =
+            instance.spec.tasks().map(|container| container.map(|container| &container.name));
+        if is_current
+            && instance.shown_state() == TaskState::Running
+            && let Some(container) =
+                containers.find(|name| name.is_none_or(|name| !record.finished.contains(name)))
+        {
+            let is_healthy = instance.spec.health_checks.is_empty() || instance.is_alive() == Some(true);
+            running.push(RunningInstance {
+                agent_id: record.agent.id.to_string(),
+                task_id: id.task_id_of(container.map(String::as_str)).as_str().to_owned(),
+                host_ports: record.ports.clone(),
+                is_ready: is_healthy && !record.awaits_readiness,
+            });
+        }
+    }
+    running.sort_by_key(|instance| !instance.is_ready);
+    running.truncate(MAX_INSTANCES);
+    running
+}
+
+/// Lists the open routes and the VIPs of an app. A route comes with a `url` or a `command` that reaches the app, and
+/// with the `ports` of the instances that it leads to. A named VIP has its `ip`. `gateway` is the ingress address if
+/// host names aren't in DNS; `vips` has the cluster's VIPs.
 pub fn addresses(
     spec: &Spec,
+    instances: &[RunningInstance],
     framework: &str,
     gateway: Option<SocketAddr>,
     vips: &VirtualAddresses,
 ) -> Value {
-    let tasks = spec.named_tasks();
     let mut entries = Vec::new();
-    for task in &tasks {
-        let routes = labels::read(&task.labels, "*").http;
-        for (host, path) in host_names(&task.labels) {
-            entries.push(host_name(scheme(&routes, host, path), host, path, gateway));
+    let default_routes = spec.gateway_routes(GROUP);
+    for (task, routes) in spec.gateway_routes("*").iter().enumerate() {
+        let default_routes = default_routes[task].by_address();
+        for (address, route) in open_routes(routes) {
+            let is_plain = !address.is_encrypted && !route.options.redirects_to_https;
+            let scheme = if is_plain { "http" } else { "https" };
+            let mut entry = host_name(scheme, &address.host.to_string(), address.path.text(), gateway);
+            let mut ports = Vec::new();
+            for instance in instances {
+                if let Some(port @ 1..) =
+                    spec.gateway_ports(task, &instance.host_ports).listening_port(&route.port)
+                {
+                    ports.push(instance.port_json(port));
+                }
+            }
+            if !ports.is_empty() {
+                entry["ports"] = json!(ports);
+            }
+            if !default_routes.contains_key(&address) {
+                entry["is_in_other_group"] = json!(true);
+            }
+            entries.push(entry);
         }
     }
     entries.extend(vip_ports(spec, framework).iter().map(|port| vip_json(port, vips)));
-    json!({ "addresses": entries })
+    let mut published = Vec::new();
+    for instance in instances {
+        published.extend(
+            spec.published_ports(&instance.host_ports).into_iter().map(|port| instance.port_json(port)),
+        );
+    }
+    let is_starting = !instances.iter().any(|instance| instance.is_ready);
+    json!({"addresses": entries, "published": published, "is_starting": is_starting})
+}
+
+/// The open routes of a task, once for each host and path: for plain HTTP, unless that is closed or redirects.
+fn open_routes(routes: &Exposures) -> Vec<(RouteAddress, &Exposure)> {
+    let is_plain = |text: &str, extra_chars: &str| {
+        text.chars().all(|c| c.is_ascii_alphanumeric() || extra_chars.contains(c))
+    };
+    let by_address = routes.by_address();
+    let mut open = Vec::new();
+    for (address, route) in &by_address {
+        let twin = by_address.get(&RouteAddress { is_encrypted: !address.is_encrypted, ..address.clone() });
+        let serves =
+            |route: &Exposure| route.options.closed_by.is_none() && !route.options.redirects_to_https;
+        let is_preferred = match twin {
+            None => true,
+            Some(plain) if address.is_encrypted => !serves(plain),
+            Some(_) => serves(route),
+        };
+        // Hosts and paths become parts of links and commands, so only safe characters are allowed.
+        let is_safe = is_plain(&address.host.to_string(), "-.*") && is_plain(address.path.text(), "/-._~%");
+        if is_preferred && is_safe && route.options.closed_by.is_none() && address.host != HostPattern::Any {
+            open.push((address.clone(), *route));
+        }
+    }
+    open
+}
+
+/// The host names of the apps without instances, at gateways of this group.
+pub fn stopped_hosts(view: &View, group: &str) -> BTreeSet<String> {
+    let mut hosts = BTreeSet::new();
+    for (id, _, goal) in view.run_specs_below(&PathId::root()) {
+        if !view.instances_of(id).any(|(_, instance)| instance.has_started()) {
+            let routes = goal.spec.gateway_routes(group).into_iter().flat_map(|routes| routes.http);
+            hosts.extend(routes.flat_map(|route| route.hosts).map(|host| host.to_string()));
+        }
+    }
+    hosts
 }
 
 /// The DNS names that resolve to an app's instances, beginning with the one that has its path.
@@ -76,53 +185,6 @@ fn with_port(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// The host names in labels for marathon-lb and traefik, each with a path.
-fn host_names(labels: &Labels) -> Vec<(&str, &str)> {
-    let mut names = Vec::new();
-    for (key, value) in labels {
-        if let Some(index) = key.strip_prefix("HAPROXY_").and_then(|rest| rest.strip_suffix("_VHOST")) {
-            let paths = labels.get(&format!("HAPROXY_{index}_PATH")).map(String::as_str).unwrap_or_default();
-            let paths: Vec<&str> = paths.split_whitespace().filter(|path| path.starts_with('/')).collect();
-            for host in value.split(',').map(str::trim) {
-                names.extend(paths.iter().map(|path| (host, *path)));
-                if paths.is_empty() {
-                    names.push((host, "/"));
-                }
-            }
-        } else if key.starts_with("traefik.") && key.ends_with(".rule") {
-            names.extend(traefik_hosts(value).map(|host| (host, "/")));
-        }
-    }
-    let is_plain = |text: &str, extra_chars: &str| {
-        text.chars().all(|c| c.is_ascii_alphanumeric() || extra_chars.contains(c))
-    };
-    // Hosts and paths become parts of links and commands, so only safe characters are allowed.
-    names.retain(|(host, path)| !host.is_empty() && is_plain(host, "-.*") && is_plain(path, "/-._~%"));
-    names
-}
-
-/// The hosts in a rule such as ``Host(`a`, `b`) && PathPrefix(`/x`)``, in earlier versions `Host:a,b;PathPrefix:/x`.
-fn traefik_hosts(rule: &str) -> impl Iterator<Item = &str> {
-    let arguments = rule.split("Host").skip(1).filter_map(|rest| rest.strip_prefix(['(', ':']));
-    let lists = arguments.filter_map(|rest| rest.split([')', ';']).next());
-    let hosts = lists.flat_map(|list| list.split(','));
-    hosts.map(|host| host.trim_matches([' ', '`', '\'', '"']))
-}
-
-/// `https` if the gateway redirects plain requests for this address.
-fn scheme(routes: &[Exposure], host: &str, path: &str) -> &'static str {
-    let has_host = |route: &&Exposure| HostPattern::parse(host).is_ok_and(|host| route.hosts.contains(&host));
-    let mut matching: Vec<&Exposure> = routes.iter().filter(has_host).collect();
-    // The paths of Traefik's rules are not a part of the address.
-    let has_path = |route: &&Exposure| route.paths.iter().any(|pattern| pattern.matches(path));
-    if matching.iter().any(has_path) {
-        matching.retain(has_path);
-    }
-    let is_plain =
-        |route: &&Exposure| route.entry_points != EntryPoints::Https && !route.options.redirects_to_https;
-    if matching.is_empty() || matching.iter().any(is_plain) { "http" } else { "https" }
-}
-
 /// The JSON of a host name, with a URL or a command that reaches it. Only the HTTP port of `gateway` is known.
 fn host_name(scheme: &str, host: &str, path: &str, gateway: Option<SocketAddr>) -> Value {
     let address = format!("{host}{}", path.trim_end_matches('/'));
@@ -143,11 +205,28 @@ fn host_name(scheme: &str, host: &str, path: &str, gateway: Option<SocketAddr>) 
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
     use crate::logic::spec::PortDefinition;
 
-    fn labels(pairs: &[(&str, &str)]) -> Labels {
+    fn labels(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+    }
+
+    /// An app with two ports.
+    fn app(pairs: &[(&str, &str)]) -> Spec {
+        Spec {
+            labels: labels(pairs),
+            port_definitions: Some(vec![PortDefinition::default(); 2]),
+            ..Spec::default()
+        }
+    }
+
+    fn urls(pairs: &[(&str, &str)]) -> String {
+        let all = addresses(&app(pairs), &[], "marathon", None, &VirtualAddresses::default());
+        let urls = all["addresses"].as_array().unwrap().iter().filter_map(|address| address["url"].as_str());
+        Vec::from_iter(urls).join(" ")
     }
 
     #[test]
@@ -155,7 +234,11 @@ mod tests {
         let definition =
             PortDefinition { labels: labels(&[("VIP_0", "/web:80")]), ..PortDefinition::default() };
         let spec = Spec {
-            labels: labels(&[("HAPROXY_0_VHOST", "shop.example,shop.localhost"), ("HAPROXY_0_PATH", "/a")]),
+            labels: labels(&[
+                ("HAPROXY_GROUP", GROUP),
+                ("HAPROXY_0_VHOST", "shop.example,shop.localhost"),
+                ("HAPROXY_0_PATH", "/a"),
+            ]),
             port_definitions: Some(vec![definition]),
             ..Spec::default()
         };
@@ -168,7 +251,7 @@ mod tests {
             json!({"address": "shop.localhost/a", "url": "http://shop.localhost/a"}),
             virtual_address.clone(),
         ];
-        assert_eq!(addresses(&spec, "marathon", None, &known)["addresses"], json!(expected));
+        assert_eq!(addresses(&spec, &[], "marathon", None, &known)["addresses"], json!(expected));
         let command = "curl -H 'Host: shop.example' http://127.0.0.1:8081/a";
         let expected = [
             json!({"address": "shop.example/a", "command": command}),
@@ -176,7 +259,7 @@ mod tests {
             virtual_address,
         ];
         let gateway = "127.0.0.1:8081".parse().ok();
-        assert_eq!(addresses(&spec, "marathon", gateway, &known)["addresses"], json!(expected));
+        assert_eq!(addresses(&spec, &[], "marathon", gateway, &known)["addresses"], json!(expected));
     }
 
     #[test]
@@ -193,11 +276,7 @@ mod tests {
             (vec![rule, ("traefik.http.routers.a.tls", "true")], "https://a.example/"),
             (vec![vhost, ("HAPROXY_0_REDIRECT_TO_HTTPS", "true")], "https://a.example/"),
         ] {
-            let spec = Spec { labels: labels(&pairs), ..Spec::default() };
-            let all = addresses(&spec, "marathon", None, &VirtualAddresses::default());
-            let urls =
-                all["addresses"].as_array().unwrap().iter().filter_map(|address| address["url"].as_str());
-            assert_eq!(Vec::from_iter(urls).join(" "), expected);
+            assert_eq!(urls(&pairs), expected);
         }
     }
 
@@ -212,17 +291,36 @@ mod tests {
     }
 
     #[test]
-    fn hosts_are_extracted_from_traefik_rules() {
-        for (rule, expected) in [
-            ("Host(`a.example`) && PathPrefix(`/x`)", &["a.example"][..]),
-            ("Host(`a.example`, `b.example`) || Host('c.example')", &["a.example", "b.example", "c.example"]),
-            ("Host:a.example, b.example;PathPrefix:/x", &["a.example", "b.example"]),
-            ("HostRegexp(`.+`)", &[]),
-            ("Host(`a$x`)", &[]),
+    fn only_open_routes_have_a_url() {
+        const RULE: &str = "traefik.http.routers.x.rule";
+        let site = (RULE, "Host(`a.example`)");
+        for (pairs, expected) in [
+            (vec![(RULE, "Host(`a.example`) && PathPrefix(`/x`)")], "http://a.example/x"),
+            (vec![(RULE, "Host(`a.example`) || Host(`b.example`)")], "http://a.example/ http://b.example/"),
+            (vec![("traefik.frontend.rule", "Host:a.example;PathPrefix:/x")], "http://a.example/x"),
+            (vec![(RULE, "PathPrefix(`/x`)")], ""),
+            (vec![(RULE, "Host(`a$x`)")], ""),
+            (vec![site, ("traefik.enable", "false")], ""),
+            (vec![site, ("traefik.http.routers.x.middlewares", "undefined")], ""),
+            (vec![("HAPROXY_2_VHOST", "a.example")], ""),
         ] {
-            let labels = labels(&[("traefik.http.routers.x.rule", rule)]);
-            let hosts: Vec<&str> = host_names(&labels).into_iter().map(|(host, _)| host).collect();
-            assert_eq!(hosts, expected, "{rule}");
+            assert_eq!(urls(&pairs), expected, "{pairs:?}");
         }
+    }
+
+    #[test]
+    fn a_route_names_the_port_that_it_leads_to() {
+        let instances = [RunningInstance {
+            agent_id: "a".to_owned(),
+            task_id: "t".to_owned(),
+            host_ports: vec![31_000, 31_001],
+            is_ready: false,
+        }];
+        let spec = app(&[("HAPROXY_1_VHOST", "a.example")]);
+        let all = addresses(&spec, &instances, "marathon", None, &VirtualAddresses::default());
+        let ports = json!([{"agent_id": "a", "task_id": "t", "port": 31_001}]);
+        assert_eq!([&all["addresses"][0]["ports"], &all["published"]], [&ports, &ports]);
+        assert_eq!(all["addresses"][0]["is_in_other_group"], true);
+        assert_eq!(all["is_starting"], true);
     }
 }

@@ -10,7 +10,7 @@ use crate::logic::spec::Spec;
 use crate::logic::{AppState, PathId, Version, View};
 
 /// The default of the gateway's `--ingress_group`.
-const GROUP: &str = "external";
+pub(super) const GROUP: &str = "external";
 /// marathon-lb: the apps of a blue-green deployment share their routes.
 const DEPLOYMENT_GROUP: &str = "HAPROXY_DEPLOYMENT_GROUP";
 
@@ -22,10 +22,10 @@ struct Place {
 }
 
 impl Place {
-    /// Whether an app's address, in lower case, names this place. The address of a Traefik rule has no path.
+    /// Whether an app's address, in lower case, names this place.
     fn has_address(&self, address: &str) -> bool {
         let Some(path) = address.strip_prefix(&self.host.to_string()) else { return false };
-        path.is_empty() || path.eq_ignore_ascii_case(self.path.text().trim_end_matches('/'))
+        path.eq_ignore_ascii_case(self.path.text().trim_end_matches('/'))
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::services::{PUBLISH_LABEL, STACK_LABEL, searches_stack};
 use model::virtual_addresses;
-use routing::labels::{self, PortChoice};
+use routing::labels::{self, Exposures, PortChoice, TaskPort, TaskPorts};
 
 use super::{HealthCheck, Spec};
 
@@ -67,6 +67,64 @@ impl Spec {
             port => Some(port),
         });
         numbers.collect()
+    }
+
+    /// The ports of the app's task, or of the pod's container with this index, in an instance with these host ports.
+    /// Without host ports, those that an agent would choose are 0.
+    pub(crate) fn gateway_ports(&self, task: usize, host_ports: &[u16]) -> TaskPorts<'_> {
+        let definitions = self.port_definitions.iter().flatten().map(|definition| TaskPort {
+            name: definition.name.as_deref().unwrap_or_default(),
+            ..TaskPort::default()
+        });
+        let mappings = self.port_mappings().iter().map(|mapping| TaskPort {
+            name: mapping.name.as_deref().unwrap_or_default(),
+            number: mapping.host_port.unwrap_or(0),
+            container: Some(mapping.container_port),
+        });
+        let endpoints = self.pod.iter().flat_map(|pod| pod.endpoints()).map(|endpoint| TaskPort {
+            name: &endpoint.name,
+            number: endpoint.host_port.unwrap_or(0),
+            container: if self.is_on_host_network() { None } else { endpoint.container_port },
+        });
+        let mut ports: Vec<TaskPort<'_>> = definitions.chain(mappings).chain(endpoints).collect();
+        for (index, port) in ports.iter_mut().enumerate() {
+            port.number = host_ports.get(index).copied().unwrap_or(port.number);
+            // 0 stands for the host port.
+            port.container = port.container.filter(|number| *number > 0);
+        }
+        if let Some(pod) = &self.pod {
+            ports = ports.get(pod.endpoints_of(task)).unwrap_or_default().to_vec();
+        }
+        TaskPorts { ports, is_on_host_network: self.is_on_host_network() && !self.is_pod() }
+    }
+
+    /// The routes of the app's task, or of each container of a pod, at gateways of this group.
+    pub(crate) fn gateway_routes(&self, group: &str) -> Vec<Exposures> {
+        let mut all = Vec::new();
+        for (index, task) in self.named_tasks().iter().enumerate() {
+            let mut routes = labels::read(&task.labels, group);
+            routes.close_missing_ports(&self.gateway_ports(index, &[]));
+            all.push(routes);
+        }
+        all
+    }
+
+    /// The TCP ports on which an instance should listen for clients of the host ports that its definition asks for.
+    pub(crate) fn published_ports(&self, host_ports: &[u16]) -> Vec<u16> {
+        let definitions = self.port_definitions.iter().flatten().map(|_| true);
+        let mappings = self.port_mappings().iter().map(|mapping| mapping.host_port.is_some());
+        let endpoints =
+            self.pod.iter().flat_map(|pod| pod.endpoints()).map(|endpoint| endpoint.host_port.is_some());
+        let ports = (0..self.tasks().count()).flat_map(|task| self.gateway_ports(task, host_ports).ports);
+        let served = self.served_ports(host_ports);
+        let mut published = Vec::new();
+        for (port, has_host_port) in ports.zip(definitions.chain(mappings).chain(endpoints)) {
+            let number = port.container.unwrap_or(port.number);
+            if has_host_port && served.contains(&number) {
+                published.push(number);
+            }
+        }
+        published
     }
 
     /// The index of the health check that is delegated from Marathon to the agent. Mesos: an agent runs only one health

@@ -1,0 +1,189 @@
+//! The addresses that a command prints after a change. One that may not answer gets a remark with the reason.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use client::{Address, AddressList, InstancePort, Marathon, Master};
+use futures_util::future::join_all;
+use model::error_chain;
+use model::listeners::Listeners;
+use tokio::time::Instant;
+
+use super::expose::describe;
+
+/// How long a command waits for closed ports to open, for all its apps together.
+pub const PORT_WAIT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// The pause between two checks doubles, to stay below the rate limit of the master.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(1);
+
+/// The addresses of an app, with what its agents have said about their ports.
+pub struct Reachability {
+    list: AddressList,
+    /// By task id. A task is missing if its agent is too old to tell.
+    listeners: BTreeMap<String, Result<Listeners, String>>,
+}
+
+impl Reachability {
+    /// Checks the ports behind an app's routes and its published ones. Waits until `deadline` while one is closed.
+    pub async fn of_service(
+        marathon: &Marathon,
+        master: &Master,
+        app: &str,
+        deadline: Instant,
+    ) -> Reachability {
+        let mut found = Reachability { list: marathon.addresses(app).await, listeners: BTreeMap::new() };
+        found.await_ports(master, deadline).await;
+        found
+    }
+
+    /// The same for the routes alone.
+    pub async fn of_routes(marathon: &Marathon, app: &str, deadline: Instant) -> Reachability {
+        let list = AddressList { published: Vec::new(), ..marathon.addresses(app).await };
+        let mut found = Reachability { list, listeners: BTreeMap::new() };
+        if !found.ports().is_empty()
+            && let Ok(registration) = Box::pin(marathon.registration(None)).await
+        {
+            found.await_ports(&registration.master, deadline).await;
+        }
+        found
+    }
+
+    /// Where clients reach the app, in sentences. Empty if Marathon knows no address, or isn't tepui's Marathon.
+    pub fn addresses(&self) -> Vec<String> {
+        self.list
+            .addresses
+            .iter()
+            .map(|address| with_remark(describe(address), self.remark(address)))
+            .collect()
+    }
+
+    /// Adds the remark about the published ports to the line that lists them.
+    pub fn with_port_remark(&self, line: String) -> String {
+        let published = &self.list.published;
+        if published.is_empty() {
+            return line;
+        }
+        with_remark(line, self.obstacle(published))
+    }
+
+    fn remark(&self, address: &Address) -> Option<String> {
+        if !is_routed(address) {
+            return None;
+        }
+        if address.is_in_other_group {
+            return Some("only if the app's HAPROXY_GROUP is the gateway's --ingress_group".to_owned());
+        }
+        self.obstacle(&address.ports)
+    }
+
+    /// Why requests to these ports may fail.
+    fn obstacle(&self, ports: &[InstancePort]) -> Option<String> {
+        let closed = ports.iter().find_map(|port| self.why_closed(port));
+        if closed.is_none() && self.list.is_starting {
+            return Some("no new instance is ready yet".to_owned());
+        }
+        closed
+    }
+
+    fn why_closed(&self, port: &InstancePort) -> Option<String> {
+        let number = port.port;
+        match self.listeners.get(&port.task_id)? {
+            Ok(listeners) if listeners.is_open(number) => None,
+            Ok(listeners) => Some(format!("port {number} is not open yet: {}", listeners.describe())),
+            Err(why) => Some(format!("port {number} could not be checked: {why}")),
+        }
+    }
+
+    fn ports(&self) -> Vec<InstancePort> {
+        let routes = self.list.addresses.iter().filter(|address| is_routed(address));
+        routes.flat_map(|address| &address.ports).chain(&self.list.published).cloned().collect()
+    }
+
+    async fn await_ports(&mut self, master: &Master, deadline: Instant) {
+        let mut ports = self.ports();
+        let mut pause = FIRST_PAUSE;
+        loop {
+            // One request covers all ports of a task.
+            let mut tasks = BTreeSet::new();
+            let mut requests = Vec::new();
+            for port in &ports {
+                if tasks.insert(&port.task_id) {
+                    requests.push(Box::pin(fetch_listeners(master, port)));
+                }
+            }
+            for (task, answer) in join_all(requests).await {
+                self.listeners.remove(&task);
+                if let Some(answer) = answer.transpose() {
+                    self.listeners.insert(task, answer);
+                }
+            }
+            ports.retain(|port| self.why_closed(port).is_some());
+            let left = deadline.saturating_duration_since(Instant::now());
+            if ports.is_empty() || left.is_zero() {
+                return;
+            }
+            tokio::time::sleep(pause.min(left)).await;
+            pause = (pause * 2).min(MAX_PAUSE);
+        }
+    }
+}
+
+/// The id of a port's task, and the answer of its agent.
+async fn fetch_listeners(
+    master: &Master,
+    port: &InstancePort,
+) -> (String, Result<Option<Listeners>, String>) {
+    let answer =
+        match tokio::time::timeout(REQUEST_TIMEOUT, master.listeners(&port.agent_id, &port.task_id)).await {
+            Ok(answer) => answer.map_err(|error| error_chain(&error)),
+            Err(_) => Err("its agent doesn't answer".to_owned()),
+        };
+    (port.task_id.clone(), answer)
+}
+
+/// Whether the gateway sends the requests for an address to this app.
+fn is_routed(address: &Address) -> bool {
+    address.routed_to.is_empty() && !(address.url.is_empty() && address.command.is_empty())
+}
+
+fn with_remark(line: String, remark: Option<String>) -> String {
+    match remark {
+        Some(remark) => format!("{line} ({remark})"),
+        None => line,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_address_that_may_not_answer_has_a_remark() {
+        let ports = json!([{"agent_id": "a", "task_id": "t", "port": 80}]);
+        let addresses = json!([{"address": "a", "url": "http://a/", "ports": ports}, {"address": "web:80"}]);
+        let socket = vec!["10.0.0.2:80".parse().unwrap()];
+        let open = Listeners { open: socket.clone(), local: Vec::new() };
+        let local = Listeners { open: Vec::new(), local: socket };
+        for (answer, is_starting, remark) in [
+            (Some(Ok(open.clone())), false, ""),
+            (None, false, ""),
+            (Some(Ok(open)), true, " (no new instance is ready yet)"),
+            (Some(Ok(local)), true, " (port 80 is not open yet: it listens on 10.0.0.2:80)"),
+            (Some(Err("why".to_owned())), false, " (port 80 could not be checked: why)"),
+        ] {
+            let found = Reachability {
+                list: view(&json!({"addresses": addresses, "published": ports, "is_starting": is_starting})),
+                listeners: answer.into_iter().map(|answer| ("t".to_owned(), answer)).collect(),
+            };
+            let expected =
+                [format!("http://a/ through the gateway{remark}"), "web:80 within the cluster".to_owned()];
+            assert_eq!(found.addresses(), expected);
+            assert_eq!(found.with_port_remark("at a:80".to_owned()), format!("at a:80{remark}"));
+        }
+    }
+}
