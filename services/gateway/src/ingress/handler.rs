@@ -18,6 +18,7 @@ use super::labels::HeaderEdit;
 use super::login::BasicAuthChecker;
 use super::routes::{Route, RoutingTable, without_port};
 use super::sticky;
+use super::stopped::StoppedHosts;
 use crate::paths;
 use crate::proxy::{ClientInfo, FailureCause, ReverseProxy, Upstream, UsedUpstream};
 
@@ -37,6 +38,7 @@ pub(super) struct Counters {
 /// Answers requests on both ports.
 pub(super) struct Handler {
     pub(super) routes: watch::Receiver<Arc<RoutingTable>>,
+    pub(super) stopped_hosts: StoppedHosts,
     pub(super) proxy: ReverseProxy,
     pub(super) challenges: Challenges,
     pub(super) logins: BasicAuthChecker,
@@ -159,6 +161,10 @@ impl Handler {
         if !table.is_known {
             self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
             return Err(unavailable("The gateway has just started; try again in a few seconds").into());
+        }
+        if self.stopped_hosts.contains(host) {
+            self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
+            return Err(unavailable("No instance of this app is running").into());
         }
         self.counters.unknown.fetch_add(1, Ordering::Relaxed);
         Err(text(StatusCode::NOT_FOUND, "No route matches this address").into())

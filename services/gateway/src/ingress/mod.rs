@@ -25,6 +25,7 @@ mod servers;
 mod settings;
 pub mod sockets;
 mod sticky;
+mod stopped;
 mod tcp;
 #[cfg(test)]
 mod tests;
@@ -54,6 +55,7 @@ use handler::{Counters, Handler};
 use login::BasicAuthChecker;
 use routes::{RoutingTable, TableBuilder};
 use servers::{Generation, Servers};
+use stopped::StoppedHosts;
 use tcp::TcpPorts;
 
 pub(crate) use acme::ChallengeRelay;
@@ -64,6 +66,7 @@ pub(crate) use labels::AllowedNetwork;
 pub(crate) use load::{OpenRequest, UpstreamLoad};
 pub(crate) use problems::report_lost_master;
 pub use settings::IngressSettings;
+pub(crate) use stopped::MarathonAddress;
 
 /// Descriptions of [`IngressMetrics`].
 pub(crate) const METRICS: &Descriptions = &[
@@ -110,6 +113,7 @@ pub(crate) struct Ingress {
     /// The ports that containers can reach.
     pub(crate) listeners: Listeners,
     pub(crate) metrics: IngressMetrics,
+    pub(crate) stopped_hosts: StoppedHosts,
     /// For the operators' port; none without HTTPS.
     pub(crate) console_certificates: Option<Arc<dyn ResolvesServerCert>>,
     /// Dropping it makes all servers stop accepting.
@@ -172,8 +176,10 @@ impl Ingress {
         parts.spawn(follow_directory(directory, builder, tables));
         let addresses = [&http, &https].map(|port| port.as_ref().map(|(_, address)| *address));
         let counters = Arc::new(Counters::default());
+        let stopped_hosts = StoppedHosts::default();
         let handler = Arc::new(Handler {
             routes: routes.clone(),
+            stopped_hosts: stopped_hosts.clone(),
             proxy: proxy.clone(),
             challenges: tls.as_ref().map(|tls| tls.challenges.clone()).unwrap_or_default(),
             logins: BasicAuthChecker::new(),
@@ -214,6 +220,7 @@ impl Ingress {
             addresses,
             listeners,
             metrics,
+            stopped_hosts,
             console_certificates,
             stop,
             generation,

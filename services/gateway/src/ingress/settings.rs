@@ -25,7 +25,7 @@ pub struct IngressSettings {
     pub(super) has_proxy_protocol: bool,
     pub(super) drain_timeout: Duration,
     /// Apps of this group can be reached.
-    pub(super) group: String,
+    pub(crate) group: String,
     /// Directory with certificates.
     pub(super) certificates: Option<PathBuf>,
     pub(super) acme: Option<AcmeSettings>,

@@ -163,6 +163,18 @@ async fn clients_reach_apps_by_host_name() {
     assert_eq!(cluster.get("shop.example", "/old/a?b=c").await, "200 one /a?b=c");
     assert_eq!(cluster.get_encrypted("Shop.example:8443", "/").await, "200 one /");
     assert!(cluster.get("other.example", "/").await.starts_with("404 "));
+    cluster
+        .ingress
+        .stopped_hosts
+        .set(["other.example", "*.old.example", "shop.example"].map(str::to_owned).into());
+    for (host, status) in [
+        ("Other.example:80", "503 "),
+        ("a.b.old.example", "503 "),
+        ("old.example", "404 "),
+        ("shop.example", "200 "),
+    ] {
+        assert!(cluster.get(host, "/").await.starts_with(status), "{host}");
+    }
     let (task, state) = (("F".into(), "1".into()), model::TaskState::Running);
     let event = Event::TaskUpdated { task, state, addresses: None, is_healthy: Some(false) };
     cluster.step(event, 0).await;

@@ -20,7 +20,7 @@ use serving::server::{
 use tokio::sync::oneshot;
 
 use crate::config::Config;
-use crate::ingress::{ChallengeRelay, Ingress, IngressError, report_lost_master};
+use crate::ingress::{ChallengeRelay, Ingress, IngressError, MarathonAddress, report_lost_master};
 use crate::metrics::Metrics;
 use crate::operators::{Operators, Parts};
 use crate::proxy::{ProxySettings, ReverseProxy};
@@ -111,7 +111,15 @@ impl Gateway {
         let mut ingress = None;
         if let Some(settings) = config.ingress.take() {
             proxies.push(("apps", apps.clone()));
+            let group = settings.group.clone();
             let started = Ingress::start(settings, apps, relay.clone(), directory.directory())?;
+            if let Some(marathon) = marathon_address(&config) {
+                watched_files.spawn(started.stopped_hosts.clone().follow(
+                    config.client.clone(),
+                    marathon,
+                    group,
+                ));
+            }
             if let Some(ChallengeRelay { client, leader }) = relay {
                 watched_files.spawn(started.listeners.clone().announce(client, leader, grants.clone()));
             }
@@ -197,6 +205,13 @@ impl Gateway {
         }
         while self.server.join_next().await.is_some() {}
     }
+}
+
+fn marathon_address(config: &Config) -> Option<MarathonAddress> {
+    let Some(server) = &config.cluster_server else {
+        return Some(MarathonAddress::Fixed(config.marathon.as_ref()?.address.clone()));
+    };
+    Some(MarathonAddress::WithMaster { leader: server.masters.leader(), port: server.marathon_port })
 }
 
 /// Creates the proxies for masters and schedulers, for services, and for ingress.
