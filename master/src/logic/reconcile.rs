@@ -4,6 +4,7 @@ use model::{AgentId, FrameworkId, TaskId, TaskState};
 use wire::v1;
 use wire::v1::task_status::Reason;
 
+use super::endpoints::has_readiness_gate;
 use super::state::State;
 use super::status::{StatusUpdate, master_status, task_status, time_info};
 use super::tables::{Framework, Task, TaskKey, tasks_of};
@@ -28,10 +29,14 @@ pub(super) fn explicit(state: &mut State, framework: &FrameworkId, tasks: &[(Tas
 }
 
 /// Sends the tasks of a returning agent to the frameworks that adopt tasks. They must know them before its first offer.
-pub(super) fn announce_for_adoption(state: &mut State, agent: &AgentId) {
+/// Likewise sends tasks with a readiness gate, which get traffic after a failover until their scheduler reports again.
+pub(super) fn announce_tasks(state: &mut State, agent: &AgentId) {
     let statuses = state.tasks.keys_on(agent).into_iter().filter_map(|key| {
-        let framework = state.frameworks.get(&key.framework).filter(|row| row.adopts_tasks())?;
-        Some((framework.id.clone(), known_status(state, framework, state.tasks.get(&key)?)))
+        let framework = state.frameworks.get(&key.framework)?;
+        let task = state.tasks.get(&key)?;
+        let is_gated = task.latest_state == TaskState::Running && has_readiness_gate(&task.info);
+        (is_gated || framework.adopts_tasks())
+            .then(|| (framework.id.clone(), known_status(state, framework, task)))
     });
     for (framework, status) in statuses.collect::<Vec<_>>() {
         state.send_status(&framework, status);

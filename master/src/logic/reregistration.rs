@@ -120,7 +120,7 @@ fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, repor
         state.executors.resume_shutdowns(agent);
         executors::repeat_shutdowns(state, agent);
     }
-    super::reconcile::announce_for_adoption(state, agent);
+    super::reconcile::announce_tasks(state, agent);
     history::merge_history(state, agent, report.completed, may_be_known);
     history::request_history(state, agent);
 }
