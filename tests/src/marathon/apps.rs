@@ -26,7 +26,12 @@ pub(super) enum Behaviour {
     Runs,
     NeverHealthy,
     SoonFails,
+    /// It passes its checks, but never opens its port.
+    NeverListens,
 }
+
+/// The command of a program that never opens its port.
+pub(super) const NEVER_LISTENS: u32 = 1000;
 
 pub(super) fn behaviour(spec: &Spec) -> Behaviour {
     // All containers of a pod have the same command.
@@ -38,6 +43,7 @@ pub(super) fn behaviour(spec: &Spec) -> Behaviour {
     let number: u32 = command.and_then(|line| line.rsplit(' ').next()?.parse().ok()).unwrap_or_default();
     match number % 5 {
         _ if images::is_misspelt(spec) => Behaviour::SoonFails,
+        _ if number == NEVER_LISTENS => Behaviour::NeverListens,
         3 => Behaviour::NeverHealthy,
         4 => Behaviour::SoonFails,
         _ => Behaviour::Runs,

@@ -88,6 +88,7 @@ impl Simulation {
         }
         let RecordChange::Instance(id, Some(instance)) = change else { return };
         self.update_contacts();
+        self.check_opened_gate(id, instance);
         match self.store.instances.get(id).map(is_stopping) {
             None => self.check_ceiling(id, instance),
             Some(false) if is_stopping(instance) => self.check_floor(id),
@@ -103,7 +104,7 @@ impl Simulation {
         let app = &id.app;
         let Some(goal) = self.store.apps.get(app).and_then(|app| app.active.clone()) else { return };
         let is_known_to_serve = self.tasks.get(id).is_some_and(|task| self.is_known_to_serve(task));
-        if self.checks.killed_by_user.contains(id) || !is_known_to_serve {
+        if self.checks.killed_by_user.contains(id) || !is_known_to_serve || self.awaits_port(id) {
             return;
         }
         let stays = |id: &InstanceId| self.store.instances.get(id).is_some_and(|i| !is_stopping(i));
@@ -115,7 +116,8 @@ impl Simulation {
             floor = floor.min(count(&goal).saturating_sub(1));
         }
         let counts = |task: &Task| self.is_serving(task) || checker_broken && self.runs(task);
-        let others = others.filter(|(id, task)| self.is_proven(id, task));
+        let others =
+            others.filter(|(id, task)| self.is_proven(id, task) && (checker_broken || !self.awaits_port(id)));
         let serving = number(others.filter(|(_, task)| counts(task)).count());
         let excused = self.recent_faults(app);
         let is_replaced = count(&goal) > 0 && self.store.apps.get(app).is_some_and(|app| !app.any_config);

@@ -64,6 +64,7 @@ impl Simulation {
     fn send_request(&mut self, mut request: Request) {
         if let Request::Change(change) = &mut request {
             self.resolve_tags(change);
+            change.awaits_ports = self.has_routed_ports;
             let desired =
                 change.apps.iter().map(|(id, app)| (id.clone(), app.target.as_ref().map(desired_app)));
             self.client.unanswered = Some(desired.collect());
@@ -154,6 +155,7 @@ impl Simulation {
             Some(current) if action < 5 => (*current.spec).clone(),
             _ => {
                 let spec = self.random_spec(app);
+                let spec = self.add_routed_port(spec);
                 self.add_image(spec)
             }
         };

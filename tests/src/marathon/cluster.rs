@@ -80,6 +80,9 @@ impl Simulation {
         {
             self.check_kill(&logic::instance_of(task));
         }
+        if let Effect::ReportReadiness { task, is_ready: true, .. } = effect {
+            self.check_ready_report(&logic::instance_of(task));
+        }
         self.world.send_framework_call(*instance, *stream, framework, action);
         let Effect::Accept { operations, launches, .. } = effect else { return };
         if is_current {
@@ -92,6 +95,7 @@ impl Simulation {
             let launched = self.world.masters.get(instance).and_then(|master| master.state.tasks.get(&key));
             if is_current && let Some(info) = launched.map(|task| task.info.clone()) {
                 self.check_launched_digest(launch, &info);
+                self.check_launched_gate(launch, &info);
                 self.check_launch(&launch.id, &launch.instance);
                 let task = Task {
                     config: launch.instance.config,

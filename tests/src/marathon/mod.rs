@@ -7,8 +7,8 @@
 //! (`cluster`). A client changes apps and pods all the time, and the health checker breaks at times (`client`). `check`
 //! has the invariants, which are checked against the disk and the containers, never against the scheduler's memory.
 //! `mutations` removes one protection at a time; then some seed must break an invariant. `resident` adds
-//! persistent volumes and drained agents to some simulations, `images` pulls, and `digests` moving tags.
-//! `convergence` has the deadlines after the last fault.
+//! persistent volumes and drained agents to some simulations, `images` pulls, `digests` moving tags, and `ports` updates
+//! that must open a port. `convergence` has the deadlines after the last fault.
 //! `logic` has all code that depends on the types of the scheduler's events and effects.
 
 mod apps;
@@ -20,6 +20,7 @@ mod digests;
 mod images;
 mod logic;
 mod mutations;
+mod ports;
 mod process;
 mod resident;
 mod seeds;
@@ -69,6 +70,8 @@ pub enum MarathonEvent {
     ToggleDrain,
     /// The leader sends its orders to pull images.
     PollPulls,
+    /// The leader asks where instances listen.
+    PollPorts,
     /// An agent has pulled an image, or failed to.
     PullEnds(Box<images::Pull>),
 }
@@ -104,6 +107,10 @@ struct Simulation {
     /// The images that some agent has pulled, for a launch or ahead of it.
     pulled: BTreeSet<String>,
     digests: digests::Digests,
+    /// Whether apps have a routed port, which updates await.
+    has_routed_ports: bool,
+    /// The number of instances that were launched with a port to await.
+    gated_launches: u64,
 }
 
 impl Simulation {
@@ -128,6 +135,8 @@ impl Simulation {
             has_images: false,
             pulled: BTreeSet::new(),
             digests: digests::Digests::default(),
+            has_routed_ports: false,
+            gated_launches: 0,
         };
         sim.start_cluster();
         for event in [
@@ -154,6 +163,12 @@ impl Simulation {
     fn with_images(seed: u64) -> Simulation {
         let mut sim = Simulation { has_images: true, ..Simulation::new(seed, None) };
         sim.schedule(0, MarathonEvent::PollPulls);
+        sim
+    }
+
+    fn with_routed_ports(seed: u64) -> Simulation {
+        let mut sim = Simulation { has_routed_ports: true, ..Simulation::new(seed, None) };
+        sim.schedule(0, MarathonEvent::PollPorts);
         sim
     }
 
@@ -195,6 +210,7 @@ impl Simulation {
             MarathonEvent::ClientRequest => self.client_request(),
             MarathonEvent::ToggleDrain => self.toggle_drain(),
             MarathonEvent::PollPulls => self.poll_pulls(),
+            MarathonEvent::PollPorts => self.poll_ports(),
             MarathonEvent::PullEnds(pull) => self.pull_ends(*pull),
         }
     }
@@ -218,7 +234,8 @@ impl framework::simulation::Simulation for Simulation {
     }
 
     fn counts(&self) -> [u64; 3] {
-        self.checks.counts
+        let [launches, kills, strict_kills] = self.checks.counts;
+        [launches, kills, if self.has_routed_ports { self.gated_launches } else { strict_kills }]
     }
 
     fn handle(&mut self, event: framework::FrameworkEvent) {

@@ -8,6 +8,7 @@ use crate::framework::simulation::Simulation as _;
 const DEFAULT_SEEDS: u64 = 8;
 const DEFAULT_SEEDS_WITH_VOLUMES: u64 = 4;
 const DEFAULT_SEEDS_WITH_IMAGES: u64 = 2;
+const DEFAULT_SEEDS_WITH_ROUTED_PORTS: u64 = 4;
 
 #[test]
 fn apps_converge_under_random_faults() {
@@ -45,4 +46,15 @@ fn versions_have_one_image_and_old_instances_stay_until_an_agent_has_it() {
     };
     println!("{seeds} seeds with images: {events} events, {launches} launches, {kills} kills");
     assert!(kills > 0, "too little happened");
+}
+
+#[test]
+fn new_instances_get_no_traffic_and_replace_nothing_until_their_port_is_open() {
+    let Some([seeds, events, launches, _, gated]) =
+        seeds::run(DEFAULT_SEEDS_WITH_ROUTED_PORTS, Simulation::with_routed_ports)
+    else {
+        return;
+    };
+    println!("{seeds} seeds with routed ports: {events} events, {launches} launches, {gated} of them gated");
+    assert!(gated > 0, "too little happened");
 }

@@ -269,7 +269,8 @@ impl ApiRequest {
     ) -> Result<Option<Accepted>, Refusal> {
         self.check_change(&change)?;
         let group = group_of(&change);
-        let request = logic::Request::Change(Change { force, author: self.author(), ..change });
+        let awaits_ports = self.parameters.is_set("awaitPorts", false);
+        let request = logic::Request::Change(Change { force, awaits_ports, author: self.author(), ..change });
         match self.leader.event_loop.request(request).await? {
             Ok(accepted) => Ok(Some(accepted)),
             Err(RequestError::Changed(_)) if tries < MAX_TRIES => Ok(None),

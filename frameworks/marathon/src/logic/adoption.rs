@@ -51,6 +51,8 @@ impl State {
             started: facts.since.map(|_| since),
             healthy: None,
             awaits_readiness: false,
+            has_port_gate: false,
+            awaited_ports: Vec::new(),
             stopping: None,
             finished: absent.into_iter().flatten().map(str::to_owned).collect(),
             chosen_addresses: chosen_addresses(&spec, survivor),

@@ -63,7 +63,7 @@ impl State {
         out: &mut Vec<Effect>,
     ) -> Result<Accepted, RequestError> {
         self.check_unchanged(&change)?;
-        let Change { apps, mut groups, whole_group, force, limits, author } = change;
+        let Change { apps, mut groups, whole_group, force, limits, awaits_ports, author } = change;
         self.add_new_groups(&apps, &mut groups);
         let version = self.last_version.next(now.wall);
         let (mut goals, mut assigned_ports) = (Goals::new(), BTreeSet::new());
@@ -94,6 +94,9 @@ impl State {
         // A re-created app doesn't inherit the data of the deleted one.
         for app in goals.keys().filter(|app| self.desired(app).is_none()).cloned().collect::<Vec<_>>() {
             self.release_reservations(now, &app, out);
+        }
+        for (app, goal) in &goals {
+            self.set_port_gate(app, goal.as_ref(), awaits_ports, out);
         }
         let groups = self.set_groups(groups, out);
         let new = NewDeployment { groups, limits, ..NewDeployment::of(version, goals, author) };

@@ -7,6 +7,7 @@ use std::time::Duration;
 use api::{DeploymentId, InstanceId, PathId, Version};
 use model::history::Author;
 use model::image_pull::{ImageInfo, PullResponse};
+use model::listeners::Listeners;
 pub use scheduling::{Agent, InverseOffer, NetworkAddresses, Offer, Status};
 
 use super::health::CheckResponse;
@@ -33,6 +34,8 @@ pub enum CheckEvent {
     ReadinessResponse(InstanceId, Arc<CheckResponse>),
     /// Result of a readiness check: true if the instance is ready.
     Readiness(InstanceId, bool),
+    /// Where an instance listens; `None` if its agent can't tell.
+    Listeners(InstanceId, Option<Listeners>),
     /// The quotas of roles, as the master reports them while instances wait.
     Quotas(Arc<Quotas>),
     /// The master's response to an order to pull an image.
@@ -82,6 +85,8 @@ pub struct Change {
     pub force: bool,
     /// When to give up the deployment.
     pub limits: Option<Limits>,
+    /// New instances must open the routed ports that are open on the old ones.
+    pub awaits_ports: bool,
     pub author: Author,
 }
 

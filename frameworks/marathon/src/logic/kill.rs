@@ -116,7 +116,10 @@ impl State {
             agent: Some(instance.record.agent.id.clone()),
             grace: instance.spec.kill_grace(container),
         }));
-        if let Some(instance) = self.instances.get_mut(id) {
+        // A new master drops the KILL if the agent hasn't reregistered yet, so the first status repeats it at once.
+        if instance.is_confirmed(self.session)
+            && let Some(instance) = self.instances.get_mut(id)
+        {
             instance.last_kill = Some(now.instant);
         }
     }
@@ -131,7 +134,7 @@ impl InstanceState {
             Health::Failing | Health::Unhealthy => false,
         };
         let is_complete = !self.has_lost_task();
-        may_serve && !self.is_unreachable() && is_complete && self.has_started()
+        may_serve && !self.is_unreachable() && is_complete && self.has_started() && !self.awaits_ports()
     }
 
     /// Marks its running tasks as being killed. Returns the notices for load balancers.

@@ -33,6 +33,7 @@ mod orphans;
 mod overdue;
 mod place;
 pub mod plan;
+mod port_gate;
 mod ports;
 mod progress;
 mod pulls;
@@ -78,6 +79,7 @@ pub use launch_delay::LaunchDelay;
 pub use named_volumes::VolumeHosts;
 pub use notice::{InstanceInfo, Notice, NoticeKind};
 pub use place::Mismatch;
+pub use port_gate::{PortGate, PortProbe};
 pub use ports::PortRequest;
 pub use progress::{Action, ActionKind, DeploymentPlan};
 pub use pulls::PullOrder;
@@ -121,6 +123,7 @@ impl State {
             last_releases: Default::default(),
             moves: Default::default(),
             pulls: Default::default(),
+            port_probes: CowMap::new(),
             quotas: Default::default(),
             last_offers: CowMap::new(),
             failing_agents: Default::default(),
@@ -185,6 +188,9 @@ impl State {
                 self.on_readiness_check(&instance, ready);
                 self.report_readiness(&instance, out);
             }
+            Event::Check(CheckEvent::Listeners(instance, listeners)) => {
+                self.on_listeners(now, &instance, listeners.as_ref(), out);
+            }
             Event::Check(CheckEvent::Quotas(quotas)) => self.quotas = quotas,
             Event::Check(CheckEvent::Resolved(order, image)) => self.on_resolved(&order, *image, out),
             Event::Check(CheckEvent::Pull(order, response)) => {
@@ -236,6 +242,7 @@ impl State {
             reservations: self.reservations.clone(),
             volumes: self.volumes.clone(),
             pulls: self.pulls.clone(),
+            port_probes: self.port_probes.clone(),
             quotas: self.quotas.clone(),
             deployments: self.deployments.clone(),
             last_offers: self.last_offers.clone(),
@@ -255,7 +262,7 @@ impl State {
                 Timer::Deadline(deployment) => self.on_deadline(now, deployment, out),
                 Timer::Kill(instance) => self.kill_if_due(now, &instance, out),
                 Timer::Leave => self.update_leaving(now),
-                Timer::ReconcileResidents => self.reconcile_residents(out),
+                Timer::ReconcileUrgent => self.reconcile_urgent(out),
                 Timer::Sweep => self.sweep(now, out),
                 // Every step ends with `update_offer_demand`.
                 Timer::OfferDemand => {}

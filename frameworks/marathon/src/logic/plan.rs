@@ -31,8 +31,8 @@ pub struct InstanceView {
     pub up_to_date: bool,
     /// It is up to date, but leaves its agent: it is killed once `count` others serve.
     pub moving: bool,
-    /// It is outdated, and stays until its agent has the images of the active goal.
-    pub awaits_image: bool,
+    /// It is outdated, but stays until its agent has the images of the active goal, and its open ports are known.
+    pub is_kept: bool,
     pub stopping: bool,
     pub reachable: bool,
     /// Unreachable for so long that it is replaced. It no longer counts towards the maximum number of instances.
@@ -212,7 +212,7 @@ fn kill_candidates(
     keep: &[usize],
     surplus: Vec<usize>,
 ) -> Vec<usize> {
-    let is_replaceable = |view: &InstanceView| !view.up_to_date && !view.stopping && !view.awaits_image;
+    let is_replaceable = |view: &InstanceView| !view.up_to_date && !view.stopping && !view.is_kept;
     let outdated = (0..instances.len()).filter(|i| is_replaceable(&instances[*i]));
     let unhealthy = keep.iter().copied().filter(|i| instances[*i].availability == Availability::Unhealthy);
     let surplus_count = surplus.len();
@@ -261,7 +261,7 @@ mod tests {
             },
             up_to_date,
             moving: letter == 'M',
-            awaits_image: false,
+            is_kept: false,
             stopping: letter == 'x',
             reachable: letter != 'u',
             inactive: letter == 'u',

@@ -116,7 +116,7 @@ impl State {
             count += 1;
             instance.record.config == goal.config
                 && instance.phase == Phase::Running
-                && (!needs_health || instance.health() == Health::Healthy)
+                && (!needs_health || (instance.health() == Health::Healthy && !instance.awaits_ports()))
         });
         are_ready && goal.count == Count::Number(count)
     }
@@ -132,6 +132,7 @@ impl State {
             return;
         }
         progress.finish(app);
+        self.remove_port_gate(app, out);
         self.publish_removed_checks(now, app, out);
         let Some(deployment) = self.deployments.get_mut(&id) else { return };
         deployment.unfinished.remove(app);

@@ -211,7 +211,7 @@ impl State {
                 let agent_pull = agents
                     .entry(record.agent.id.clone())
                     .or_insert_with(|| pull.take_or_begin(now, &record.agent));
-                view.awaits_image |= view.availability != Availability::Down && pull.is_awaited(agent_pull);
+                view.is_kept |= view.availability != Availability::Down && pull.is_awaited(agent_pull);
             }
             let dropped = std::mem::replace(&mut pull.agents, agents).into_iter();
             let pulled = dropped.filter(|(_, agent_pull)| agent_pull.status.state == PullState::Present);

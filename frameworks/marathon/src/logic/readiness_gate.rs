@@ -26,13 +26,19 @@ impl Instance {
 
     /// Whether the instance's task gets traffic only while Marathon reports it as ready.
     pub fn has_readiness_gate(&self, spec: &Spec) -> bool {
-        !spec.is_pod() && (spec.is_gated_by_readiness() || self.own_checks(spec).next().is_some())
+        !spec.is_pod()
+            && (self.has_port_gate || spec.is_gated_by_readiness() || self.own_checks(spec).next().is_some())
     }
 }
 
 impl InstanceState {
     /// Whether all of Marathon's checks pass; `None` while results are missing, as after an election.
     fn readiness(&self) -> Option<bool> {
+        // An instance that is drained was reported as not ready, which a later status must not undo.
+        let is_drained = self.record.is_stopping() && self.spec.is_balanced_service();
+        if is_drained || !self.record.awaited_ports.is_empty() {
+            return Some(false);
+        }
         if self.record.awaits_readiness && self.spec.is_gated_by_readiness() {
             // The record is written with a delay, so the check may have passed under another leader.
             return self.readiness_observed.then_some(false);

@@ -32,6 +32,7 @@ impl State {
     pub(super) fn reconcile_app(&mut self, now: Moment, id: &PathId, out: &mut Vec<Effect>) {
         self.check_reservations(now, id, out);
         self.stop_surplus_replicas(now, id, out);
+        self.advance_survey(now, id, out);
         let Some(app) = self.apps.get(id).cloned() else { return };
         let goal = app.record.active.as_ref();
         let no_spec = Spec::default();
@@ -45,6 +46,7 @@ impl State {
         let (ids, mut views, wakeup) = self.views_of(now, id, &app, spec);
         self.plan_moves(now, id, &app.record, &mut views);
         self.plan_pulls(now, id, count, &ids, &mut views);
+        self.keep_surveyed(id, &mut views);
         let in_place = on_all_agents || self.must_stop_old_first(spec, &ids, &views);
         let goal_count =
             self.count_to_keep(id, count, &ids, &views).saturating_sub(app.record.exits.finished());
@@ -60,6 +62,7 @@ impl State {
             }
             self.stop(now, &ids[*i], out);
         }
+        self.update_port_probes(id);
 
         let retry_at = app.backoff.until;
         let is_delayed = retry_at > now;
@@ -177,7 +180,7 @@ impl State {
                 availability,
                 up_to_date,
                 moving: instance.is_leaving && up_to_date && is_reachable && !record.is_stopping(),
-                awaits_image: false,
+                is_kept: false,
                 stopping: record.is_stopping(),
                 reachable: is_reachable,
                 // For an app on all agents, a lost agent no longer counts. Nor does one with wiped volumes.
@@ -200,6 +203,7 @@ impl State {
             }
             (Phase::Launching | Phase::Unreachable(_), _) => Availability::Down,
             (Phase::Running, Health::Unhealthy) => Availability::Unhealthy,
+            (Phase::Running, _) if instance.awaits_ports() => Availability::Starting,
             (Phase::Running, Health::Unknown) if unobserved => Availability::Unknown,
             (Phase::Running, Health::Unknown | Health::Failing) => Availability::Starting,
             (Phase::Running, Health::Healthy) if in_deployment && instance.record.awaits_readiness => {

@@ -115,6 +115,15 @@ impl State {
         }
     }
 
+    /// Aborts an app's update if it has a limit of failures. This is for a failure that lasts, and so would count only once.
+    pub(super) fn fail_update(&mut self, now: Moment, app: &PathId, reason: &str, out: &mut Vec<Effect>) {
+        if self.goal_before_update(app).is_some()
+            && let Some(limit) = self.limit_of(app).filter(|limit| limit.failures.is_some())
+        {
+            self.give_up(now, app, limit, reason, out);
+        }
+    }
+
     pub(super) fn is_compose_service(&self, app: &PathId) -> bool {
         self.desired(app).is_some_and(|goal| goal.spec.is_compose_service())
     }

@@ -25,6 +25,7 @@ use super::launch_delay::LaunchDelay;
 use super::moves::Moves;
 use super::named_volumes::NamedVolumes;
 use super::orphans::Orphans;
+use super::port_gate::{PortGate, PortProbe, PortStatus};
 use super::progress::{DeploymentPlan, Progress};
 use super::pulls::Pulls;
 use super::reservations::{ReservationId, Reservations, ReservedLaunches};
@@ -129,6 +130,9 @@ pub struct App {
     /// Why the last update of a Compose service was rolled back. The next change or a reset of its delay clears it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<String>,
+    /// The ports that new instances must open, until the app reaches a goal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port_gate: Option<PortGate>,
 }
 
 impl App {
@@ -240,6 +244,12 @@ pub struct Instance {
     /// It was launched in a deployment and its readiness check hasn't passed yet. Removed with a delay.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaits_readiness: bool,
+    /// It was launched with `awaited_ports`, so its task has a readiness gate. Never reset.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_port_gate: bool,
+    /// The ports that it must open before it gets requests or replaces an old instance.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub awaited_ports: Vec<u16>,
     /// The instance is being stopped, and gets its KILL at this time. Never reset.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "super::records::stopping")]
     pub stopping: Option<Version>,
@@ -318,6 +328,7 @@ pub struct InstanceState {
     pub(super) readiness_observed: bool,
     /// The last report to the master about whether it may get traffic.
     pub(super) reported_readiness: Option<bool>,
+    pub(super) port_status: PortStatus,
     pub(super) last_kill: Option<Instant>,
     /// Its agent is being drained, or is in maintenance.
     pub(super) is_leaving: bool,
@@ -334,6 +345,8 @@ pub struct AppState {
     /// When its rollout began and has to be finished, on the monotonic clock.
     pub(super) rollout_began: Instant,
     pub(super) rollout_deadline: Option<Instant>,
+    /// When the survey of `record.port_gate` ends at the latest.
+    pub(super) survey_deadline: Option<Instant>,
     /// When the attempts of `record.exits` began, if this leader has seen it.
     pub(super) exits_began: Option<Instant>,
     /// The instances match the active goal.
@@ -434,8 +447,8 @@ pub(super) enum Timer {
     Kill(InstanceId),
     /// The maintenance of an agent begins.
     Leave,
-    /// The state of resident instances is requested again.
-    ReconcileResidents,
+    /// The state of instances that can't wait for the next sweep is requested again.
+    ReconcileUrgent,
     Sweep,
     /// REVIVE or SUPPRESS may be due.
     OfferDemand,
@@ -470,6 +483,7 @@ pub struct State {
     pub(super) last_releases: BTreeMap<ReservationId, (Instant, Resources)>,
     pub(super) moves: Moves,
     pub(super) pulls: Pulls,
+    pub(super) port_probes: CowMap<PathId, Vec<PortProbe>>,
     pub(super) quotas: Arc<Quotas>,
     /// The last offer of each agent, used to explain why instances wait.
     pub(super) last_offers: CowMap<AgentId, LastOffer>,
@@ -513,6 +527,8 @@ pub struct View {
     pub reservations: Reservations,
     pub(super) volumes: NamedVolumes,
     pub(super) pulls: Pulls,
+    /// The instances of each app whose agents are to be asked where they listen.
+    pub port_probes: CowMap<PathId, Vec<PortProbe>>,
     pub quotas: Arc<Quotas>,
     pub deployments: CowMap<DeploymentId, Deployment>,
     pub last_offers: CowMap<AgentId, LastOffer>,

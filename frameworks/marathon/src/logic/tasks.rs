@@ -18,9 +18,8 @@ use super::{Effect, SharedSpec};
 
 /// A new leader enforces no deployment deadline for this long: it must first learn the state of the instances.
 const DEADLINE_GRACE_PERIOD: Duration = Duration::from_secs(60);
-/// When the state of resident instances is requested again, after a session has begun.
-const EARLY_RECONCILIATIONS: [Duration; 4] =
-    [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(7), Duration::from_secs(15)];
+/// The seconds after the start of a session at which urgent statuses are requested again.
+const EARLY_RECONCILIATIONS: [u64; 10] = [1, 2, 3, 4, 6, 8, 11, 15, 20, 25];
 /// Older offers of an agent no longer explain why instances wait.
 const MAX_OFFER_AGE: Duration = Duration::from_secs(86_400);
 
@@ -132,20 +131,23 @@ impl State {
         let known_tasks: Vec<_> = self.instances.iter().flat_map(tasks_and_agent).collect();
         out.extend(Effect::reconcile(&known_tasks));
         self.reconcile_all(now, out);
-        if !self.reservations.is_empty() || self.restore_point.is_some() {
-            self.timers.extend(EARLY_RECONCILIATIONS.map(|delay| (now + delay, Timer::ReconcileResidents)));
+        if !self.instances.is_empty() || !self.reservations.is_empty() || self.restore_point.is_some() {
+            let times = EARLY_RECONCILIATIONS.map(|seconds| now + Duration::from_secs(seconds));
+            self.timers.extend(times.map(|when| (when, Timer::ReconcileUrgent)));
         }
     }
 
-    /// Requests the missing statuses of resident instances before the next sweep: a new master answers only once their
-    /// agents have reregistered, and no other instance can take their place meanwhile. Likewise those of a
-    /// restored backup, many of which are gone.
-    pub(super) fn reconcile_residents(&self, out: &mut Vec<Effect>) {
-        let resident = self
-            .instances
-            .iter()
-            .filter(|(id, instance)| instance.record.reservation.is_some() || self.precedes_restore(id));
-        let unconfirmed = resident.filter(|(_, instance)| !instance.is_confirmed(self.session));
+    /// Requests missing statuses before the next sweep, since a new master answers only once an agent has reregistered.
+    /// A deployment waits for those of its instances, no other instance can take the place of a resident one, and many of a
+    /// restored backup are gone.
+    pub(super) fn reconcile_urgent(&self, out: &mut Vec<Effect>) {
+        let unconfirmed = self.instances.iter().filter(|(id, instance)| {
+            !instance.is_confirmed(self.session)
+                && (self.rollout(&id.app).is_some()
+                    || instance.awaits_ports()
+                    || instance.record.reservation.is_some()
+                    || self.precedes_restore(id))
+        });
         let tasks: Vec<_> = unconfirmed.flat_map(tasks_and_agent).collect();
         if !tasks.is_empty() {
             self.search_survivors(out);
@@ -395,6 +397,7 @@ impl InstanceState {
             last_response: None,
             readiness_observed: false,
             reported_readiness: None,
+            port_status: Default::default(),
             last_kill: None,
             is_leaving: false,
             unsaved: false,

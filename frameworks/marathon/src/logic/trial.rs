@@ -84,6 +84,7 @@ impl State {
             instance.record.config == goal.config
                 && instance.phase == Phase::Running
                 && !instance.record.awaits_readiness
+                && !instance.awaits_ports()
                 && instance.record.healthy.unwrap_or(instance.spec.health_checks.is_empty())
         };
         let staying =

@@ -42,6 +42,8 @@ pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>
         started: None,
         healthy: None,
         awaits_readiness: false,
+        has_port_gate: false,
+        awaited_ports: Vec::new(),
         stopping: None,
         finished: Vec::new(),
         chosen_addresses: BTreeMap::new(),

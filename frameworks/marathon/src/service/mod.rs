@@ -10,6 +10,7 @@ pub(crate) mod digests;
 mod effects;
 mod flags;
 mod host_names;
+mod listeners;
 mod probe;
 mod pulls;
 pub(crate) mod quotas;
@@ -102,6 +103,7 @@ impl Service for MarathonService {
         });
         parts.spawn(claims.clone().run());
         parts.spawn(digests::run(event_loop.clone(), master.clone()));
+        parts.spawn(listeners::run(event_loop.clone(), master.clone()));
         parts.spawn(pulls::run(event_loop.clone(), master.clone()));
         parts.spawn(quotas::run(event_loop.clone(), master));
         Ok((LeaderHandle { event_loop, events, claims, since: clock::now().instant }, parts))

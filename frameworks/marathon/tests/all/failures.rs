@@ -219,6 +219,24 @@ fn lost_instances_are_reconciled_again() {
     assert_eq!(scheduler.run_all().len(), 1);
 }
 
+/// A new master ignores calls about the tasks of an agent until that has reregistered.
+#[test]
+fn update_resumes_soon_after_a_restart_of_marathon_and_the_master() {
+    let mut scheduler = Scheduler::new();
+    scheduler.put("/web", json!({"cmd": "run 1"}));
+    let old = scheduler.run_all().remove(0).id;
+    let strategy = json!({"minimumHealthCapacity": 0, "maximumOverCapacity": 0});
+    let mut next = scheduler.fail_over(Duration::ZERO);
+    let killed = kills(&next.put("/web", json!({"cmd": "run 2", "upgradeStrategy": strategy})));
+    assert_eq!(killed, std::slice::from_ref(&old));
+    let is_asked = |effect: &Effect| match effect {
+        Effect::Reconcile(tasks) => tasks.iter().any(|(task, _)| *task == old.task_id()),
+        _ => false,
+    };
+    assert!(next.wait(1).iter().any(is_asked));
+    assert_eq!(kills(&next.report(&old, TaskState::Running)), [old]);
+}
+
 #[test]
 fn users_kill_instances_with_and_without_scaling() {
     let mut scheduler = Scheduler::new();

@@ -25,6 +25,7 @@ mod overview;
 mod pins;
 mod pod_definitions;
 mod pods;
+mod port_gate;
 mod pulls;
 mod queue;
 mod resident;

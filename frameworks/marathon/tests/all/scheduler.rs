@@ -299,6 +299,15 @@ pub fn kills(effects: &[Effect]) -> Vec<InstanceId> {
     killed.collect()
 }
 
+/// Whether each report to the master says that its instance is ready.
+pub fn reports(effects: &[Effect]) -> Vec<bool> {
+    let report = |effect: &Effect| match effect {
+        Effect::ReportReadiness { is_ready, .. } => Some(*is_ready),
+        _ => None,
+    };
+    effects.iter().filter_map(report).collect()
+}
+
 /// Whether a deployment ended successfully; `None` if none ended.
 pub fn ended(effects: &[Effect]) -> Option<bool> {
     effects.iter().find_map(|effect| match effect {

@@ -7,15 +7,7 @@ use marathon::logic::{CheckEvent, Effect, Event, Offer, QuotaLimit};
 use model::{Milli, TaskState};
 use serde_json::json;
 
-use crate::scheduler::{Scheduler, launches};
-
-fn reports(effects: &[Effect]) -> Vec<bool> {
-    let report = |effect: &Effect| match effect {
-        Effect::ReportReadiness { is_ready, .. } => Some(*is_ready),
-        _ => None,
-    };
-    effects.iter().filter_map(report).collect()
-}
+use crate::scheduler::{Scheduler, launches, reports};
 
 #[test]
 fn instances_are_ready_while_all_their_checks_pass() {

@@ -67,6 +67,10 @@ crate::responses! {
         is_server: bool,
         /// Why its last update was rolled back.
         rolled_back: Option<String>,
+        /// The port that a new instance has yet to open, and where it does listen.
+        awaited_port: Option<String>,
+        /// That instance's time is up, so the update has failed.
+        is_port_overdue: bool,
     }
     /// `/overview/stack`. `token` changes with the content. `unfinished` has the ids that a deployment is still changing or deleting.
     struct StackStatus { token: String, apps: Vec<App>, unfinished: Vec<String> }

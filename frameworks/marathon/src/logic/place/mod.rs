@@ -487,6 +487,7 @@ impl State {
         let spec = goal.spec.clone();
         let in_deployment = self.deployment_of(app).is_some() || self.moves.apps.contains(app);
         let Allocation { resources, ports, addresses, reservation } = allocation;
+        let awaited_ports = self.ports_to_await(app, &spec, &ports);
         let record = Instance {
             config: goal.config,
             agent: offer.agent.clone(),
@@ -496,6 +497,8 @@ impl State {
             healthy: None,
             awaits_readiness: (in_deployment && !spec.readiness_checks.is_empty())
                 || (spec.is_gated_by_readiness() && spec.is_exposed()),
+            has_port_gate: !awaited_ports.is_empty(),
+            awaited_ports,
             stopping: None,
             finished: Vec::new(),
             chosen_addresses: addresses,

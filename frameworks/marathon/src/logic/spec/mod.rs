@@ -11,6 +11,7 @@ mod networks;
 mod numbers;
 mod options;
 mod pod;
+mod routed_ports;
 mod secrets;
 mod shared;
 mod strategy;

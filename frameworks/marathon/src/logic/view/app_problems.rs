@@ -72,6 +72,7 @@ impl InstanceState {
         self.shown_state() == TaskState::Running
             && !self.is_unreachable()
             && self.was_healthy()
+            && !self.awaits_ports()
             && self.is_alive() != Some(false)
             && !(self.record.awaits_readiness && self.spec.is_gated_by_readiness())
     }
@@ -155,6 +156,9 @@ impl View {
             let (kind, prefix) = match failure {
                 _ if is_down => (ProblemKind::AppDown, "down: "),
                 Some(kind) => (kind, ""),
+                None if self.has_overdue_port(id) => {
+                    (ProblemKind::DeploymentStuck, "its update has failed: ")
+                }
                 None if is_overdue => {
                     (ProblemKind::DeploymentStuck, "its deployment has not finished in 10 minutes: ")
                 }

@@ -86,6 +86,8 @@ impl View {
             without_address.unwrap_or_else(|| self.unplaced(now, id, app, &active.spec, with_offers))
         } else if let Some(others) = self.held_back_by(id, app) {
             Explanation::new(format!("waits until the apps that it depends on run: {others}"))
+        } else if let Some(explained) = self.explain_ports(id) {
+            explained
         } else if counts.tasks_staged > 0 {
             self.starting(id, counts.tasks_staged)
         } else if app.record.exits.finished() > 0 {

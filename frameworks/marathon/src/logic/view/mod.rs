@@ -4,6 +4,7 @@ mod app_problems;
 mod explanation;
 mod groups;
 mod moves;
+mod port_gate;
 mod problems;
 mod progress;
 mod pulls;

@@ -30,6 +30,8 @@ pub struct Progress {
     watch_millis: u64,
     is_server: bool,
     rolled_back: Option<String>,
+    awaited_port: Option<String>,
+    is_port_overdue: bool,
 }
 
 impl View {
@@ -61,6 +63,8 @@ impl View {
             is_unhealthy,
             is_server: goal.spec.is_server(),
             rolled_back: app.record.rolled_back.clone(),
+            awaited_port: self.awaiting_ports(id).first().map(|instance| instance.describe_awaited_port()),
+            is_port_overdue: self.has_overdue_port(id),
             has_exited: !is_held && app.restarts.has_exited,
             finished: exits.finished(),
             failed: exits.failed(),
