@@ -28,6 +28,8 @@ pub struct StuckApps {
     apps: BTreeMap<PathId, AppProgress>,
     /// Time of the last dry run that checked whether the instances fit on any agent.
     last_dry_run: Instant,
+    /// Whether errors say how to roll back the app.
+    advises_rollback: bool,
 }
 
 #[derive(Debug)]
@@ -62,7 +64,12 @@ impl AppProgress {
 
 impl StuckApps {
     pub fn new() -> StuckApps {
-        StuckApps { apps: BTreeMap::new(), last_dry_run: Instant::now() }
+        StuckApps { apps: BTreeMap::new(), last_dry_run: Instant::now(), advises_rollback: true }
+    }
+
+    /// For the apps of a stack, which is rolled back as a whole.
+    pub fn in_stack() -> StuckApps {
+        StuckApps { advises_rollback: false, ..StuckApps::new() }
     }
 
     /// Checks an app during a change that was made at `version`. Fails with the reason if the change can't finish.
@@ -93,7 +100,7 @@ impl StuckApps {
             let limit = if progress.is_slow(now) { 1 } else { MAX_FAILURES };
             if at_most_half_serve && progress.failures.len() >= limit {
                 let why = describe_failure(marathon, id, failure).await;
-                bail!("{}. {}", visible(&why), describe_rollback(id, old_count));
+                bail!("{}{}", visible(&why), self.describe_rollback(id, old_count));
             }
         }
         // A new app may wait for agents that have yet to register.
@@ -104,13 +111,25 @@ impl StuckApps {
                 marathon.dry_run(&app_path(id), &json!({}), "").await.ok().flatten().unwrap_or_default();
             if let Some(why) = &dry_run.obstacle {
                 bail!(
-                    "{id}: the change can't be finished: {}. {}",
+                    "{id}: the change can't be finished: {}{}",
                     visible(why),
-                    describe_rollback(id, old_count)
+                    self.describe_rollback(id, old_count)
                 );
             }
         }
         Ok(())
+    }
+
+    /// The sentences that follow an error: which instances still run, and how to undo the change.
+    fn describe_rollback(&self, id: &PathId, old_count: usize) -> String {
+        let mut text = String::new();
+        if old_count > 0 {
+            text.push_str(&format!(". {} on as before", status::running_instances(old_count as u64)));
+        }
+        if self.advises_rollback {
+            text.push_str(&format!(". `tepui app rollback {id}` undoes the change"));
+        }
+        text
     }
 }
 
@@ -127,15 +146,6 @@ async fn describe_failure(marathon: &Marathon, id: &PathId, failure: &Failure) -
     format!(
         "{id}: its new instances fail: {failure}{printed}; `tepui task logs {task}` shows what the last one printed"
     )
-}
-
-/// Describes which instances still run, and how to undo the change.
-fn describe_rollback(id: &PathId, old_count: usize) -> String {
-    let still_running = match old_count {
-        0 => String::new(),
-        old_count => format!("{} on as before. ", status::running_instances(old_count as u64)),
-    };
-    format!("{still_running}`tepui app rollback {id}` undoes the change")
 }
 
 #[cfg(test)]

@@ -40,7 +40,7 @@ const MAX_FAILURES: usize = 3;
 pub enum Wait {
     /// The instances have been started.
     Running,
-    /// They pass their health checks, unless their [`Target`] ignores those.
+    /// They pass their health checks and have opened their predecessors' ports, unless their [`Target`] ignores those.
     Healthy,
     /// They have also outlasted Marathon's watch for failures.
     #[default]
@@ -217,11 +217,18 @@ impl Target {
             return Verdict::Failed("it has exited with 0, so nothing serves its ports".to_owned());
         }
         let is_checked = !app.health_checks.is_empty();
-        let needs_health = is_checked && (wait == Wait::Works || !self.ignores_health);
+        let must_serve = wait == Wait::Works || !self.ignores_health;
+        let needs_health = is_checked && must_serve;
+        let lacks_port = must_serve && progress.awaited_port.is_some();
         let is_healthy = !needs_health || app.new_instances().all(|task| task.is_healthy() == Some(true));
         let has_settled = !is_deploying && progress.watch_millis == 0;
-        if is_complete && is_healthy && (wait == Wait::Healthy || has_settled) {
+        if is_complete && is_healthy && !lacks_port && (wait == Wait::Healthy || has_settled) {
             return Verdict::Done;
+        }
+        if let Some(cause) = &progress.awaited_port
+            && progress.is_port_overdue
+        {
+            return Verdict::Failed(format!("its new instance gets no requests: {cause}"));
         }
         if progress.is_unhealthy {
             return Verdict::Failed(format!(
@@ -325,11 +332,14 @@ impl Notes {
         Some(())
     }
 
-    /// Prints why an app isn't ready: a failing health check, an image pull, or Marathon's reason for its wait.
+    /// Prints why an app isn't ready: a failing health check, a closed port, an image pull, or Marathon's reason for its wait.
     async fn explain(&mut self, marathon: &Marathon, pulls: &Pulls, app: &App) {
         let id = &app.id;
         if let Some(cause) = status::failed_check(app) {
             self.print(id, "check", format!("a health check fails: {cause}"));
+        }
+        if let Some(cause) = &app.progress.awaited_port {
+            self.print(id, "port", format!("waits for its new instance: {cause}"));
         }
         if !app.lacks_instances() {
             return;
@@ -348,7 +358,7 @@ impl Notes {
     }
 }
 
-/// The error message for a failed app, with the last line of its standard error and, if possible, how to roll back.
+/// The error message for a failed app, with the last line of its standard error.
 async fn describe_failure(marathon: &Marathon, app: &App, why: &str) -> String {
     let id = &app.id;
     let line = match app.last_task_failure.as_ref().filter(|failure| failure.state == "TASK_FAILED") {
@@ -356,14 +366,7 @@ async fn describe_failure(marathon: &Marathon, app: &App, why: &str) -> String {
         None => None,
     };
     let printed = line.map(|line| format!(" ({line})")).unwrap_or_default();
-    let is_rolled_back = app.last_task_failure.as_ref().is_some_and(|last| !app.is_current(&last.version));
-    let rollback_version =
-        marathon.versions(&PathId::new(id)).await.ok().and_then(|versions| versions.rollback_version);
-    let undo = match rollback_version.filter(|version| !is_rolled_back && !version.is_empty()) {
-        Some(_) => format!(". `tepui app rollback {id}` returns to its previous definition and image"),
-        None => String::new(),
-    };
-    visible(&format!("{id}: {why}{printed}; see `tepui app logs {id}` and `tepui app explain {id}`{undo}"))
+    visible(&format!("{id}: {why}{printed}; see `tepui app logs {id}` and `tepui app explain {id}`"))
 }
 
 /// Waits until all targets satisfy `wait` at the same time, and returns the stack's apps; none if there are no targets.
@@ -376,7 +379,7 @@ pub(crate) async fn apps(
 ) -> anyhow::Result<Vec<App>> {
     let mut feed = Feed::new(marathon, stack);
     let mut notes = Notes::default();
-    let mut stuck = StuckApps::new();
+    let mut stuck = StuckApps::in_stack();
     let pulls = Pulls::default();
     // The dependencies for which a target waits, and which this command hasn't changed.
     let mut awaited_dependencies: BTreeMap<String, Target> = BTreeMap::new();
