@@ -113,6 +113,7 @@ fn table(entries: &[AuditMatch]) -> TextTable {
         let result = match entry.status {
             _ if !entry.allowed => "refused",
             Some(400..) => "failed",
+            _ if entry.failure.is_some() => "failed",
             _ => "ok",
         };
         let repeated = entry.repeated.map(|count| format!(" (the last of {count} refused requests)"));

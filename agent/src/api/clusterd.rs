@@ -110,6 +110,7 @@ async fn raise_memory_limit(
 ) -> Result<Response<Body>, ErrorResponse> {
     let id = call.container_id.flattened();
     serving::audit::set_target([id.as_str()]);
+    serving::audit::set_default_path(security::access::Path::root());
     // No offer and no quota covers the additional memory, as with a standalone container.
     api.check_action(caller, Action::LaunchStandalone)?;
     if call.container_id.parent.is_some() {

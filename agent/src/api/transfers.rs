@@ -43,6 +43,7 @@ pub(super) async fn handle(
     }
     let field = |name: &str| required(query.get(name), name).map(str::to_owned);
     let volume = VolumeRef { role: field("role")?, name: field("volume")? };
+    serving::audit::add_paths([serving::audit::path_of_volume(&volume.role, &volume.name)]);
     api.permit(caller, vec![(Action::CreateVolume, Object::role(&volume.role))])?;
     // Chunks of an authorized transfer are not audited one by one.
     serving::audit::set_is_change(false);

@@ -70,6 +70,7 @@ pub(super) async fn change(
     let entry =
         visible_entries(api, caller).await?.into_iter().find(|entry| entry.id == id).ok_or_else(missing)?;
     serving::audit::set_target([&entry.volume]);
+    serving::audit::add_paths([serving::audit::path_of_volume(&entry.role, &entry.volume)]);
     if let Some(verb @ ("purge" | "restore")) = query.get("action") {
         serving::audit::set_summary(format!("{verb} the volume {}", entry.volume));
     }

@@ -54,6 +54,12 @@ pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, E
     Ok(with_type(StatusCode::OK, media::JSON, answer.to_string().into()))
 }
 
+/// Records in the audit entry which volume a request concerns.
+fn audit_volume(path: &VolumePath) {
+    serving::audit::set_target([path]);
+    serving::audit::add_paths([security::access::Path::of(&path.to_string())]);
+}
+
 /// `action=compare&volume=PATH` with a [`Listing`]. The response reveals volume data, so viewers are refused.
 /// `action=overwrite` resolves conflicts in the project's favour. `action=list` and `inspect` return the copied files.
 pub(super) async fn compare(
@@ -63,7 +69,7 @@ pub(super) async fn compare(
     body: &[u8],
 ) -> Result<Response<Body>, ErrorResponse> {
     let path = required(query.get("volume"), "volume")?.parse::<VolumePath>().map_err(bad_request)?;
-    serving::audit::set_target([&path.to_string()]);
+    audit_volume(&path);
     let overwrites = query.get("action") == Some("overwrite");
     if overwrites {
         serving::audit::set_summary(format!("overwrite changed files in the volume {path}"));
@@ -100,6 +106,7 @@ pub(super) async fn locate(
     let stack = required(query.get("stack"), "stack")?;
     serving::audit::set_summary(format!("look for the host paths of the stack /{stack}"));
     let object = Object::role(stack);
+    serving::audit::add_paths([object.path.clone()]);
     let policy = api.context.policy.now();
     let allowed_dirs = host_paths::allowed(&api.config, policy.grants.restrictions_at(&object.path));
     api.permit(caller, vec![(Action::CreateVolume, object)])?;
@@ -122,7 +129,7 @@ pub(super) async fn change(
     caller: &Caller,
 ) -> Result<Response<Body>, ErrorResponse> {
     let path = required(query.get("volume"), "volume")?.parse::<VolumePath>().map_err(bad_request)?;
-    serving::audit::set_target([&path.to_string()]);
+    audit_volume(&path);
     if let Some(verb @ ("create" | "delete")) = query.get("action") {
         serving::audit::set_summary(format!("{verb} the volume {path}"));
     }

@@ -57,9 +57,10 @@ impl LeaderProxy {
             return Err(ApiError::new(StatusCode::BAD_GATEWAY, "Detected proxying loop."));
         }
         let (head, body) = with_body(request).await?.into_parts();
+        let client_address = security::client_address(&head.extensions, client.peer().ip());
         let request = HttpRequest {
             method: head.method,
-            headers: self.forwarded_headers(&head.headers, via.clone(), client.peer().ip()),
+            headers: self.forwarded_headers(&head.headers, via.clone(), client_address),
             body,
             timeout: RESPONSE_TIMEOUT,
             ..HttpRequest::get(head.uri.path_and_query().map_or("/", |path| path.as_str()))

@@ -17,6 +17,18 @@ fn entries(page: &Value) -> Vec<String> {
     .collect()
 }
 
+/// Checks that each successful change in a response of `/audit` has recorded its paths, and that there is one.
+#[track_caller]
+pub fn assert_changes_have_paths(page: &Value) {
+    let all = page["entries"].as_array().into_iter().flatten();
+    let is_success = |entry: &&Value| entry["status"].as_u64().is_some_and(|status| status < 300);
+    let changes: Vec<&Value> = all.filter(is_success).collect();
+    assert!(!changes.is_empty(), "{page}");
+    let lacks_paths = |entry: &&Value| entry["affected_paths"][0].is_null();
+    let without_paths: Vec<String> = changes.into_iter().filter(lacks_paths).map(Value::to_string).collect();
+    assert!(without_paths.is_empty(), "handlers must call `audit::add_paths`:\n{}", without_paths.join("\n"));
+}
+
 #[test]
 #[ignore = "needs root"]
 fn each_server_audits_changes_without_request_bodies() {
@@ -41,6 +53,7 @@ fn each_server_audits_changes_without_request_bodies() {
         agent_entries.iter().any(|entry| entry.starts_with("LAUNCH_NESTED_CONTAINER_SESSION ")),
         "{agent_entries:?}"
     );
+    assert_changes_have_paths(&cluster.state(&format!("/agent/{agent}/audit")));
     let before = cluster.state("/audit");
     let actions: Vec<String> =
         entries(&before).iter().filter_map(|entry| Some(entry.split_once(' ')?.0.to_owned())).collect();

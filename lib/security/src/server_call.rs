@@ -7,8 +7,8 @@
 use http::Request;
 use http::header::AUTHORIZATION;
 
-use crate::TlsPeer;
 use crate::jwt::Key;
+use crate::{ForwardedClient, TlsPeer, last_forwarded_for};
 
 pub(crate) const SCHEME: &str = "Server ";
 /// The signed text. It has no dot, unlike the signed part of every JWT.
@@ -19,13 +19,19 @@ const PURPOSE: &str = "tepui server call";
 struct FromServer;
 
 impl TlsPeer {
-    /// Records in a request what its authentication needs to know about this connection.
+    /// Records in a request what its authentication and the audit log need to know about this connection.
     pub fn annotate<B>(&self, request: &mut Request<B>) {
         if let TlsPeer::Certified(certificate) = self
             && proof(request).is_some()
             && certificate.is_server()
         {
             request.extensions_mut().insert(FromServer);
+        }
+        if let TlsPeer::Certified(certificate) = self
+            && let Some(address) = last_forwarded_for(request.headers())
+            && certificate.is_server()
+        {
+            request.extensions_mut().insert(ForwardedClient(address));
         }
     }
 }

@@ -17,7 +17,7 @@ use http::{Method, Request, Response, StatusCode};
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use model::flags::BadFlag;
-use security::access::AccessPolicy;
+use security::access::{AccessPolicy, Path};
 use security::tls::flags::ServerTlsFlags;
 use security::{
     Caller, GuardError, GuardSettings, RequestGuard, ServerTls, TlsError, TlsSettings, await_optional,
@@ -95,6 +95,8 @@ pub struct HttpSettings {
     pub rate_limits: RateLimits,
     /// The audit log, which is off unless the server sets this.
     pub audit: AuditSettings,
+    /// Maps the path of a URL to the default path of its audit entry, which a request has even if it is refused at once.
+    pub audit_path: fn(&str) -> Option<Path>,
 }
 
 impl HttpSettings {
@@ -123,6 +125,7 @@ impl HttpSettings {
             largest_body: DEFAULT_MAX_BODY,
             rate_limits: RateLimits::from_flags(&flags.rate_limit)?,
             audit: AuditSettings::default(),
+            audit_path: |_| None,
         })
     }
 }
@@ -192,6 +195,7 @@ impl HttpServer {
             limits: ClientLimits::new(settings.rate_limits),
             policy,
             audit: AuditLog::open(&settings.audit)?,
+            audit_path: settings.audit_path,
         });
         let (end, ended) = oneshot::channel();
         let handler = move |request, connection| answer(app.clone(), request, connection);
@@ -239,6 +243,7 @@ struct App {
     limits: ClientLimits,
     policy: Arc<dyn Fn() -> AccessPolicy + Send + Sync>,
     audit: AuditLog,
+    audit_path: fn(&str) -> Option<Path>,
 }
 
 async fn answer(
@@ -278,6 +283,11 @@ impl App {
         mut request: Request<RequestBody>,
         connection: &ConnectionHandle,
     ) -> Response<Body> {
+        if !request.method().is_safe()
+            && let Some(path) = (self.audit_path)(request.uri().path())
+        {
+            audit::set_default_path(path);
+        }
         let caller = match self.admit(&request, connection.peer().ip()) {
             Ok(caller) => caller,
             Err(error) => return error.into(),

@@ -101,6 +101,14 @@ async fn submit(api: &Api, mut request: GrantsRequest, caller: &Caller) -> Resul
         AccessChange::RemoveUser { name } => format!("remove user {name}"),
         AccessChange::Token { .. } => "change tokens".to_owned(),
     }]);
+    serving::audit::add_paths([match &request.change {
+        AccessChange::Grant(grant) => grant.path.clone(),
+        AccessChange::Revoke { path, .. }
+        | AccessChange::Policy { path, .. }
+        | AccessChange::Unrestricted { path } => path.clone(),
+        AccessChange::Team { name, .. } => Path::of(name),
+        AccessChange::RemoveUser { .. } | AccessChange::Token { .. } => Path::root(),
+    }]);
     // As a token change, the removal also revokes the user's logins and tokens.
     if let AccessChange::RemoveUser { name } = &request.change {
         request.change = TokenChange::RemoveUser { name: name.clone() }.at(super::tokens::now());

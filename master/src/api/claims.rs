@@ -37,6 +37,13 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         }
         ClaimAction::Release { name, path: None } => serving::audit::set_target([format!("release {name}")]),
     }
+    serving::audit::add_paths(match &action {
+        ClaimAction::Check(declaration) | ClaimAction::Declare(declaration) => {
+            declaration.apps.keys().cloned().collect()
+        }
+        ClaimAction::Share { path, .. } => vec![path.clone()],
+        ClaimAction::Release { path, .. } => Vec::from_iter(path.clone()),
+    });
     operator::operate(api, OperatorAction::Claims(action.into()), caller).await
 }
 

@@ -38,6 +38,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     let request: PullRequest = api.read_json(request, example).await?;
     let key = key_of(&request)?;
     audit::set_target([&key.image]);
+    audit::add_paths([security::access::Path::of(key.path.as_str())]);
     audit::set_summary(format!("pull the image {} for {}", key.image, key.path));
     authorize(&api.policy(), &caller, &key.path)
         .map_err(|denied| refusals::refusal(&api.guard, &denied, READWRITE))?;

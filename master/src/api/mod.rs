@@ -111,6 +111,7 @@ pub struct Api {
     metrics_rate: RateLimiter,
     guard: Arc<RequestGuard>,
     pub audit: AuditLog,
+    subscribers: Arc<audit::Subscribers>,
     limits: ClientLimits,
     standby_grants: StandbyGrants,
     followers: followers::Followers,
@@ -138,6 +139,7 @@ impl Api {
             .follow_record(move || (*is_leading.borrow()).then(|| policy.borrow().grants.clone()));
         Ok(Api {
             audit: AuditLog::open(&about.config.audit)?,
+            subscribers: Arc::default(),
             limits: ClientLimits::new(about.config.http_rate_limits),
             about,
             handle,
@@ -189,7 +191,7 @@ impl Api {
         if principal.is_some() {
             serving::token_uses::record_direct(&self.guard, request.headers(), connection);
         }
-        let caller = Caller::of(principal, peer);
+        let caller = Caller::of(principal, security::client_address(request.extensions(), peer));
         serving::audit::set_caller(&caller);
         if matches!(route, Ok(Route::Scheduler)) {
             serving::audit::admit_change(|| self.policy().rights(caller.subject()))?;

@@ -162,6 +162,9 @@ async fn change(api: &Api, kind: Type, call: Call, caller: Caller) -> HttpResult
 
 /// Passes a change by an operator to the event loop, and waits for the result.
 pub async fn operate(api: &Api, action: OperatorAction, caller: Caller) -> HttpResult {
+    if let OperatorAction::Teardown { framework } = &action {
+        Box::pin(super::audit::describe_teardown(api, framework)).await;
+    }
     let answer = api.handle.call(|call| Event::Operator { call, caller, action }).await;
     answer.map_err(stopped)?.map_err(|why| call_error(&why))?;
     Ok(empty(StatusCode::OK))

@@ -65,6 +65,7 @@ pub async fn weights(api: &Api, request: HttpRequest, caller: Caller) -> HttpRes
 
 async fn change(api: &Api, action: RoleAction, caller: Caller) -> HttpResult {
     serving::audit::set_target(action.roles());
+    serving::audit::add_paths(action.roles().into_iter().map(security::access::Path::of));
     operator::operate(api, OperatorAction::Roles(action), caller).await
 }
 

@@ -121,6 +121,7 @@ fn parse_list(kind: Type, name: &str, text: &str) -> Result<Vec<v1::Resource>, E
 
 /// Applies an operation to an agent's resources. Mesos: success is 202, not 200.
 async fn operate(api: &Api, agent: AgentId, operation: Operation, caller: Caller) -> HttpResult {
+    super::audit::describe_operation(&operation);
     let action = OperatorAction::Operation { agent, operation: Box::new(operation) };
     operator::operate(api, action, caller).await.map(|_| empty(StatusCode::ACCEPTED))
 }

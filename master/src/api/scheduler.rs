@@ -78,11 +78,11 @@ pub(super) async fn act(
     stream_token: Option<String>,
     action: SchedulerAction,
 ) -> Result<(), ErrorResponse> {
-    let audit_entry = begin_scheduler_call(&api.audit, &caller, &framework, &action);
+    let audit_entry = begin_scheduler_call(api, &caller, &framework, &action);
     let caller = Box::new(caller);
     let event = |call| Event::Scheduler { call, framework, caller, stream_token, action };
     let outcome = api.handle.call(event).await.map_err(stopped)?.map_err(|why| call_error(&why));
-    if let Some(mut audit_entry) = audit_entry {
+    if let Some(audit_entry) = audit_entry {
         audit_entry.finish(outcome.as_ref().map_or_else(ErrorResponse::status, |()| StatusCode::ACCEPTED));
     }
     outcome
@@ -150,7 +150,7 @@ async fn subscribe(
     if headers.contains_key(STREAM_ID) {
         return Err(bad_request("Subscribe calls should not include the 'Mesos-Stream-Id' header"));
     }
-    let audit = SubscriptionAudit::new(&api.audit, &caller, &subscription.info);
+    let audit = SubscriptionAudit::new(api, &caller, &subscription.info);
     let (token, mut events) = open_stream(api, caller, connection, subscription).await?;
     events.revocation = revocation;
     let stream_id_header = HeaderValue::try_from(token).expect("a UUID is a header value");

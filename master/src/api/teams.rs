@@ -1,7 +1,7 @@
 //! `POST /access/teams`: creates, changes and deletes a team.
 
 use security::Caller;
-use security::access::{TeamChange, TeamSettings};
+use security::access::{Path, TeamChange, TeamSettings};
 use serde_json::json;
 
 use super::{Api, ErrorResponse, HttpRequest, operator, query_of};
@@ -18,6 +18,14 @@ pub(super) async fn change(api: &Api, request: HttpRequest, caller: &Caller) -> 
         TeamChange::Update(settings) => format!("update team {}", describe(settings)),
         TeamChange::Delete { name } => format!("delete team {name}"),
     }]);
+    let (TeamChange::Create(TeamSettings { name, .. })
+    | TeamChange::Update(TeamSettings { name, .. })
+    | TeamChange::Delete { name }) = &change;
+    serving::audit::add_paths([Path::of(name)]);
+    if matches!(change, TeamChange::Delete { .. }) {
+        // A later team with the same name inherits nothing, not even the entry of the deletion.
+        serving::audit::set_cluster_only();
+    }
     let request = TeamRequest {
         change,
         logins: api.guard.authenticator().principals(),

@@ -215,6 +215,7 @@ impl Call<'_> {
             Update::Revoke { id } => {
                 let token = self.find(&id)?;
                 audit::set_target([token.path()]);
+                audit::add_paths([token.path()]);
                 audit::set_summary(format!("revoke token {id} of {}", token.name));
                 TokenChange::Revoke { id }
             }
@@ -226,6 +227,7 @@ impl Call<'_> {
             Update::Adopt { id } => {
                 let token = self.find(&id)?;
                 audit::set_target([token.path()]);
+                audit::add_paths([token.path()]);
                 audit::set_summary(format!("take over token {id} of {}", token.name));
                 self.require_admin(token.path())?;
                 TokenChange::Adopt { id, maker: self.maker() }
@@ -249,6 +251,7 @@ impl Call<'_> {
         let invitation = &redemption.invitation;
         let inviter = invitation.origin.maker.as_ref().map_or("root on a server", |maker| &maker.name);
         let grant = self.policy.grants.grant_of_invitation(invitation);
+        audit::add_paths(grant.as_ref().map(|grant| grant.path.clone()));
         let invitee = grant.map_or_else(|| invitation.name.clone(), |grant| grant.to_string());
         audit::set_summary(format!("create login {id} for {invitee}, invited by {inviter}"));
         // The ACL file gives rights beyond a path.
@@ -287,6 +290,7 @@ impl Call<'_> {
         let random = crate::service::uuid().map_err(|why| conflict(&why.to_string()))?;
         let id: String = random.chars().filter(char::is_ascii_hexdigit).take(ID_LENGTH).collect();
         audit::set_target([format!("grant {who} {role} {path}")]);
+        audit::add_paths([path.clone()]);
         audit::set_summary(format!("create CI token {id} for {who} {role} {path}"));
         self.require_admin(path.clone())?;
         let Who::Name(name) = &who else {

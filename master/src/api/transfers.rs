@@ -44,6 +44,21 @@ fn to_edit(volume: &VolumeRef) -> [(Action, Object); 2] {
     [(Action::CreateVolume, object()), (Action::DestroyVolume, Object { name: None, ..object() })]
 }
 
+/// Adds a volume's path to the audit entry.
+fn audit_volume(volume: &VolumeRef) {
+    audit::add_paths([audit::path_of_volume(&volume.role, &volume.name)]);
+}
+
+/// Adds the paths of the volumes that a plan reads or replaces to the audit entry.
+fn audit_plan(plan: &Plan) {
+    for part in &plan.parts {
+        audit_volume(&part.volume);
+        if let Source::Backup { from, .. } = &part.source {
+            audit_volume(from);
+        }
+    }
+}
+
 /// Describes the attempted action, for a permission error.
 fn attempt(step: &Step) -> &'static str {
     match step {
@@ -63,6 +78,10 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
         return Err(bad_request("The volume or the name of the job is invalid"));
     }
     audit::set_target([format!("{} {volume}", json!(transfer.step))]);
+    audit_volume(&volume);
+    if let Step::Fetch { from, .. } = &transfer.step {
+        audit_volume(from);
+    }
     // Job names are rewritten, so that clients can't cancel the master's jobs and viewers can't take others' job names.
     let is_list = transfer.step == Step::List;
     transfer.job = match transfer.step {
@@ -181,12 +200,14 @@ async fn record(api: &Api, change: BackupChange) -> HttpResult {
 
 pub(super) async fn cancel_purge(api: &Api, volume: VolumeRef, caller: Caller) -> HttpResult {
     audit::set_target([format!("cancel the purge of {volume}")]);
+    audit_volume(&volume);
     require_edit(api, &caller, &volume)?;
     record(api, BackupChange::CancelPurges(volume)).await
 }
 
 pub(super) async fn give_up(api: &Api, volume: VolumeRef, caller: Caller) -> HttpResult {
     audit::set_target([format!("forget {volume}")]);
+    audit_volume(&volume);
     require_edit(api, &caller, &volume)?;
     record(api, BackupChange::GiveUp(volume)).await
 }
@@ -212,6 +233,7 @@ fn require_plan(api: &Api, caller: &Caller, plan: &Plan) -> Result<(), ErrorResp
 pub(super) async fn begin(api: &Api, plan: Plan, caller: Caller) -> HttpResult {
     let names = plan.parts.iter().take(MAX_PARTS).map(|part| format!("{} {}", plan.noun(), part.volume));
     audit::set_target(names);
+    audit_plan(&plan);
     require_plan(api, &caller, &plan)?;
     let response = record(api, BackupChange::Begin { plan, author: caller.name }).await;
     api.operations.begun.notify_one();
@@ -225,6 +247,7 @@ pub(super) async fn cancel(api: &Api, id: String, caller: Caller) -> HttpResult 
     let plan = view.volumes.operation(&id).map(|operation| operation.plan.clone()).ok_or_else(unknown)?;
     drop(view);
     audit::set_target(plan.parts.iter().map(|part| format!("cancel the {} of {}", plan.noun(), part.volume)));
+    audit_plan(&plan);
     require_plan(api, &caller, &plan)?;
     record(api, BackupChange::Cancel { operation: id, author: caller.name }).await
 }
@@ -232,6 +255,7 @@ pub(super) async fn cancel(api: &Api, id: String, caller: Caller) -> HttpResult 
 /// Completes a move or restore for older clients, which run the other steps themselves.
 pub(super) async fn replace(api: &Api, replacements: Vec<Replacement>, caller: Caller) -> HttpResult {
     audit::set_target(replacements.iter().map(|replacement| format!("replace {}", replacement.path)));
+    audit::add_paths(replacements.iter().map(|replacement| Path::of(&replacement.path)));
     let response =
         operator::operate(api, OperatorAction::ReplaceVolumes(replacements.clone()), caller).await?;
     for replacement in &replacements {
@@ -246,6 +270,7 @@ pub(super) async fn seal(api: &Api, volume: VolumeRef, caller: Caller) -> HttpRe
         return Err(bad_request("This is not a persistent volume"));
     }
     audit::set_target([format!("seal {volume}")]);
+    audit_volume(&volume);
     require_edit(api, &caller, &volume)?;
     service(api).seal(volume).await.map_err(refusal)?;
     Ok(json_response(&json!({})))
@@ -265,6 +290,7 @@ pub(super) async fn set_target(api: &Api, target: Option<NewTarget>, caller: Cal
         "backup target {}",
         target.as_ref().map_or_else(|| "none".to_owned(), |new| new.target.shown())
     )]);
+    audit::add_paths([Path::root()]);
     let allowed = api.policy().require(&caller.subject(), Action::ManageServers, &Object::cluster());
     allowed.map_err(|denied| denied.attempting("set the backup target"))?;
     let stored = match target {
@@ -285,6 +311,7 @@ pub(super) async fn set_schedule(api: &Api, path: &str, coverage: Coverage, call
     }
     let path = Path::parse(path).map_err(bad_request)?;
     audit::set_target([format!("backup schedule {path}")]);
+    audit::add_paths([path.clone()]);
     operator::operate(api, OperatorAction::Backups(BackupChange::Schedule(path, coverage).into()), caller)
         .await
 }

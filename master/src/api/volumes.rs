@@ -81,6 +81,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     match api.read_json::<Change>(request, example).await? {
         Change::Forget(forget) => {
             serving::audit::set_target([format!("forget {}", forget.path)]);
+            serving::audit::add_paths([security::access::Path::of(&forget.path)]);
             operator::operate(api, OperatorAction::ForgetVolume(forget.into()), caller).await
         }
         Change::Transfer(transfer) => Box::pin(transfers::transfer(api, *transfer, caller)).await,
@@ -103,6 +104,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         Change::Cancel(id) => Box::pin(transfers::cancel(api, id, caller)).await,
         Change::Share { team, limit } => {
             serving::audit::set_target([format!("backup quota {team}")]);
+            serving::audit::add_paths([security::access::Path::of(&team)]);
             change_as_admin(api, BackupChange::Share(team, limit), caller).await
         }
         Change::Line(id) => {
@@ -121,6 +123,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
 
 /// Passes a change to the event loop with its caller. Permissions are not checked here.
 async fn change_as_admin(api: &Api, change: BackupChange, caller: Caller) -> HttpResult {
+    serving::audit::set_default_path(security::access::Path::root());
     operator::operate(api, OperatorAction::Backups(change.into()), caller).await
 }
 

@@ -59,6 +59,8 @@ pub enum Effect {
         caller: Box<Caller>,
         action: &'static str,
         names: Vec<String>,
+        /// The path of the offer's role.
+        path: security::access::Path,
     },
     /// Stop leading, because the registry failed.
     StepDown {

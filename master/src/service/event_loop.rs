@@ -492,8 +492,8 @@ impl EventLoop {
                     let _ = answer.send(outcome);
                 }
             }
-            Effect::RecordDenial { caller, action, names } => {
-                self.audit.begin(&caller, action, names).refuse();
+            Effect::RecordDenial { caller, action, names, path } => {
+                self.audit.begin(&caller, action, names).with_paths([path]).refuse();
             }
             Effect::StepDown { why } => {
                 tracing::error!(why, "this master lost leadership and is exiting");

@@ -1,5 +1,6 @@
 //! Identifies the user of a page by a session cookie, or by the `Authorization` header that programs send.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
@@ -50,6 +51,8 @@ pub struct PageRequest {
     pub uri: Uri,
     pub query: Query,
     pub connection: ConnectionHandle,
+    /// The user's address, also behind a trusted proxy.
+    client: IpAddr,
     pub logins: SessionCredentials,
 }
 
@@ -110,7 +113,8 @@ impl FromRequestParts<Arc<Console>> for UncheckedRequest {
         };
         let query = Query::parse(uri.query().unwrap_or_default());
         let console = console.clone();
-        Ok(UncheckedRequest(PageRequest { console, guard, headers, uri, query, connection, logins }))
+        let client = security::client_address(&parts.extensions, connection.peer().ip());
+        Ok(UncheckedRequest(PageRequest { console, guard, headers, uri, query, connection, client, logins }))
     }
 }
 
@@ -128,7 +132,7 @@ impl PageRequest {
     }
 
     fn as_user(&self, server: &Server, header: Option<&str>) -> Server {
-        server.with_login(header).for_address(self.connection.peer().ip())
+        server.with_login(header).for_address(self.client)
     }
 
     pub fn master(&self) -> Server {

@@ -225,6 +225,7 @@ fn http_settings(flags: &Flags) -> Result<HttpSettings, BadFlag> {
         largest_body: 0,
         rate_limits: serving::client_limits::RateLimits::default(),
         audit: Default::default(),
+        audit_path: |_| None,
     })
 }
 

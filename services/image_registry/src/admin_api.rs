@@ -105,6 +105,7 @@ async fn prune(
 ) -> Result<Json<Pruned>> {
     let path = Path::parse(&request.path).map_err(invalid)?.to_string();
     serving::audit::set_target([&path]);
+    serving::audit::add_paths([Path::of(&path)]);
     serving::audit::set_is_change(!request.dry_run);
     registry.require(&caller, Action::EditApp, &path, "prune these images").await?;
     Ok(Json(registry.prune(Prune { path, ..request }).await?))
@@ -118,6 +119,7 @@ async fn set_quota(
     registry.require(&caller, Action::ManageServers, "/", "change image quotas").await?;
     let path = Path::parse(&quota.path).map_err(invalid)?;
     serving::audit::set_target([&path]);
+    serving::audit::add_paths([path.clone()]);
     if path != path.top_level() {
         return Err(invalid("only a top-level path, such as /shop, has a quota for images"));
     }

@@ -57,6 +57,7 @@ async fn of_user(
         _ => (Action::EditApp, "push this image"),
     };
     audit::set_target([format!("/{}", call.repository)]);
+    audit::add_paths([security::access::Path::of(&call.repository.to_string())]);
     call.registry.require(&caller, action, &call.repository.directory(), attempt).await?;
     if call.kind == Kind::Upload {
         // The audit log records only the manifest, which stands for the whole push.

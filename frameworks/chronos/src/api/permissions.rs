@@ -34,6 +34,19 @@ impl Route {
         };
         if method == Method::GET || method == Method::HEAD { read } else { change }
     }
+
+    /// Whether a request other than GET can succeed although it concerns no existing job.
+    pub(super) fn may_succeed_without_job(&self) -> bool {
+        matches!(
+            self,
+            Route::Ping
+                | Route::Metrics
+                | Route::Prometheus
+                | Route::Leader
+                | Route::Info
+                | Route::Success(_)
+        )
+    }
 }
 
 fn object(name: &JobName, spec: &Spec) -> Object {
@@ -68,6 +81,7 @@ impl ApiRequest {
             Request::KillTasks(_) => ("kill the tasks of the job", stored_path.clone()),
         };
         let Some(path) = path else { return };
+        serving::audit::add_paths(stored_path.iter().chain([&path]).map(|path| Path::of(path)));
         let former = stored_path
             .filter(|stored_path| *stored_path != path)
             .map(|stored_path| format!(", instead of {stored_path}"));

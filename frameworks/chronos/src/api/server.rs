@@ -51,6 +51,9 @@ impl Api {
     async fn respond(&self, client: ConnectionHandle, request: Request) -> Result<Response, Refusal> {
         let route = Route::read(request.uri().path())
             .ok_or_else(|| Refusal::new(404, "there is no endpoint at this path"))?;
+        if route.may_succeed_without_job() {
+            serving::audit::set_default_path(security::access::Path::root());
+        }
         // Every process answers these routes itself, leader or not.
         let local_response = match route {
             Route::Ping => Some(Ok(text("pong"))),

@@ -50,12 +50,13 @@ impl Api {
         let runtime = Handle::current();
         let result =
             self.context.build_large_response(move || runtime.block_on(api.dispatch(&request, route))).await;
-        // The worker thread can't reach the audit entry, so its target is set here. An entry without a target would
+        // The worker thread can't reach the audit entry, so its path is set here. An entry without a path would
         // hide a refused dry run from the team.
         if let Err(refusal) = &result
             && let Some(id) = refusal.object.as_ref().map(PathId::as_str).or(refusal.body["id"].as_str())
         {
             serving::audit::set_target([id]);
+            serving::audit::add_paths([security::access::Path::of(id)]);
         }
         result
     }

@@ -45,5 +45,6 @@ mod volumes;
 
 pub(crate) use events::publish;
 pub use lost_versions::ImageRegistry;
+pub(crate) use permissions::audit_path;
 pub use refusal::Refusal;
 pub(crate) use server::Api;

@@ -58,6 +58,26 @@ impl Route {
     }
 }
 
+/// The path that a request's audit entry has until its handler names the apps that it changes.
+pub(crate) fn audit_path(url_path: &str) -> Option<Path> {
+    match Route::read(url_path)? {
+        Route::Ping | Route::Metrics | Route::Prometheus | Route::Leader | Route::Logging => {
+            Some(Path::root())
+        }
+        // These may succeed without changing any app.
+        Route::Start | Route::Info | Route::KillTasks => Some(Path::root()),
+        Route::Group(id) => Some(Path::of(id.as_str())),
+        route => route.app().map(|id| Path::of(id.as_str())),
+    }
+}
+
+/// Records in the audit entry which apps and groups a request changes.
+pub(super) fn audit_ids<'a>(ids: impl IntoIterator<Item = &'a PathId>) {
+    let ids: Vec<&PathId> = ids.into_iter().collect();
+    serving::audit::add_paths(ids.iter().map(|id| Path::of(id.as_str())));
+    serving::audit::set_target(ids);
+}
+
 fn object(id: &PathId) -> Object {
     Object::at(Path::of(id.as_str()))
 }
@@ -91,7 +111,7 @@ impl ApiRequest {
         match request {
             Request::Change(change) => self.check_change(change),
             Request::Kill { instances, .. } | Request::Wipe(instances) => {
-                serving::audit::set_target(instances.iter().map(|id| &id.app).collect::<BTreeSet<_>>());
+                audit_ids(instances.iter().map(|id| &id.app).collect::<BTreeSet<_>>());
                 instances.iter().try_for_each(|id| self.require(EditApp, &id.app))
             }
             Request::CreateVolumes(creation) => self.require(EditApp, &creation.id.app),
@@ -108,7 +128,7 @@ impl ApiRequest {
             Request::ResetDelay(id) => self.require(EditApp, id),
             Request::Cancel(id) | Request::RollBack(id, _) => match self.view().deployments.get(id) {
                 Some(deployment) => {
-                    serving::audit::set_target(deployment.apps.iter());
+                    audit_ids(deployment.apps.iter());
                     deployment.apps.iter().try_for_each(|app| self.require(EditApp, app))
                 }
                 None if self.rights.may_all(&[EditApp]) => Ok(()),
@@ -119,7 +139,10 @@ impl ApiRequest {
 
     /// Checks the permission for each app and group that a change modifies.
     pub(super) fn check_change(&self, change: &Change) -> Result<(), Refusal> {
-        serving::audit::set_target(change.whole_group.iter().chain(change.apps.keys()));
+        audit_ids(change.whole_group.iter().chain(change.apps.keys()));
+        if change.apps.is_empty() {
+            serving::audit::add_paths(change.groups.keys().map(|id| Path::of(id.as_str())));
+        }
         self.check_edits(change)?;
         check_enforced_roles(&self.leader.event_loop.view(), &self.rights, change)
     }

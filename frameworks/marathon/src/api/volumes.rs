@@ -71,7 +71,7 @@ impl Api {
         let body: Restore =
             serde_json::from_value(request.json()?).map_err(|why| Refusal::no_json(&why.to_string()))?;
         let app = body.app;
-        serving::audit::set_target([&app]);
+        super::permissions::audit_ids([&app]);
         request.require(EditApp, &app)?;
         let view = request.view();
         view.run_spec(&app).ok_or_else(|| Refusal::no_app(&app, None))?;

@@ -62,7 +62,8 @@ impl Config {
         principal: Option<String>,
     ) -> Result<Config, BadFlag> {
         flags.refuse_unsupported()?;
-        let service = ServiceConfig::from_flags(&flags.service(), client, principal, DEFAULTS)?;
+        let mut service = ServiceConfig::from_flags(&flags.service(), client, principal, DEFAULTS)?;
+        service.http.audit_path = crate::api::audit_path;
         let settings = Settings {
             role: service.role.clone(),
             principal: service.principal.clone(),

@@ -308,4 +308,22 @@ fn a_viewer_of_one_path_sees_nothing_of_others_and_changes_nothing() {
     probe.expect_refusal(master, &shell, Request::new("PUT", &shell));
     assert!(probe.wrong.is_empty(), "{}", probe.wrong.join("\n"));
     assert_eq!(snapshot(&shop), before);
+    check_audit_paths(&shop);
+}
+
+/// Makes the master's changes as an admin, and checks that the audit log has their paths. This wrecks the cluster.
+fn check_audit_paths(shop: &Shop) {
+    let master = shop.cluster.master();
+    // A pull would need a registry.
+    for (method, path, body) in
+        refused_changes(shop).into_iter().filter(|(_, path, _)| *path != "/images/pull")
+    {
+        shop.send("ops", master, Request::new(method, path).body(body));
+    }
+    for (field, content) in refused_calls(shop, "master").as_object().or_fail("calls") {
+        let mut call = json!({"type": field.to_uppercase()});
+        call[field] = content.clone();
+        shop.send("ops", master, Request::post("/api/v1", &call));
+    }
+    crate::audit::assert_changes_have_paths(&shop.get("ops", "/audit?limit=1000").expect(200).json());
 }

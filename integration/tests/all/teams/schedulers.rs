@@ -232,6 +232,22 @@ fn no_route_exposes_or_changes_other_teams_objects() {
         assert!(text.contains("/shop"), "{path}: {text}");
     }
     get("ben", teams.gateway.address(), "/service/shop/").expect(200);
+    for (server, paths) in &servers[..2] {
+        check_audit_paths(*server, paths, &shop);
+    }
+}
+
+/// Tries to change the team's objects by each route as its member, and checks that the audit log has their paths.
+fn check_audit_paths(server: SocketAddr, paths: &[&str], values: &[(&str, String)]) {
+    let fill =
+        |text: &str| values.iter().fold(text.to_owned(), |text, (key, value)| text.replace(key, value));
+    let body = json!({"instances": 1, "ids": [fill("{T}")]});
+    for method in ["POST", "PUT", "PATCH", "DELETE"] {
+        for path in paths.iter().rev() {
+            send("ben", server, method, &fill(path), if method == "DELETE" { &Value::Null } else { &body });
+        }
+    }
+    crate::audit::assert_changes_have_paths(&get("ops", server, "/audit?limit=1000").expect(200).json());
 }
 
 #[test]

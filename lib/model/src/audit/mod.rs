@@ -182,7 +182,7 @@ impl AuditFilter {
     /// compared with that part, so that a search can't reveal the rest.
     pub fn select(
         &self,
-        entry: AuditEntry,
+        mut entry: AuditEntry,
         redact: &dyn Fn(AuditMatch) -> Option<AuditMatch>,
     ) -> Option<AuditMatch> {
         let is_selected = match self.selection {
@@ -194,7 +194,12 @@ impl AuditFilter {
         if !is_selected || entry.time < self.since || is_too_new {
             return None;
         }
-        let candidate = redact(AuditMatch { paths: paths::of(&entry), entry, host: String::new() })?;
+        let paths = entry.affected_paths.take().unwrap_or_else(|| {
+            entry.cluster_only = paths::is_team_deletion(&entry);
+            paths::of(&entry)
+        });
+        let mut candidate = redact(AuditMatch { paths, entry, host: String::new() })?;
+        candidate.paths.retain(|path| path != "/");
         let is_match = (self.user.is_empty() || candidate.entry.who.as_ref() == Some(&self.user))
             && (self.path.is_empty() || candidate.paths.iter().any(|path| paths::covers(&self.path, path)))
             && self.has_words(&candidate);
@@ -208,7 +213,7 @@ impl AuditFilter {
         }
         let entry = &candidate.entry;
         let required = [&entry.time, &entry.server, &entry.from, &entry.action];
-        let optional = [&entry.who, &entry.forwarded_for, &entry.target, &entry.summary];
+        let optional = [&entry.who, &entry.client, &entry.forwarded_for, &entry.target, &entry.summary];
         let texts = required.into_iter().chain(optional.into_iter().flatten()).chain(&candidate.paths);
         let text = texts.map(String::as_str).collect::<Vec<_>>().join("\n").to_lowercase();
         self.words.split_whitespace().all(|word| text.contains(word))

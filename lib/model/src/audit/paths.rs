@@ -1,7 +1,7 @@
-//! Finds the paths that an audit entry is about. They decide which teams see it.
+//! Finds the paths of an audit entry that an earlier version wrote. They decide which teams see it.
 //!
-//! The log has no key for them, so they are read from the summary, the target and the URL. Each of these texts is a list
-//! separated by ", ", and a path is the end of an item. Texts that a client can choose freely, such as the names of
+//! Such an entry has no key for them, so they are read from the summary, the target and the URL. Each of these texts is a
+//! list separated by ", ", and a path is the end of an item. Texts that a client can choose freely, such as the names of
 //! frameworks, tasks and failed sign-ins, are never read that way.
 
 use super::SERVER;
@@ -19,6 +19,13 @@ pub(super) fn of(entry: &AuditEntry) -> Vec<String> {
     paths.sort();
     paths.dedup();
     paths
+}
+
+/// Whether an entry records the deletion of a team.
+pub(super) fn is_team_deletion(entry: &AuditEntry) -> bool {
+    entry.server == "master"
+        && entry.action.contains("/access/teams")
+        && entry.target.as_deref().is_some_and(|target| target.starts_with("delete team "))
 }
 
 /// A path with single slashes before its segments; empty for `/`.

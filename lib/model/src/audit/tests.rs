@@ -30,7 +30,7 @@ fn is_found(query: &str, entry: &AuditEntry) -> bool {
 }
 
 #[test]
-fn paths_are_read_from_summary_target_and_url() {
+fn paths_of_earlier_entries_are_read_from_summary_target_and_url() {
     for (text, expected) in [
         ("|LAUNCH_NESTED_CONTAINER_SESSION|c1.c2|run a command in /shop/web", "/shop/web"),
         ("|LAUNCH_NESTED_CONTAINER_SESSION|c1.c2|run a command in /shop report", "/shop report"),

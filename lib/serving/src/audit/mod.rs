@@ -4,8 +4,10 @@
 //! an entry, so a new route can't be forgotten. Handlers refine theirs with the functions of this module. An entry has no
 //! query, header or body, which may contain secrets: only the path, and the names that a handler passes.
 //!
-//! A team's admin sees an entry if its summary or target ends with one of the team's paths; see [`model::audit`].
+//! A team's admin sees an entry only if its handler has passed one of the team's paths to [`add_paths`]. The texts of an
+//! entry decide nothing.
 
+mod paths;
 mod reader;
 mod refusal_limit;
 mod sessions;
@@ -15,6 +17,7 @@ mod storage;
 mod tests;
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -28,7 +31,7 @@ use model::overview::{AuditEntries, AuditEntry, ListQuery};
 use model::size::parse_bytes;
 use model::time::format_millis;
 use security::Caller;
-use security::access::{AccessRecord, Rights};
+use security::access::{self, AccessRecord, Rights};
 use tokio::sync::Semaphore;
 use wire::query::Query;
 
@@ -39,6 +42,7 @@ use refusal_limit::RefusalLimit;
 use sessions::Sessions;
 use storage::Storage;
 
+pub use paths::path_of_volume;
 pub use reader::{Reader, is_search, route_check};
 
 model::flags! {
@@ -152,6 +156,9 @@ pub struct AuditLog {
 pub struct Draft {
     log: AuditLog,
     entry: AuditEntry,
+    paths: BTreeSet<access::Path>,
+    /// Used if `paths` stays empty.
+    default_path: Option<access::Path>,
     is_change: bool,
 }
 
@@ -162,7 +169,8 @@ tokio::task_local! {
 impl Drop for Draft {
     fn drop(&mut self) {
         if self.is_change {
-            self.log.write(std::mem::take(&mut self.entry), false);
+            let entry = self.take_entry();
+            self.log.write(entry, false);
         }
     }
 }
@@ -200,18 +208,16 @@ impl AuditLog {
         // The console passes each change on to another server, which records it.
         let is_read =
             [Method::GET, Method::HEAD, Method::OPTIONS].contains(method) || path.starts_with("/ui/");
-        let forwarded_for = request.headers().get("x-forwarded-for").and_then(|list| list.to_str().ok());
-        // The last address in the list is the one that the nearest proxy has added.
-        let forwarded_for =
-            forwarded_for.and_then(|list| list.rsplit(',').next()?.trim().parse::<IpAddr>().ok());
+        let forwarded_for = security::last_forwarded_for(request.headers());
         let entry = AuditEntry {
             from: peer.to_canonical().to_string(),
+            client: Some(security::client_address(request.extensions(), peer).to_string()),
             forwarded_for: forwarded_for.map(|address| address.to_canonical().to_string()),
             action: format!("{method} {path}"),
             allowed: true,
             ..AuditEntry::default()
         };
-        let draft = Draft { log: self.clone(), entry, is_change: !is_read };
+        let draft = Draft::new(self, entry, !is_read);
         let has_credentials = request.headers().contains_key(http::header::AUTHORIZATION);
         let answered = async {
             while !is_read && self.storage.as_ref().is_some_and(|storage| storage.is_behind()) {
@@ -230,7 +236,7 @@ impl AuditLog {
                 if !refusals.admit(client, has_credentials, &mut response) {
                     // Beyond the limit, the refusal is aggregated instead of getting an entry when the draft is dropped.
                     draft.is_change = false;
-                    self.write(std::mem::take(&mut draft.entry), true);
+                    self.write(draft.take_entry(), true);
                 }
             });
             response
@@ -246,10 +252,11 @@ impl AuditLog {
         names: impl IntoIterator<Item = T>,
     ) -> Draft {
         let who = caller.principal.clone();
-        let from = caller.address.map(|address| address.to_string()).unwrap_or_default();
+        let client = caller.address.map(|address| address.to_string());
+        let from = client.clone().unwrap_or_default();
         let (action, target) = (action.to_owned(), target_of(names));
-        let entry = AuditEntry { who, from, action, target, allowed: true, ..AuditEntry::default() };
-        Draft { log: self.clone(), entry, is_change: true }
+        let entry = AuditEntry { who, from, client, action, target, allowed: true, ..AuditEntry::default() };
+        Draft::new(self, entry, true)
     }
 
     /// Remembers that a client has opened a session, such as a shell.
@@ -349,6 +356,35 @@ pub fn parse_filter(query: &Query) -> Result<AuditFilter, wire::InvalidInput> {
 }
 
 impl Draft {
+    fn new(log: &AuditLog, entry: AuditEntry, is_change: bool) -> Draft {
+        Draft { log: log.clone(), entry, paths: BTreeSet::new(), default_path: None, is_change }
+    }
+
+    /// The finished entry, with its paths.
+    fn take_entry(&mut self) -> AuditEntry {
+        if self.paths.is_empty() {
+            self.paths.extend(self.default_path.take());
+        }
+        AuditEntry { affected_paths: Some(paths::to_stored(&self.paths)), ..std::mem::take(&mut self.entry) }
+    }
+
+    fn add_paths(&mut self, paths: impl IntoIterator<Item = access::Path>) {
+        self.paths.extend(paths);
+        self.default_path.get_or_insert_with(access::Path::root);
+    }
+
+    /// Like [`add_paths`].
+    #[must_use]
+    pub fn with_paths(mut self, paths: impl IntoIterator<Item = access::Path>) -> Draft {
+        self.add_paths(paths);
+        self
+    }
+
+    /// Writes the entry as that of a task that didn't start, by dropping the draft.
+    pub fn fail(mut self, reason: &str) {
+        self.entry.failure = Some(reason.to_owned());
+    }
+
     /// Like [`set_summary`].
     #[must_use]
     pub fn with_summary(mut self, summary: Option<String>) -> Draft {
@@ -377,14 +413,37 @@ fn change_draft(change: impl FnOnce(&mut Draft)) {
     let _ = DRAFT.try_with(|draft| change(&mut draft.borrow_mut()));
 }
 
-/// Sets the client of the current request. One that comes through the master has the address that the master saw.
+/// Sets the user of the current request.
 pub fn set_caller(caller: &Caller) {
+    change_draft(|draft| draft.entry.who.clone_from(&caller.principal));
+}
+
+/// Sets the user and the addresses of a request that comes through the master's tunnel to those that the master reports.
+pub fn set_tunneled_caller(caller: &Caller) {
+    set_caller(caller);
     change_draft(|draft| {
-        draft.entry.who.clone_from(&caller.principal);
-        if let Some(address) = caller.address {
-            draft.entry.from = address.to_string();
+        draft.entry.client = caller.address.map(|address| address.to_string());
+        if let Some(address) = &draft.entry.client {
+            draft.entry.from.clone_from(address);
         }
     });
+}
+
+/// Adds paths that the current request changes. The admins at these paths and above see its entry. Without any, it
+/// concerns the whole cluster.
+pub fn add_paths(paths: impl IntoIterator<Item = access::Path>) {
+    change_draft(|draft| draft.add_paths(paths));
+}
+
+/// Sets the path of the current request for the case that its handler adds none: the one in its URL, or the root for a
+/// route that concerns the whole cluster.
+pub fn set_default_path(path: access::Path) {
+    change_draft(|draft| draft.default_path = Some(path));
+}
+
+/// Hides the entry of the current request from the admins of teams.
+pub fn set_cluster_only() {
+    change_draft(|draft| draft.entry.cluster_only = true);
 }
 
 /// Refuses a change with 429 if its client has no cluster-wide role, and has used up a user's daily share of the log.
@@ -445,11 +504,12 @@ fn set_session_event(action: &str, name: Option<&str>, is_allowed: bool) {
         // A refused name is only a claim, and its entry counts against the limit of anonymous refusals.
         draft.entry.who = if is_allowed { name.map(str::to_owned) } else { None };
         draft.entry.target = target_of(name);
+        draft.default_path = Some(access::Path::root());
         action.clone_into(&mut draft.entry.action);
     });
 }
 
-/// Sets the names of the objects that the current request changes. They must not be secret.
+/// Sets the names of the objects that the current request changes, for display; see [`add_paths`]. They must not be secret.
 pub fn set_target<T: ToString>(names: impl IntoIterator<Item = T>) {
     change_draft(|draft| draft.entry.target = target_of(names));
 }

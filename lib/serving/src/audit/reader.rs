@@ -64,14 +64,14 @@ impl Reader {
     pub(super) fn visible(&self, mut selected: AuditMatch) -> Option<AuditMatch> {
         let Some(visible_paths) = &self.paths else { return Some(selected) };
         let entry = &mut selected.entry;
-        // A later team with the same name inherits nothing, not even the entry of the deletion.
-        if entry.target.as_deref().is_some_and(|target| target.starts_with("delete team ")) {
+        if entry.cluster_only {
             return None;
         }
         let path_count = selected.paths.len();
         selected.paths.retain(|path| {
             let path = Path::of(path);
-            visible_paths.iter().any(|visible| visible.covers(&path))
+            !path.is_root()
+                && visible_paths.iter().any(|visible| visible.covers(&path))
                 && !self.is_of_deleted_team(&path, &entry.time)
         });
         // An entry without any visible path is hidden entirely.
@@ -87,6 +87,7 @@ impl Reader {
         if has_failed && entry.who.as_deref().is_some_and(|name| !self.has_role_in(name, &team)) {
             entry.who = Some(HIDDEN_NAME.to_owned());
             entry.from.clear();
+            entry.client = None;
             entry.forwarded_for = None;
         }
         entry.omitted = None;
@@ -131,8 +132,8 @@ mod tests {
     /// What a user's search returns of an entry that has these keys.
     fn shown(name: &str, query: &str, keys: &Value) -> Option<AuditMatch> {
         let mut entry = json!({
-            "time": "2026-01-01T00:00:00.000Z", "who": "bob", "from": "10.0.0.7", "action": "PUT /v2/groups/blog",
-            "allowed": true, "status": 200, "omitted": 3,
+            "time": "2026-01-01T00:00:00.000Z", "who": "bob", "from": "10.0.0.7", "client": "10.0.0.7",
+            "action": "PUT /v2/groups/blog", "allowed": true, "status": 200, "omitted": 3,
         });
         entry.as_object_mut().unwrap().extend(keys.as_object().unwrap().clone());
         let query = Query::parse(query);
@@ -157,9 +158,32 @@ mod tests {
             json!({"target": "/shopping/web"}),
             json!({"action": "SIGN_IN"}),
             json!({"target": "/shop/web", "time": "2001-09-09T01:46:39.000Z"}),
-            json!({"target": "delete team shop"}),
+            json!({"server": "master", "action": "POST /access/teams", "target": "delete team shop"}),
+            json!({"affected_paths": ["/shop"], "cluster_only": true}),
+            json!({"affected_paths": [], "target": "/shop/web"}),
+            json!({"affected_paths": ["/"], "action": "PUT /secrets/shop/key"}),
+            json!({"affected_paths": ["/blog/a"], "summary": "define the job /blog/a, /shop/web"}),
         ] {
             assert!(shown("anna", "", &keys).is_none() && shown("ops", "", &keys).is_some(), "{keys}");
+        }
+    }
+
+    #[test]
+    fn name_of_a_job_cannot_hide_its_entry() {
+        let mut keys = json!({
+            "server": "chronos", "target": "delete team x", "summary": "define the job /shop/delete team x",
+        });
+        assert!(shown("anna", "", &keys).is_some());
+        keys["affected_paths"] = json!(["/shop/delete team x"]);
+        assert_eq!(shown("anna", "", &keys).unwrap().paths, ["/shop/delete team x"]);
+    }
+
+    #[test]
+    fn recorded_paths_of_other_teams_are_not_returned() {
+        for other in ["/blog/a", "/"] {
+            let keys = json!({"affected_paths": [other, "/shop/b"], "target": "/blog/a, /shop/b"});
+            let text = json!(shown("anna", "", &keys).unwrap()).to_string();
+            assert!(text.contains("/shop/b") && !text.contains("blog"), "{text}");
         }
     }
 
@@ -176,6 +200,7 @@ mod tests {
         let refused = |who: &str| json!({"who": who, "target": "/shop/web", "allowed": false, "status": 403});
         let entry = shown("anna", "", &refused("bob")).unwrap().entry;
         assert_eq!((entry.who.as_deref(), entry.from.as_str()), (Some(HIDDEN_NAME), ""));
+        assert_eq!(entry.client, None);
         assert!(shown("anna", "user=bob", &refused("bob")).is_none());
         assert!(shown("anna", "user=carl", &refused("carl")).is_some());
     }

@@ -40,8 +40,9 @@ impl Shares {
         let Some(name) = &entry.who else { return Some(entry) };
         let user = self.users.entry(name.clone()).or_default();
         if !is_refusal(&entry) {
-            let text_bytes = serde_json::to_vec(&(&entry.action, &entry.target, &entry.summary))
-                .map_or(0, |json| json.len());
+            let text_bytes =
+                serde_json::to_vec(&(&entry.action, &entry.target, &entry.summary, &entry.affected_paths))
+                    .map_or(0, |json| json.len());
             // A user's daily share is a tenth of the log. Each entry delays the refill by its fraction of a day.
             let share_fraction =
                 (ENTRY_OVERHEAD + text_bytes) as f64 / (log_size / 10).max(MIN_DAILY_BYTES) as f64;

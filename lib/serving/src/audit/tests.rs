@@ -51,9 +51,11 @@ async fn changes_and_refusals_are_recorded_without_their_query() {
         send(&log, ("POST", "/api/v1"), 307, || ()).await;
         send(&log, ("DELETE", "/v2/apps/web?token=hush"), 403, || ()).await;
         let refine = || {
-            set_caller(&Caller::new(Some("anna at home\n".to_owned()), [10, 0, 0, 7].into()));
+            set_tunneled_caller(&Caller::new(Some("anna at home\n".to_owned()), [10, 0, 0, 7].into()));
             set_call("DRAIN_AGENT");
             set_target(1..=12);
+            set_default_path(access::Path::root());
+            add_paths(["shop/b", "/shop/a"].map(access::Path::of));
         };
         send(&log, ("POST", "/api/v1"), 400, refine).await;
         let mut line = serde_json::to_value(&search(&log, "q=ANNA").await.entries).unwrap();
@@ -61,6 +63,7 @@ async fn changes_and_refusals_are_recorded_without_their_query() {
         let expected = serde_json::json!([{
             "time": null, "server": "marathon", "who": "anna at home\n", "from": "10.0.0.7", "forwarded_for": "10.0.0.9",
             "action": "DRAIN_AGENT", "target": "1, 2, 3, 4, 5, 6, 7, 8, 9, 10 and 2 more", "allowed": true, "status": 400,
+            "client": "10.0.0.7", "affected_paths": ["/shop/a", "/shop/b"],
         }]);
         assert_eq!(line, expected);
         assert_eq!(actions(&log, "").await, ["DRAIN_AGENT", "DELETE /v2/apps/web"]);
@@ -75,12 +78,26 @@ async fn changes_and_refusals_are_recorded_without_their_query() {
 async fn limit_of_a_search_counts_only_matching_entries() {
     let log = AuditLog::open(&settings(&[]).unwrap()).unwrap();
     for path in ["shop/a", "shop/b", "shop/c", "blog/d", "blog/e"] {
-        send(&log, ("PUT", &format!("/secrets/{path}")), 200, || ()).await;
+        send(&log, ("PUT", &format!("/secrets/{path}")), 200, || add_paths([access::Path::of(path)])).await;
     }
+    // The URL of a request whose handler records no path is not parsed.
+    send(&log, ("PUT", "/secrets/shop/unrecorded"), 200, || ()).await;
     let found = search(&log, "search=true&path=/shop&limit=2").await;
     assert!(found.has_more && !search(&log, "search=true&path=/shop&limit=3").await.has_more);
     let actions: Vec<_> = found.entries.iter().map(|entry| &entry.action).collect();
     assert_eq!(actions, ["PUT /secrets/shop/c", "PUT /secrets/shop/b"]);
+}
+
+#[tokio::test]
+async fn client_is_the_peer_unless_a_trusted_proxy_names_another() {
+    let log = AuditLog::open(&settings(&[]).unwrap()).unwrap();
+    send(&log, ("PUT", "/forged"), 200, || ()).await;
+    let request = Request::put("/forwarded").extension(security::ForwardedClient([10, 0, 0, 8].into()));
+    log.record(request.body(()).unwrap(), PEER, async |_| Response::new(Body::Bytes("".into()))).await;
+    let entries = search(&log, "").await.entries;
+    let clients: Vec<_> = entries.iter().map(|entry| entry.client.as_deref()).collect();
+    assert_eq!(clients, [Some("10.0.0.8"), Some("10.0.0.5")]);
+    assert_eq!(entries[0].from, "10.0.0.5");
 }
 
 #[tokio::test]
@@ -105,8 +122,8 @@ async fn audit_files_are_size_limited_and_both_are_searched() {
     // The log is read after a restart, too.
     search(&log, "").await;
     let log = log_in(directory.path());
-    let newest: Vec<String> = (4200..4990).rev().map(|number| format!("PUT /{number}")).collect();
-    assert_eq!(actions(&log, "offset=10&limit=790").await, newest);
+    let newest: Vec<String> = (4400..4990).rev().map(|number| format!("PUT /{number}")).collect();
+    assert_eq!(actions(&log, "offset=10&limit=590").await, newest);
     assert!(search(&log, "").await.has_more && actions(&log, "q=/1234").await.is_empty());
     let sizes: Vec<u64> =
         fs::read_dir(&directory).unwrap().map(|file| file.unwrap().metadata().unwrap().len()).collect();

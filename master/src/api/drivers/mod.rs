@@ -171,7 +171,7 @@ impl Drivers {
         let reply =
             lock(&self.authentications).step((Instant::now(), nonce), &logins, helper, (name, body))?;
         if reply.is_refusal {
-            self.api.audit.begin(&caller(helper, None), "AUTHENTICATE", ["libmesos"]).refuse();
+            self.api.audit.begin(&caller(helper, None), "AUTHENTICATE", ["libmesos"]).with_paths([]).refuse();
             self.warnings
                 .warn(helper, "authentication failed: the principal and secret are not in --credentials");
         }

@@ -77,7 +77,7 @@ pub(super) async fn handle(
     if let Some(session) = &old_session {
         session.set_replaced(true);
     }
-    let audit = SubscriptionAudit::new(&drivers.api.audit, &caller(peer, login.as_ref()), &subscription.info);
+    let audit = SubscriptionAudit::new(&drivers.api, &caller(peer, login.as_ref()), &subscription.info);
     let principal = subscription.info.principal.clone();
     let opened = open_stream(drivers, peer, login.as_ref(), outgoing.clone(), &audit, subscription).await;
     let (token, framework, events) = match opened {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use model::resources::Conversion;
 use model::{AgentId, FrameworkId, OfferId, Resources};
 use security::Caller;
-use security::access::{Action, Object};
+use security::access::{Action, Object, Path};
 use wire::v1;
 use wire::v1::OperationState;
 use wire::v1::offer::Operation;
@@ -56,7 +56,13 @@ pub(in crate::logic) fn of_framework(
                     let names =
                         vec![framework.to_string(), offer.agent.to_string(), error.resource.mesos_text()];
                     let caller = Box::new(call.caller.clone());
-                    state.effects.push(Effect::RecordDenial { caller, action: kind.as_str_name(), names });
+                    let path = Path::of_role(offer.role.as_str(), caller.principal.as_deref());
+                    state.effects.push(Effect::RecordDenial {
+                        caller,
+                        action: kind.as_str_name(),
+                        names,
+                        path,
+                    });
                     error.message()
                 }
             };

@@ -144,6 +144,8 @@ fn http_settings(config: &ServiceConfig) -> Result<HttpSettings, ClusterError> {
         public_paths: host_api::PATHS,
         largest_body: MAX_BODY,
         audit: config.audit.clone(),
+        // Only the handlers of tokens and images have the paths of teams.
+        audit_path: |_| Some(security::access::Path::root()),
         rate_limits: config.rate_limits,
         ..HttpSettings::from_flags(&flags, view.settings.ports.cluster, "tepui")?
     })

@@ -139,6 +139,7 @@ async fn create(
 ) -> Response<CreatedToken> {
     let path = path_of(request.user.as_ref());
     let user = request.user.as_ref().map(|user| format!(" for {user}")).unwrap_or_default();
+    audit::add_paths([path.clone()]);
     audit::set_summary(format!("create {} token{user}", request.kind));
     require_admin(&handle, &caller, path.clone()).await?;
     let maker = maker(&handle, &caller, &guard, &headers).await?;
@@ -184,8 +185,9 @@ async fn revoke(
     UrlPath(id): UrlPath<String>,
 ) -> Response<TokenInfo> {
     audit::set_summary(format!("revoke token {id}"));
-    require_managed(&handle, &caller, &id).await?;
+    audit::set_default_path(require_managed(&handle, &caller, &id).await?);
     let token: TokenInfo = handle.call(Call::RevokeToken { id }).await?;
+    audit::add_paths([path_of(token.user.as_ref())]);
     if let Some(user) = &token.user {
         audit::set_summary(format!("revoke token {} for {user}", token.id));
     }
@@ -204,7 +206,10 @@ async fn adopt(
     audit::set_summary(format!("take over token {id}"));
     let path = require_managed(&handle, &caller, &id).await?;
     audit::set_target([&path]);
+    audit::set_default_path(path.clone());
     require_admin(&handle, &caller, path).await?;
     let maker = maker(&handle, &caller, &guard, &headers).await?;
-    Ok(Json(handle.call(Call::AdoptToken { id, maker }).await?))
+    let token: TokenInfo = handle.call(Call::AdoptToken { id, maker }).await?;
+    audit::add_paths([path_of(token.user.as_ref())]);
+    Ok(Json(token))
 }

@@ -143,6 +143,7 @@ fn row(AuditMatch { entry, host, .. }: AuditMatch) -> Row {
     let result = match entry.status {
         _ if !entry.allowed => Status::new(Look::Bad, "Refused"),
         Some(status @ 400..) => Status::new(Look::Warn, format!("Failed, {status}")),
+        _ if entry.failure.is_some() => Status::new(Look::Warn, "Failed to start"),
         _ => Status::new(Look::Ok, "Allowed"),
     };
     let time = Time::parse(&entry.time, Time::ago, time::now()).unwrap_or_else(Time::unknown);

@@ -165,6 +165,8 @@ impl Operators {
     ) -> Response<Body> {
         let accepts_gzip = gzip::is_accepted(request.headers());
         paths::resolve(request.uri_mut());
+        let client = self.logins.client_address(connection, request.headers());
+        request.extensions_mut().insert(security::ForwardedClient(client));
         let path = request.uri().path();
         let is_private = cookies::has_session(request.headers())
             && !path.starts_with(isolation::PREFIX)
@@ -338,7 +340,9 @@ impl Operators {
         if let Some(failover) = self.failover(server, request.uri().path()) {
             request.extensions_mut().insert(failover);
         }
-        let client = self.server_proxy.client(connection, request.headers());
+        let mut client = self.server_proxy.client(connection, request.headers());
+        // Servers take the last address in `X-Forwarded-For` for the client's, so it must not be a load balancer's.
+        client.proxy = client.proxy.and(Some(client.address));
         let response = self.server_proxy.forward(request, &upstreams, connection, &client).await;
         let mut response = without_failure(response)?;
         if response.status() == StatusCode::UNAUTHORIZED && sends_credentials {
