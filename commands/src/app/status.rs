@@ -137,6 +137,12 @@ pub fn failed_check(app: &App) -> Option<&str> {
 
 /// A change of one field, such as `mem: 32 -> 64`.
 pub fn change(change: &FieldChange) -> String {
+    let [old, new] = changed_values(change);
+    format!("{}: {old} -> {new}", change.field)
+}
+
+/// The old and the new value of a field, as they are shown.
+pub fn changed_values(change: &FieldChange) -> [String; 2] {
     let field = &change.field;
     // Secrets are masked, because the output may end up in the log of a build server.
     let is_hidden = is_secret_change(change);
@@ -150,7 +156,7 @@ pub fn change(change: &FieldChange) -> String {
         Value::String(text) => text.clone(),
         other => other.to_string(),
     };
-    format!("{field}: {} -> {}", show(&change.old), show(&change.new))
+    [show(&change.old), show(&change.new)]
 }
 
 /// Describes the state of an app after a change that was made at `version`. Returns an error if the app isn't as the
