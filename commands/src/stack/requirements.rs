@@ -1,13 +1,31 @@
 //! Checks that some agent has the ports, host paths and DNS that a Compose project needs. No I/O.
 
-use compose::Location;
-use compose::stack::{Object, Stack};
+use compose::stack::{FixedHostPort, Object, Stack};
+use compose::{Location, Problem};
 
 use super::Findings;
 use super::agents::AgentState;
 
 pub(super) fn host_paths(object: &Object) -> impl Iterator<Item = &str> {
     object.definition.host_paths().map(|(path, _)| path)
+}
+
+/// The problem of a service with more replicas than it has agents for a fixed port.
+fn check_replicas(stack: &Stack, fixed: &FixedHostPort, agents: &[AgentState]) -> Option<Problem> {
+    let Object { id, definition, .. } = &stack.objects[fixed.object];
+    let port = fixed.port;
+    let count = definition.count().number()?;
+    let is_pinned = stack.host_users.contains(&fixed.object)
+        || stack.placement_sets.iter().any(|set| set.members.contains(&fixed.object));
+    let is_usable = |state: &&AgentState| {
+        state.agent.resources.has_port(port) && state.agent.meets_all(definition.constraints())
+    };
+    let room = if is_pinned { 1 } else { agents.iter().filter(is_usable).count().max(1) };
+    (count as usize > room).then(|| {
+        fixed.location.problem(format!(
+            "{id}: each of its {count} replicas needs the port {port} of its host, so at most {room} can run"
+        ))
+    })
 }
 
 /// Reports the ports, host paths and DNS that the stack needs and no agent has.
@@ -17,7 +35,9 @@ pub(super) fn check_agents(stack: &Stack, agents: &[AgentState], checks_dns: boo
     let problems = if are_all_reachable { &mut findings.errors } else { &mut findings.notes };
     for published in &stack.fixed_host_ports {
         let port = published.port;
-        if !agents.iter().any(|state| state.agent.resources.has_port(port)) {
+        if agents.iter().any(|state| state.agent.resources.has_port(port)) {
+            problems.extend(check_replicas(stack, published, agents));
+        } else {
             let is_mapped = stack.objects[published.object]
                 .definition
                 .app()
@@ -60,11 +80,21 @@ pub(super) fn check_agents(stack: &Stack, agents: &[AgentState], checks_dns: boo
 #[cfg(test)]
 mod tests {
     use client::view;
-    use compose::stack::FixedHostPort;
     use serde_json::json;
 
     use super::*;
     use crate::stack::fixtures::{agent, stack};
+
+    #[test]
+    fn replicas_with_a_fixed_port_need_an_agent_each() {
+        let mut stack = stack(json!([{"id": "/web", "instances": 2}]));
+        let fixed = FixedHostPort { port: 8080, object: 0, location: Location::default() };
+        let agents = [agent("a1", 256, &[]), agent("a2", 256, &[])];
+        assert!(check_replicas(&stack, &fixed, &agents).is_none());
+        assert!(check_replicas(&stack, &fixed, &agents[..1]).unwrap().message.contains("at most 1 can run"));
+        stack.host_users.push(0);
+        assert!(check_replicas(&stack, &fixed, &agents).is_some());
+    }
 
     #[test]
     fn missing_ports_paths_and_dns_are_errors() {
