@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use anyhow::ensure;
-use api::definition::AppDefinition;
+use api::definition::{AppDefinition, Definition};
 use api::labels::STARTED_LABEL;
 use api::{JobName, PathId};
 use client::stack_apps::{StackApps, change_pod, scale_change, start_change, stop_change};
@@ -23,7 +23,7 @@ use super::start_order::{StartOrder, Step};
 use crate::job::run::run_once;
 use crate::stack::record::Lease;
 use crate::stack::watch::{self, Target, Wait};
-use crate::stack::{Clients, ServerFlags, edited_files, silent_agents};
+use crate::stack::{Clients, ServerFlags, edited_files, require_responsive};
 
 model::flags! {
     pub struct ChangeFlags {
@@ -277,14 +277,15 @@ fn launch_of(scope: &Scope, app: &App, edited: Option<&BTreeMap<String, Value>>)
     None
 }
 
-/// Launches apps in dependency order. A failed health check holds back only the apps that depend on it.
+/// Launches apps in dependency order, and waits until all selected ones work. A failed health check holds back only the
+/// apps that depend on it. Returns the selected apps as they are then.
 async fn launch_in_order(
     marathon: &Marathon,
     scope: &Scope,
     services: &Services,
     mut order: StartOrder<'_>,
     launches: BTreeMap<&str, Launch>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Vec<App>> {
     let mut versions: BTreeMap<String, String> = BTreeMap::new();
     let target = |id: &str, version: Option<String>| {
         let app = services.apps.iter().find(|app| app.id == id);
@@ -333,27 +334,11 @@ async fn launch_in_order(
         }
     }
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
-    Ok(())
-}
-
-/// Fails for a service whose agents don't answer, and names those that have exited again.
-async fn check_outcome(clients: &Clients, scope: &Scope) -> anyhow::Result<()> {
-    let silent = silent_agents(&clients.master).await;
-    let mut errors = Vec::new();
-    for app in Services::fetch(clients, scope).await?.apps {
-        let id = &app.id;
-        if let Some(task) = app.tasks.first()
-            && app.tasks.iter().all(|task| silent.contains_key(&task.slave_id))
-        {
-            errors
-                .push(visible(&format!("{id}: its agent {} doesn't answer; see `tepui status`", task.host)));
-        } else if (app.progress.has_exited && app.lacks_instances()) || app.progress.state == "crashing" {
-            // Docker Compose exits with 0 for a container that crashes after its start.
-            print::note(visible(&format!("{id}: it has exited again; see `tepui app logs {id}`")));
-        }
-    }
-    ensure!(errors.is_empty(), "{}", errors.join("\n"));
-    Ok(())
+    let active = services.apps.iter().filter(|app| app.instances > 0 || versions.contains_key(&app.id));
+    let targets = active.map(|app| target(&app.id, versions.get(&app.id).cloned())).collect();
+    let mut apps = Box::pin(watch::apps(marathon, &scope.stack, targets, Wait::Works)).await?;
+    apps.retain(|app| services.apps.iter().any(|selected| selected.id == app.id));
+    Ok(apps)
 }
 
 /// Starts the services that are stopped or have finished. For a restart, `edited` holds the changes by app id, and
@@ -386,8 +371,13 @@ async fn start(
         }
         order.add(&app.typed, awaited);
     }
-    Box::pin(launch_in_order(marathon, scope, services, order, launches)).await?;
-    Box::pin(check_outcome(clients, scope)).await?;
+    // Otherwise a service whose agent is lost would wait for a minute, and then blame its constraints.
+    let apps: Vec<App> = services.apps.iter().map(|app| app.typed.clone()).collect();
+    let launched = services.apps.iter().filter(|app| launches.contains_key(app.id.as_str()));
+    let starting: Vec<Definition> = launched.map(|app| Definition::of_app(&app.json)).collect();
+    Box::pin(require_responsive(&clients.master, &apps, &starting)).await?;
+    let apps = Box::pin(launch_in_order(marathon, scope, services, order, launches)).await?;
+    Box::pin(require_responsive(&clients.master, &apps, &[])).await?;
     if !scope.selected.is_empty() {
         for job in &services.jobs {
             let name = JobName::new(job_name(job)).map_err(anyhow::Error::msg)?;

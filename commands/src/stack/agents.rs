@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
+use api::definition::Definition;
 use client::{Agent, AgentFlags, AgentList, AgentSettings, App, Master};
 use command_line::print::{self, visible};
 use futures_util::future::{join, join_all};
@@ -114,16 +115,21 @@ async fn wait_until_down(master: &Master, agent: &Agent) {
     }
 }
 
-/// Fails if an instance is on an agent that stays silent. Marathon lists it as running until the agent is declared lost.
-pub(super) async fn require_responsive(master: &Master, apps: &[App]) -> anyhow::Result<()> {
+/// Fails if an instance is on an agent that stays silent, or if one of the apps that are `starting` can run only there.
+/// Marathon lists such an instance as running until the agent is declared lost.
+pub(crate) async fn require_responsive(
+    master: &Master,
+    apps: &[App],
+    starting: &[Definition],
+) -> anyhow::Result<()> {
     for round in 0.. {
-        let down = list_down(master).await;
-        let mut tasks = apps.iter().flat_map(|app| app.tasks.iter().map(move |task| (&app.id, task)));
-        let Some((id, task)) = tasks.find(|(_, task)| task.is_running() && down.contains(&task.slave_id))
-        else {
+        if list_down(master).await.is_empty() {
             break;
-        };
-        let text = format!("{id}: its agent {} doesn't respond", visible(&task.host));
+        }
+        let volumes: VolumeList = master.get("/volumes").await.unwrap_or_default();
+        let list: AgentList = master.get("/slaves").await.unwrap_or_default();
+        let agents = [list.slaves, list.recovered_slaves, list.lost_slaves].concat();
+        let Some(text) = find_silent_agent(apps, starting, &agents, &volumes) else { break };
         anyhow::ensure!(round < MAX_SILENT_INTERVALS, "{text}; see `tepui status`");
         if round == 0 {
             print::note(format_args!("{text}; waiting"));
@@ -131,4 +137,64 @@ pub(super) async fn require_responsive(master: &Master, apps: &[App]) -> anyhow:
         tokio::time::sleep(SILENCE_INTERVAL).await;
     }
     Ok(())
+}
+
+/// Names the first app that depends on an agent that is down, and that agent.
+fn find_silent_agent(
+    apps: &[App],
+    starting: &[Definition],
+    agents: &[Agent],
+    volumes: &VolumeList,
+) -> Option<String> {
+    let describe = |id: &str, host: &str| visible(&format!("{id}: its agent {host} doesn't answer"));
+    for app in apps {
+        if let Some(task) =
+            app.tasks.iter().find(|task| task.is_running() && volumes.down.contains(&task.slave_id))
+        {
+            return Some(describe(&app.id, &task.host));
+        }
+    }
+    for app in starting {
+        if let Some(host) = app.pinned_host() {
+            // A host that has registered again is also listed under its former id.
+            let host_agents: Vec<&Agent> = agents.iter().filter(|agent| agent.hostname == host).collect();
+            if !host_agents.is_empty() && host_agents.iter().all(|agent| volumes.down.contains(&agent.id)) {
+                return Some(describe(app.id(), host));
+            }
+        }
+        for path in app.named_volumes() {
+            let records = volumes.volumes.iter().map(|listed| &listed.record);
+            let copies: Vec<_> = records.filter(|copy| copy.path == path && !copy.is_lost()).collect();
+            if let Some(first) = copies.first()
+                && copies.iter().all(|copy| volumes.down.contains(&copy.agent_id))
+            {
+                return Some(describe(app.id(), &first.host));
+            }
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn silent_agent_is_named_for_running_and_pinned_apps() {
+        let volumes = VolumeList { down: ["lost".to_owned()].into(), ..VolumeList::default() };
+        let agents: Vec<Agent> =
+            view(&json!([{"id": "lost", "hostname": "a1"}, {"id": "new", "hostname": "a1"}]));
+        let expected = Some("/web: its agent a1 doesn't answer".to_owned());
+        let app = |state: &str| -> [App; 1] {
+            [view(&json!({"id": "/web", "tasks": [{"slaveId": "lost", "host": "a1", "state": state}]}))]
+        };
+        assert_eq!(find_silent_agent(&app("TASK_RUNNING"), &[], &agents, &volumes), expected);
+        assert_eq!(find_silent_agent(&app("TASK_UNREACHABLE"), &[], &agents, &volumes), None);
+        let pinned = [Definition::of_app(&json!({"id": "/web", "constraints": [["hostname", "IS", "a1"]]}))];
+        assert_eq!(find_silent_agent(&[], &pinned, &agents[..1], &volumes), expected);
+        assert_eq!(find_silent_agent(&[], &pinned, &agents, &volumes), None);
+    }
 }

@@ -16,7 +16,7 @@ use super::files::Source;
 use super::prepare::{Options, define};
 use super::project_files::{self, Comparison};
 use super::secrets;
-use super::services::ServiceSelection;
+use super::services::{ServiceSelection, raise_generation};
 use super::snapshot::Snapshot;
 use super::{Clients, Findings, agents, earlier_rules, origin, warn};
 use crate::volume::named::Records;
@@ -188,7 +188,7 @@ pub(crate) async fn store(
         else {
             continue;
         };
-        let (definition, edited) = graft(old, &object.definition);
+        let (mut definition, edited) = graft(old, &object.definition);
         if definition.secret_files() != object.definition.secret_files() {
             warn(format_args!("{}: its mounts have changed; `tepui compose up -d` applies that", object.id));
         }
@@ -201,6 +201,10 @@ pub(crate) async fn store(
             };
             notes.push(format!("{}: restarts with the edited {names}{more}", object.id));
             changed.extend(directories.iter().filter(|directory| directory.object == index));
+            if definition.app().is_some() {
+                // Marathon would keep the instances of an earlier definition if a failed edit is reverted.
+                raise_generation(&mut definition);
+            }
             new_definitions.insert(old.id().to_owned(), definition);
         }
     }

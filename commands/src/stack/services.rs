@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::bail;
-use api::definition::Network;
+use api::definition::{Definition, Network};
 use api::labels::GENERATION_LABEL;
 use command_line::print::visible;
 use compose::Project;
@@ -139,15 +139,19 @@ fn other_kind(stack: &Stack, name: &str, index: usize) -> Key {
     if stack.objects[index].kind == Kind::App { Key::new(Kind::Job, &job) } else { Key::new(Kind::App, &app) }
 }
 
+/// Makes a definition differ from the earlier ones, so that all its instances are replaced.
+pub(super) fn raise_generation(definition: &mut Definition) {
+    let generation =
+        definition.label(GENERATION_LABEL).and_then(|text| text.parse::<u64>().ok()).unwrap_or_default();
+    definition.set_label(GENERATION_LABEL, &generation.wrapping_add(1).to_string());
+}
+
 /// Makes the plan replace an object's instances by raising its generation label, unless it replaces them anyway.
 pub(super) fn restart(plan: &mut Plan, index: usize, reason: &str) {
     if plan.actions[index].replaces() {
         return;
     }
-    let definition = &mut plan.stack.objects[index].definition;
-    let generation =
-        definition.label(GENERATION_LABEL).and_then(|text| text.parse::<u64>().ok()).unwrap_or_default();
-    definition.set_label(GENERATION_LABEL, &generation.wrapping_add(1).to_string());
+    raise_generation(&mut plan.stack.objects[index].definition);
     let change = FieldChange { field: RESTART_FIELD.to_owned(), old: Value::Null, new: reason.into() };
     match &mut plan.actions[index] {
         Action::Update(changes) => changes.push(change),

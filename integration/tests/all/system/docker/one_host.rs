@@ -13,6 +13,7 @@ const FILES: &str = "services:
     image: IMAGE
     command: sleep 1000
     environment: ['VERSION=${VERSION:-1}']
+    labels: {TEPUI_READY_DELAY: 0}
     volumes: [./uploads:/uploads, ./settings:/settings, './key:/key:ro', ./cookie:/cookie, ./cache:/cache, ./www:/www]
     secrets: [{source: token, uid: '70', gid: '71', mode: 0440}]
   worker:
@@ -21,6 +22,7 @@ const FILES: &str = "services:
     user: '33'
     volumes: [./state:/state, './key:/key:ro']
     tmpfs: [/tmp]
+    labels: {TEPUI_READY_DELAY: 0}
   db: {image: IMAGE, command: sleep 1000, user: '70', volumes: [./db:/db]}
 secrets: {token: {file: ./settings}}
 ";
@@ -30,8 +32,8 @@ const HOSTS: &str = "services:
     command: httpd -f -h /etc
     volumes: ['DATA:/data']
     networks: {fixed: {ipv4_address: 172.28.0.254}}
-  hub: {image: IMAGE, command: sleep 1000, network_mode: host}
-  peer: {image: IMAGE, command: httpd -f -h /etc}
+  hub: {image: IMAGE, command: httpd -f -p 8123, network_mode: host}
+  peer: {image: IMAGE, command: httpd -f -h /etc, labels: {TEPUI_READY_DELAY: 0}}
   pool: {image: IMAGE, command: sleep 1000, scale: 2, labels: {TEPUI_DRAIN_DELAY: 0, TEPUI_READY_DELAY: 0}}
 networks: {fixed: {ipam: {config: [{subnet: 172.28.0.0/24}]}}}
 ";
@@ -140,6 +142,8 @@ fn services_keep_their_addresses_and_find_their_host_again() {
     assert_eq!(cluster.exec("db", "hostname -i"), "172.28.0.254");
 
     assert_contains(&run("tepui compose up -d --scale db=2; true"), &["can have only one replica"]);
+    assert_contains(&run("! tepui compose up -d --scale hub=2 hub"), &["can't listen on the same port"]);
+    run("tepui compose up -d --scale hub=1 hub");
 
     let look_up = |name: &str| {
         cluster.exec("db", &format!("nslookup -type=a {name}. | sed -n \"s/^Address: //p\" | sort"))
@@ -198,6 +202,24 @@ fn file_that_replicas_change_on_two_agents_shows_in_the_status() {
         cluster.exec(&format!("--index {index} web"), "echo line >>/log");
     }
     cluster.site.wait_for("tepui status", |seen| seen.stdout.contains("have changed separate copies"));
+    check_restart_after_failed_edit(&cluster);
+}
+
+/// A restart with a broken file fails, and the one after the file is reverted replaces the instance that was left.
+fn check_restart_after_failed_edit(cluster: &Comparison) {
+    let service = json!({
+        "image": format!("{}/busybox", cluster.registry), "command": "sh /run.sh", "volumes": ["./run.sh:/run.sh:ro"],
+        "labels": {"TEPUI_DRAIN_DELAY": "0"}, "stop_grace_period": "0s",
+        "deploy": {"update_config": {"order": "start-first", "monitor": "2s"}},
+    });
+    let run = |line: &str| cluster.in_project(&format!("mkdir -p ../edit; cd ../edit; {line}"));
+    let file = json!({"services": {"web": service}});
+    run(&format!("echo '{file}' >compose.yaml; echo 'exec sleep 1000' >run.sh; tepui compose up --wait"));
+    let first = run("tepui compose ps -q");
+    run("echo 'exit 1' >run.sh; ! tepui compose restart");
+    run("echo 'exec sleep 1000' >run.sh; tepui compose restart");
+    assert!(!run("tepui compose ps -q").contains(&first));
+    run("tepui app restart /edit/web --no-wait");
 }
 
 #[test]
@@ -227,8 +249,14 @@ fn failing_health_check_holds_back_only_the_services_that_wait_for_it() {
         assert_eq!(running(), "db\nproxy");
     }
 
-    for command in ["down web", "up -d admin proxy", "stop", "start", "restart", "run -T proxy true"] {
+    for command in ["down web", "up -d admin proxy", "stop"] {
         compose(command);
     }
+    // These start everything, and then report the service that doesn't work.
+    for command in ["start", "restart"] {
+        let output = cluster.in_project(&format!("! tepui compose {command}"));
+        assert_contains(&output, &["/shop/admin: started", "/shop/db: it is unhealthy"]);
+    }
+    compose("run -T proxy true");
     assert_eq!(running(), "admin\ndb\nproxy");
 }
