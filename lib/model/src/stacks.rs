@@ -133,6 +133,9 @@ pub struct StackSettings {
     /// outlast the stack if its data does, since that may have the addresses of peers.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub addresses: BTreeMap<String, String>,
+    /// The release to which the last command has rolled back. If that command did not succeed, the next rollback resumes it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollback_target: Option<u64>,
 }
 
 /// The right of one command to change a stack.
@@ -226,6 +229,8 @@ pub enum StackChange {
     ConfirmRelease(u64),
     /// Protects the release with this number, its images and its file copies from eviction while the lease lasts.
     HoldRelease(u64),
+    /// Records a failure with this message, and keeps the lease. The next `Begin` starts a new entry, for the rollback.
+    RecordFailure(String),
     /// Records the outcome, and releases the lease.
     Finish {
         /// Whether the stack works.

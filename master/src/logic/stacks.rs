@@ -190,8 +190,13 @@ fn decide(
     let has_begun = lease.has_begun;
     record.lease = Some(lease);
     let change = request.change;
-    let sets_result =
-        matches!(change, StackChange::Begin { .. } | StackChange::Finish { .. } | StackChange::Delete(_));
+    let sets_result = matches!(
+        change,
+        StackChange::Begin { .. }
+            | StackChange::RecordFailure(_)
+            | StackChange::Finish { .. }
+            | StackChange::Delete(_)
+    );
     // After `Begin`, the last result is this command's provisional one, which is replaced and not archived.
     if !has_begun && sets_result {
         archive_result(&mut record);
@@ -223,6 +228,10 @@ fn decide(
         StackChange::HoldRelease(number) => {
             releases::find_summary(&mut record, number)?;
             record.lease = record.lease.map(|lease| Lease { held_release: Some(number), ..lease });
+        }
+        StackChange::RecordFailure(message) => {
+            record.last_result = result(false, &message, &record.origin, kept_release);
+            record.lease = record.lease.map(|lease| Lease { has_begun: false, ..lease });
         }
         StackChange::Finish { is_success, message } => {
             record.last_result = result(is_success, &message, &record.origin, kept_release);
@@ -341,6 +350,21 @@ mod tests {
         assert!(send(table, 39.0, "anna", StackChange::Release));
         assert!(table.is_empty(), "a refused apply leaves no record");
         assert!(!send(table, 40.0, "ben", StackChange::Renew));
+    }
+
+    #[test]
+    fn a_failure_and_its_rollback_are_two_entries_under_one_lease() {
+        let table = &mut StackTable::new();
+        let begin = StackChange::Begin { origin: Origin::default(), settings: StackSettings::default() };
+        for change in [StackChange::Acquire, begin.clone(), StackChange::RecordFailure("crash".to_owned())] {
+            assert!(send(table, 0.0, "anna", change));
+        }
+        assert!(!send(table, 1.0, "ben", StackChange::Acquire));
+        for change in [begin, StackChange::Finish { is_success: true, message: "rolled back".to_owned() }] {
+            assert!(send(table, 2.0, "anna", change));
+        }
+        let history: Vec<String> = table.get("shop").unwrap().history().map(StackResult::summary).collect();
+        assert_eq!(history, ["rolled back", "failed: crash"]);
     }
 
     #[test]
