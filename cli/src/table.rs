@@ -47,6 +47,7 @@ pub const GROUPS: &[Group] = &[
         entries: &[
             client!("apply", stack::apply),
             client!("diff", stack::diff),
+            client!("rollback", stack::rollback),
             client!("delete", stack::delete),
             client!("run", run),
             client!("app", app),

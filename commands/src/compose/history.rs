@@ -1,4 +1,4 @@
-//! `tepui compose history`: lists the last applies of a stack with their authors, commits and results.
+//! `tepui compose history`: lists the last applies of a stack with their authors, commits, results and releases.
 
 use anyhow::Context as _;
 use clap::{ArgMatches, Command};
@@ -19,7 +19,8 @@ pub(super) use super::ps::FLAGS;
 pub(super) fn describe(command: Command) -> Command {
     command
         .about("List the last 20 applies of a stack, with who ran them, the git commit and the result")
-        .after_help("`tepui compose -p NAME history` needs no files, and also works for native definitions.")
+        .after_help("RELEASE has the numbers that `tepui compose rollback` can return to. `tepui compose -p NAME history` needs no \
+             files, and also works for native definitions.")
         .arg(format_argument())
 }
 
@@ -42,20 +43,31 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
                 )
             })?;
         let apps = clients.marathon.get::<StackApps>(StackApps::PATH).await?.of_stack(name);
-        Ok(history(&record, &apps))
+        let mut results = history(&record, &apps);
+        for result in &mut results {
+            result.release.take_if(|number| record.releases.iter().all(|stored| stored.number != *number));
+        }
+        Ok(results)
     })?;
     if is_json(matches) {
         let objects = results.iter().map(|result| {
             json!({
                 "Time": time(result), "Author": result.user, "Commit": result.commit, "Success": result.is_success,
-                "Result": result.message,
+                "Result": result.message, "Release": result.release,
             })
         });
         return finish(print::json(&objects.collect()));
     }
-    let mut table = TextTable::new(&["TIME", "AUTHOR", "COMMIT", "RESULT"]);
+    let mut table = TextTable::new(&["TIME", "AUTHOR", "COMMIT", "RESULT", "RELEASE"]);
     for result in &results {
-        table.row([time(result), result.user.clone(), short_commit(&result.commit), result.summary()]);
+        let release = result.release.map(|number| number.to_string()).unwrap_or_default();
+        table.row([
+            time(result),
+            result.user.clone(),
+            short_commit(&result.commit),
+            result.summary(),
+            release,
+        ]);
     }
     finish(table.print())
 }

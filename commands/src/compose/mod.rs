@@ -17,6 +17,7 @@ mod ps;
 mod pull;
 mod replica;
 mod restart;
+mod rollback;
 mod run;
 mod services;
 mod start;
@@ -53,7 +54,8 @@ macro_rules! verbs {
 }
 
 const VERBS: &[Verb] = verbs![
-    up, down, ps, logs, exec, run, restart, stop, start, kill, cp, top, port, pull, build, list, history
+    up, down, ps, logs, exec, run, restart, stop, start, kill, cp, top, port, pull, build, list, history,
+    rollback
 ];
 
 /// A flag without a value that only the command line sets.

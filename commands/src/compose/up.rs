@@ -25,6 +25,8 @@ model::flags! {
         plan: PlanFlags,
         /// Validate and print the changes, without making them.
         dry_run: bool,
+        /// Wait until the services work. After a failure, return the whole stack to its last good release.
+        rollback: bool,
         /// Take over from another command that is changing the stack, instead of waiting for it.
         force_unlock: bool,
         servers: ServerFlags,

@@ -9,6 +9,8 @@
 //!    ▼               ──▶ an error or --dry_run ends here, and no workload has changed
 //!   confirm          asks before volumes are destroyed
 //!    ▼
+//!   release::confirm marks the release of an earlier `compose up -d` as good, if the stack works
+//!    ▼
 //!   Begin            records the apply in the stack's history
 //!    ▼
 //!   rollout::run     creates networks, volumes and secrets, and stops what is in the way
@@ -19,10 +21,12 @@
 //!    ▼
 //!   secrets::prune   deletes unused copies of mounted files
 //!    ▼
+//!   release::keep    records what the stack runs now
+//!    ▼
 //!   Finish           records the result, and releases the lease
 //! ```
 //!
-//! A failure after `Begin` undoes nothing here. Each step can be repeated, so the same command resumes.
+//! A failure after `Begin` undoes nothing, except with `--rollback`. Each step can be repeated, so the same command resumes.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -36,17 +40,23 @@ use command_line::process::forbid_core_files;
 use model::stacks::StackChange;
 
 use super::arguments::{self, args};
+use super::plan::Plan;
 use super::prepare::{self, Options};
 use super::record::Lease;
 use super::services::ServiceSelection;
 pub use super::watch::Wait;
-use super::{Clients, PlanFlags, RunFlags, ServerFlags, files, rollout, secrets, teardown, with_timeout};
+use super::{
+    Clients, PlanFlags, RunFlags, ServerFlags, files, release, rollback, rollout, secrets, teardown,
+    with_timeout,
+};
 
 model::flags! {
     pub struct ApplyFlags {
         plan: PlanFlags,
         /// Validate and print the changes, without making them.
         dry_run: bool,
+        /// After a failure, return the whole stack to its last good release. The exit code is still 1.
+        rollback: bool,
         run: RunFlags,
         servers: ServerFlags,
     }
@@ -95,7 +105,10 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
     if options.volumes && !options.prune {
         return Err(usage("--volumes destroys the data of what --prune removes; give both, or neither"));
     }
-    options.is_dry_run = flags.typed::<ApplyFlags>().dry_run.get()?;
+    let apply_flags: ApplyFlags = flags.typed();
+    options.is_dry_run = apply_flags.dry_run.get()?;
+    let rolls_back = apply_flags.rollback.get()?;
+    let wait = if rolls_back { Wait::Works } else { wait };
     let is_confirmed = run_flags.yes.get()?;
     let force_unlock = run_flags.force_unlock.get()?;
     let timeout = run_flags.timeout.get()?.or(timeout);
@@ -117,28 +130,28 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
             // A closed pipe must not end the command with success before anything is applied.
             let _ = print::text(&plan.describe());
             teardown::confirm(&plan.removal, is_confirmed).await?;
+            if let Err(error) = Box::pin(release::confirm(&clients, &lease, name)).await {
+                super::warn(format_args!("failed to check whether the last release works: {error:#}"));
+            }
             let begin = |settings| StackChange::Begin { origin: plan.origin.clone(), settings };
             lease.update(begin(plan.settings.clone())).await?;
             let changes = async {
-                let has_started = rollout::run(&clients, &plan, wait, rerun).await?;
-                teardown::run(&clients, name, &plan.removal).await?;
-                let applied = secrets::Applied { stack: &plan.stack, is_pruning: options.prune };
-                match secrets::prune(&clients, name, Some(applied)).await {
-                    // The stack works, and the next apply tries again.
-                    Err(error) if !options.prune => {
-                        super::warn(format_args!(
-                            "unused copies of mounted files were not deleted: {error:#}"
-                        ));
-                    }
-                    result => result?,
-                }
+                let has_started = Box::pin(rollout::run(&clients, &plan, wait, rerun)).await?;
+                Box::pin(remove_unused(&clients, &plan, options.prune)).await?;
                 Ok(has_started)
             };
-            let has_started = with_timeout(timeout, Box::pin(changes)).await?;
+            let has_started = match with_timeout(timeout, Box::pin(changes)).await {
+                Ok(has_started) => has_started,
+                Err(cause) if rolls_back => {
+                    return Err(Box::pin(rollback::undo(&clients, &lease, name, cause)).await);
+                }
+                Err(cause) => return Err(Box::pin(rollback::advise(&clients, name, cause)).await),
+            };
             let settings = super::kept_images::after_apply(&plan);
             if settings != plan.settings {
                 lease.update(begin(settings)).await?;
             }
+            Box::pin(release::keep(&clients, &lease, &plan, wait)).await;
             let outcome =
                 if plan.has_changes() || plan.is_resumed || has_started { "applied" } else { "up to date" };
             let _ = print::line(&format!("{name}: {outcome}"));
@@ -146,4 +159,19 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
         };
         lease.guard(Box::pin(work)).await.map_err(failed)
     })
+}
+
+/// Carries out the removals of a plan, and deletes unused copies of mounted files.
+async fn remove_unused(clients: &Clients, plan: &Plan, is_pruning: bool) -> anyhow::Result<()> {
+    let name = &plan.stack.name;
+    teardown::run(clients, name, &plan.removal).await?;
+    let applied = secrets::Applied { stack: &plan.stack, is_pruning };
+    match secrets::prune(clients, name, Some(applied)).await {
+        // The stack works, and the next apply tries again.
+        Err(error) if !is_pruning => {
+            super::warn(format_args!("unused copies of mounted files were not deleted: {error:#}"));
+            Ok(())
+        }
+        result => result,
+    }
 }

@@ -12,6 +12,7 @@ use compose::{Location, Node, Problem, Project};
 
 use super::invalid;
 use super::native::{self, Definitions};
+use super::release::Restored;
 use super::snapshot::Key;
 
 const STDIN: &str = "-";
@@ -20,6 +21,8 @@ const EXTENSIONS: [&str; 3] = ["json", "yaml", "yml"];
 pub(super) enum Source {
     Compose(Box<Project>),
     Native(Box<Definitions>),
+    /// In a rollback, a release takes the place of the files.
+    Release(Box<Restored>),
 }
 
 impl Source {
@@ -35,6 +38,16 @@ impl Source {
         match self {
             Source::Compose(project) => stack_name(&project.name),
             Source::Native(native) => native.stack.name.clone(),
+            Source::Release(restored) => restored.stack.name.clone(),
+        }
+    }
+
+    /// Whether the definitions are those of a Compose project, even if its files are not at hand.
+    pub fn is_compose(&self) -> bool {
+        match self {
+            Source::Compose(_) => true,
+            Source::Native(_) => false,
+            Source::Release(restored) => restored.is_compose(),
         }
     }
 

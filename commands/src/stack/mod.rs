@@ -1,8 +1,8 @@
-//! `tepui apply`, `diff` and `delete`: manage a stack that native definitions or Compose files describe.
+//! `tepui apply`, `diff`, `rollback` and `delete`: manage a stack that native definitions or Compose files describe.
 //!
 //! [`files`] reads the files, and [`snapshot`] the cluster. [`prepare`] has the servers validate the stack, and makes a
 //! plan with the pure functions of [`plan`], [`placement`] and [`removal`]. [`rollout`] carries it out. A label on each
-//! object names its stack, and the master keeps the stack's [`record`].
+//! object names its stack, and the master keeps the stack's [`record`] and each [`release`].
 
 pub(crate) mod access;
 mod addresses;
@@ -41,9 +41,11 @@ mod privileges;
 mod project_files;
 mod pull_secret;
 pub(crate) mod record;
+mod release;
 pub(crate) mod removal;
 mod replica_volumes;
 mod requirements;
+pub mod rollback;
 mod rollout;
 mod routes;
 mod schedules;

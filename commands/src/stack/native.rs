@@ -63,7 +63,8 @@ pub fn apps_of_group(group: &Value) -> Result<Vec<Value>, Problems> {
         .collect())
 }
 
-fn typed(kind: Kind, json: &Value) -> Definition {
+/// Reads JSON as a definition of this kind.
+pub(super) fn typed(kind: Kind, json: &Value) -> Definition {
     match kind {
         Kind::App => Definition::of_app(json),
         Kind::Job => Definition::of_job(json),

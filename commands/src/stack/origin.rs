@@ -13,6 +13,7 @@ const MAX_SERVICES: usize = 200;
 /// The origin of a stack's files: their repository, directory, services and git commit.
 pub(super) fn of(source: &Source) -> Origin {
     let origin = match source {
+        Source::Release(restored) => return restored.origin.clone(),
         Source::Compose(project) => of_project(project),
         Source::Native(native) => of_path(
             native.files.iter().find(|path| path.exists()).map_or(Path::new("."), |path| path.as_path()),

@@ -81,6 +81,9 @@ pub(super) struct Plan {
     pub settings: StackSettings,
     /// Texts that [`Plan::describe`] must not print.
     pub passwords: Passwords,
+    /// Whether any text may have a password. A rollback doesn't know the variables that a project has interpolated.
+    pub hides_texts: bool,
+    pub is_compose: bool,
 }
 
 impl Plan {
@@ -123,11 +126,9 @@ impl Plan {
                 Action::Rerun => lines.push(format!("~ {key}: runs, because it hasn't succeeded yet")),
                 Action::Update(changes) => {
                     lines.push(format!("~ {key}"));
-                    lines.extend(
-                        changes
-                            .iter()
-                            .map(|change| format!("    {}", describe_change(change, &self.passwords))),
-                    );
+                    lines.extend(changes.iter().map(|change| {
+                        format!("    {}", describe_change(change, &self.passwords, self.hides_texts))
+                    }));
                 }
             }
         }
@@ -136,7 +137,7 @@ impl Plan {
 }
 
 /// One line for a changed field. It omits the values if only a file's content differs, or if they may hold a password.
-fn describe_change(change: &FieldChange, passwords: &Passwords) -> String {
+fn describe_change(change: &FieldChange, passwords: &Passwords, hides_texts: bool) -> String {
     let field = &change.field;
     if field == super::services::RESTART_FIELD {
         return format!("{field} {}", change.new.as_str().unwrap_or_default());
@@ -148,10 +149,18 @@ fn describe_change(change: &FieldChange, passwords: &Passwords) -> String {
     if entry(&change.old).is_some_and(|old| Some(old) == entry(&change.new)) {
         return format!("{field}: content changed");
     }
-    if passwords.may_be_in(change) {
+    if passwords.may_be_in(change) || (hides_texts && has_free_text(change)) {
         return format!("{field}: changed");
     }
     status::change(change)
+}
+
+/// Whether a change has text other than the name of an image or a mount.
+fn has_free_text(change: &FieldChange) -> bool {
+    let is_name = ["container.docker.image", "digest of ", "mount "]
+        .iter()
+        .any(|start| change.field.starts_with(start));
+    !is_name && [&change.old, &change.new].iter().any(|value| value.to_string().contains('"'))
 }
 
 /// Refuses to change apps, pods and jobs that don't belong to the stack, unless they are adopted.
@@ -411,7 +420,7 @@ mod tests {
     fn contents_and_variables_are_not_printed() {
         let shown = |field: &str, old: &str, new: &str| {
             let change = FieldChange { field: field.to_owned(), old: json!(old), new: json!(new) };
-            describe_change(&change, &Passwords::of(&json!({"env": {"PASSWORD": "hunter2"}})))
+            describe_change(&change, &Passwords::of(&json!({"env": {"PASSWORD": "hunter2"}})), false)
         };
         let old = "/shop/stack-a.conf-0123456789abcdef";
         assert_eq!(shown("source", old, "/shop/stack-a.conf-fedcba9876543210"), "source: content changed");
@@ -419,5 +428,16 @@ mod tests {
         assert_eq!(shown("cmd", "a", "b"), "cmd: a -> b");
         assert_eq!(shown("cmd", "redis -a hunter1", "redis -a hunter2"), "cmd: changed");
         assert_eq!(shown("env.DB", "", "host=a password=b"), "env.DB: (not shown) -> (not shown)");
+    }
+
+    #[test]
+    fn without_the_variables_of_a_project_only_names_and_numbers_are_printed() {
+        let shown = |field: &str, old: Value, new: Value| {
+            describe_change(&FieldChange { field: field.to_owned(), old, new }, &Passwords::default(), true)
+        };
+        assert_eq!(shown("args", json!(["redis", "hunter2"]), Value::Null), "args: changed");
+        assert_eq!(shown("env.DB", json!("a"), json!("me:hunter2")), "env.DB: changed");
+        assert_eq!(shown("mem", json!(64), json!(32)), "mem: 64 -> 32");
+        assert_eq!(shown("container.docker.image", json!("b"), json!("a")), "container.docker.image: b -> a");
     }
 }

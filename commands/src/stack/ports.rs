@@ -235,13 +235,13 @@ async fn ask_one(master: &Master, state: &AgentState, path: &str) -> Option<(Str
     Some((state.agent.hostname.clone(), client.get(path).await.ok()?))
 }
 
-/// Replaces the published ports that are taken, and pins services to their addresses.
+/// Replaces the published ports that are taken, and pins services to their addresses. A rollback has no `project`.
 pub(super) async fn assign(
     master: &Master,
     stack: &mut Stack,
     snapshot: &Snapshot,
     agents: &[AgentState],
-    project: &Project,
+    project: Option<&Project>,
     options: &Options,
     findings: &mut Findings,
 ) -> anyhow::Result<()> {
@@ -254,17 +254,20 @@ pub(super) async fn assign(
     let is_restricted = policy.is_some_and(|policy| !policy.restrictions().allows(Rule::HostNetwork));
     let mut usage = Usage { is_restricted, ..Usage::of(stack, snapshot, options.prune) };
     let services: BTreeMap<String, &str> = project
-        .services
-        .keys()
+        .into_iter()
+        .flat_map(|project| project.services.keys())
         .flat_map(|name| ids(&stack.name, name).map(|id| (id, name.as_str())))
         .collect();
+    let service_of = |id: &str| {
+        services.get(id).copied().unwrap_or_else(|| id.rsplit('/').next().unwrap_or(id)).to_owned()
+    };
     let moved = wishes.iter().filter(|wish| wish.has_substitute());
     let requested_names: Vec<String> =
         moved.flat_map(|wish| wish.requested().map(|port| wish.name(port))).collect();
     let mut reports = ask(master, agents, &requested_names).await;
     usage.learn(requested_names, &reports);
     usage.reclaim(&mut wishes, |wish| {
-        options.selection.recreates(services[&wish.id])
+        options.selection.recreates(&service_of(&wish.id))
             || snapshot.find(&stack.objects[wish.object]).is_some_and(Deployed::is_stopped)
     });
     // Repeats until the agents have been asked about every candidate.
@@ -274,7 +277,7 @@ pub(super) async fn assign(
         usage.learn(port_names, &reports);
     }
     for wish in &wishes {
-        store(stack, wish, services[&wish.id], findings);
+        store(stack, wish, &service_of(&wish.id), findings);
         pin_to_address(stack, wish, snapshot, &reports, findings);
     }
     Ok(())
@@ -327,13 +330,18 @@ fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings)
     let app = &mut stack.objects[wish.object];
     let chosen = wish.ports[0];
     let Published { port, requested, .. } = chosen;
-    if port == requested {
-        return;
-    }
     if let Some(container) = app.definition.container_mut() {
         let labels = container.port_mappings.edit()[wish.mapping].labels.edit();
-        labels.insert(PUBLISH_LABEL.to_owned(), chosen.publication().to_string().into());
-        labels.insert(REQUESTED_LABEL.to_owned(), requested.to_string().into());
+        // A release may have a substitute that the service has given up since.
+        if labels.remove(REQUESTED_LABEL).is_some() || port != requested {
+            labels.insert(PUBLISH_LABEL.to_owned(), chosen.publication().to_string().into());
+        }
+        if port != requested {
+            labels.insert(REQUESTED_LABEL.to_owned(), requested.to_string().into());
+        }
+    }
+    if port == requested {
+        return;
     }
     let Some(obstacle) = &wish.obstacle else {
         return findings.warnings.push(app.location.problem(format!(

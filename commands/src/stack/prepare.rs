@@ -132,7 +132,7 @@ pub(super) struct Defined {
     pub stack: Stack,
     /// The source of each native object.
     nodes: Vec<Node>,
-    /// What the services of inactive profiles would be.
+    /// What is not pruned: the services of inactive profiles, and in a rollback the one-shot jobs.
     pub disabled: BTreeSet<Key>,
     /// The paths of native files.
     files: Vec<PathBuf>,
@@ -142,7 +142,7 @@ pub(super) struct Defined {
     pub findings: Findings,
 }
 
-/// Translates a Compose project for this cluster, or takes native definitions as they are.
+/// Translates a Compose project for this cluster, or takes native definitions or a release as they are.
 pub(super) async fn define(
     clients: &Clients,
     snapshot: &Snapshot,
@@ -152,6 +152,14 @@ pub(super) async fn define(
 ) -> anyhow::Result<Defined> {
     let project = match source {
         Source::Compose(project) => project,
+        Source::Release(restored) => {
+            return Ok(Defined {
+                stack: restored.stack.clone(),
+                disabled: restored.spared.clone(),
+                passwords: restored.passwords.clone(),
+                ..Defined::default()
+            });
+        }
         Source::Native(native) => {
             let findings = Findings { errors: native.errors.clone(), ..Findings::default() };
             let mut stack = native.stack.clone();
@@ -277,7 +285,7 @@ async fn validate(
 ) -> anyhow::Result<(Plan, Findings, Work)> {
     let master = &clients.master;
     let name = source.name();
-    let needs_agents = options.volumes || source.project().is_some();
+    let needs_agents = options.volumes || source.is_compose();
     let fetch_from_master = async {
         let records = if needs_agents { Records::fetch_complete(master).await? } else { Records::default() };
         let agents = if needs_agents { agents::fetch(master, &records).await? } else { Vec::new() };
@@ -325,6 +333,7 @@ async fn validate(
         );
         command_line::print::note(visible(&text));
     }
+    record.settings.rollback_target = None;
     let mut options = Options { is_old_cluster, ..options.with_stored(record.settings) };
     snapshot.volumes = records.all().map(|record| record.path.clone()).collect();
     let (mut plan, mut findings) =
@@ -412,8 +421,10 @@ async fn draft(
     images.check(options, agents, &mut findings);
     snapshot.match_job_names(&stack);
     let snapshot = &*snapshot;
-    if let Some(secret) =
-        options.settings.pull_secret.as_ref().and_then(|path| path.parse::<SecretPath>().ok())
+    // A release has the pull secret with which it was deployed.
+    if !matches!(source, Source::Release(_))
+        && let Some(secret) =
+            options.settings.pull_secret.as_ref().and_then(|path| path.parse::<SecretPath>().ok())
     {
         super::pull_secret::add(&mut stack, &secret);
     }
@@ -422,7 +433,8 @@ async fn draft(
     plan::keep_counts(&mut stack, snapshot);
     let addresses =
         Box::pin(choose_addresses(clients, &mut stack, snapshot, source, options, &mut findings)).await?;
-    if let Some(project) = source.project() {
+    if source.is_compose() {
+        let project = source.project();
         super::ports::assign(&clients.master, &mut stack, snapshot, agents, project, options, &mut findings)
             .await?;
         super::firewall::check(&clients.master, &stack, agents, &mut findings).await;
@@ -446,13 +458,14 @@ async fn draft(
         given_up: placed.given_up,
         secrets,
         passwords,
+        is_compose: source.is_compose(),
         ..Plan::default()
     };
     plan.settings.clone_from(&options.settings);
     plan.settings.hosts.extend(placed.hosts);
     plan.settings.addresses = addresses;
     plan.settings.pulled.extend(images.moved_for_jobs());
-    add_actions(&mut plan, changes, snapshot, source.project().is_some());
+    add_actions(&mut plan, changes, snapshot);
     if let Some(project) = source.project() {
         options.selection.adapt(&mut plan, project, snapshot)?;
     }
@@ -518,7 +531,7 @@ fn add_removals(
 }
 
 /// Turns the results of the dry runs into actions.
-fn add_actions(plan: &mut Plan, changes: Vec<Vec<FieldChange>>, snapshot: &Snapshot, is_compose: bool) {
+fn add_actions(plan: &mut Plan, changes: Vec<Vec<FieldChange>>, snapshot: &Snapshot) {
     let team = plan.stack.name.split('/').next();
     for (object, mut changes) in plan.stack.objects.iter().zip(changes) {
         let role =
@@ -527,7 +540,9 @@ fn add_actions(plan: &mut Plan, changes: Vec<Vec<FieldChange>>, snapshot: &Snaps
         if let Some(role) = role.or(default_role) {
             plan.roles.insert(object.id.clone(), role.to_owned());
         }
-        if is_compose && let Some(deployed) = snapshot.find(object) {
+        if plan.is_compose
+            && let Some(deployed) = snapshot.find(object)
+        {
             mount_diff::rewrite(&mut changes, &deployed.definition, &object.definition);
         }
         plan.actions.push(plan::action(object, snapshot, changes));
@@ -551,7 +566,7 @@ async fn choose_addresses(
         subnets.reserved =
             records.iter().flat_map(|record| addresses::subnets(&record.settings.addresses)).collect();
     }
-    networks::complete(stack, snapshot, subnets, source.project().is_some(), findings);
+    networks::complete(stack, snapshot, subnets, source.is_compose(), findings);
     addresses::assign(stack, snapshot, remembered, findings);
     Ok(addresses::remember(stack, snapshot))
 }

@@ -31,6 +31,10 @@ fn is_conflict(error: &Error) -> bool {
     matches!(error, Error::Refused { status: StatusCode::CONFLICT, .. })
 }
 
+fn shorten(message: &str) -> String {
+    message.chars().take(MAX_MESSAGE).collect()
+}
+
 impl<'a> Lease<'a> {
     pub fn new(master: &'a Master, name: &'a str) -> anyhow::Result<Lease<'a>> {
         let mut bytes = [0; 16];
@@ -86,7 +90,30 @@ impl<'a> Lease<'a> {
     /// Changes the record if the lease is held, and otherwise does nothing.
     pub async fn update(&self, change: StackChange) -> Result<(), Error> {
         self.has_begun.fetch_or(matches!(change, StackChange::Begin { .. }), Ordering::Relaxed);
-        if self.is_held.load(Ordering::Relaxed) { self.send(change).await } else { Ok(()) }
+        if self.is_held() { self.send(change).await } else { Ok(()) }
+    }
+
+    pub fn is_held(&self) -> bool {
+        self.is_held.load(Ordering::Relaxed)
+    }
+
+    /// Records a failure, and keeps the lease for the rollback.
+    pub async fn record_failure(&self, message: &str) -> Result<(), Error> {
+        self.update(StackChange::RecordFailure(shorten(message))).await
+    }
+
+    /// Records an outcome that differs from that of the command, and releases the lease.
+    pub async fn finish(&self, is_success: bool, message: &str) {
+        self.release(StackChange::Finish { is_success, message: shorten(message) }).await;
+    }
+
+    /// Sends the change that releases the lease, if that is still held.
+    async fn release(&self, change: StackChange) {
+        if self.is_held.swap(false, Ordering::Relaxed)
+            && !matches!(tokio::time::timeout(RELEASE_TIMEOUT, self.send(change)).await, Ok(Ok(())))
+        {
+            super::warn(format_args!("the master has not recorded the result for {}", self.name));
+        }
     }
 
     /// Renews the lease periodically, also through an outage of the master. Returns only when the lease is lost.
@@ -96,6 +123,7 @@ impl<'a> Lease<'a> {
             if let Ok(Err(error)) =
                 tokio::time::timeout(LEASE_TIME / 4, self.update(StackChange::Renew)).await
                 && is_conflict(&error)
+                && self.is_held()
             {
                 self.is_held.store(false, Ordering::Relaxed);
                 return error;
@@ -111,10 +139,7 @@ impl<'a> Lease<'a> {
         let mut signals = Signals::new()?;
         let failure = |message: &str| {
             if self.has_begun.load(Ordering::Relaxed) {
-                StackChange::Finish {
-                    is_success: false,
-                    message: message.chars().take(MAX_MESSAGE).collect(),
-                }
+                StackChange::Finish { is_success: false, message: shorten(message) }
             } else {
                 StackChange::Release
             }
@@ -132,9 +157,7 @@ impl<'a> Lease<'a> {
             }
             error = self.renew() => return Err(error.into()),
         };
-        if !matches!(tokio::time::timeout(RELEASE_TIMEOUT, self.update(change)).await, Ok(Ok(()))) {
-            super::warn(format_args!("the master has not recorded the result for {}", self.name));
-        }
+        self.release(change).await;
         result
     }
 }

@@ -1,4 +1,4 @@
-//! A stack's record, and what `tepui apply` checks before and after a change.
+//! A stack's record and releases, and what `tepui apply` checks before and after a change.
 
 use std::fs;
 
@@ -27,6 +27,52 @@ volumes: {data: }
 ";
 const OTHER: &str = "services: {db: {image: 'IMAGE', command: 'false'}}";
 
+/// The watch for failures is short, so that each release takes little time.
+const NEWS: &str = r"x-common: &common
+  image: 'IMAGE'
+  mem_limit: 32m
+  environment: {EDITION: '${EDITION:?}'}
+  deploy: {update_config: {monitor: 1s}}
+services:
+  worker: {<<: *common, command: sleep 999}
+  migrate: {<<: *common, command: 'test ${EDITION} != bad', depends_on: [worker]}
+  web: {<<: *common, command: sleep 999, depends_on: {migrate: {condition: service_completed_successfully}}}
+  extra: {<<: *common, command: sleep 999, profiles: [extra]}
+";
+
+/// A failed migration leaves the worker on the new edition, and the web server on the old one.
+fn check_rollbacks(site: &Site) {
+    let user = &site.user;
+    let fails = |line: &str, words: &[&str]| assert_contains(&user.try_run(line).expect(1).stderr, words);
+    let editions = || user.run("for app in worker web; do tepui exec news/$app sh -c 'echo $EDITION'; done");
+    let history =
+        || user.run("tepui compose -p news history --format=json | jq -c 'map([.Success, .Release])'");
+
+    user.run("EDITION=1 tepui apply -f news && EDITION=1 tepui apply -f news");
+    fails("tepui rollback -p news", &["no release of news that differs"]);
+    fails("EDITION=bad tepui apply -f news --profile=extra", &["`tepui rollback -p news`"]);
+    assert_contains(
+        &user.run("tepui rollback -p news --dry_run"),
+        &["~ app /news/worker", "- app /news/extra"],
+    );
+    assert_eq!(editions(), "bad\n1");
+    // Without the variable, the files can't be read.
+    assert_contains(&user.run("cd news && tepui compose rollback"), &["news: rolled back to release 1"]);
+    assert_eq!(editions(), "1\n1");
+    assert!(!user.run("tepui app list").contains("/news/extra"));
+
+    // The migration has not succeeded, so it runs and fails again.
+    fails("EDITION=bad tepui apply -f news --rollback", &["news-migrate", "rolled back to release 1"]);
+    assert_eq!(editions(), "1\n1");
+    assert_eq!(history(), "[[true,1],[false,null],[true,1],[false,null],[true,1],[true,1]]");
+
+    user.run("EDITION=2 tepui apply -f news && tepui compose -p news stop web");
+    assert_contains(&user.run("tepui rollback -p news"), &["/news/web: stays stopped", "to release 1"]);
+    assert_eq!(user.run("tepui exec news/worker sh -c 'echo $EDITION'"), "1");
+    fails("tepui rollback -p news 9", &["has no release 9"]);
+    user.run("tepui delete -p news --volumes --yes");
+}
+
 #[test]
 #[ignore = "needs root"]
 fn applies_take_turns_refuse_early_and_succeed_only_if_the_stack_works() {
@@ -41,8 +87,10 @@ fn applies_take_turns_refuse_early_and_succeed_only_if_the_stack_works() {
     let user = &site.user;
     user.run(&start_first_server(&mut server, &start).login);
     site.wait_until_healthy(Size { servers: 1, agents: 1 });
-    user.run("mkdir -p shop other/shop");
-    for (path, text) in [("shop/compose.yaml", SHOP), ("other/shop/compose.yaml", OTHER)] {
+    user.run("mkdir -p shop other/shop news");
+    for (path, text) in
+        [("shop/compose.yaml", SHOP), ("other/shop/compose.yaml", OTHER), ("news/compose.yaml", NEWS)]
+    {
         fs::write(user.path(path), text.replace("IMAGE", &format!("oci:{}", image.display()))).or_fail(path);
     }
     let fails = |line: &str, words: &str| assert_contains(&user.try_run(line).expect(1).stderr, &[words]);
@@ -83,5 +131,6 @@ fn applies_take_turns_refuse_early_and_succeed_only_if_the_stack_works() {
     assert_contains(&user.run("tepui delete -p shop --volumes --yes"), &["- volume /shop/data"]);
     assert_eq!(site.api(&server, "/mesos/stacks?name=shop").send().text, r#"{"stacks":[]}"#);
 
+    check_rollbacks(&site);
     super::history::check_eviction(&site, &server);
 }
