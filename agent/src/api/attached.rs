@@ -7,7 +7,9 @@ use security::access::Action;
 use serving::files::{self, AttachedPath, AttachedPaths};
 
 use super::{Api, ErrorResponse, containers};
-use crate::logic::{Executor, ExecutorKind, RunId, RunName, SandboxName, View, nested_id};
+use crate::logic::{
+    Executor, ExecutorKind, FoundSandbox, RunId, RunLogs, RunName, SandboxName, View, nested_id,
+};
 use crate::service::Paths;
 use crate::service::nested_sandboxes::locate;
 use crate::service::paths::{CONTAINERS, TASKS, run_of};
@@ -34,12 +36,22 @@ pub(super) async fn find(api: &Api, path: &str, caller: &Caller) -> Result<Attac
     // A path that names no run has no candidates, so the result is empty.
     let (depth, candidates) = run_names(&segments, paths).unwrap_or_default();
     for name in candidates {
-        let run = api.context.reader.find_sandbox(name).await.ok_or_else(containers::agent_ending)?;
-        if let Some(run) = run {
-            check_sandbox(api, caller, &run.container).await?;
+        let found = api.context.reader.find_sandbox(name).await.ok_or_else(containers::agent_ending)?;
+        if let Some(FoundSandbox { run, logs }) = found {
+            match &logs {
+                Some(logs) => check_logs(api, caller, logs)?,
+                None => check_sandbox(api, caller, &run.container).await?,
+            }
             let mut attached_paths = AttachedPaths::from([(path(depth), paths.sandbox(&run).into())]);
             if let [TASKS, name, ..] = segments[depth..] {
-                let container = container_of_task(&*api.view(caller).await?, &run, name);
+                let container = match &logs {
+                    Some(logs) => logs
+                        .tasks
+                        .iter()
+                        .rfind(|log| log.task.id == name)
+                        .and_then(|log| log.container.clone()),
+                    None => container_of_task(&*api.view(caller).await?, &run, name),
+                };
                 let sandbox = container.map(|container| paths.sandbox_of_group_task(&run, &container));
                 attached_paths.extend(sandbox.map(|sandbox| (path(depth + 2), sandbox.into())));
             }
@@ -62,6 +74,12 @@ async fn check_sandbox(api: &Api, caller: &Caller, container: &ContainerId) -> R
         return Ok(());
     }
     api.check_container(caller, container, &[Action::AccessSandbox], None).await.map(drop)
+}
+
+/// Requires that a client may read the sandbox of a run whose executor is forgotten.
+fn check_logs(api: &Api, caller: &Caller, logs: &RunLogs) -> Result<(), ErrorResponse> {
+    let objects = logs.objects(&api.policy().now().grants);
+    api.permit(caller, objects.into_iter().map(|object| (Action::AccessSandbox, object)).collect()).map(drop)
 }
 
 /// The container of a default executor's latest task with an id. The link to its sandbox has the encoded id as its

@@ -20,6 +20,7 @@ mod process_io;
 mod routes;
 mod show;
 mod state;
+mod stored_logs;
 mod stream;
 mod transfers;
 mod trash;
@@ -223,6 +224,7 @@ impl Api {
                 let pages = ClientPages { api: self, caller: &caller };
                 process_api::page(&pages, page, query, connection.clone()).await
             }
+            Route::StoredLogs => stored_logs::handle(self, &query, &caller).await,
             Route::Search => log_search::handle(self, &query, &caller).await,
             Route::Page(page) => self.page(page, &query, &caller).await,
             Route::Network { takes_name } => {

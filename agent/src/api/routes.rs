@@ -37,6 +37,8 @@ pub(super) enum Route {
     Ports,
     /// `/files/search`
     Search,
+    /// `/files/logs`
+    StoredLogs,
     /// `/trash`
     Trash,
     /// `/api/trash`
@@ -74,7 +76,12 @@ impl Route {
             Route::Process(page) => page == ProcessPage::Logging && uri.query().is_some(),
             Route::Executor | Route::Absent | Route::Audit | Route::Health | Route::Prometheus => false,
             Route::Page(_) | Route::Trash | Route::Volumes | Route::Network { takes_name: false } => false,
-            Route::Admission | Route::Images | Route::Listeners | Route::Ports | Route::Search => false,
+            Route::Admission
+            | Route::Images
+            | Route::Listeners
+            | Route::Ports
+            | Route::Search
+            | Route::StoredLogs => false,
         }
     }
 
@@ -101,7 +108,8 @@ impl Route {
             | Route::ChangeTrash
             | Route::ChangeVolumes
             | Route::Network { takes_name: true } => Some(READWRITE),
-            Route::Audit | Route::Process(_) | Route::Prometheus | Route::Page(_) | Route::Search => Some(READONLY),
+            Route::Audit | Route::Process(_) | Route::Prometheus | Route::Page(_) => Some(READONLY),
+            Route::Search | Route::StoredLogs => Some(READONLY),
             Route::Listeners | Route::Ports | Route::Trash | Route::Volumes => Some(READONLY),
             Route::Network { takes_name: false } => Some(READONLY),
         }
@@ -127,6 +135,7 @@ pub(super) const ROUTES: &[(&str, Route)] = &[
     ("files/browse", Route::Process(ProcessPage::Browse)),
     ("files/debug", Route::Process(ProcessPage::Debug)),
     ("files/download", Route::Process(ProcessPage::Download)),
+    ("files/logs", Route::StoredLogs),
     ("files/read", Route::Process(ProcessPage::Read)),
     ("files/search", Route::Search),
     ("flags", Route::Process(ProcessPage::Flags)),

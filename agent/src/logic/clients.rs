@@ -14,6 +14,7 @@ use wire::v1;
 use super::containers::{Container, Owner, outer_id, root_of, sandbox_of};
 use super::effect::{Effect, Launch, Program, RunId};
 use super::event::{ContainerExit, ContainerState, ExitStatus, KillCause, LaunchFailure, LaunchFailureKind};
+use super::garbage::Garbage;
 use super::kills::DEFAULT_GRACE;
 use super::state::{ContainerSize, Executor, Framework, State};
 
@@ -153,7 +154,7 @@ impl State {
     /// Releases an API container in which nothing runs anymore, and queues its sandbox for garbage collection.
     pub(super) fn client_container_closed(&mut self, container: &Container, client: &ClientContainer) {
         self.effects.push(Effect::Release { container: container.id.clone() });
-        self.garbage.push_back((self.now.instant, client.run.clone()));
+        self.garbage.push_back(Garbage { finished: self.now.instant, run: client.run.clone(), logs: None });
         self.remember_end(&container.id);
     }
 
@@ -202,7 +203,7 @@ impl State {
     /// Removes an API container's sandbox from the garbage collection queue; false if it isn't queued.
     fn take_from_garbage(&mut self, id: &ContainerId) -> bool {
         let length_before = self.garbage.len();
-        self.garbage.retain(|(_, run)| !run.is_of_client() || run.container != *id);
+        self.garbage.retain(|Garbage { run, .. }| !run.is_of_client() || run.container != *id);
         self.garbage.len() < length_before
     }
 

@@ -2,12 +2,23 @@
 //!
 //! Mesos: after `--gc_delay` (1 week), sooner when the disk fills: age = gc_delay * max(0, 1 - headroom - used).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::Instant;
 
-use super::effect::Effect;
+use super::effect::{Effect, RunId};
 use super::state::State;
+use super::stored_logs::RunLogs;
+
+/// A sandbox that waits for its deletion.
+#[derive(Clone, Debug)]
+pub(super) struct Garbage {
+    pub(super) finished: Instant,
+    pub(super) run: Arc<RunId>,
+    /// Set if it has the output of an app or a job.
+    pub(super) logs: Option<Arc<RunLogs>>,
+}
 
 impl State {
     /// How long a finished task's sandbox is kept, at the current disk usage.
@@ -18,7 +29,7 @@ impl State {
 
     /// When the oldest queued sandbox is to be deleted.
     pub(super) fn garbage_due(&self) -> Option<Instant> {
-        self.garbage.front().map(|(finished, _)| *finished + self.garbage_age())
+        self.garbage.front().map(|garbage| garbage.finished + self.garbage_age())
     }
 
     /// Deletes all queued sandboxes that are due.
@@ -30,7 +41,7 @@ impl State {
 
     /// Deletes the oldest queued sandbox, whether or not it is due.
     pub(super) fn collect_oldest(&mut self) {
-        let Some((_, run)) = self.garbage.pop_front() else { return };
+        let Some(Garbage { run, .. }) = self.garbage.pop_front() else { return };
         if run.is_of_client() {
             self.effects.push(Effect::DeleteSandbox { container: run.container.clone() });
         } else {

@@ -32,6 +32,7 @@ mod shutdown;
 pub mod state;
 mod status;
 pub(crate) mod stopwatch;
+mod stored_logs;
 mod subscriptions;
 mod tables;
 mod tasks;
@@ -66,7 +67,9 @@ pub use state::{
     Executor, ExecutorKind, ExecutorStage, Framework, LaunchId, LaunchKey, Settings, Stage, State, Task,
     TaskKey,
 };
+pub use stored_logs::{RunLogs, SelectedLogs};
 pub use subscriptions::ExecutorCallError;
+pub use tables::FoundSandbox;
 pub use view::View;
 
 use state::{AfterCheckpoint, RegistrationState};

@@ -26,13 +26,13 @@ impl Task {
 
 impl Framework {
     /// An executor's current and completed tasks.
-    fn tasks_of<'a>(&'a self, executor: &'a Executor) -> impl Iterator<Item = &'a Arc<Task>> {
+    pub(super) fn tasks_of<'a>(&'a self, executor: &'a Executor) -> impl Iterator<Item = &'a Arc<Task>> {
         executor.tasks.iter().filter_map(|key| self.tasks.get(key)).chain(&executor.completed)
     }
 
     /// The objects of an executor: one for each path of its tasks, since these share its sandbox. If `container`
     /// belongs to one of its tasks, the objects have that task's user.
-    fn objects_of(&self, executor: &Executor, container: Option<&ContainerId>) -> Vec<Object> {
+    pub(super) fn objects_of(&self, executor: &Executor, container: Option<&ContainerId>) -> Vec<Object> {
         let task =
             container.and_then(|id| self.tasks_of(executor).find(|task| task.container.as_ref() == Some(id)));
         let executor_user = executor.kind.command().and_then(|command| command.user.as_deref());
@@ -74,6 +74,16 @@ impl Framework {
         self.tasks.retain(|_, task| is_shown(task));
         for executor in self.executors.values_mut().chain(&mut self.completed) {
             Arc::make_mut(executor).completed.retain(|task| is_shown(task));
+        }
+    }
+}
+
+/// A deleted team's sandboxes pass to the cluster, not to a later team with the same name. `objects` are those of a run
+/// that `started` at this time.
+pub(super) fn disown_deleted_teams(objects: &mut [Object], started: Timestamp, grants: &AccessRecord) {
+    for object in objects {
+        if grants.is_of_deleted_team(&object.path, started) {
+            object.path = Path::root();
         }
     }
 }
@@ -184,14 +194,11 @@ impl View {
             };
             if let Some(executor) = framework.executors.values().chain(&framework.completed).find(is_owner) {
                 let mut objects = framework.objects_of(executor, id_chain.last());
-                // A deleted team's sandboxes pass to the cluster, not to a later team with the same name.
                 let statuses = framework.tasks_of(executor).flat_map(|task| &task.statuses);
                 let started =
                     statuses.filter_map(|status| status.timestamp).map(Timestamp::from_secs_f64).min();
-                for object in &mut objects {
-                    if started.is_some_and(|started| grants.is_of_deleted_team(&object.path, started)) {
-                        object.path = Path::root();
-                    }
+                if let Some(started) = started {
+                    disown_deleted_teams(&mut objects, started, grants);
                 }
                 return ContainerOwner::Executor(objects);
             }

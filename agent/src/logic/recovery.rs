@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{ContainerId, FrameworkId, Resources, TaskId, TaskState};
+use model::{ContainerId, FrameworkId, Resources, TaskId, TaskState, Timestamp};
 use wire::v1;
 use wire::v1::task_status::{Reason, Source};
 
@@ -15,6 +15,7 @@ use super::effect::{Effect, RunId, Write};
 use super::event::{
     ContainerState, Recovered, RecoveredFramework, RecoveredRun, RecoveredTask, RecoveredUpdate,
 };
+use super::garbage::Garbage;
 use super::held_tasks::gpus_of;
 use super::identity::Identity;
 use super::report::{record_status, state_of};
@@ -22,6 +23,7 @@ use super::state::{
     AfterCheckpoint, Executor, ExecutorKind, ExecutorStage, Framework, Stage, State, Task, TaskKey,
 };
 use super::status::StatusDraft;
+use super::stored_logs::RunLogs;
 use super::tasks::{NewTask, new_task};
 use super::updates::UpdateStream;
 
@@ -54,9 +56,12 @@ impl State {
                 self.warn(why);
                 self.effects.push(Effect::ForgetAgent);
                 // Only the sandboxes of the former id are kept, until they are garbage collected.
-                let runs = recovered.frameworks.into_values().flat_map(|framework| framework.runs);
-                let now = self.now;
-                self.garbage.extend(runs.map(|run| (now.past_instant_of(run.touched), run.run)));
+                for (id, framework) in recovered.frameworks {
+                    let entry = Framework::new(id, framework.info);
+                    for run in &framework.runs {
+                        self.queue_recovered_sandbox(&entry, &completed(run, &entry.info), run.touched);
+                    }
+                }
             }
             Ok(identity) => {
                 if let Identity::Changed(info) = identity {
@@ -81,9 +86,23 @@ impl State {
         let mut strays: Vec<_> = strays.collect();
         self.recover_standalone(&mut strays, &mut containers);
         self.keep_leftovers(containers);
-        self.garbage.extend(strays);
-        self.garbage.make_contiguous().sort_by_key(|(modified_at, _)| *modified_at);
+        for (finished, run) in strays {
+            let logs = RunLogs::without_checkpoint(&run, self.now.wall_of(finished));
+            self.garbage.push_back(Garbage { finished, run, logs });
+        }
+        self.garbage.make_contiguous().sort_by_key(|garbage| garbage.finished);
         self.effects.push(Effect::Connect);
+    }
+
+    /// Queues the sandbox of a finished run for garbage collection. `touched` is the time of its last checkpoint.
+    fn queue_recovered_sandbox(&mut self, framework: &Framework, executor: &Executor, touched: Timestamp) {
+        // A task without a terminal update may have written until now.
+        let logs = framework.logs_of(executor, Some(self.now.wall));
+        self.garbage.push_back(Garbage {
+            finished: self.now.past_instant_of(touched),
+            run: executor.run.clone(),
+            logs,
+        });
     }
 
     /// Adds a framework with its finished runs; returns the unfinished ones.
@@ -100,8 +119,8 @@ impl State {
                 for task in &executor.completed {
                     self.recently_completed.add(self.now.past_instant_of(run.touched), task.clone());
                 }
+                self.queue_recovered_sandbox(&entry, &executor, run.touched);
                 entry.completed.push_back(Arc::new(executor));
-                self.garbage.push_back((self.now.past_instant_of(run.touched), run.run));
                 continue;
             }
             // A command task's id is reused only after its terminal update is acknowledged, so the older run is
@@ -113,8 +132,9 @@ impl State {
                 let older = unfinished.remove(older);
                 // Otherwise a restart after the later run would report this one's terminal state again.
                 self.checkpoint_completion(older.run.clone());
-                entry.completed.push_back(Arc::new(completed(&older, &entry.info)));
-                self.garbage.push_back((self.now.past_instant_of(older.touched), older.run));
+                let executor = completed(&older, &entry.info);
+                self.queue_recovered_sandbox(&entry, &executor, older.touched);
+                entry.completed.push_back(Arc::new(executor));
             }
             unfinished.push(run);
         }

@@ -6,13 +6,23 @@ use model::{ContainerId, ExecutorId, FrameworkId, TaskId};
 use wire::v1;
 
 use super::effect::{Effect, RunId, RunName, Write};
+use super::garbage::Garbage;
 use super::state::{
     AfterCheckpoint, Executor, ExecutorStage, Framework, LaunchId, LaunchKey, Stage, State, Task, TaskKey,
 };
+use super::stored_logs::RunLogs;
 use super::updates::FIRST_RETRY;
 
 /// Maximum number of completed tasks of an executor that are kept. Mesos: 200.
 const MAX_COMPLETED_TASKS: usize = 200;
+
+/// The run that a sandbox belongs to.
+#[derive(Debug)]
+pub struct FoundSandbox {
+    pub run: Arc<RunId>,
+    /// Set if the state has only this record of the run, and no executor.
+    pub logs: Option<Arc<RunLogs>>,
+}
 
 impl State {
     /// Resends a framework's pending updates, and stores and checkpoints its info if that has changed.
@@ -73,6 +83,7 @@ impl State {
         let run = executor.run.clone();
         let is_checkpointed = framework.checkpoints();
         let has_files = executor.has_files();
+        let logs = framework.logs_of(&executor, Some(self.now.wall));
         framework.completed.push_back(executor);
         while framework.completed.len() > max_completed {
             framework.completed.pop_front();
@@ -82,7 +93,7 @@ impl State {
             self.checkpoint_completion(run.clone());
         }
         if has_files {
-            self.garbage.push_back((self.now.instant, run.clone()));
+            self.garbage.push_back(Garbage { finished: self.now.instant, run: run.clone(), logs });
         } else {
             // The sandbox is empty.
             self.effects.push(Effect::Collect { run: run.clone() });
@@ -165,10 +176,17 @@ impl State {
         newest_first.map(|executor| &executor.run).find(|run| name.matches(run))
     }
 
-    /// Like [`State::find_run`], but also finds the runs of this agent's former ids whose sandboxes await garbage collection.
-    pub fn find_sandbox(&self, name: &RunName) -> Option<&Arc<RunId>> {
-        let is_former = |run: &&Arc<RunId>| self.agent.as_ref() != Some(&run.agent) && name.matches(run);
-        self.find_run(name).or_else(|| self.garbage.iter().rev().map(|(_, run)| run).find(is_former))
+    /// Like [`State::find_run`], but also finds sandboxes that await garbage collection: those with the output of apps
+    /// and jobs, and those of this agent's former ids.
+    pub fn find_sandbox(&self, name: &RunName) -> Option<FoundSandbox> {
+        if let Some(run) = self.find_run(name) {
+            return Some(FoundSandbox { run: run.clone(), logs: None });
+        }
+        let is_served =
+            |garbage: &Garbage| garbage.logs.is_some() || self.agent.as_ref() != Some(&garbage.run.agent);
+        let garbage =
+            self.garbage.iter().rfind(|garbage| name.matches(&garbage.run) && is_served(garbage))?;
+        Some(FoundSandbox { run: garbage.run.clone(), logs: garbage.logs.clone() })
     }
 
     /// The run of a framework's executor to which new tasks go. A command task always gets its own run.

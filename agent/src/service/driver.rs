@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::mpsc as blocking;
 use std::time::Duration;
 
+use api::stored_logs::LogQuery;
 use background::{JoinHandle, spawn_blocking};
 use model::{AgentId, ContainerId};
 use serving::clock;
@@ -19,8 +20,8 @@ use super::waiters::Waiters;
 use crate::AgentError;
 use crate::containerizer::{Containerizer, EventSink, KillRequest};
 use crate::logic::{
-    ClientLaunch, ClientLaunchError, Effect, Ending, Event, LaunchFailure, Recovered, RunId, RunName, State,
-    View,
+    ClientLaunch, ClientLaunchError, Effect, Ending, Event, FoundSandbox, LaunchFailure, Recovered, RunId,
+    RunName, SelectedLogs, State, View,
 };
 
 /// Timeout for removals of containers when the agent stops.
@@ -35,7 +36,9 @@ pub(crate) enum Input {
     /// A request for a run.
     FindRun(RunName, oneshot::Sender<Option<Arc<RunId>>>),
     /// A request for the run of a sandbox.
-    FindSandbox(RunName, oneshot::Sender<Option<Arc<RunId>>>),
+    FindSandbox(RunName, oneshot::Sender<Option<FoundSandbox>>),
+    /// A request for the runs whose output is on disk.
+    StoredLogs(Box<LogQuery>, oneshot::Sender<SelectedLogs>),
     /// A request to wait for the exit of a container.
     Wait(ContainerId, oneshot::Sender<Ending>),
     /// A request to launch a container, which is checked and applied in one step.
@@ -85,8 +88,13 @@ impl Handle {
     }
 
     /// See [`State::find_sandbox`]. The outer `None` means that the agent has stopped, the inner one that nothing matches.
-    pub(crate) async fn find_sandbox(&self, name: RunName) -> Option<Option<Arc<RunId>>> {
+    pub(crate) async fn find_sandbox(&self, name: RunName) -> Option<Option<FoundSandbox>> {
         self.request(|response| Input::FindSandbox(name, response)).await
+    }
+
+    /// See [`State::stored_logs`].
+    pub(crate) async fn stored_logs(&self, query: LogQuery) -> Option<SelectedLogs> {
+        self.request(|response| Input::StoredLogs(Box::new(query), response)).await
     }
 
     /// Waits for a container to exit, if it exists.
@@ -205,9 +213,8 @@ impl EventLoop {
         match input {
             Input::Event(event) => return Some(event),
             Input::View(response) => drop(response.send(Arc::new(self.state.view()))),
-            Input::FindSandbox(name, response) => {
-                drop(response.send(self.state.find_sandbox(&name).cloned()));
-            }
+            Input::FindSandbox(name, response) => drop(response.send(self.state.find_sandbox(&name))),
+            Input::StoredLogs(query, response) => drop(response.send(self.state.stored_logs(&query))),
             Input::FindRun(name, response) => drop(response.send(self.state.find_run(&name).cloned())),
             Input::Wait(container, response) => self.waiters.add(&self.state, container, response),
             Input::Launch(launch, response) => {

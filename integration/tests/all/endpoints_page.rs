@@ -85,6 +85,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/create-volumes", "creates [persistent volumes](../mesos/roles.md#reservations-and-volumes)"),
     ("/destroy-volumes", "destroys persistent volumes"),
     ("/files", "sandboxes and logs"),
+    ("/files/logs", "[lists the instances](logs.md#stored-instances) whose logs the client may read"),
     ("/files/search", "[searches a log](logs.md#search) backwards"),
     ("/flags", "flags with their values"),
     ("/frameworks", "frameworks and their tasks"),
@@ -178,8 +179,13 @@ const REQUESTS: &[(&str, &str)] = &[
         "GET, POST. DELETE `/ID`. POST `/ID` takes one over. GET `/uses` has the last use of logins",
     ),
     (
+        "/files/logs",
+        "`stack`, `app` or `job`, and `since` and `until` in milliseconds; returns `tasks`, newest first",
+    ),
+    (
         "/files/search",
-        "`path`, `text`, the offsets `start` and `end`, and the limits `lines`, `line_length` and `bytes`; returns \
+        "`path`, `text`, the offsets `start` and `end`, the time `until` in milliseconds, the lines of context \
+         `before` and `after`, and the limits `lines`, `line_length` and `bytes`; returns \
          `lines`, and `stop` with the `limit` that was reached and the `offset` that is the next request's `end`",
     ),
     (

@@ -21,6 +21,7 @@ pub mod published;
 pub mod reasons;
 pub mod registry_login;
 pub mod responses;
+pub mod stored_logs;
 pub mod subnets;
 
 pub use body::{SyntaxError, read_body, read_values};

@@ -23,6 +23,7 @@ mod scheduler;
 pub mod sso;
 pub mod stack_apps;
 pub mod status;
+pub mod stored_logs;
 pub mod teams;
 pub mod text;
 pub mod tokens;

@@ -15,6 +15,7 @@ use wire::v1::master::response::GetState;
 use super::identify::wrong_server;
 use super::mesos::{Agent, AgentList, Framework, FrameworkList, Task, TaskList};
 use super::{AgentClient, LEADER_TIMEOUT, Response, WithJson, escape, json_request, parse};
+use crate::delegated::Server;
 use crate::error::{Error, Result};
 use crate::text::visible;
 
@@ -43,6 +44,11 @@ pub struct Master {
 impl Master {
     pub fn new(http: &HttpClient, address: HostPort) -> Master {
         Master { http: http.clone(), address }
+    }
+
+    /// This master as the console addresses one, for code that both share.
+    pub fn as_server(&self) -> Server {
+        Server::at(self.address.clone(), self.http.clone())
     }
 
     /// Sends a request and returns the response, whatever its status.

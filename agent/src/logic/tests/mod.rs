@@ -14,6 +14,7 @@ mod recorded;
 mod recovery;
 mod registration;
 mod replay;
+mod stored_logs;
 mod tasks;
 mod updates;
 mod world;
