@@ -38,6 +38,9 @@ fn requests_are_validated_and_capped() {
     let parse = |query: &str| LogSearch::parse(&Query::parse(query));
     let given = LogSearch { range: 3..9, lines: 1, line_length: 2, bytes: 4, ..search("a&b=+ ü%") };
     assert_eq!(parse(&given.query()).unwrap(), given);
+    let given = LogSearch { until: Some(5), context: Context { before: 6, after: 7 }, ..given };
+    assert_eq!(parse(&given.query()).unwrap(), given);
+    assert_eq!(parse("before=101").unwrap().context, Context { before: MAX_CONTEXT, after: 0 });
     assert_eq!(parse("lines=999999&line_length=999999&bytes=99999999999").unwrap(), LogSearch::default());
     for invalid in ["lines=-1", "end=x", "text=a%0Ab", "text=%1b", &format!("text={}", "x".repeat(201))] {
         assert!(parse(invalid).is_err(), "{invalid}");
@@ -104,4 +107,63 @@ fn lines_get_the_time_of_their_own_files_mark() {
     search("").add_times(&mut found, 0, &times, &|| false).unwrap();
     let times: Vec<_> = found.lines.iter().map(|line| line.millis.zip(line.order)).collect();
     assert_eq!(times, [None, Some((10, 0)), Some((10, 0)), Some((30, 32))]);
+}
+
+/// The result as grep prints it, with spaces for line ends.
+fn with_context(log: &str, before: usize, after: usize, lines: usize) -> String {
+    let search = LogSearch { context: Context { before, after }, lines, ..search("x") };
+    let found = search.run(&file(log.replace(' ', "\n")), &|| false).unwrap();
+    assert!(found.has_context && found.lines.iter().all(|line| line.is_context != line.text.contains('x')));
+    let groups = found.lines.chunk_by(|_, line| line.is_adjacent);
+    let text = |group: &[Match]| group.iter().map(|line| line.text.as_str()).collect::<Vec<_>>().join(" ");
+    groups.map(text).collect::<Vec<_>>().join(" -- ")
+}
+
+#[test]
+fn context_is_grouped_as_by_grep() {
+    let log = "x0 1 2 3 x4 5 x6 7 8 9 10 x11";
+    assert_eq!(with_context(log, 1, 1, 9), "x0 1 -- 3 x4 5 x6 7 -- 10 x11");
+    assert_eq!(with_context(log, 0, 1, 9), "x0 1 -- x4 5 x6 7 -- x11");
+    assert_eq!(with_context(log, 2, 0, 9), "x0 -- 2 3 x4 5 x6 -- 9 10 x11");
+    assert_eq!(with_context(log, 2, 2, 9), log);
+    // The limit counts matches, and the context of the oldest one ends before the next.
+    assert_eq!(with_context(log, 1, 1, 1), "10 x11");
+    assert_eq!(with_context(log, 3, 0, 2), "5 x6 -- 8 9 10 x11");
+    assert_eq!(with_context("1 2", 1, 1, 9), "");
+}
+
+#[test]
+fn long_lines_count_once_as_context() {
+    let long = "y".repeat(3 * BLOCK_SIZE);
+    let search = LogSearch { context: Context { before: 2, after: 2 }, ..search("x") };
+    let log = file(format!("a\nb\n{long}\nx{long}\n{long}\nc\nd\n"));
+    let lines = search.run(&log, &|| false).unwrap().lines;
+    let contexts: Vec<bool> = lines.iter().map(|line| line.is_context).collect();
+    assert_eq!(contexts, [true, true, false, true, true]);
+    assert_eq!((lines[0].text.as_str(), lines[1].offset, lines[4].text.as_str()), ("b", 4, "c"));
+}
+
+#[test]
+fn until_ends_the_range_at_the_first_later_mark() {
+    let times = file("10 0 stdout\n20 0 stderr\n30 5 stdout\n40 9 stdout\n");
+    let end = |until| {
+        let limited = LogSearch { until, ..search("") }.ending_at_until(0, &times, &|| false).unwrap();
+        limited.map(|search| search.range.end)
+    };
+    assert_eq!([5, 25, 30, 40].map(Some).map(end), [0, 5, 9, u64::MAX].map(Some));
+    assert_eq!(end(None), None);
+}
+
+#[test]
+fn output_that_rotation_has_removed_is_reported() {
+    let log = Block { offset: 77, data: b"a\n".to_vec() };
+    let removed = |start| LogSearch { range: start..99, ..search("x") }.run(&log, &|| false).unwrap().removed;
+    assert_eq!([0, 70, 77, 90].map(removed), [77, 7, 0, 0]);
+}
+
+#[test]
+fn results_of_older_agents_have_no_context() {
+    let json = r#"{"lines": [{"offset": 0, "text": "x", "is_cut": false}], "end": 2}"#;
+    let found: Matches = serde_json::from_str(json).unwrap();
+    assert!(!found.has_context && !found.has_until && found.match_count() == 1);
 }

@@ -15,10 +15,20 @@ impl ResolvedPath {
     pub fn search(&self, search: &LogSearch, requested: Instant) -> Result<Matches, FilesError> {
         let failed = |source| FilesError::Io { path: self.path.clone(), source };
         let is_late = || requested.elapsed() > TIME_LIMIT;
-        let mut matches = search.run(&self.stored()?, &is_late).map_err(failed)?;
-        // The index is opened last, so that it covers all lines. Not every logger writes one.
         let index = self.sibling(OUTPUT_TIMES);
-        if let Some(file_index) = FILES.iter().position(|name| *name == self.name())
+        let file_index = FILES.iter().position(|name| *name == self.name());
+        // The file is opened before the index, so that this covers all lines. Not every logger writes one.
+        let file = self.stored()?;
+        let mut limited_search = None;
+        if search.until.is_some()
+            && let Some(file_index) = file_index
+            && let Ok(times) = index.stored()
+        {
+            limited_search = search.ending_at_until(file_index, &times, &is_late).map_err(failed)?;
+        }
+        let mut matches = limited_search.as_ref().unwrap_or(search).run(&file, &is_late).map_err(failed)?;
+        matches.has_until = limited_search.is_some();
+        if let Some(file_index) = file_index
             && let Ok(times) = index.stored()
         {
             let is_late = || requested.elapsed() > TIME_LIMIT + TIMES_LIMIT;
