@@ -1,17 +1,21 @@
 //! The merged log on the page of an app, a stack or a task: the output of several files, in the order in which it was
 //! written.
 //!
-//! By default it shows the latest lines, and is refreshed with the page. The parameters `grep` and `before` select a
-//! page of the stored log instead.
+//! By default it shows the latest lines, and is refreshed with the page. The parameters `grep`, `until` and `before`
+//! select a page of the stored log instead, which for an app or a stack covers all instances that agents store.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use api::stored_logs::{LogQuery, StoredTask};
 use client::App;
 use client::delegated::RequestError;
+use client::stored_logs::{self, TaskOnAgent};
 use futures_util::future::join_all;
 use http::StatusCode;
+use model::Timestamp;
 use model::log_search::{
-    Limit, LogSearch, MAX_SCANNED, Matches, Pattern, RESPONSE_TIMEOUT, SMALL_SCAN, TIME_LIMIT,
+    Context, Limit, LogSearch, MAX_CONTEXT, MAX_SCANNED, Matches, Pattern, RESPONSE_TIMEOUT, SMALL_SCAN,
+    TIME_LIMIT,
 };
 use model::overview::{AppDetails, Task, TaskDetails};
 use model::sandbox::FILES;
@@ -20,13 +24,16 @@ use super::files::{self, Log};
 use super::log_page::{Cursor, LogPage, MAX_LINES, PageLine};
 use super::{link, short_id};
 use crate::amounts::{bytes, count};
-use crate::log_text::Line;
+use crate::log_text::{Line, Reader};
 use crate::session::PageRequest;
 use crate::time;
 
-/// Maximum number of tasks whose latest output is read, and of those whose stored output is.
+/// Maximum number of tasks whose latest output is read.
 pub const MAX_TASKS: usize = 10;
-const MAX_STORED_TASKS: usize = 50;
+/// Maximum number of files that are searched at the same time.
+const MAX_PARALLEL: usize = MAX_TASKS * FILES.len();
+/// Time after which a page begins no further searches.
+const PAGE_TIME_LIMIT: Duration = Duration::from_secs(10);
 /// Length in bytes above which a line is cut.
 const MAX_LINE_LENGTH: usize = 2000;
 /// Timeout for the latest output of one file.
@@ -40,6 +47,10 @@ pub struct MergedLog {
     pub notes: Vec<String>,
     /// The search text.
     pub grep: String,
+    /// The time up to which lines are shown, as the user has entered it.
+    pub until: String,
+    /// Number of lines before and after each match.
+    pub context: usize,
     /// The file of a task that the user has selected; empty for both streams.
     pub file: String,
     /// Address of the lines before these, if there are any.
@@ -53,11 +64,13 @@ struct Source<'a> {
     label: &'a str,
     task: &'a Task,
     file: &'a str,
+    /// The file has no output that is newer than this, in milliseconds since 1970.
+    latest_output: i64,
 }
 
 /// Whether a request is for a page of the stored log, instead of the latest lines.
 pub fn wants_stored(request: &PageRequest) -> bool {
-    request.parameter("grep").is_some() || request.parameter("before").is_some()
+    ["grep", "until", "before"].into_iter().any(|name| request.parameter(name).is_some())
 }
 
 impl MergedLog {
@@ -67,6 +80,12 @@ impl MergedLog {
         let file = request.parameter("file").unwrap_or_default();
         MergedLog {
             grep: grep.to_owned(),
+            until: request.parameter("until").unwrap_or_default().to_owned(),
+            context: request
+                .parameter("context")
+                .and_then(|text| text.parse::<usize>().ok())
+                .unwrap_or(0)
+                .min(MAX_CONTEXT),
             file: file.to_owned(),
             latest: wants_stored(request).then(|| link(request.uri.path(), &[("file", file)])),
             ..MergedLog::default()
@@ -78,14 +97,21 @@ impl MergedLog {
         let mut log = MergedLog::new(request);
         if shown_files.iter().any(|file| file.start > 0) {
             let mut cursor = Cursor::default();
-            shown_files.iter().for_each(|file| cursor.add(&task.id, &file.name, file.start));
+            shown_files.iter().for_each(|file| cursor.add(&task.id, &file.name, i64::MAX, file.start));
             log.link_older(request, &cursor);
         }
         log
     }
 
     fn link_older(&mut self, request: &PageRequest, cursor: &Cursor) {
-        let parameters = [("file", &*self.file), ("grep", &self.grep), ("before", &cursor.text())];
+        let context = if self.context > 0 { self.context.to_string() } else { String::new() };
+        let parameters = [
+            ("file", &*self.file),
+            ("grep", &self.grep),
+            ("until", &self.until),
+            ("context", &context),
+            ("before", &cursor.text()),
+        ];
         self.older = Some(link(request.uri.path(), &parameters));
     }
 
@@ -96,65 +122,129 @@ impl MergedLog {
         }
     }
 
-    /// Searches all sources in parallel, merges their lines into one page, and links to the page before it.
+    /// The choices for the number of lines of context, each with whether it is selected.
+    pub fn context_choices(&self) -> Vec<(usize, bool)> {
+        let choices = std::collections::BTreeSet::from([0, 2, 5, 20, self.context]);
+        choices.into_iter().map(|lines| (lines, lines == self.context)).collect()
+    }
+
+    /// The search of each file, from its end. The error is a note for the user.
+    fn search(&self) -> Result<LogSearch, String> {
+        let pattern = Pattern::new(&self.grep).map_err(|why| format!("Nothing was searched: {why}."))?;
+        let mut until = None;
+        if !self.until.is_empty() {
+            let now = Timestamp::from_secs_f64(time::now()).micros() / 1000;
+            let invalid = "Nothing was searched: “Until” must be a duration such as 2h, \
+                           or a time such as 2026-01-31 08:00.";
+            until = Some(model::since::parse(&self.until, now).ok_or(invalid)?);
+        }
+        let lines = if self.grep.is_empty() { 0 } else { self.context };
+        Ok(LogSearch {
+            pattern,
+            until,
+            context: Context { before: lines, after: lines },
+            lines: MAX_LINES,
+            line_length: MAX_LINE_LENGTH,
+            bytes: if self.latest.is_some() { MAX_SCANNED } else { SMALL_SCAN },
+            ..LogSearch::default()
+        })
+    }
+
+    /// Searches the sources until the page is full, merges their lines, and links to the page before it. The sources
+    /// begin with those that have the latest output.
     async fn read(request: &PageRequest, sources: &[Source<'_>]) -> MergedLog {
         let mut log = MergedLog::new(request);
         let is_stored = log.latest.is_some();
-        let pattern = match Pattern::new(&log.grep) {
-            Ok(pattern) => pattern,
-            Err(why) => return MergedLog { notes: vec![format!("Nothing was searched: {why}.")], ..log },
+        let search = match log.search() {
+            Ok(search) => search,
+            Err(note) => return MergedLog { notes: vec![note], ..log },
         };
-        let cursor = Cursor::parse(request.parameter("before").unwrap_or_default());
-        let searches = sources.iter().map(|source| {
-            let search = LogSearch {
-                pattern: pattern.clone(),
-                range: 0..cursor.get(&source.task.id, source.file).unwrap_or(u64::MAX),
-                lines: MAX_LINES,
-                line_length: MAX_LINE_LENGTH,
-                bytes: if is_stored { MAX_SCANNED } else { SMALL_SCAN },
-            };
-            source.search(request, search, is_stored)
-        });
-        let results = join_all(searches.collect::<Vec<_>>()).await;
         if !log.grep.is_empty() {
             log.note(format!(
                 "A page has the newest {MAX_LINES} lines with this text in up to {} of each file. Case is ignored.",
                 bytes(MAX_SCANNED as f64)
             ));
         }
-        let mut older = Cursor::default();
-        let mut read_sources = Vec::new();
+        let cursor = Cursor::parse(request.parameter("before").unwrap_or_default());
+        // The offsets at which the next page ends. They stay the same for files that fail or aren't searched.
+        let mut ends: Vec<u64> = sources
+            .iter()
+            .map(|source| cursor.get(&source.task.id, source.file, source.latest_output))
+            .collect();
+        let unfinished: Vec<usize> = (0..sources.len()).filter(|index| ends[*index] > 0).collect();
+        let began = Instant::now();
+        let mut first_unsearched = None;
+        // The results, and the index of each one's source.
         let mut files = Vec::new();
-        for (source, result) in sources.iter().zip(results) {
-            match result {
-                Ok(matches) => {
-                    if is_stored && let Some(note) = limit_note(source.label, &matches) {
-                        log.note(note);
-                    }
-                    read_sources.push(source);
-                    files.push(matches);
+        let mut indexes = Vec::new();
+        for batch in unfinished.chunks(MAX_PARALLEL) {
+            let next = &sources[batch[0]];
+            let is_full = LogPage::oldest_time(&files).is_some_and(|oldest| next.latest_output < oldest);
+            if is_full || began.elapsed() > PAGE_TIME_LIMIT {
+                if !is_full {
+                    log.note(
+                        "There was no time to search all instances. “Older” continues the search.".to_owned(),
+                    );
                 }
-                Err(note) => {
-                    log.note(note);
-                    // The next page tries the same part again.
-                    if let Some(offset) = cursor.get(&source.task.id, source.file) {
-                        older.add(&source.task.id, source.file, offset);
+                first_unsearched = Some(next);
+                break;
+            }
+            let mut searches = Vec::new();
+            for &index in batch {
+                let search = LogSearch { range: 0..ends[index], ..search.clone() };
+                searches.push(sources[index].search(request, search, is_stored));
+            }
+            for (&index, result) in batch.iter().zip(join_all(searches).await) {
+                match result {
+                    Ok(matches) => {
+                        if is_stored {
+                            log.note_omissions(sources[index].label, &search, &matches);
+                        }
+                        indexes.push(index);
+                        files.push(matches);
                     }
+                    Err(note) => log.note(note),
                 }
             }
         }
         let page = LogPage::new(&files, log.grep.is_empty());
-        for (source, offset) in read_sources.iter().zip(&page.older) {
-            older.add(&source.task.id, source.file, *offset);
+        for (index, offset) in indexes.iter().zip(&page.older) {
+            ends[*index] = *offset;
         }
         // An offset above 0 means that the file has earlier output.
-        if page.older.iter().any(|offset| *offset > 0) {
+        if first_unsearched.is_some() || page.older.iter().any(|offset| *offset > 0) {
+            let mut older = Cursor::default();
+            // The latest lines are only of some tasks, so they say nothing about the others.
+            if is_stored {
+                older.horizon = Some(first_unsearched.map_or(0, |source| source.latest_output));
+            }
+            for (source, end) in sources.iter().zip(ends) {
+                older.add(&source.task.id, source.file, source.latest_output, end);
+            }
             log.link_older(request, &older);
         }
-        for PageLine { file, millis, line } in page.lines {
-            log.lines.push((prefix(millis, read_sources[file].label, is_stored), line));
+        for PageLine { file, millis, line, starts_group } in page.lines {
+            if starts_group && !log.lines.is_empty() {
+                log.lines.push((String::new(), Reader::default().line("--")));
+            }
+            log.lines.push((prefix(millis, sources[indexes[file]].label, is_stored), line));
         }
         log
+    }
+
+    /// Says what a search has left out for another reason than a full page.
+    fn note_omissions(&mut self, label: &str, search: &LogSearch, matches: &Matches) {
+        if let Some(note) = limit_note(label, matches) {
+            self.note(note);
+        }
+        if matches.removed > 0 {
+            self.note(format!("Log rotation has removed older output of {label}."));
+        }
+        if !search.context.is_empty() && !matches.has_context && !matches.lines.is_empty() {
+            self.note(format!(
+                "The agent of {label} is of an older version, which finds matches without their context."
+            ));
+        }
     }
 }
 
@@ -166,7 +256,7 @@ impl Source<'_> {
         search: LogSearch,
         is_stored: bool,
     ) -> Result<Matches, String> {
-        let Source { label, task, file } = self;
+        let Source { label, task, file, .. } = self;
         if search.range.is_empty() {
             return Ok(Matches::default());
         }
@@ -187,6 +277,14 @@ impl Source<'_> {
         };
         let timeout = if is_stored { RESPONSE_TIMEOUT } else { TIMEOUT };
         match tokio::time::timeout(timeout, Box::pin(searching)).await {
+            Ok(Ok(Some(matches)))
+                if search.until.is_some() && !matches.has_until && !matches.lines.is_empty() =>
+            {
+                Err(format!(
+                    "The log of {label} is left out, because it has no timestamps or its agent is of an older version. \
+                     Leave “Until” empty to include it."
+                ))
+            }
             Ok(Ok(Some(matches))) => Ok(matches),
             Ok(Ok(None)) => Err(format!(
                 "The agent of {label} is of an older version, which can't search or page logs. Upgrade it, or download \
@@ -233,23 +331,67 @@ pub fn locate(framework: &str, app: &App, task_id: &str, agent_id: &str) -> Task
     }
 }
 
-/// Reads the output of the instances that `tepui app logs` prints. The stored log also has that of all terminated
-/// instances that the page lists.
+/// Reads the latest output of the instances that `tepui app logs` prints, or a page of the app's stored log.
 pub async fn read(request: &PageRequest, framework: &str, app: &App, details: &AppDetails) -> MergedLog {
-    let mut tasks = tasks_of(framework, app, details);
     if wants_stored(request) {
-        for ended in &details.ended {
-            let ended = ended.tasks.iter().map(|id| locate(framework, app, id, &ended.agent_id));
-            tasks.extend(ended.map(|task| (label(app, &task), task)));
-        }
+        let query = LogQuery { app: Some(app.id.clone()), ..LogQuery::default() };
+        return read_stored(request, query, &|task| task.short_id().replacen('.', " ", 1)).await;
     }
-    read_tasks(request, tasks, "tepui app logs").await
+    read_tasks(request, tasks_of(framework, app, details), "tepui app logs").await
+}
+
+/// Reads a page of the log of all stored instances of the `workloads`.
+pub async fn read_stored(
+    request: &PageRequest,
+    workloads: LogQuery,
+    label: &(dyn Fn(&StoredTask) -> String + Sync),
+) -> MergedLog {
+    let empty_log = MergedLog::new(request);
+    let query = match empty_log.search() {
+        Ok(search) => LogQuery { until: search.until, ..workloads },
+        Err(note) => return MergedLog { notes: vec![note], ..empty_log },
+    };
+    let found = match Box::pin(stored_logs::find(&request.master(), &query, &|_| true)).await {
+        Ok(found) => found,
+        Err(why) => {
+            let note = format!("Nothing was searched: the instances can't be listed. {}", why.text());
+            return MergedLog { notes: vec![note], ..empty_log };
+        }
+    };
+    let tasks: Vec<(String, Task)> =
+        found.tasks.iter().map(|found| (label(&found.task), locate_stored(found))).collect();
+    let mut sources = Vec::new();
+    for ((label, task), found) in tasks.iter().zip(&found.tasks) {
+        sources.extend(FILES.map(|file| Source {
+            label,
+            task,
+            file,
+            latest_output: found.task.latest_output(),
+        }));
+    }
+    let mut log = Box::pin(MergedLog::read(request, &sources)).await;
+    for gap in &found.gaps {
+        log.note(format!("Incomplete: {}.", gap.to_string().trim_end_matches('.')));
+    }
+    log
+}
+
+/// A stored task, with the ids that locate its sandbox.
+fn locate_stored(found: &TaskOnAgent) -> Task {
+    Task {
+        id: found.task.id.clone(),
+        framework_id: found.task.framework_id.clone(),
+        agent_id: found.agent.id.clone(),
+        details: Some(TaskDetails { executor_id: found.task.executor_id.clone(), ..TaskDetails::default() }),
+        ..Task::default()
+    }
 }
 
 /// Reads a page of one task's stored log: the selected file, or else both streams.
 pub async fn read_task(request: &PageRequest, task: &Task) -> MergedLog {
     let files = request.parameter("file").map_or(FILES.to_vec(), |file| vec![file]);
-    let sources: Vec<_> = files.into_iter().map(|file| Source { label: file, task, file }).collect();
+    let sources: Vec<_> =
+        files.into_iter().map(|file| Source { label: file, task, file, latest_output: i64::MAX }).collect();
     MergedLog::read(request, &sources).await
 }
 
@@ -269,19 +411,21 @@ pub fn tasks_of(framework: &str, app: &App, details: &AppDetails) -> Vec<(String
     tasks.into_iter().map(|task| (label(app, &task), task)).collect()
 }
 
-/// Reads the output of the first tasks. If some are left out, a note names `command`, which prints all output.
+/// Reads the latest output of the first tasks. If some are left out, a note names `command`, which prints all output.
 pub async fn read_tasks(request: &PageRequest, mut tasks: Vec<(String, Task)>, command: &str) -> MergedLog {
     // An unhealthy instance is listed as failed while it still runs.
     let mut seen = std::collections::BTreeSet::new();
     tasks.retain(|(_, task)| seen.insert(task.id.clone()));
-    let limit = if wants_stored(request) { MAX_STORED_TASKS } else { MAX_TASKS };
     let mut sources = Vec::new();
-    for (label, task) in tasks.iter().take(limit) {
-        sources.extend(FILES.map(|file| Source { label, task, file }));
+    for (label, task) in tasks.iter().take(MAX_TASKS) {
+        sources.extend(FILES.map(|file| Source { label, task, file, latest_output: i64::MAX }));
     }
     let mut log = MergedLog::read(request, &sources).await;
-    if tasks.len() > limit {
-        log.note(format!("Only {limit} of {} tasks are shown; {command} prints all.", count(tasks.len())));
+    if tasks.len() > MAX_TASKS {
+        log.note(format!(
+            "Only {MAX_TASKS} of {} tasks are shown; {command} prints all.",
+            count(tasks.len())
+        ));
     }
     log
 }

@@ -10,9 +10,14 @@ use crate::log_text::{Line, Reader};
 /// Maximum number of lines on a page.
 pub const MAX_LINES: usize = 300;
 
-/// For each file, the offset at which a page ends. Files that it doesn't list are read from their end.
+/// For each file, the offset at which a page ends. Other files are read from their end, unless the horizon covers them.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Cursor(Vec<(u32, u64)>);
+pub struct Cursor {
+    offsets: Vec<(u32, u64)>,
+    /// Unlisted files of tasks that ran after this time, in milliseconds since 1970, have no further lines. This keeps the
+    /// URL short for hundreds of tasks.
+    pub horizon: Option<i64>,
+}
 
 impl Cursor {
     /// Parses the parameter of a URL, and ignores invalid parts.
@@ -21,20 +26,33 @@ impl Cursor {
             let (key, offset) = entry.split_once('.')?;
             Some((u32::from_str_radix(key, 16).ok()?, offset.parse().ok()?))
         };
-        Cursor(text.split('-').filter_map(entry).collect())
+        Cursor {
+            offsets: text.split('-').filter_map(entry).collect(),
+            horizon: text.split('-').find_map(|entry| entry.strip_prefix('t')?.parse().ok()),
+        }
     }
 
     pub fn text(&self) -> String {
-        self.0.iter().map(|(key, offset)| format!("{key:x}.{offset}")).collect::<Vec<_>>().join("-")
+        let offsets = self.offsets.iter().map(|(key, offset)| format!("{key:x}.{offset}"));
+        offsets.chain(self.horizon.map(|millis| format!("t{millis}"))).collect::<Vec<_>>().join("-")
     }
 
-    pub fn get(&self, task: &str, file: &str) -> Option<u64> {
+    /// The offset at which a file ends on this page. `latest_output` is the time at which its task ended.
+    pub fn get(&self, task: &str, file: &str, latest_output: i64) -> u64 {
         let file_key = key(task, file);
-        self.0.iter().find(|(key, _)| *key == file_key).map(|(_, offset)| *offset)
+        let listed = self.offsets.iter().find(|(key, _)| *key == file_key).map(|(_, offset)| *offset);
+        listed.unwrap_or(self.default_offset(latest_output))
     }
 
-    pub fn add(&mut self, task: &str, file: &str, offset: u64) {
-        self.0.push((key(task, file), offset));
+    /// Sets the offset of a file. The horizon must be set before.
+    pub fn add(&mut self, task: &str, file: &str, latest_output: i64, offset: u64) {
+        if offset != self.default_offset(latest_output) {
+            self.offsets.push((key(task, file), offset));
+        }
+    }
+
+    fn default_offset(&self, latest_output: i64) -> u64 {
+        if self.horizon.is_some_and(|horizon| latest_output > horizon) { 0 } else { u64::MAX }
     }
 }
 
@@ -50,10 +68,12 @@ pub struct PageLine {
     pub file: usize,
     pub millis: Option<i64>,
     pub line: Line,
+    /// Whether it is the first of consecutive matches and their context.
+    pub starts_group: bool,
 }
 
 pub struct LogPage {
-    /// Sorted by time. Lines without one, as with the logrotate logger, come first.
+    /// Sorted by time, but a match stays with its context. Lines without one, as with the logrotate logger, come first.
     pub lines: Vec<PageLine>,
     /// For each file, the offset at which the page before this one ends; 0 if it has no older lines.
     pub older: Vec<u64>,
@@ -72,19 +92,36 @@ impl LogPage {
                 _ => file.lines.get(first_shown).map_or(file.end, |first| first.offset),
             });
             let mut reader = Reader::default();
-            for (position, Match { text, is_cut, millis, order, .. }) in file.lines.iter().enumerate() {
+            let mut sort_key = (None, None);
+            for (position, Match { text, is_cut, millis, order, is_adjacent, .. }) in
+                file.lines.iter().enumerate()
+            {
                 if *is_cut || !consecutive {
                     reader = Reader::default();
                 }
                 let line = reader.line(text);
                 // Earlier lines are only read for their style.
                 if position >= first_shown {
-                    lines.push((*order, PageLine { file: index, millis: *millis, line }));
+                    let is_first = !is_adjacent || position == first_shown;
+                    if is_first {
+                        sort_key = (*millis, *order);
+                    }
+                    let starts_group = is_first && file.has_context;
+                    lines.push((sort_key, PageLine { file: index, millis: *millis, line, starts_group }));
                 }
             }
         }
-        lines.sort_by_key(|(order, line)| (line.millis, *order));
+        lines.sort_by_key(|(sort_key, _)| *sort_key);
         LogPage { lines: lines.into_iter().map(|(_, line)| line).collect(), older }
+    }
+
+    /// The time of the oldest line on the page, if these files fill it. Tasks that ended earlier have nothing to add.
+    pub fn oldest_time(files: &[Matches]) -> Option<i64> {
+        let mut times: Vec<Option<i64>> =
+            files.iter().flat_map(|file| &file.lines).map(|line| line.millis).collect();
+        times.sort_unstable_by_key(|millis| Reverse(*millis));
+        // Lines without a time can't be ordered, so a page of them is full as well.
+        Some(times.get(MAX_LINES - 1)?.unwrap_or(i64::MAX))
     }
 
     /// For each file, the index of its first line on the page. Lines are taken from the end of their files, so that none is
@@ -164,10 +201,38 @@ mod tests {
     #[test]
     fn cursors_survive_a_url_and_ignore_invalid_parts() {
         let mut cursor = Cursor::default();
-        cursor.add("web.1", "stdout", 7);
-        cursor.add("web.1", "stderr", 0);
-        let parsed = Cursor::parse(&format!("x.1-{}--1.", cursor.text()));
+        cursor.add("web.1", "stdout", 5, 7);
+        cursor.add("web.1", "stderr", 5, 0);
+        let parsed = Cursor::parse(&format!("x.1-{}--1.-tx", cursor.text()));
         assert_eq!(parsed, cursor);
-        assert_eq!([parsed.get("web.1", "stdout"), parsed.get("web.2", "stdout")], [Some(7), None]);
+        assert_eq!([parsed.get("web.1", "stdout", 5), parsed.get("web.2", "stdout", 5)], [7, u64::MAX]);
+    }
+
+    #[test]
+    fn finished_files_beyond_the_horizon_take_no_room_in_a_cursor() {
+        let mut cursor = Cursor { horizon: Some(100), ..Cursor::default() };
+        cursor.add("done", "stdout", 101, 0);
+        cursor.add("unread", "stdout", 100, u64::MAX);
+        assert_eq!(cursor.text(), "t100");
+        cursor.add("failed", "stdout", 101, u64::MAX);
+        let parsed = Cursor::parse(&cursor.text());
+        let offsets = [("done", 101), ("unread", 100), ("failed", 101)]
+            .map(|(task, end)| parsed.get(task, "stdout", end));
+        assert_eq!(offsets, [0, u64::MAX, u64::MAX]);
+    }
+
+    #[test]
+    fn matches_stay_with_their_context() {
+        let line = |millis, is_adjacent| Match { millis: Some(millis), is_adjacent, ..Match::default() };
+        let file = |lines| Matches { lines, has_context: true, ..Matches::default() };
+        let files = [file(vec![line(1, false), line(3, true)]), file(vec![line(2, false)])];
+        let lines = LogPage::new(&files, false).lines;
+        let shown: Vec<_> = lines.iter().map(|line| (line.file, line.starts_group)).collect();
+        assert_eq!(shown, [(0, true), (0, false), (1, true)]);
+        assert_eq!(LogPage::oldest_time(&files), None);
+        assert_eq!(
+            LogPage::oldest_time(&[file((0..=300).map(|millis| line(millis, false)).collect())]),
+            Some(1)
+        );
     }
 }

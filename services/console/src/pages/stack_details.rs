@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::published::Published;
+use api::stored_logs::{LogQuery, StoredTask};
 use client::delegated::RequestError;
 use client::stack_apps::{StackApps, history, ports_of, stopped_count};
 use client::{App, History, WithJson, escape};
@@ -74,8 +75,22 @@ impl Details {
     }
 }
 
-/// The output of the apps and of each job's last run. If there are too many tasks, failing services come first.
-pub async fn log(request: &PageRequest, apps: &[WithJson<App>], rows: &Apps, jobs: &Jobs) -> MergedLog {
+/// The latest output of the apps and of each job's last run, or a page of the stack's stored log. If there are too many
+/// tasks for the former, failing services come first.
+pub async fn log(
+    request: &PageRequest,
+    stack: &str,
+    apps: &[WithJson<App>],
+    rows: &Apps,
+    jobs: &Jobs,
+) -> MergedLog {
+    if app_log::wants_stored(request) {
+        let query = LogQuery { stack: Some(stack.to_owned()), ..LogQuery::default() };
+        let label = |task: &StoredTask| {
+            format!("{} {}", task.service().rsplit('/').next().unwrap_or_default(), task.short_id())
+        };
+        return app_log::read_stored(request, query, &label).await;
+    }
     let is_fine = |app: &App| rows.apps.iter().all(|row| row.id != app.id || row.headline.is_empty());
     let mut apps: Vec<&App> = apps.iter().map(|app| &app.typed).collect();
     apps.sort_by_cached_key(|app| is_fine(app));

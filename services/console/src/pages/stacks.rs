@@ -154,7 +154,7 @@ async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestErr
     let apps = stack_details::apps(request, name).await?;
     let (details, log) = tokio::join!(
         Box::pin(Details::read(request, name, &apps)),
-        Box::pin(stack_details::log(request, &apps, &members.apps, &members.jobs)),
+        Box::pin(stack_details::log(request, name, &apps, &members.apps, &members.jobs)),
     );
     Ok(StackPage { frame, summary, members, networks, details, log, now: time::now() })
 }
