@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use anyhow::bail;
 use api::PathId;
+use api::stored_logs::LogQuery;
 use background::JoinSet;
 use clap::{ArgMatches, Command};
-use client::{App, Instance, InstanceList, Marathon, Outage};
+use client::{App, Instance, InstanceList, Marathon, Masters, Outage};
 use command_line::connection::{self, Connection, MarathonFlag};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
@@ -16,7 +17,7 @@ use model::overview::{AppDetails, EndedInstance};
 use tokio::sync::watch;
 
 use super::{app_argument, app_or_service, pods};
-use crate::logs::{self, LogOptions, label, report};
+use crate::logs::{self, LogOptions, label, report, stored};
 use crate::scheduler::logs::{TaskLocation, TaskLogs};
 
 model::flags! {
@@ -37,7 +38,10 @@ pub(super) fn describe(command: Command) -> Command {
         .about("Print the output of an app's instances")
         .after_help(
             "This includes the last instance that failed in the last five minutes or in the current rollout, and the \
-             last instance if none runs. `tepui logs TASK` prints the output of one instance. With --follow new instances are followed as well, until the app is deleted.",
+             last instance if none runs. With --since, --until or --grep, \
+             it includes all instances whose logs are stored. \
+             `tepui logs TASK` prints the output of one instance. With --follow new instances \
+             are followed as well, until the app is deleted.",
         )
         .arg(app_argument())
 }
@@ -47,6 +51,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (master, options) = (Connection::new(flags).optional_masters()?, LogOptions::read(flags)?);
     let follows = options.follows;
     run_async(async {
+        if options.is_search() {
+            return Box::pin(search(&marathon, master, &id, &options)).await;
+        }
         let app = marathon.app(&id).await?;
         let logs = TaskLogs::new(marathon.registration(master).await?, options);
         let running: Vec<TaskLocation> = app.tasks.iter().flat_map(started).collect();
@@ -69,6 +76,27 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         print_all(&logs, [running, past].concat()).await
     })
+}
+
+/// Prints from all stored instances, even if the app is deleted, and then follows the current ones if that is wanted.
+async fn search(
+    marathon: &Marathon,
+    masters: Option<Masters>,
+    id: &PathId,
+    options: &LogOptions,
+) -> anyhow::Result<()> {
+    let app = marathon.find_app(id).await?;
+    let registration = marathon.registration(masters).await?;
+    let query = LogQuery { app: Some(id.to_string()), ..LogQuery::default() };
+    let found = stored::find(&registration.master, query, options, &|_| true).await?;
+    let options = stored::print_service(&registration.master, &found, options, options.follows).await?;
+    match app {
+        None if found.tasks.is_empty() => Err(client::Error::NoApp(id.clone()).into()),
+        Some(app) if options.follows => {
+            follow(&TaskLogs::new(registration, options), marathon, id, &app, Vec::new()).await
+        }
+        _ => Ok(()),
+    }
 }
 
 fn location(task: &str, agent: &str, host: &str) -> TaskLocation {
@@ -140,7 +168,7 @@ async fn print_all(logs: &TaskLogs, instances: Vec<TaskLocation>) -> anyhow::Res
 }
 
 /// Prints the output of the `past` tasks and of all present and future instances, until the app is deleted and its last
-/// instance has stopped.
+/// instance has stopped, or the time of `--until` has passed.
 async fn follow(
     logs: &TaskLogs,
     marathon: &Marathon,
@@ -189,6 +217,9 @@ async fn follow(
         }
         // The output of instances that start later is shown from its beginning.
         logs = logs.whole();
+        if logs.is_over() {
+            break;
+        }
     }
     for ended in seen.values() {
         ended.send_replace(true);

@@ -5,8 +5,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::ensure;
+use api::stored_logs::{LogQuery, StoredTask};
 use background::JoinSet;
 use clap::{ArgMatches, Command};
+use client::stored_logs::StoredLogs;
 use client::{Master, Outage, Task};
 use command_line::connection::{self, Connection, with_master};
 use command_line::flags::{FlagSet, Flags};
@@ -17,7 +19,7 @@ use tokio::sync::watch;
 
 use super::project::{Scope, replicas};
 use super::{earlier_logs, redundant, services_argument, switch};
-use crate::logs::{self, LogOptions, report};
+use crate::logs::{self, LogOptions, report, stored};
 use crate::task::logs::print_task;
 
 model::flags! {
@@ -38,7 +40,8 @@ pub(super) fn describe(command: Command) -> Command {
     logs::describe(command)
         .about("Print the output of services")
         .after_help(
-            "Without --tail, this includes up to 10 earlier instances since a service was last changed.",
+            "Without --tail, this includes up to 10 earlier instances since a service was last changed. With --since, \
+             --until or --grep, it includes all instances whose logs are stored.",
         )
         .arg(no_prefix_argument())
         .args(redundant(["no_color"]))
@@ -59,6 +62,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     let marathon = Connection::new(flags).marathon();
     with_master(flags, async |master| {
         logs.scope.check_origin(&master).await?;
+        if logs.options.is_search() {
+            let query = LogQuery { stack: Some(logs.scope.stack.clone()), ..LogQuery::default() };
+            let is_selected = |task: &StoredTask| logs.scope.has(&logs.scope.name_of(&task.service()));
+            let found = stored::find(&master, query, &logs.options, &is_selected).await?;
+            return Box::pin(logs.print_stored(&master, &found)).await;
+        }
         // `--tail` applies to each instance, so earlier instances are included only without it.
         if !logs.options.has_tail()
             && let Ok(marathon) = marathon
@@ -110,6 +119,43 @@ impl StackLogs {
             }
         }
         sources
+    }
+
+    /// Prints the output of these stored instances, and then follows the current ones if that is wanted. Running replicas
+    /// have their usual prefixes, and other instances one such as `web.2c2ab1f6 | `.
+    pub async fn print_stored(&self, master: &Master, found: &StoredLogs) -> anyhow::Result<()> {
+        let all_tasks = master.tasks().await?;
+        let mut names = BTreeMap::<&str, String>::new();
+        for (service, tasks) in self.scope.tasks(&all_tasks) {
+            for (index, task) in replicas(&tasks).into_iter().enumerate() {
+                names.insert(&task.id, format!("{service}-{}", index + 1));
+            }
+        }
+        let name = |task: &StoredTask| match names.get(task.id.as_str()) {
+            Some(name) => visible(name),
+            None => visible(&format!("{}.{}", self.scope.name_of(&task.service()), task.short_id())),
+        };
+        let width = found.tasks.iter().map(|found| name(&found.task).len() + 1).max().unwrap_or_default();
+        let prefix = |task: &StoredTask| {
+            if self.has_prefix { format!("{:width$} | ", name(task)) } else { String::new() }
+        };
+        if found.tasks.is_empty() && names.is_empty() {
+            print::note(format_args!(
+                "{}: no stored instance was found; see `tepui compose ps -a`",
+                self.scope.stack
+            ));
+        }
+        let options = Box::pin(stored::print(master, found, &self.options, &prefix)).await?;
+        if !options.follows {
+            return Ok(());
+        }
+        let rest = StackLogs {
+            scope: self.scope.clone(),
+            options,
+            has_prefix: self.has_prefix,
+            ..StackLogs::default()
+        };
+        rest.follow(master, async || rest.options.is_over().then_some(())).await
     }
 
     /// Prints the `earlier` tasks, and then the current ones: their existing output, or continuously with `--follow`.
@@ -171,7 +217,7 @@ impl StackLogs {
                     // A task that starts after the first poll is always printed, from its beginning.
                     let options =
                         if is_first_poll { self.options.clone() } else { self.options.clone().whole() };
-                    if is_current || !is_first_poll {
+                    if is_current || !is_first_poll || options.resumes(&task.id) {
                         copies.spawn(print_task(master.clone(), task.clone(), options, prefix, ended));
                     }
                     end

@@ -2,6 +2,7 @@
 
 use anyhow::bail;
 use api::JobName;
+use api::stored_logs::LogQuery;
 use clap::{ArgMatches, Command};
 use client::{Chronos, History, JobTask};
 use command_line::connection::{self, ChronosFlag, Connection};
@@ -11,7 +12,7 @@ use tokio::sync::watch;
 
 use super::service::OneShotService;
 use super::{job_argument, job_of};
-use crate::logs::{self, LogOptions};
+use crate::logs::{self, LogOptions, stored};
 use crate::scheduler::logs::{TaskLocation, TaskLogs};
 
 model::flags! {
@@ -29,13 +30,19 @@ model::flags! {
 pub(super) const FLAGS: FlagSet = FlagSet::of::<LogsFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
-    logs::describe(command).about("Print the output of the last run of a job").arg(job_argument())
+    logs::describe(command)
+        .about("Print the output of the last run of a job")
+        .after_help(
+            "With --since, --until or --grep, and without --task, this includes all runs \
+             whose logs are stored.",
+        )
+        .arg(job_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let logs_flags: LogsFlags = flags.typed();
     let (chronos, job) = (Connection::new(flags).chronos()?, job_of(matches)?);
-    let (master, options) = (Connection::new(flags).optional_masters()?, LogOptions::read(flags)?);
+    let (master, mut options) = (Connection::new(flags).optional_masters()?, LogOptions::read(flags)?);
     let follows = options.follows;
     let task_id = logs_flags.task.text().map(str::trim);
     run_async(async {
@@ -46,7 +53,17 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 return Box::pin(service.print_logs(master, options, task_id)).await;
             }
         };
-        let Some((location, is_running)) = find(&history, task_id) else {
+        let registration = chronos.registration(master).await?;
+        let last_run = find(&history, task_id);
+        if options.is_search() && task_id.is_none() {
+            let query = LogQuery { job: Some(job.to_string()), ..LogQuery::default() };
+            let found = stored::find(&registration.master, query, &options, &|_| true).await?;
+            options = stored::print_service(&registration.master, &found, &options, false).await?;
+            if !follows || last_run.is_none() {
+                return Ok(());
+            }
+        }
+        let Some((location, is_running)) = last_run else {
             match task_id {
                 Some(task) => {
                     bail!("{job} had no task '{task}'; `tepui job history {job}` lists the last ones")
@@ -54,7 +71,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 None => bail!("no run of {job} has started yet; `tepui job history {job}` says why"),
             }
         };
-        let logs = TaskLogs::new(chronos.registration(master).await?, options);
+        let logs = TaskLogs::new(registration, options);
         let is_over = !follows || !is_running;
         let (end, ended) = watch::channel(is_over);
         let copy = logs.print(location.clone(), None, ended);

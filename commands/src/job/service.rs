@@ -63,7 +63,7 @@ impl OneShotService {
         }
     }
 
-    /// Prints the output of the task with the id `task_id`, or without an id of the last one.
+    /// Prints the output of the task with the id `task_id`, or without an id of the last one. A search covers all of them.
     pub async fn print_logs(
         &self,
         masters: Option<Masters>,
@@ -72,6 +72,9 @@ impl OneShotService {
     ) -> anyhow::Result<()> {
         let id = &self.id;
         let master = self.marathon.registration(masters).await?.master;
+        if options.is_search() && task_id.is_none() {
+            return crate::task::logs::print(&master, options, id.as_str()).await;
+        }
         let tasks = master.tasks().await?;
         let mut service_tasks = tasks
             .iter()

@@ -4,18 +4,25 @@ mod lines;
 mod merge;
 mod printer;
 mod search;
+pub mod stored;
+mod writer;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use api::InstanceId;
 use clap::{Arg, Command};
 use client::Sandbox;
 use command_line::flags::Flags;
-use command_line::invocation::CommandError;
+use command_line::invocation::{CommandError, usage};
 use command_line::print;
-use model::log_search::Pattern;
+use model::log_search::{Context, MAX_CONTEXT, Pattern};
 use tokio::sync::watch;
 
 use super::run::output::{AccessLost, copy_to_end};
 use printer::LogPrinter;
+use stored::Progress;
+use writer::Writer;
 
 model::flags! {
     /// Flags that select the output to print.
@@ -26,14 +33,23 @@ model::flags! {
         stderr: Option<bool>,
         /// Follow the output until the task exits.
         follow: bool,
-        /// Print only the last N lines; 'all' prints all.
+        /// Print only the last N lines of each task, or with --since, --until or --grep of each app or job;
+        /// 'all' prints all.
         tail: Option<String>,
         /// Print only output since this time: 10m for the last ten minutes, or a time such as
         /// 2026-01-31T08:00:00Z.
         since | since_time: Option<String>,
+        /// Print only output up to this time, in the same format as --since. --follow ends then.
+        until: Option<String>,
         /// Print only lines that contain this literal text, ignoring case and colour codes. The agent searches the last
         /// 64 MiB of each stream for up to 10,000 lines; --tail counts matching lines.
         grep: Option<String>,
+        /// With --grep, also print this many lines after each match, up to 100.
+        after_context: Option<usize>,
+        /// With --grep, also print this many lines before each match, up to 100.
+        before_context: Option<usize>,
+        /// With --grep, also print this many lines before and after each match, up to 100.
+        context_lines: Option<usize>,
         /// Prefix each line with its timestamp.
         timestamps: bool,
     }
@@ -45,6 +61,9 @@ pub fn describe(command: Command) -> Command {
         .mut_arg("follow", short('f'))
         .mut_arg("tail", |tail| tail.short('n').allow_negative_numbers(true))
         .mut_arg("grep", |grep| grep.allow_hyphen_values(true))
+        .mut_arg("after_context", short('A'))
+        .mut_arg("before_context", short('B'))
+        .mut_arg("context_lines", short('C'))
         .mut_arg("timestamps", short('t'))
 }
 
@@ -59,11 +78,53 @@ pub struct LogOptions {
     tail: Option<u64>,
     /// Show only output since this time, in milliseconds since 1970.
     since: Option<i64>,
+    /// Show only output up to this time.
+    until: Option<i64>,
     /// Show only lines that match.
     pattern: Option<Pattern>,
+    context: Context,
     has_times: bool,
     /// Print both streams to the standard output.
     is_merged: bool,
+    /// What [`stored::print()`] has printed of each task, by its id.
+    printed: Arc<BTreeMap<String, Progress>>,
+    /// The offsets at which to continue the output of one task.
+    resume: Option<[u64; 2]>,
+}
+
+fn now_millis() -> i64 {
+    jiff::Timestamp::now().as_millisecond()
+}
+
+fn has_passed(until: Option<i64>) -> bool {
+    until.is_some_and(|until| until <= now_millis())
+}
+
+impl LogFlags {
+    fn context(&self) -> Result<Context, CommandError> {
+        let mut context = Context::default();
+        let mut is_given = false;
+        // As in grep, -A and -B take precedence over -C.
+        if let Some(lines) = self.context_lines.get()? {
+            context = Context { before: lines, after: lines };
+            is_given = true;
+        }
+        for (flag, side) in
+            [(&self.before_context, &mut context.before), (&self.after_context, &mut context.after)]
+        {
+            if let Some(lines) = flag.get()? {
+                *side = lines;
+                is_given = true;
+            }
+        }
+        if context.before.max(context.after) > MAX_CONTEXT {
+            return Err(usage(format!("-A, -B and -C take at most {MAX_CONTEXT} lines of context")));
+        }
+        if is_given && self.grep.text().is_none() {
+            return Err(usage("-A, -B and -C print the lines around matches, so they need --grep"));
+        }
+        Ok(context)
+    }
 }
 
 impl LogOptions {
@@ -83,24 +144,34 @@ impl LogOptions {
                 Some(lines?)
             }
         };
-        let since = log_flags.since.text().map(|text| {
+        let now = now_millis();
+        let [since, until] = [&log_flags.since, &log_flags.until].map(|flag| {
             let expected = "expected a duration such as 10m or 1h30m, or a time such as 2026-01-31T08:00:00Z";
-            let now = jiff::Timestamp::now().as_millisecond();
-            model::since::parse(text, now).ok_or_else(|| log_flags.since.invalid_value(text, expected))
+            let parse =
+                |text| model::since::parse(text, now).ok_or_else(|| flag.invalid_value(text, expected));
+            flag.text().map(parse).transpose()
         });
+        let since = since?;
+        let until = until?;
+        if since.zip(until).is_some_and(|(since, until)| until < since) {
+            return Err(usage(
+                "--until is before --since; a duration counts back from now, as in --since=2h --until=1h",
+            ));
+        }
         let pattern = log_flags
             .grep
             .text()
             .map(|text| Pattern::new(text).map_err(|why| log_flags.grep.invalid_value(text, why)));
-        let (follows, has_times) = (log_flags.follow.get()?, log_flags.timestamps.get()?);
         Ok(LogOptions {
             shown,
-            follows,
+            follows: log_flags.follow.get()? && !has_passed(until),
             tail,
-            since: since.transpose()?,
+            since,
+            until,
             pattern: pattern.transpose()?,
-            has_times,
-            is_merged: false,
+            context: log_flags.context()?,
+            has_times: log_flags.timestamps.get()?,
+            ..LogOptions::default()
         })
     }
 
@@ -113,27 +184,50 @@ impl LogOptions {
         self.tail.is_some()
     }
 
+    /// Whether the options select by time or text, and so apply to all stored instances instead of the current ones.
+    pub fn is_search(&self) -> bool {
+        self.since.is_some() || self.until.is_some() || self.pattern.is_some()
+    }
+
+    /// Whether the time of `--until` has passed, so that following ends.
+    pub fn is_over(&self) -> bool {
+        has_passed(self.until)
+    }
+
+    /// Whether [`stored::print()`] has printed the beginning of a task's output, and more may follow.
+    pub fn resumes(&self, task_id: &str) -> bool {
+        matches!(self.printed.get(task_id), Some(Progress::Partial(_)))
+    }
+
     /// The same options with both streams on the standard output.
     #[must_use]
     pub fn merged(self) -> LogOptions {
         LogOptions { is_merged: true, ..self }
     }
 
-    /// The same options without a limit of lines or time.
+    /// The same options without a limit of lines or a start time.
     #[must_use]
     pub fn whole(self) -> LogOptions {
         LogOptions { tail: None, since: None, ..self }
     }
 
-    /// Prints the output of a task until the task has exited. `label` is written before each line.
+    /// Prints the output of a task until the task has exited, without what [`stored::print()`] has printed of it. `label` is
+    /// written before each line.
     pub async fn print(
         &self,
+        task_id: &str,
         sandbox: Sandbox,
         label: Option<String>,
         ended: watch::Receiver<bool>,
     ) -> anyhow::Result<()> {
+        let options = match self.printed.get(task_id) {
+            Some(Progress::Complete) => return Ok(()),
+            Some(Progress::Partial(offsets)) => LogOptions { resume: Some(*offsets), ..self.clone().whole() },
+            None => self.clone(),
+        };
         let has_ended = *ended.borrow();
-        let printer = LogPrinter::start(self, sandbox, label, has_ended).await?;
+        let printer =
+            Box::pin(LogPrinter::start(&options, sandbox, Writer::new(&options, label), has_ended)).await?;
         // With a pattern, `start` has already printed the existing matches.
         if self.pattern.is_some() && !self.follows {
             return Ok(());
@@ -202,6 +296,22 @@ mod tests {
         );
         assert_eq!([tail("x"), tail("-3"), tail("")], [None, None, None]);
         assert!(read(&[("since", "10m")]).unwrap().since.is_some() && read(&[("since", "soon")]).is_err());
+    }
+
+    #[test]
+    fn until_must_not_precede_since_and_ends_following() {
+        assert!(read(&[("since", "2h"), ("until", "1h")]).unwrap().is_search());
+        assert!(read(&[("since", "1h"), ("until", "2h")]).is_err() && read(&[("until", "soon")]).is_err());
+        let follows = |until| read(&[("follow", "true"), ("until", until)]).unwrap().follows;
+        assert_eq!(["1m", "2999-01-01"].map(follows), [false, true]);
+    }
+
+    #[test]
+    fn context_needs_a_pattern_and_has_a_limit() {
+        let options = read(&[("grep", "x"), ("context_lines", "3"), ("after_context", "0")]).unwrap();
+        assert_eq!(options.context, Context { before: 3, after: 0 });
+        assert!(read(&[("grep", "x"), ("before_context", "101")]).is_err());
+        assert!(read(&[("context_lines", "1")]).is_err());
     }
 
     #[test]

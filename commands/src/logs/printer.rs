@@ -2,17 +2,15 @@
 
 use std::ops::Range;
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use client::{CHUNK, Sandbox};
-use command_line::print;
-use model::log_search::{Match, Pattern};
-use model::time::format_millis;
+use model::log_search::Pattern;
 
-use super::LogOptions;
-use super::lines::LabelledLines;
-use super::merge::{FILES, Mark, Merge, Part};
+use super::merge::{FILES, Mark, Merge};
 use super::search::OutputSearch;
-use crate::run::output::{OutputCopy, WRITE_ERROR, note_removed};
+use super::writer::Writer;
+use super::{LogOptions, has_passed};
+use crate::run::output::{OutputCopy, note_removed};
 
 /// Precision of a mark in milliseconds.
 const MARK_PRECISION: i64 = 1000;
@@ -26,6 +24,9 @@ pub struct LogPrinter {
     /// Sizes of the files at the last read, and the sizes for which the times are known.
     sizes: [u64; 2],
     covered: [u64; 2],
+    /// The offsets at which reading stops.
+    pub ends: [u64; 2],
+    until: Option<i64>,
     writer: Writer,
 }
 
@@ -43,7 +44,7 @@ impl LogPrinter {
     pub async fn start(
         options: &LogOptions,
         sandbox: Sandbox,
-        label: Option<String>,
+        writer: Writer,
         has_ended: bool,
     ) -> anyhow::Result<LogPrinter> {
         let mut sizes = [None; 2];
@@ -58,16 +59,16 @@ impl LogPrinter {
                 sandbox.agent
             );
         }
-        let needs_times = options.since.is_some() || options.has_times;
-        // The times also give the order in which both files were written.
-        let reads_times = needs_times || options.shown == [true; 2];
+        let needs_times = options.since.is_some() || options.until.is_some() || options.has_times;
+        // The times also give the order in which both files, or several tasks, have written.
+        let reads_times = needs_times || options.shown == [true; 2] || writer.is_merged();
         let times_size = if reads_times { sandbox.size(model::sandbox::OUTPUT_TIMES).await? } else { None };
         let has_data = sizes.iter().flatten().any(|size| *size > 0);
         if needs_times && has_data && times_size.is_none() {
             bail!(
                 "agent {} has no timestamps for this output, because it has --container_logger=logrotate \
-                 or the task was started by an older version: leave out --since and --timestamps; --tail=N \
-                 prints the last lines",
+                 or the task was started by an older version: leave out --since, --until and --timestamps; \
+                 --tail=N prints the last lines",
                 sandbox.agent
             );
         }
@@ -77,7 +78,9 @@ impl LogPrinter {
             times: reads_times.then(TimesReader::default),
             sizes: [0; 2],
             covered: [0; 2],
-            writer: Writer::new(options, label),
+            ends: [u64::MAX; 2],
+            until: options.until,
+            writer,
         };
         for (file, is_shown) in printer.merge.files.iter_mut().zip(options.shown) {
             file.is_shown = is_shown;
@@ -86,7 +89,7 @@ impl LogPrinter {
         Ok(printer)
     }
 
-    /// Skips output before `--since` or `--tail`, and what the agent has searched for `--grep`.
+    /// Skips output outside of the period, before `--tail`, and what the agent has searched for `--grep`.
     async fn skip(
         &mut self,
         options: &LogOptions,
@@ -94,19 +97,23 @@ impl LogPrinter {
         times_size: u64,
     ) -> anyhow::Result<()> {
         let sizes = sizes.map(Option::unwrap_or_default);
-        if let Some(since) = options.since {
-            let since = since.saturating_sub(MARK_PRECISION);
-            self.read_times_back(times_size, |marks| marks.iter().any(|mark| mark.millis <= since)).await?;
-            for (file, size) in sizes.iter().enumerate() {
-                let mut marks = self.merge.marks.iter();
-                let first = marks.find(|mark| mark.file == file && mark.millis > since);
-                self.merge.files[file].offset = first.map_or(*size, |mark| mark.offset);
-            }
+        if let Some(offsets) = options.resume {
+            self.move_to(offsets);
+            return self.read_times_of_offsets(options, sizes, times_size).await;
+        }
+        self.find_period(options, sizes, times_size).await?;
+        let mut sizes = [0, 1].map(|file| sizes[file].min(self.ends[file]));
+        if options.follows && (options.pattern.is_some() || self.writer.is_merged()) {
+            sizes = self.ends_of_complete_lines(sizes).await?;
+        }
+        if self.writer.is_merged() {
+            // Otherwise tasks that keep writing could take turns forever.
+            self.ends = sizes;
         }
         if let Some(pattern) = &options.pattern {
-            let mut ranges = [0, 1].map(|file| self.merge.files[file].offset..sizes[file]);
-            if options.follows {
-                self.skip_complete_lines(&mut ranges).await?;
+            let ranges = [0, 1].map(|file| self.merge.files[file].offset..sizes[file]);
+            if options.follows && !self.writer.is_merged() {
+                self.move_to(sizes);
                 self.read_times_of_offsets(options, sizes, times_size).await?;
             }
             return Box::pin(self.print_matches(options, pattern, ranges)).await;
@@ -128,6 +135,50 @@ impl LogPrinter {
         Ok(())
     }
 
+    fn move_to(&mut self, offsets: [u64; 2]) {
+        for (buffer, offset) in self.merge.files.iter_mut().zip(offsets) {
+            buffer.offset = offset;
+        }
+    }
+
+    /// Moves the offsets to `--since`, and the ends to `--until` if there is later output.
+    async fn find_period(
+        &mut self,
+        options: &LogOptions,
+        sizes: [u64; 2],
+        times_size: u64,
+    ) -> anyhow::Result<()> {
+        let since = options.since.map(|since| since.saturating_sub(MARK_PRECISION));
+        let Some(earliest) = since.or(options.until) else { return Ok(()) };
+        let reaches_back = |marks: &[Mark]| marks.iter().any(|mark| mark.millis <= earliest);
+        self.read_times_back(times_size, reaches_back).await?;
+        let has_earlier_output = reaches_back(self.merge.marks.make_contiguous());
+        for (file, size) in sizes.into_iter().enumerate() {
+            let marks = &self.merge.marks;
+            let first_after = |time: i64| {
+                marks.iter().find(|mark| mark.file == file && mark.millis > time).map(|mark| mark.offset)
+            };
+            if let Some(since) = since {
+                let offset = first_after(since).unwrap_or(size);
+                // Rotation removes the marks with the output, which may have been written in the period.
+                if !has_earlier_output && options.shown[file] && offset > 0 && offset < size {
+                    let removed = self.sandbox.read(FILES[file], 0).await?.removed;
+                    if removed > 0 {
+                        note_removed(self.writer.label(), FILES[file], removed.min(offset));
+                    }
+                }
+                self.merge.files[file].offset = offset;
+            }
+            self.ends[file] = options.until.and_then(first_after).unwrap_or(u64::MAX);
+        }
+        if since.is_none() {
+            // The marks of the output before `--until` are yet to be read.
+            self.merge.marks.clear();
+            self.times = Some(TimesReader::default());
+        }
+        Ok(())
+    }
+
     /// Reads the times from the present offsets on, if they are needed and `--since` hasn't read them.
     async fn read_times_of_offsets(
         &mut self,
@@ -145,16 +196,16 @@ impl LogPrinter {
         self.read_times_back(times_size, |marks| has_mark(marks, 0) && has_mark(marks, 1)).await
     }
 
-    /// Moves the offsets to the end of the ranges. An incomplete last line is taken out of its range, so that it is
-    /// matched when the rest of it has arrived.
-    async fn skip_complete_lines(&mut self, ranges: &mut [Range<u64>; 2]) -> anyhow::Result<()> {
-        for (file, range) in ranges.iter_mut().enumerate() {
-            let start = range.end.saturating_sub(CHUNK).max(range.start);
-            let data = read_range(&self.sandbox, FILES[file], start..range.end).await?;
-            range.end -= data.iter().rev().take_while(|byte| **byte != b'\n').count() as u64;
-            self.merge.files[file].offset = range.end.max(range.start);
+    /// The sizes without an incomplete last line, which is left for when the rest of it has arrived.
+    async fn ends_of_complete_lines(&self, mut sizes: [u64; 2]) -> anyhow::Result<[u64; 2]> {
+        for (file, size) in sizes.iter_mut().enumerate() {
+            let offset = self.merge.files[file].offset;
+            let start = size.saturating_sub(CHUNK).max(offset);
+            let data = read_range(&self.sandbox, FILES[file], start..*size).await?;
+            let incomplete_bytes = data.iter().rev().take_while(|byte| **byte != b'\n').count() as u64;
+            *size = (*size - incomplete_bytes).max(offset);
         }
-        Ok(())
+        Ok(sizes)
     }
 
     /// Prints the matching lines in a range of each file.
@@ -165,11 +216,10 @@ impl LogPrinter {
         ranges: [Range<u64>; 2],
     ) -> anyhow::Result<()> {
         let tail = options.tail.map(|tail| usize::try_from(tail).unwrap_or(usize::MAX));
-        let search = OutputSearch { pattern, ranges, tail };
-        let label = self.writer.label.clone().unwrap_or_default();
-        for (file, Match { text, millis, .. }) in search.run(&self.sandbox, &label).await? {
-            let line = format!("{}{text}\n", self.writer.prefix(millis));
-            self.writer.put(file, line.into_bytes()).await?;
+        let search = OutputSearch { pattern, context: options.context, ranges, tail };
+        let groups = search.run(&self.sandbox, self.writer.label()).await?;
+        for group in groups {
+            self.writer.add_group(group).await?;
         }
         self.writer.flush().await
     }
@@ -292,10 +342,16 @@ impl OutputCopy for LogPrinter {
             if !buffer.is_shown || !buffer.data.is_empty() {
                 continue;
             }
-            let chunk = self.sandbox.read(FILES[file], buffer.offset).await?;
+            let Some(wanted_bytes) = self.ends[file].checked_sub(buffer.offset).filter(|bytes| *bytes > 0)
+            else {
+                buffer.is_at_end = true;
+                continue;
+            };
+            let mut chunk = self.sandbox.read(FILES[file], buffer.offset).await?;
+            chunk.data.truncate(usize::try_from(wanted_bytes).unwrap_or(usize::MAX));
             if chunk.removed > 0 {
                 buffer.offset += chunk.removed;
-                note_removed(self.writer.label.as_deref().unwrap_or_default(), FILES[file], chunk.removed);
+                note_removed(self.writer.label(), FILES[file], chunk.removed);
                 has_new_data = true;
                 break;
             }
@@ -305,7 +361,8 @@ impl OutputCopy for LogPrinter {
                 (buffer.offset, self.covered[file]) = (0, 0);
             }
             let end = buffer.offset + chunk.data.len() as u64;
-            buffer.is_at_end = !is_truncated && chunk.size.map_or(chunk.data.is_empty(), |size| end >= size);
+            let size = chunk.size.map(|size| size.min(self.ends[file]));
+            buffer.is_at_end = !is_truncated && size.map_or(chunk.data.is_empty(), |size| end >= size);
             buffer.data = chunk.data;
             has_new_data |= is_truncated || !buffer.data.is_empty();
             self.sizes[file] = chunk.size.unwrap_or(end);
@@ -324,7 +381,12 @@ impl OutputCopy for LogPrinter {
 
     async fn write(&mut self) -> anyhow::Result<()> {
         while let Some(part) = self.merge.next() {
-            self.writer.add(part).await?;
+            if part.millis.zip(self.until).is_some_and(|(millis, until)| millis > until) {
+                // All that follows is later as well.
+                self.ends = [0; 2];
+            } else {
+                self.writer.add(part).await?;
+            }
         }
         self.writer.flush().await
     }
@@ -337,107 +399,8 @@ impl OutputCopy for LogPrinter {
         let file = self.merge.current();
         (FILES[file], self.merge.files[file].offset)
     }
-}
 
-/// Writes the output with labels and times.
-struct Writer {
-    label: Option<String>,
-    has_times: bool,
-    /// Whether the output is copied as it is, without waiting for line ends.
-    is_verbatim: bool,
-    /// Whether standard error goes to standard error. If it is shown alone, it goes to standard output.
-    splits: bool,
-    /// Number of lines still to skip, and for each file whether its current line is skipped.
-    skip: u64,
-    skips: [bool; 2],
-    /// For each file the incomplete last line, and its label.
-    lines: [(LabelledLines, String); 2],
-    /// Buffered output, and whether it is for standard error.
-    pending: (Vec<u8>, bool),
-}
-
-impl Writer {
-    fn new(options: &LogOptions, label: Option<String>) -> Writer {
-        Writer {
-            is_verbatim: label.is_none() && !options.has_times && options.pattern.is_none(),
-            label,
-            has_times: options.has_times,
-            splits: options.shown == [true; 2] && !options.is_merged,
-            skip: 0,
-            skips: [false; 2],
-            lines: [0, 1].map(|_| (LabelledLines::matching(options.pattern.clone()), String::new())),
-            pending: (Vec::new(), false),
-        }
+    fn is_over(&self) -> bool {
+        has_passed(self.until)
     }
-
-    /// Buffers a part of the output. Unless it is copied verbatim, only complete lines pass, each with its prefix.
-    async fn add(&mut self, part: Part) -> anyhow::Result<()> {
-        let Part { file, millis, data } = part;
-        let data = self.without_skipped(file, data);
-        if self.is_verbatim {
-            return self.put(file, data).await;
-        }
-        let prefix = self.prefix(millis);
-        let (lines, line_prefix) = &mut self.lines[file];
-        *line_prefix = prefix;
-        let data = lines.add(line_prefix, &data);
-        self.put(file, data).await
-    }
-
-    /// The text before a line that was written at this time.
-    fn prefix(&self, millis: Option<i64>) -> String {
-        let time = match millis {
-            Some(millis) if self.has_times => time(millis),
-            _ => String::new(),
-        };
-        format!("{}{time}", self.label.as_deref().unwrap_or_default())
-    }
-
-    /// Drops leading lines of `data` while lines remain to be skipped. A skipped line may continue in the next call.
-    fn without_skipped(&mut self, file: usize, mut data: Vec<u8>) -> Vec<u8> {
-        let mut begin = 0;
-        while begin < data.len() && (self.skips[file] || self.skip > 0) {
-            // A line is counted once, when it begins.
-            if !std::mem::replace(&mut self.skips[file], true) {
-                self.skip -= 1;
-            }
-            let end = data[begin..].iter().position(|byte| *byte == b'\n');
-            self.skips[file] = end.is_none();
-            begin = end.map_or(data.len(), |end| begin + end + 1);
-        }
-        data.split_off(begin)
-    }
-
-    /// Buffers data for the stream that `file` goes to. Flushes first if the buffer is for the other stream.
-    async fn put(&mut self, file: usize, data: Vec<u8>) -> anyhow::Result<()> {
-        let is_error = self.splits && file == 1;
-        if self.pending.1 != is_error {
-            self.flush().await?;
-        }
-        self.pending.0.extend(data);
-        self.pending.1 = is_error;
-        Ok(())
-    }
-
-    async fn flush(&mut self) -> anyhow::Result<()> {
-        let data = std::mem::take(&mut self.pending.0);
-        if data.is_empty() {
-            return Ok(());
-        }
-        print::output(data, self.pending.1).await.context(WRITE_ERROR)
-    }
-
-    async fn finish(&mut self) -> anyhow::Result<()> {
-        for file in [0, 1] {
-            let (lines, label) = &mut self.lines[file];
-            let rest = lines.finish(label);
-            self.put(file, rest).await?;
-        }
-        self.flush().await
-    }
-}
-
-/// Formats a time as `2026-01-31T08:00:00Z `, without milliseconds because the marks are less precise.
-fn time(millis: i64) -> String {
-    format!("{}Z ", format_millis(millis).split('.').next().unwrap_or_default())
 }

@@ -4,23 +4,43 @@ use std::ops::Range;
 
 use client::Sandbox;
 use command_line::print;
-use model::log_search::{Limit, LogSearch, MAX_LINES, MAX_SCANNED, Match, Matches, Pattern, TIME_LIMIT};
+use model::log_search::{
+    Context, Limit, LogSearch, MAX_LINES, MAX_SCANNED, Match, Matches, Pattern, TIME_LIMIT,
+};
 use model::sandbox::FILES;
+
+use crate::run::output::note_removed;
 
 /// A search of both output files.
 pub struct OutputSearch<'a> {
     pub pattern: &'a Pattern,
+    pub context: Context,
     /// The offsets to search in each file.
     pub ranges: [Range<u64>; 2],
     /// Maximum number of matching lines that the user wants.
     pub tail: Option<usize>,
 }
 
+/// Lines that are printed together: a match, or with context all lines that follow each other in a file.
+pub struct Group {
+    /// Index in [`FILES`].
+    pub file: usize,
+    /// Never empty.
+    pub lines: Vec<Match>,
+}
+
+impl Group {
+    pub fn match_count(&self) -> usize {
+        self.lines.iter().filter(|line| !line.is_context).count()
+    }
+}
+
 impl OutputSearch<'_> {
-    /// The matching lines in the order in which they were written, each with the index of its file. Reports a limit
-    /// that has cut the search short; `label` names the task among several.
-    pub async fn run(&self, sandbox: &Sandbox, label: &str) -> anyhow::Result<Vec<(usize, Match)>> {
-        let mut matching_lines = Vec::new();
+    /// The matching lines in the order in which they were written. Reports what the search has left out; `label` names
+    /// the task among several.
+    pub async fn run(&self, sandbox: &Sandbox, label: &str) -> anyhow::Result<Vec<Group>> {
+        let mut groups = Vec::new();
+        let mut lacks_context = false;
         for (file, range) in self.ranges.iter().enumerate() {
             if range.is_empty() {
                 continue;
@@ -28,6 +48,7 @@ impl OutputSearch<'_> {
             let search = LogSearch {
                 pattern: self.pattern.clone(),
                 range: range.clone(),
+                context: self.context,
                 lines: self.tail.unwrap_or(MAX_LINES),
                 ..LogSearch::default()
             };
@@ -39,34 +60,60 @@ impl OutputSearch<'_> {
                     FILES[file]
                 ));
             }
-            matching_lines.extend(matches.lines.into_iter().map(|line| (file, line)));
+            if matches.removed > 0 && self.tail.is_none_or(|tail| matches.match_count() < tail) {
+                note_removed(label, FILES[file], matches.removed);
+            }
+            lacks_context |= !self.context.is_empty() && !matches.has_context && !matches.lines.is_empty();
+            let chunks = matches.lines.chunk_by(|_, line| line.is_adjacent);
+            groups.extend(chunks.map(|lines| Group { file, lines: lines.to_vec() }));
         }
-        Ok(newest(matching_lines, self.tail))
+        if lacks_context {
+            print::note(format_args!(
+                "{label}agent {} is older than this command, and finds matches without their context; upgrade it",
+                sandbox.agent
+            ));
+        }
+        Ok(newest(groups, self.tail))
     }
 }
 
 /// The limit that stopped a search before it had all lines that the user wants.
 fn reached_limit(matches: &Matches, tail: Option<usize>) -> Option<String> {
-    if tail.is_some_and(|tail| matches.lines.len() >= tail) {
+    if tail.is_some_and(|tail| matches.match_count() >= tail) {
         return None;
     }
     Some(match matches.stop?.limit {
-        Limit::Lines => format!("{} matching lines", matches.lines.len()),
+        Limit::Lines => format!("{} matching lines", matches.match_count()),
         Limit::Bytes => print::bytes(MAX_SCANNED),
         Limit::Time => format!("{} seconds", TIME_LIMIT.as_secs()),
     })
 }
 
-/// Sorts the lines of both files, and keeps the last `tail`.
-fn newest(mut lines: Vec<(usize, Match)>, tail: Option<usize>) -> Vec<(usize, Match)> {
-    lines.sort_by_key(|(file, line)| (line.order, *file, line.offset));
+/// Sorts the groups of both files, and keeps those with the last `tail` matches.
+fn newest(mut groups: Vec<Group>, tail: Option<usize>) -> Vec<Group> {
+    let order = |group: &Group| group.lines.first().and_then(|line| line.order);
+    // The sort is stable, and the groups of each file are in order.
+    groups.sort_by_key(|group| (order(group), group.file));
     // Without times it is unknown which file has the newest lines, so the last ones of both are shown.
     if let Some(tail) = tail
-        && lines.iter().any(|(_, line)| line.order.is_some())
+        && groups.iter().any(|group| order(group).is_some())
     {
-        lines.drain(..lines.len().saturating_sub(tail));
+        keep_last(&mut groups, tail, Group::match_count);
     }
-    lines
+    groups
+}
+
+/// Keeps the fewest items at the end that have `tail` lines, where an item has `count` of them. Returns whether there
+/// are that many.
+pub fn keep_last<T>(items: &mut Vec<T>, tail: usize, count: fn(&T) -> usize) -> bool {
+    let mut first = items.len();
+    let mut total = 0;
+    while total < tail && first > 0 {
+        first -= 1;
+        total += count(&items[first]);
+    }
+    items.drain(..first);
+    total >= tail
 }
 
 #[cfg(test)]
@@ -79,8 +126,9 @@ mod tests {
     fn tail_keeps_the_newest_matches_of_both_files() {
         let files = |orders: [Option<u64>; 3]| -> Vec<usize> {
             let lines = [0, 0, 1].into_iter().zip(orders);
-            let lines = lines.map(|(file, order)| (file, Match { order, ..Match::default() }));
-            newest(lines.collect(), Some(2)).iter().map(|(file, _)| *file).collect()
+            let groups =
+                lines.map(|(file, order)| Group { file, lines: vec![Match { order, ..Match::default() }] });
+            newest(groups.collect(), Some(2)).iter().map(|group| group.file).collect()
         };
         assert_eq!(files([Some(0), Some(40), Some(20)]), [1, 0]);
         assert_eq!(files([None; 3]), [0, 0, 1]);
@@ -90,7 +138,7 @@ mod tests {
     fn limits_are_reported_if_wanted_lines_may_be_missing() {
         let reached = |limit: Option<Limit>, tail| {
             let stop = limit.map(|limit| Stop { offset: 9, limit });
-            reached_limit(&Matches { lines: vec![Match::default(); 2], end: 99, stop }, tail)
+            reached_limit(&Matches { lines: vec![Match::default(); 2], stop, ..Matches::default() }, tail)
         };
         assert_eq!(reached(None, None), None);
         assert_eq!(reached(Some(Limit::Lines), Some(2)), None);

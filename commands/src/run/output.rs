@@ -33,6 +33,10 @@ pub trait OutputCopy {
     async fn finish(&mut self) -> anyhow::Result<()>;
     /// The file that is being read, and the offset in it.
     fn position(&self) -> (&'static str, u64);
+    /// Whether future output isn't wanted, so that the copy ends as if the task had.
+    fn is_over(&self) -> bool {
+        false
+    }
 }
 
 /// Copies output until `ended` is true and all of it has been read. Fails if standard output fails, or if the agent
@@ -42,7 +46,8 @@ pub async fn copy_to_end<C: OutputCopy>(mut copy: C, mut ended: watch::Receiver<
     let mut was_allowed = false;
     let mut refused_since: Option<Instant> = None;
     loop {
-        let (has_task_ended, read_began) = (*ended.borrow_and_update(), Instant::now());
+        let has_task_ended = *ended.borrow_and_update() || copy.is_over();
+        let read_began = Instant::now();
         let read = copy.read().await;
         was_allowed |= read.is_ok();
         // A refusal means lost access only if an earlier read has succeeded.

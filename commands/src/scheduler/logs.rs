@@ -31,6 +31,11 @@ impl TaskLogs {
         TaskLogs { options: self.options.whole(), ..self }
     }
 
+    /// Whether the time of `--until` has passed.
+    pub fn is_over(&self) -> bool {
+        self.options.is_over()
+    }
+
     /// Prints the output of a task until the task has terminated. `label` is written before each line.
     pub async fn print(
         self,
@@ -41,6 +46,6 @@ impl TaskLogs {
         let Registration { master, framework } = &self.registration;
         let agent = master.agent_with_sandbox(&location.agent, &location.host).await?;
         let sandbox = Sandbox::of_task(agent, framework, &location.executor, &location.task);
-        self.options.print(sandbox, label, ended).await
+        self.options.print(&location.task, sandbox, label, ended).await
     }
 }

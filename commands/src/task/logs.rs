@@ -4,6 +4,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::bail;
+use api::stored_logs::LogQuery;
+use api::{InstanceId, PathId};
 use background::JoinSet;
 use clap::{ArgMatches, Command};
 use client::{Master, Outage, Sandbox, Task};
@@ -13,10 +15,11 @@ use command_line::invocation::CommandResult;
 use tokio::sync::watch;
 
 use super::find::{find_all, is_known};
+use super::names::JOB_PREFIX;
 use super::{expand_service, task_argument, task_of};
 use crate::compose::logs::StackLogs;
 use crate::compose::project::Scope;
-use crate::logs::{self, LogOptions, label, report};
+use crate::logs::{self, LogOptions, label, report, stored};
 
 model::flags! {
     pub struct LogsFlags {
@@ -36,7 +39,8 @@ pub(super) fn describe(command: Command) -> Command {
         .after_help(
             "The task's stdout and stderr are printed to stdout and stderr. If several running tasks have \
              the name, such as the instances of an app, each line begins with the one that wrote it. The name of \
-             a stack selects all of its services.",
+             a stack selects all of its services. With --since, --until or --grep, the name of an app, a job or a stack \
+             selects all of its instances whose logs are stored.",
         )
         .arg(task_argument())
 }
@@ -48,11 +52,31 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 /// Prints the output of the tasks that `target` matches, or of a whole stack if it names one instead of a task.
-pub(crate) async fn print(master: &Master, options: LogOptions, target: &str) -> anyhow::Result<()> {
+pub(crate) async fn print(master: &Master, mut options: LogOptions, target: &str) -> anyhow::Result<()> {
     let all_tasks = master.tasks().await?;
     let target = &expand_service(master, &all_tasks, target).await?;
     let scope = Scope::of_stack(target.trim_matches('/'));
-    if !is_known(&all_tasks, target) && !scope.tasks(&all_tasks).is_empty() {
+    let is_stack = !is_known(&all_tasks, target) && !scope.tasks(&all_tasks).is_empty();
+    if options.is_search()
+        && let Some(query) = workloads(&all_tasks, target, &scope.stack)
+    {
+        let found = stored::find(master, query, &options, &|_| true).await?;
+        let is_forgotten_stack =
+            !is_known(&all_tasks, target) && found.tasks.iter().any(|found| found.task.stack == scope.stack);
+        if is_stack || is_forgotten_stack {
+            let logs = StackLogs { scope, options, has_prefix: true, ..StackLogs::default() };
+            return Box::pin(logs.print_stored(master, &found)).await;
+        }
+        if is_known(&all_tasks, target) || !found.tasks.is_empty() {
+            options = stored::print_service(master, &found, &options, false).await?;
+            if !options.follows || find_all(&all_tasks, target).is_err() {
+                return Ok(());
+            }
+        } else if find_all(&all_tasks, target).is_err() {
+            // An agent that doesn't respond may be the reason why the name is unknown.
+            stored::note_gaps(&found);
+        }
+    } else if is_stack {
         return StackLogs { scope, options, has_prefix: true, ..StackLogs::default() }.print(master).await;
     }
     let (tasks, follows) = (find_all(&all_tasks, target)?, options.follows);
@@ -93,6 +117,33 @@ pub(crate) async fn print(master: &Master, options: LogOptions, target: &str) ->
     }
 }
 
+/// The app, job or stack that `target` may name; `None` if it names tasks in another way. `stack` is `target` as the name
+/// of a stack.
+fn workloads(all_tasks: &[Task], target: &str, stack: &str) -> Option<LogQuery> {
+    // The ids of an app's tasks have underscores for slashes.
+    let app = PathId::new(&target.replace('_', "/"));
+    if !is_known(all_tasks, target) {
+        // The master may have forgotten all of its tasks.
+        let query = LogQuery {
+            stack: Some(stack.to_owned()),
+            app: Some(app.to_string()),
+            job: Some(target.to_owned()),
+            ..LogQuery::default()
+        };
+        return (!app.is_root()).then_some(query);
+    }
+    let task = *find_all(all_tasks, target).ok()?.first()?;
+    if task.id == target {
+        return None;
+    }
+    if let Some(job) = task.name.strip_prefix(JOB_PREFIX) {
+        return Some(LogQuery { job: Some(job.to_owned()), ..LogQuery::default() });
+    }
+    let task_app = InstanceId::of_task(&task.id)?.app;
+    let is_app = task_app == app || task_app.task_name() == target;
+    is_app.then(|| LogQuery { app: Some(task_app.to_string()), ..LogQuery::default() })
+}
+
 /// Prints the output of a task until it has `ended`. `label` is written before each line.
 pub(crate) async fn print_task(
     master: Master,
@@ -104,7 +155,7 @@ pub(crate) async fn print_task(
     let Task { id, executor_id, framework_id, slave_id, .. } = &task;
     let executor = if executor_id.is_empty() { id } else { executor_id };
     let sandbox = Sandbox::of_task(master.agent(slave_id).await?, framework_id, executor, id);
-    options.print(sandbox, label, ended).await
+    options.print(id, sandbox, label, ended).await
 }
 
 /// Reports the termination of each task through its channel. Returns only if the master has not responded for a minute.
@@ -120,6 +171,33 @@ async fn wait_for_ends(master: &Master, tasks: &[(Task, watch::Sender<bool>)]) -
             let is_over = listed_tasks.iter().rev().find(is_same).is_none_or(Task::is_terminal);
             // Notifies the reader only when the task goes from running to terminated.
             end.send_if_modified(|ended| !std::mem::replace(ended, is_over) && is_over);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn names_select_a_workload_and_ids_select_a_task() {
+        let id = "shop_web.2c2ab1f6-5d4e-4f6b-9a3c-0d9f1e6b7a58";
+        let tasks: Vec<Task> = view(&json!([
+            {"id": id, "name": "web.shop"},
+            {"id": "ct:1:0:backup:1-1", "name": "ChronosTask:backup"},
+            {"id": "shell-k3f9", "name": "shell"},
+        ]));
+        let query = |target: &str| workloads(&tasks, target, target).map(|query| query.query());
+        for name in ["shop/web", "/shop/web", "web.shop"] {
+            assert_eq!(query(name).unwrap(), "app=%2Fshop%2Fweb", "{name}");
+        }
+        assert_eq!(query("backup").unwrap(), "job=backup");
+        assert_eq!(query("gone").unwrap(), "stack=gone&app=%2Fgone&job=gone");
+        for single_task in [id, "shop_web.2c2ab1f6", "ct:1:0:backup:1-1", "shell", ""] {
+            assert_eq!(query(single_task), None, "{single_task}");
         }
     }
 }

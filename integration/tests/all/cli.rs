@@ -165,6 +165,8 @@ fn unusable_arguments_exit_with_2_and_name_the_flag() {
         ("compose -p shop cp web:/a -", "tepui cp"),
         ("logs --tail=x web", "a number of lines"),
         ("logs --since=soon web", "10m"),
+        ("logs --since=1h --until=2h web", "--until is before --since"),
+        ("logs -C2 web", "need --grep"),
         ("ps -o yaml", "wide or json"),
         ("app stop web", "tepui app scale APP 0"),
         ("dev --agents=100", "--agents"),

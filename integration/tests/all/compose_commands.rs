@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use integration::client::get;
 use integration::images::busybox;
 use integration::{CommandOutput, OrFail, Registry, eventually, needs};
 
@@ -73,4 +74,21 @@ fn runbook_commands_act_on_the_replicas_of_a_service() {
     compose("kill app", 0);
     assert_contains(&compose("ps -a app", 0).stdout, &["Stopped"]);
     assert_eq!(count_in_logs("terminated"), 0);
+
+    // Searches cover the instances that have ended.
+    let both_runs = format!("{before}{after}");
+    assert_eq!(compose("logs --since=1h --no_log_prefix seed", 0).stdout, both_runs);
+    assert_eq!(compose("logs --since=1h -n1 --no_log_prefix seed", 0).stdout, after);
+    for command in ["logs tools", "logs tools/seed", "app logs tools/seed", "job logs tools-seed"] {
+        let found = run(&dev, &format!("{command} {master} --grep={}", before.trim()), 0).stdout;
+        assert!(found.ends_with(&format!(" | {before}")) && found.lines().count() == 1, "{command}: {found}");
+    }
+    let groups = compose("logs --grep=reloaded -B1 --no_log_prefix app", 0).stdout;
+    assert_eq!(groups, "ready\nreloaded\n--\nready\nreloaded\n");
+    assert_eq!(compose("logs --until=1h app", 0).stdout, "");
+    for page in ["/ui/stack/tools", "/ui/app/tools/seed"] {
+        let html =
+            get(dev.master.parse().or_fail("an address"), &format!("{page}?grep=-")).expect(200).text();
+        assert_contains(&html, &[before.trim(), after.trim()]);
+    }
 }

@@ -156,6 +156,10 @@ fn logs_interleave_stdout_and_stderr_in_order() {
     assert_eq!(logs(&["-n1", "--since=10m", "--stdout"]).stdout, "three\n");
     assert_eq!(logs(&["--since=2001-01-01", "-t", "--stdout"]).stdout.matches("Z t").count(), 1);
     assert_eq!(logs(&["--since=2999-01-01T00:00:00Z"]).stdout, "");
+    assert_eq!(logs(&["-f", "--until=2001-01-01"]).stdout, "");
+    assert_eq!(logs(&["--until=2999-01-01"]).stdout, "one\nthree\n");
+    let soon = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 2;
+    assert_eq!(logs(&["-f", &format!("--until={soon}")]).stdout, "one\nthree\n");
     let mut terminal = cluster.cli_at_terminal(&["logs", "web"]);
     assert_eq!(terminal.wait(), 0);
     let shown = eventually("the output", || Some(terminal.unread()).filter(|shown| shown.contains("four")));

@@ -98,6 +98,19 @@ fn check_search(cluster: &Cluster, framework: &str, time: &str) {
     assert_eq!(grep(&["--grep=0000", &format!("--since={time}")]).stdout, "70000\n80000\n90000\n");
     assert_eq!(grep(&["--grep=60001", "-t"]).stdout, format!("{time} 60001\n"));
     assert_eq!(grep(&["--grep=EARLY", "--stderr"]).stdout, "early\n");
+    let with_context = grep(&["--grep=0000", "-n2", "-B1"]).stdout;
+    assert_eq!(with_context, "79999\n80000\n--\n89999\n90000\n");
+    // The task slept before it wrote 60001.
+    let until = model::since::parse(time, 0).or_fail("a time") / 1000 - 1;
+    let until_flag = format!("--until={until}");
+    assert_eq!(grep(&["--grep=0000", &until_flag]).stdout, "50000\n60000\n");
+    assert_eq!(grep(&["-n2", &until_flag]).stdout, "59999\n60000\n");
+    let earlier = grep(&[&until_flag]);
+    assert!(
+        earlier.stdout.ends_with("\n60000\n") && earlier.stderr.contains("log rotation"),
+        "{}",
+        earlier.stderr
+    );
     let limited = grep(&["--grep=8"]);
     assert_eq!(limited.stdout.lines().count(), 10_000);
     assert!(limited.stderr.contains("stopped at its limit of 10000 matching lines"), "{}", limited.stderr);
@@ -111,6 +124,8 @@ fn check_search(cluster: &Cluster, framework: &str, time: &str) {
     let latest = format!("/ui/task/{framework}/counter");
     let found = page(&format!("{latest}?grep=5000"));
     assert!(has_line(&found, 55000) && !has_line(&found, 90000) && !found.contains(">Older"), "{found}");
+    let found = page(&format!("{latest}?grep=0000&context=2&until={until}"));
+    assert_eq!([49997, 49998, 60000, 60001].map(|line| has_line(&found, line)), [false, true, true, false]);
     let second = older(&page(&latest));
     assert_eq!([89001, 89000, 88701, 88700].map(|line| has_line(&second, line)), [false, true, true, false]);
     let third = older(&second);

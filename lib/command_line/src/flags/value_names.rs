@@ -90,7 +90,7 @@ fn of_end(end: &str) -> Option<&'static str> {
         "builder_args" => "ARGUMENTS",
         "build_registry" => "HOST/PATH",
         "epsilon" => "DURATION",
-        "since" => "TIME",
+        "since" | "until" => "TIME",
         "grep" => "STRING",
         "output" | "content_type" => "FORMAT",
         "behavior" | "defaults" | "image_sharing" | "recover" | "new_group_enforce_role" => "MODE",
