@@ -21,6 +21,7 @@ pub mod published;
 pub mod reasons;
 pub mod registry_login;
 pub mod responses;
+pub mod secret_users;
 pub mod stored_logs;
 pub mod subnets;
 

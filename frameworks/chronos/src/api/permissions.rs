@@ -28,7 +28,9 @@ impl Route {
             Route::Jobs | Route::Summary | Route::Overview | Route::Problems | Route::Search => {
                 [Check::Filter(&[ViewApp]); 2]
             }
-            Route::GraphDot | Route::GraphCsv | Route::Stats(_) => [Check::Filter(&[ViewApp]); 2],
+            Route::GraphDot | Route::GraphCsv | Route::Stats(_) | Route::Secrets => {
+                [Check::Filter(&[ViewApp]); 2]
+            }
             Route::Create | Route::Job(_) | Route::Success(_) | Route::KillTasks(_) => [VIEW, EDIT],
             Route::Stat(_) | Route::History(_) | Route::Progress | Route::TaskStatus => [VIEW, EDIT],
         };

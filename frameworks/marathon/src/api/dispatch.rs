@@ -23,7 +23,7 @@ fn is_long(request: &ApiRequest, route: &Route) -> bool {
     match route {
         Route::AppsBelow(_) | Route::Tasks | Route::TasksBelow(_) => is_read,
         Route::GroupApps(_) | Route::GroupVersions(_) | Route::GroupVersion(..) => is_read,
-        Route::Pods | Route::PodStatuses => is_read,
+        Route::Pods | Route::PodStatuses | Route::Secrets => is_read,
         Route::Queue | Route::Deployments | Route::Overview | Route::Problems | Route::Volumes => is_read,
         Route::Apps | Route::Group(_) => is_read || request.is_dry_run(),
         Route::App(_) | Route::Pod(..) => request.is_dry_run(),
@@ -114,6 +114,7 @@ impl Api {
                 let (volumes, apps) = tokio::join!(self.stray_volumes(request), self.cut_off_apps(request));
                 Ok(request.problems([volumes, apps].concat()))
             }
+            ("GET", Route::Secrets) => Ok(request.secret_users()),
             ("GET", Route::Stack) => Ok(request.stack_status().await),
             ("GET", Route::Addresses) => self.addresses(request).await,
             ("GET", Route::Queue) => Ok(request.queue()),

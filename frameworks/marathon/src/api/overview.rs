@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use api::secret_users::{Definition, Definitions, Sources, Workload, WorkloadKind};
 use axum::response::Response;
 use model::overview::{Agents, Explanation, ListQuery, UNKNOWN_STATE, VirtualAddresses};
 use model::problems::Problem;
@@ -87,6 +88,23 @@ impl ApiRequest {
         problems.extend(self.view().problems(self.now));
         problems.extend(super::admission::limit_problems(&self.view(), &self.grants));
         ok(&json!(self.leader.event_loop.problem_list("marathon", problems, &self.rights)))
+    }
+
+    /// `GET /overview/secrets`
+    pub(super) fn secret_users(&self) -> Response {
+        let view = self.view();
+        let mut workloads = Vec::new();
+        for (id, _, goal) in view.run_specs_below(&PathId::root()) {
+            let spec = &goal.spec;
+            let sources: Sources = spec.tasks().flat_map(|container| spec.secret_uses(container)).collect();
+            if !sources.is_empty() {
+                let kind = if spec.is_pod() { WorkloadKind::Pod } else { WorkloadKind::App };
+                let workload = Workload { kind, name: id.to_string(), path: id.to_string() };
+                workloads.push(Definition { workload, sources });
+            }
+        }
+        let framework = view.framework.as_ref().map_or("", |id| id.as_str()).to_owned();
+        ok(&json!(Definitions { framework, runs_apps: true, workloads }))
     }
 
     /// Why the master refuses to launch an app that is older than its workload policy.

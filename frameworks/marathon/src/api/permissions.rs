@@ -33,7 +33,7 @@ impl Route {
             Route::Leader => [CLUSTER, MANAGE],
             Route::Logging => [SERVERS, MANAGE],
             Route::Events | Route::Overview | Route::Problems | Route::Addresses | Route::Queue => [LIST; 2],
-            Route::Moves(_) | Route::Stack => [LIST; 2],
+            Route::Moves(_) | Route::Stack | Route::Secrets => [LIST; 2],
             Route::Apps | Route::AppsBelow(_) | Route::Pods | Route::PodStatuses => [LIST, EDIT],
             Route::Group(_) | Route::GroupApps(_) | Route::GroupVersions(_) | Route::GroupVersion(..) => {
                 [LIST, EDIT]
