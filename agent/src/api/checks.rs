@@ -232,6 +232,10 @@ impl Api {
             self.admit_restricted(caller)?;
         }
         let container = container_of(call, kind);
+        if container.is_none_or(|id| id.parent.is_none()) {
+            // Calls about the agent and about standalone containers concern no team.
+            serving::audit::set_default_path(Path::root());
+        }
         let check = call_check(kind, container.is_some_and(|id| id.parent.is_some()));
         let admitted = self.context.policy.now().admit(&caller.subject(), check, None);
         admitted.map_err(|denied| self.refusal(&denied, READWRITE))?;
@@ -295,6 +299,7 @@ impl Api {
             ContainerOwner::Executor(objects) => objects.as_slice(),
             ContainerOwner::Standalone | ContainerOwner::Unknown => &[Object::user("root", Path::root())],
         };
+        serving::audit::add_paths(objects.iter().map(|object| object.path.clone()));
         if let (ContainerOwner::Executor(_), Some(object)) = (&owner, objects.first()) {
             serving::audit::set_summary(format!("{verb} {}", object.path));
         }

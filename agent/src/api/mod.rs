@@ -180,6 +180,9 @@ impl Api {
         let revocation = serving::Revocation::of_credentials(self.guard.authenticator(), request.headers());
         let respond = |request: Request<RequestBody>| async {
             audit::set_is_change(route.is_some_and(|route| route.may_change(request.uri())));
+            if matches!(route, Some(Route::Network { .. } | Route::Process(_))) {
+                audit::set_default_path(security::access::Path::root());
+            }
             let response = match self.admit(&request, route, client, &connection) {
                 Ok(caller) => self.respond(route_match, request, caller, &connection).await,
                 Err(error) => Err(error),
@@ -322,7 +325,7 @@ impl Api {
         route: Option<Route>,
         client: ClientRights,
     ) -> Result<Caller, ErrorResponse> {
-        audit::set_caller(&client.caller);
+        audit::set_tunneled_caller(&client.caller);
         self.guard.admit(request, None, |listed: &str| disables_route(listed, route))?;
         let refused = |why: &str| Err(ErrorResponse::new(StatusCode::FORBIDDEN, why));
         if route == Some(Route::Executor) {
