@@ -152,6 +152,7 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
                 lease.update(begin(settings)).await?;
             }
             Box::pin(release::keep(&clients, &lease, &plan, wait)).await;
+            Box::pin(super::outdated_secrets::note(&clients, &plan.stack)).await;
             let outcome =
                 if plan.has_changes() || plan.is_resumed || has_started { "applied" } else { "up to date" };
             let _ = print::line(&format!("{name}: {outcome}"));

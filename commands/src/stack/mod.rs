@@ -22,6 +22,7 @@ mod files;
 mod firewall;
 #[cfg(test)]
 mod fixtures;
+mod host_network;
 mod hosts;
 pub(crate) mod image_lookup;
 mod images;
@@ -71,7 +72,7 @@ use compose::{Problem, Problems};
 
 use crate::cluster_images::registry::Registry;
 
-pub(crate) use agents::silent_agents;
+pub(crate) use agents::{require_responsive, silent_agents};
 pub use build::{BuildFlags, BuilderFlags};
 
 /// Maximum number of requests in parallel.

@@ -181,14 +181,27 @@ crate::responses! {
     }
 
     /// `/overview/addresses`.
-    struct AddressList { addresses: Vec<Address>, names: Vec<String> }
+    struct AddressList {
+        addresses: Vec<Address>,
+        names: Vec<String>,
+        /// The ports behind the app's host ports.
+        published: Vec<InstancePort>,
+        /// No instance of the current definition is ready.
+        is_starting: bool,
+    }
     struct Address {
         address: String,
         url: String,
         command: String,
         ip: String,
         routed_to: String,
+        /// The ports that its route leads to.
+        ports: Vec<InstancePort>,
+        /// Gateways of the default group don't have its route.
+        is_in_other_group: bool,
     }
+    /// A port on which a running task should listen.
+    struct InstancePort { agent_id: String, task_id: String, port: u16 }
 }
 
 impl App {
