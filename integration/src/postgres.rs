@@ -12,6 +12,7 @@ use crate::process::check_output;
 const ENTRYPOINT: &str = r#"#!/bin/sh
 set -e
 if [ "$(id -u)" = 0 ]; then
+    [ -z "$POSTGRES_PASSWORD_FILE" ] || export POSTGRES_PASSWORD="$(cat "$POSTGRES_PASSWORD_FILE")"
     mkdir -p "$PGDATA" /var/run/postgresql $POSTGRES_INITDB_WALDIR
     chown -R postgres:postgres "$PGDATA" /var/run/postgresql $POSTGRES_INITDB_WALDIR
     chmod 700 "$PGDATA"
@@ -30,8 +31,8 @@ exec "$@" -c 'listen_addresses=*' -c shared_buffers=8MB -c fsync=off -c jit=off
 "#;
 
 /// The image, from the files of this machine. Its data is in /var/lib/postgresql/data, and it has `psql` and
-/// `pg_isready`. Other hosts need a password only if `POSTGRES_PASSWORD` is set. `POSTGRES_INITDB_WALDIR` gives the
-/// write-ahead log a directory of its own.
+/// `pg_isready`. Other hosts need a password only if `POSTGRES_PASSWORD` or `POSTGRES_PASSWORD_FILE` is set.
+/// `POSTGRES_INITDB_WALDIR` gives the write-ahead log a directory of its own.
 #[track_caller]
 pub fn image() -> Image {
     let output = |script: &str| check_output(Command::new("sh").args(["-ec", script]));

@@ -62,6 +62,7 @@ mod system {
     #[test]
     #[ignore = "needs root, idmapped mounts"]
     fn team_guide() {
+        integration::needs!("buildah");
         super::run_page(super::TEAM_GUIDE);
     }
 
@@ -170,6 +171,7 @@ pub(crate) const COMMANDS: &[&str] = &[
     "schema",
     "apply",
     "diff",
+    "rollback",
     "delete",
     "compose up",
     "compose down",
@@ -188,6 +190,7 @@ pub(crate) const COMMANDS: &[&str] = &[
     "compose build",
     "compose list",
     "compose history",
+    "compose rollback",
     "compose config",
     "secret set",
     "secret list",
