@@ -80,16 +80,17 @@ pub(crate) fn execute(flags: &Flags, matches: &ArgMatches, project: &compose::Op
     block_on(async {
         let clients = Clients::connect(flags).await?;
         let name = &Box::pin(find_stack(&clients, project)).await?;
+        let lease = Lease::new(&clients.master, name).map_err(failed)?;
         if is_dry_run {
-            let rollback = Box::pin(Rollback::choose(&clients, name, requested)).await.map_err(failed)?;
+            let rollback =
+                Box::pin(Rollback::choose(&clients, &lease, name, requested)).await.map_err(failed)?;
             print::line(&format!("{}{name}: dry run, nothing was changed", rollback.describe()))
                 .map_err(failed)?;
             return Ok(ExitCode::SUCCESS);
         }
-        let lease = Lease::new(&clients.master, name).map_err(failed)?;
         let work = async {
             with_timeout(timeout, lease.acquire(force_unlock)).await?;
-            let rollback = Box::pin(Rollback::choose(&clients, name, requested)).await?;
+            let rollback = Box::pin(Rollback::choose(&clients, &lease, name, requested)).await?;
             let message = with_timeout(timeout, Box::pin(rollback.run(&clients, &lease))).await?;
             let _ = print::line(&format!("{name}: {message}"));
             Ok(StackChange::Finish { is_success: true, message })
@@ -206,8 +207,13 @@ struct Rollback {
 }
 
 impl Rollback {
-    /// Chooses the release, and plans the return to it.
-    async fn choose(clients: &Clients, name: &str, requested: Option<u64>) -> anyhow::Result<Rollback> {
+    /// Chooses the release, and plans the return to it. A dry run doesn't hold the lease.
+    async fn choose(
+        clients: &Clients,
+        lease: &Lease<'_>,
+        name: &str,
+        requested: Option<u64>,
+    ) -> anyhow::Result<Rollback> {
         let record = match Box::pin(clients.master.find_stacks(name)).await? {
             Some(mut records) => records.pop().with_context(|| {
                 format!("there is no stack {name} that you may view; `tepui compose ls` lists them")
@@ -221,10 +227,17 @@ impl Rollback {
             Some(summary) => Box::pin(current.restore(clients, &summary)).await?,
             None => Box::pin(default_target(clients, &mut current)).await?,
         };
-        Box::pin(Rollback::plan(clients, restored, &current)).await
+        Box::pin(Rollback::plan(clients, lease, restored, &current)).await
     }
 
-    async fn plan(clients: &Clients, restored: Restored, current: &Current) -> anyhow::Result<Rollback> {
+    async fn plan(
+        clients: &Clients,
+        lease: &Lease<'_>,
+        restored: Restored,
+        current: &Current,
+    ) -> anyhow::Result<Rollback> {
+        // From here on, the images and file copies that the checks find are not evicted.
+        lease.update(StackChange::HoldRelease(restored.summary.number)).await?;
         lost::check_volumes(&restored, current)?;
         let source = Source::Release(Box::new(restored.clone()));
         let options = Options { prune: true, ..Options::default() };
@@ -257,7 +270,6 @@ impl Rollback {
         let number = restored.summary.number;
         // A closed pipe must not end the command with success before anything is changed.
         let _ = print::text(&self.describe());
-        lease.update(StackChange::HoldRelease(number)).await?;
         // The origin keeps its services until the end, since they tell which apps the last apply has stopped.
         lease
             .update(StackChange::Begin { origin: plan.origin.clone(), settings: plan.settings.clone() })
@@ -335,7 +347,7 @@ async fn return_to_last_good(
             restored.summary.number
         ));
     }
-    let rollback = Box::pin(Rollback::plan(clients, restored, &current)).await?;
+    let rollback = Box::pin(Rollback::plan(clients, lease, restored, &current)).await?;
     lease.record_failure(cause).await?;
     let result = Box::pin(rollback.run(clients, lease)).await;
     let is_success = result.is_ok();
