@@ -143,7 +143,7 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
             let has_started = match with_timeout(timeout, Box::pin(changes)).await {
                 Ok(has_started) => has_started,
                 Err(cause) if rolls_back => {
-                    return Err(Box::pin(rollback::undo(&clients, &lease, name, cause)).await);
+                    return Err(Box::pin(rollback::undo(&clients, &lease, &plan, cause)).await);
                 }
                 Err(cause) => return Err(Box::pin(rollback::advise(&clients, name, cause)).await),
             };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::Definition;
 use client::Deployment;
-use client::masking::Passwords;
+use client::masking::{Passwords, is_secret};
 use command_line::print::visible;
 use compose::stack::{Kind, Object, Stack};
 use model::overview::FieldChange;
@@ -81,8 +81,8 @@ pub(super) struct Plan {
     pub settings: StackSettings,
     /// Texts that [`Plan::describe`] must not print.
     pub passwords: Passwords,
-    /// Whether any text may have a password. A rollback doesn't know the variables that a project has interpolated.
-    pub hides_texts: bool,
+    /// Whether `passwords` may lack some. A rollback doesn't know the variables that the last apply has interpolated.
+    pub guesses_passwords: bool,
     pub is_compose: bool,
 }
 
@@ -127,7 +127,7 @@ impl Plan {
                 Action::Update(changes) => {
                     lines.push(format!("~ {key}"));
                     lines.extend(changes.iter().map(|change| {
-                        format!("    {}", describe_change(change, &self.passwords, self.hides_texts))
+                        format!("    {}", describe_change(change, &self.passwords, self.guesses_passwords))
                     }));
                 }
             }
@@ -137,7 +137,7 @@ impl Plan {
 }
 
 /// One line for a changed field. It omits the values if only a file's content differs, or if they may hold a password.
-fn describe_change(change: &FieldChange, passwords: &Passwords, hides_texts: bool) -> String {
+fn describe_change(change: &FieldChange, passwords: &Passwords, guesses_passwords: bool) -> String {
     let field = &change.field;
     if field == super::services::RESTART_FIELD {
         return format!("{field} {}", change.new.as_str().unwrap_or_default());
@@ -149,18 +149,18 @@ fn describe_change(change: &FieldChange, passwords: &Passwords, hides_texts: boo
     if entry(&change.old).is_some_and(|old| Some(old) == entry(&change.new)) {
         return format!("{field}: content changed");
     }
-    if passwords.may_be_in(change) || (hides_texts && has_free_text(change)) {
+    if passwords.may_be_in(change) || (guesses_passwords && mentions_secret(change)) {
         return format!("{field}: changed");
     }
     status::change(change)
 }
 
-/// Whether a change has text other than the name of an image or a mount.
-fn has_free_text(change: &FieldChange) -> bool {
+/// Whether a change has a word such as `--requirepass`, other than in the name of an image or a mount.
+fn mentions_secret(change: &FieldChange) -> bool {
     let is_name = ["container.docker.image", "digest of ", "mount "]
         .iter()
         .any(|start| change.field.starts_with(start));
-    !is_name && [&change.old, &change.new].iter().any(|value| value.to_string().contains('"'))
+    !is_name && is_secret(&format!("{} {} {}", change.field, change.old, change.new))
 }
 
 /// Refuses to change apps, pods and jobs that don't belong to the stack, unless they are adopted.
@@ -431,13 +431,17 @@ mod tests {
     }
 
     #[test]
-    fn without_the_variables_of_a_project_only_names_and_numbers_are_printed() {
+    fn without_the_variables_of_a_project_passwords_are_guessed() {
         let shown = |field: &str, old: Value, new: Value| {
             describe_change(&FieldChange { field: field.to_owned(), old, new }, &Passwords::default(), true)
         };
-        assert_eq!(shown("args", json!(["redis", "hunter2"]), Value::Null), "args: changed");
-        assert_eq!(shown("env.DB", json!("a"), json!("me:hunter2")), "env.DB: changed");
+        assert_eq!(shown("args", json!(["--requirepass", "hunter2"]), Value::Null), "args: changed");
+        assert_eq!(shown("labels.basicauth", json!("a"), json!("me:x")), "labels.basicauth: changed");
+        assert_eq!(shown("env.EDITION", json!("2"), json!("1")), "env.EDITION: 2 -> 1");
         assert_eq!(shown("mem", json!(64), json!(32)), "mem: 64 -> 32");
-        assert_eq!(shown("container.docker.image", json!("b"), json!("a")), "container.docker.image: b -> a");
+        assert_eq!(
+            shown("container.docker.image", json!("auth"), json!("a")),
+            "container.docker.image: auth -> a"
+        );
     }
 }

@@ -321,11 +321,12 @@ pub(super) async fn advise(clients: &Clients, name: &str, cause: anyhow::Error) 
 pub(super) async fn undo(
     clients: &Clients,
     lease: &Lease<'_>,
-    name: &str,
+    failed_plan: &Plan,
     cause: anyhow::Error,
 ) -> anyhow::Error {
+    let name = &failed_plan.stack.name;
     let cause = format!("{cause:#}");
-    let result = Box::pin(return_to_last_good(clients, lease, name, &cause)).await;
+    let result = Box::pin(return_to_last_good(clients, lease, failed_plan, &cause)).await;
     anyhow!(
         "{cause}\ntepui: {name}: {}",
         result.unwrap_or_else(|error| format!("not rolled back: {error:#}"))
@@ -335,10 +336,10 @@ pub(super) async fn undo(
 async fn return_to_last_good(
     clients: &Clients,
     lease: &Lease<'_>,
-    name: &str,
+    failed_plan: &Plan,
     cause: &str,
 ) -> anyhow::Result<String> {
-    let last_good = Box::pin(find_last_good(clients, name)).await?;
+    let last_good = Box::pin(find_last_good(clients, &failed_plan.stack.name)).await?;
     let LastGood { restored, current, is_running } = last_good.context("no good release is recorded yet")?;
     // Marathon may still be reverting a service, which the rollback then waits for.
     if is_running && plan::running(&restored.stack, &current.snapshot).is_empty() {
@@ -347,7 +348,8 @@ async fn return_to_last_good(
             restored.summary.number
         ));
     }
-    let rollback = Box::pin(Rollback::plan(clients, lease, restored, &current)).await?;
+    let mut rollback = Box::pin(Rollback::plan(clients, lease, restored, &current)).await?;
+    rollback.plan.passwords.add_all(&failed_plan.passwords);
     lease.record_failure(cause).await?;
     let result = Box::pin(rollback.run(clients, lease)).await;
     let is_success = result.is_ok();

@@ -3,6 +3,7 @@
 //! This keeps passwords off screens and out of build logs. It is not access control: the APIs return every value.
 
 use model::overview::FieldChange;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// The text in place of a masked value.
@@ -15,7 +16,7 @@ const SECRET_WORDS: [&str; 9] =
 const MIN_PASSWORD_LENGTH: usize = 4;
 
 /// Whether the name of a variable suggests that its value is a secret.
-fn is_secret(variable: &str) -> bool {
+pub fn is_secret(variable: &str) -> bool {
     let variable = variable.to_ascii_uppercase();
     SECRET_WORDS.iter().any(|word| variable.contains(word))
 }
@@ -72,7 +73,7 @@ fn visit_variables(definition: &mut Value, visit: &mut dyn FnMut(&str, &mut Stri
 }
 
 /// The values of variables that look like passwords. Other fields that contain one are masked too.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Passwords(Vec<String>);
 
 impl Passwords {
@@ -88,6 +89,24 @@ impl Passwords {
         if is_secret(variable) && value.len() >= MIN_PASSWORD_LENGTH {
             self.0.push(value.to_owned());
         }
+    }
+
+    /// Adds the passwords of another list.
+    pub fn add_all(&mut self, other: &Passwords) {
+        self.0.extend_from_slice(&other.0);
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Only the passwords that a value contains.
+    #[must_use]
+    pub fn found_in(&self, value: &Value) -> Passwords {
+        let mut found = self.0.clone();
+        found.retain(|password| Passwords(vec![password.clone()]).is_in(value));
+        Passwords(found)
     }
 
     /// Adds the old and the new value of a change to a variable.

@@ -12,6 +12,7 @@ use api::Count;
 use api::constraints::is_host_pin;
 use api::definition::{APP_STATUS_KEYS, Definition, Field, JOB_STATUS_KEYS};
 use api::labels::{GENERATION_LABEL, INSTANCES_LABEL, STOPPED_FOR_VOLUME_LABEL, STOPPED_LABEL};
+use client::masking::Passwords;
 use compose::stack::{Kind, Object, PlacementSet, Stack};
 use model::image_pull::{ImageInfo, RESOLVED_FIELD, is_tag};
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,9 @@ pub(super) struct Release {
     /// The paths of the secrets that the stack uses, but doesn't define.
     pub external_secrets: BTreeSet<String>,
     pub needs_dns: bool,
+    /// The passwords that the project has interpolated into the definitions. A rollback doesn't print them.
+    #[serde(skip_serializing_if = "Passwords::is_empty")]
+    pub passwords: Passwords,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -133,6 +137,9 @@ impl Release {
             is_compose: plan.is_compose,
             services: plan.origin.services.clone(),
             external_secrets: secrets.filter(|path| definitions.contains(&json!(path).to_string())).collect(),
+            passwords: plan
+                .passwords
+                .found_in(&objects.iter().map(|object| object.definition.clone()).collect::<Value>()),
             objects,
             placement_sets,
             needs_dns: stack.needs_dns,

@@ -82,7 +82,8 @@ impl Restored {
         let spared = spared.cloned().collect();
         let deployed = snapshot.owned_by(&stack.name).map(|key| &snapshot.objects[key].definition);
         let definitions = deployed.chain(stack.objects.iter().map(|object| &object.definition));
-        let passwords = Passwords::of(&definitions.map(Definition::to_json).collect::<Value>());
+        let mut passwords = Passwords::of(&definitions.map(Definition::to_json).collect::<Value>());
+        passwords.add_all(&release.passwords);
         let origin = Origin { commit: summary.commit.clone(), ..current.record.origin.clone() };
         Restored { summary: summary.clone(), release, stack, spared, origin, passwords, notes }
     }
@@ -112,7 +113,7 @@ impl Restored {
             add_object(&mut plan.stack, job, &Location::default());
             plan.actions.push(Action::Keep);
         }
-        plan.hides_texts = self.is_compose();
+        plan.guesses_passwords = self.is_compose();
         plan.settings.rollback_target = Some(self.summary.number);
     }
 }

@@ -19,6 +19,8 @@ const ONCE: &str = "R0/2000-01-01T00:00:00Z/PT1H";
 /// The release after an apply of `files` that has left these objects in the cluster.
 fn capture_after(files: Stack, deployed: &Value) -> Release {
     let mut plan = Plan { stack: files, ..Plan::default() };
+    plan.passwords.add("REDIS_PASSWORD", "hunter2");
+    plan.passwords.add("CI_TOKEN", "unrelated");
     plan.origin.services = plan.stack.objects.iter().map(|object| object.id.clone()).collect();
     let snapshot = snapshot(deployed.clone());
     let shown: BTreeMap<String, Value> =
@@ -68,6 +70,12 @@ fn a_release_has_what_runs_and_not_what_the_files_define() {
     assert_eq!(web.definition["resolvedImages"], json!({"web": {"digest": "sha256:1"}}));
     assert_eq!(web.definition.get("tasksRunning"), None);
     assert_eq!(json!(web.traits.images), json!(["web:latest@sha256:1"]));
+}
+
+#[test]
+fn a_release_remembers_only_the_passwords_in_its_definitions() {
+    let release = capture(&json!([{"id": "/shop/web", "cmd": "redis-cli -a hunter2"}]));
+    assert_eq!(json!(restore(release, &mut current(json!([]))).passwords), json!(["hunter2"]));
 }
 
 #[test]
