@@ -52,6 +52,16 @@ pub(super) fn add(stack: &mut Stack, secret: &SecretPath) {
     }
 }
 
+/// The path of the pull secret of an app or a job.
+pub(super) fn find(definition: &Definition) -> Option<&String> {
+    if let Some(job) = definition.job() {
+        let secret = job.secrets.items().iter().find(|secret| secret.pull_config.get() == Some(&true))?;
+        return secret.source.get();
+    }
+    let name = definition.container()?.docker.get()?.pull_config.get()?.secret.get()?;
+    definition.app()?.secrets.get()?.get(name)?.source.get()
+}
+
 /// Sets the secret of an image that has none. Returns whether it did.
 fn refer(config: &mut Field<SecretName>) -> bool {
     let is_missing = !config.is_set();

@@ -1,18 +1,21 @@
 //! Refuses a release whose volumes, images or file copies are gone.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::Count;
-use client::SecretList;
+use client::{AgentList, Master, SecretList};
+use compose::stack::Kind;
 use compose::{Location, Problem};
 use model::cluster_images::{Repository, split};
+use model::image_pull::{PullRequest, Resolution};
 use model::secrets::copies::without_digest;
 
 use super::format::count_when_started;
 use super::restore::{Current, Restored};
-use crate::stack::plan::Plan;
+use crate::stack::image_lookup::{insist, resolve_all};
+use crate::stack::plan::{Action, Plan};
 use crate::stack::snapshot::Key;
-use crate::stack::{Clients, invalid};
+use crate::stack::{Clients, invalid, pull_secret};
 
 const REDEPLOY: &str = "deploy that release's sources again with `tepui apply`";
 
@@ -59,7 +62,7 @@ pub(in crate::stack) fn check_volumes(restored: &Restored, current: &Current) ->
     refuse(restored, reasons)
 }
 
-/// Fails if a plan would create a volume, or deploy an image or a file copy that the servers no longer have.
+/// Fails if a plan would create a volume, or deploy an image or a file copy that is gone.
 pub(in crate::stack) async fn check_plan(
     clients: &Clients,
     restored: &Restored,
@@ -86,7 +89,59 @@ pub(in crate::stack) async fn check_plan(
             reasons.insert(format!("its image {image} was pruned or deleted; {REDEPLOY}"));
         }
     }
+    if plan.is_compose {
+        reasons.extend(Box::pin(find_unavailable(&clients.master, &outside_lookups(plan))).await?);
+    }
     refuse(restored, reasons)
+}
+
+/// A lookup for each image that a service changes to, unless it is in the servers' registry.
+pub(super) fn outside_lookups(plan: &Plan) -> Vec<PullRequest> {
+    let mut requests = BTreeMap::new();
+    for (object, action) in plan.steps() {
+        let definition = &object.definition;
+        let name = definition.image();
+        let is_new = match action {
+            Action::Update(changes) => changes.iter().any(|change| {
+                change.field.starts_with("digest of ") || change.field.rsplit('.').next() == Some("image")
+            }),
+            other => other.is_change(),
+        };
+        if !is_new || name.is_empty() || split(name).is_some() {
+            continue;
+        }
+        let image = definition.app().and_then(|app| app.resolved_image(name)).unwrap_or_default().pin(name);
+        let request = PullRequest {
+            image: image.clone(),
+            force: false,
+            secret: pull_secret::find(definition).cloned(),
+            path: if object.kind == Kind::Job { format!("/{}", plan.stack.name) } else { object.id.clone() },
+            agents: Vec::new(),
+            resolve_only: true,
+            prefer_stored: false,
+        };
+        requests.insert(image, request);
+    }
+    requests.into_values().collect()
+}
+
+/// Describes the images that neither their registry nor an agent has.
+async fn find_unavailable(master: &Master, requests: &[PullRequest]) -> anyhow::Result<Vec<String>> {
+    let has_failed = |found: &Resolution| found.image.is_none() && !found.message.is_empty();
+    let mut reasons = Vec::new();
+    for (request, found) in requests.iter().zip(resolve_all(master, requests).await) {
+        if !has_failed(&found) {
+            continue;
+        }
+        let agents = master.get::<AgentList>("/slaves").await?.slaves;
+        let ids: Vec<String> =
+            agents.into_iter().filter(|agent| agent.active).map(|agent| agent.id).collect();
+        let found = Box::pin(insist(master, request, &ids, found)).await;
+        if has_failed(&found) {
+            reasons.push(format!("its image {} is not available: {}", request.image, found.message));
+        }
+    }
+    Ok(reasons)
 }
 
 /// Whether the servers' registry says that it lacks one of its images. An outage must not prevent a rollback.

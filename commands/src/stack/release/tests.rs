@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use client::{App, view};
 use compose::stack::{Kind, Stack};
+use model::overview::FieldChange;
 use model::releases::ReleaseSummary;
 use serde_json::{Value, json};
 
@@ -11,7 +12,7 @@ use super::format::Release;
 use super::{Current, Restored, is_app_working, lost};
 use crate::stack::fixtures::{snapshot, stack};
 use crate::stack::placement::PlacedVolume;
-use crate::stack::plan::Plan;
+use crate::stack::plan::{Action, Plan};
 use crate::stack::snapshot::Key;
 
 const ONCE: &str = "R0/2000-01-01T00:00:00Z/PT1H";
@@ -160,6 +161,33 @@ fn a_service_does_not_return_without_its_volume() {
     assert!(error.starts_with("release 1: its volume /shop/data no longer exists"), "{error}");
     current.volume_hosts.insert("/shop/data".to_owned(), vec!["a".to_owned()]);
     lost::check_volumes(&restored, &current).unwrap();
+}
+
+#[test]
+fn only_changed_images_of_outside_registries_are_looked_up() {
+    let app = |id: &str, image: &str| {
+        let docker = json!({"image": image, "pullConfig": {"secret": "login"}});
+        json!({
+            "id": id, "container": {"docker": docker}, "secrets": {"login": {"source": "/shop/login"}},
+            "resolvedImages": {image: {"digest": "sha256:1"}},
+        })
+    };
+    let update = |field: &str| {
+        Action::Update(vec![FieldChange { field: field.to_owned(), old: json!("a"), new: json!("b") }])
+    };
+    let plan = Plan {
+        stack: stack(json!([
+            app("/shop/a", "a:1"),
+            app("/shop/b", "b:1"),
+            app("/shop/c", "tepui.internal/shop/c")
+        ])),
+        actions: vec![update("digest of a:1"), update("cmd"), Action::Create],
+        ..Plan::default()
+    };
+    let lookups = lost::outside_lookups(&plan);
+    assert_eq!(lookups.len(), 1);
+    assert_eq!(lookups[0].image, "a:1@sha256:1");
+    assert_eq!(lookups[0].secret.as_deref(), Some("/shop/login"));
 }
 
 #[test]
