@@ -8,6 +8,7 @@ use compose::stack::Kind;
 use compose::{Location, Problem};
 use model::cluster_images::{Repository, split};
 use model::image_pull::{PullRequest, Resolution};
+use model::replicas::for_replica;
 use model::secrets::copies::without_digest;
 
 use super::format::count_when_started;
@@ -50,13 +51,17 @@ pub(in crate::stack) fn check_volumes(restored: &Restored, current: &Current) ->
         }
         let mounted = deployed.map(|deployed| deployed.definition.named_volumes()).unwrap_or_default();
         let provisional = definition.provisional_volumes();
-        for path in definition.named_volumes() {
-            if !mounted.contains(&path)
-                && !provisional.contains(&path)
-                && !current.volume_hosts.contains_key(&path)
-            {
-                reasons.insert(describe_volume(&path));
+        // The replicas that the release had, and that start again.
+        let recorded = count_when_started(&definition).number().unwrap_or(1);
+        let live = deployed.and_then(|deployed| deployed.count().number()).unwrap_or(recorded);
+        let replicas = recorded.min(live).max(1);
+        for first in definition.named_volumes() {
+            if mounted.contains(&first) || provisional.contains(&first) {
+                continue;
             }
+            let paths = (1..=replicas).map(|replica| for_replica(&first, replica));
+            let missing = paths.filter(|path| !current.volume_hosts.contains_key(path));
+            reasons.extend(missing.map(|path| describe_volume(&path)));
         }
     }
     refuse(restored, reasons)

@@ -164,6 +164,17 @@ fn a_service_does_not_return_without_its_volume() {
 }
 
 #[test]
+fn each_replica_needs_its_anonymous_volume() {
+    let volume = json!({"containerPath": "/data", "external": {"name": "shop/anon.db_data.1"}});
+    let release = capture(&json!([{"id": "/shop/db", "instances": 2, "container": {"volumes": [volume]}}]));
+    let mut current = current(json!([]));
+    current.volume_hosts.insert("/shop/anon.db_data.1".to_owned(), vec!["a".to_owned()]);
+    let restored = restore(release, &mut current);
+    let error = lost::check_volumes(&restored, &current).unwrap_err().to_string();
+    assert!(error.starts_with("release 1: its volume /shop/anon.db_data.2 no longer exists"), "{error}");
+}
+
+#[test]
 fn only_changed_images_of_outside_registries_are_looked_up() {
     let app = |id: &str, image: &str| {
         let docker = json!({"image": image, "pullConfig": {"secret": "login"}});
