@@ -98,11 +98,11 @@ pub(super) async fn keep(clients: &Clients, lease: &Lease<'_>, plan: &Plan, wait
     warn(format_args!("no release was recorded, so `tepui rollback` can't return to this state: {why}"));
 }
 
-/// Records that the stack runs an earlier release again, and works.
+/// Records that the stack runs an earlier release again. It was seen to work unless a service stays stopped.
 pub(super) async fn keep_restored(lease: &Lease<'_>, restored: &Restored) {
     let new = NewRelease {
         digest: restored.summary.digest.clone(),
-        is_good: true,
+        is_good: !restored.stack.objects.iter().any(|object| object.definition.is_stopped()),
         content: json!(restored.release),
     };
     if let Err(error) = lease.update(StackChange::KeepRelease(new)).await {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::Count;
 use api::definition::{Definition, Field, NetworkDefinition};
-use api::labels::{GENERATION_LABEL, STOPPED_LABEL};
+use api::labels::{GENERATION_LABEL, INSTANCES_LABEL, STOPPED_LABEL};
 use client::masking::Passwords;
 use compose::Location;
 use compose::stack::{FixedHostPort, Kind, Object, PlacementSet, Reference, Stack, Volume};
@@ -58,6 +58,7 @@ impl Restored {
         current.snapshot.match_job_names(&stack);
         let current = &*current;
         let mut notes = Vec::new();
+        let is_stopped = is_stack_stopped(current);
         for (object, stored) in stack.objects.iter_mut().zip(stored) {
             let deployed = current.snapshot.find(object);
             if release.is_tied_to_host(stored) {
@@ -65,9 +66,13 @@ impl Restored {
                 set_pin(&mut object.definition, host.as_deref());
             }
             if let Some(deployed) = deployed {
-                let is_pruned = is_listed(&stack.name, &release.services, &object.id)
+                let is_pruned = !is_stopped
+                    && is_listed(&stack.name, &release.services, &object.id)
                     && !is_listed(&stack.name, &current.record.origin.services, &object.id);
                 notes.extend(keep_state(object, deployed, is_pruned));
+            } else if is_stopped && matches!(object.kind, Kind::App | Kind::Pod) {
+                mark_stopped(&mut object.definition);
+                notes.push(format!("{}: returns stopped, like the rest of the stack", object.id));
             }
         }
         stack.placement_sets =
@@ -142,6 +147,23 @@ fn is_listed(stack: &str, services: &BTreeSet<String>, id: &str) -> bool {
     let origin = Origin { services: services.clone(), ..Origin::default() };
     services.contains(id)
         || StackRecord { name: stack.to_owned(), origin, ..StackRecord::default() }.has_app(id)
+}
+
+/// Whether the files of the last apply have deployed apps or pods, and all of those are stopped.
+fn is_stack_stopped(Current { record, snapshot, .. }: &Current) -> bool {
+    let is_service = |key: &&Key| {
+        matches!(key.kind, Kind::App | Kind::Pod) && is_listed(&record.name, &record.origin.services, &key.id)
+    };
+    let services: Vec<&Key> = snapshot.owned_by(&record.name).filter(is_service).collect();
+    !services.is_empty() && services.into_iter().all(|key| snapshot.objects[key].is_stopped())
+}
+
+/// Scales a definition to 0, as `tepui compose stop` does.
+fn mark_stopped(definition: &mut Definition) {
+    let count = count_when_started(definition);
+    definition.set_label(STOPPED_LABEL, &count.to_string());
+    definition.labels_mut().remove(INSTANCES_LABEL);
+    set_instances(definition, Count::Number(0).into());
 }
 
 /// The pin of a workload that is tied to its host: its current one, unless its volumes are elsewhere.

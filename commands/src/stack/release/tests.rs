@@ -122,6 +122,16 @@ fn counts_are_kept_unless_an_apply_has_stopped_the_service() {
 }
 
 #[test]
+fn nothing_starts_in_a_stopped_stack() {
+    let release = capture(&json!([{"id": "/shop/gone", "instances": 2}]));
+    let labels = json!({"tepui.stack": "shop", "tepui.stack.stopped": "1"});
+    let mut current = current(json!([{"id": "/shop/web", "instances": 0, "labels": labels}]));
+    let gone = restore(release, &mut current).stack.objects.remove(0).definition;
+    assert!(gone.is_stopped());
+    assert_eq!(gone.label("tepui.stack.stopped"), Some("2"));
+}
+
+#[test]
 fn a_pin_follows_the_data_and_is_restored_without_data() {
     let web = |host: &str| json!({"id": "/shop/web", "constraints": pinned(host)});
     let hosts = |deployed: Value, holder: &str| {
