@@ -283,6 +283,13 @@ pub(super) async fn assign(
     Ok(())
 }
 
+/// Gives the services of a release the ports that they have now, so that it can be compared with what runs.
+pub(super) fn keep_deployed(stack: &mut Stack, snapshot: &Snapshot) {
+    for wish in wishes(stack, snapshot) {
+        store(stack, &wish, "", &mut Findings::default());
+    }
+}
+
 /// Pins a service to the one host that has the address of its port.
 fn pin_to_address(
     stack: &mut Stack,
@@ -405,6 +412,13 @@ mod tests {
         assert_eq!(assigned(&ports, json!([first]), &["13000", "5000"]), first);
         let renamed = assigned(&ports, json!([first, app("/pruned", &["3000"])]), &["3000"]);
         assert_eq!(published::of_mappings(renamed.port_mappings())[1].port, 3000);
+    }
+
+    #[test]
+    fn release_gives_up_a_substitute_that_its_service_no_longer_has() {
+        let mut release = stack(json!([assigned(&["4000"], json!([]), &["4000"])]));
+        keep_deployed(&mut release, &snapshot(json!([app("/web", &["4000"])])));
+        assert_eq!(release.objects[0].definition, assigned(&["4000"], json!([]), &[]));
     }
 
     #[test]
