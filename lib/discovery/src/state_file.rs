@@ -98,7 +98,11 @@ mod tests {
         let task = Task {
             name: "web".to_owned(),
             agent: "A".into(),
-            published: Some(Endpoint { status: EndpointStatus::Ready, host: [10, 0, 0, 1].into() }),
+            published: Some(Endpoint {
+                status: EndpointStatus::Ready,
+                host: [10, 0, 0, 1].into(),
+                is_assumed: false,
+            }),
             is_running: true,
             is_ending: false,
             requests_host_network: false,

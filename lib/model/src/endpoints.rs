@@ -60,7 +60,7 @@ pub struct TaskFacts {
 pub enum EndpointStatus {
     /// Running, ready and healthy.
     Ready,
-    /// Ready until its agent fell silent.
+    /// Ready until its agent fell silent, or only [assumed](Endpoint::is_assumed) to be ready.
     Silent,
     /// Ready until its agent was marked unreachable.
     Unreachable,
@@ -85,6 +85,13 @@ impl EndpointStatus {
     pub fn from_rank(rank: u32) -> EndpointStatus {
         Self::BY_RANK.get(rank as usize).copied().unwrap_or(Self::Down)
     }
+
+    /// Corrects an [assumed](Endpoint::is_assumed) status with the one that a reader had before. A task that wasn't ready
+    /// is only a fallback.
+    #[must_use]
+    pub fn assumed_after(self, former: EndpointStatus) -> EndpointStatus {
+        if former == Self::Ready { self } else { self.max(Self::Silent) }
+    }
 }
 
 /// A task's place in load balancing and service discovery.
@@ -94,12 +101,15 @@ pub struct Endpoint {
     pub status: EndpointStatus,
     /// Address of its host ports.
     pub host: IpAddr,
+    /// The task has a [`READINESS_GATE`], and a new leader assumes that it is ready until its scheduler reports again.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_assumed: bool,
 }
 
 impl Endpoint {
     /// The endpoint of a task that doesn't run.
     pub const DOWN: Endpoint =
-        Endpoint { status: EndpointStatus::Down, host: IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
+        Endpoint { status: EndpointStatus::Down, host: IpAddr::V4(Ipv4Addr::UNSPECIFIED), is_assumed: false };
 
     /// Decides whether a task can take traffic, from its own state and the reachability of its agent.
     pub fn of(task: &TaskFacts) -> Endpoint {
@@ -116,7 +126,7 @@ impl Endpoint {
             (_, Reachability::Unreachable) => return Endpoint::DOWN,
             (status, _) => status,
         };
-        Endpoint { status, host: task.host }
+        Endpoint { status, host: task.host, is_assumed: false }
     }
 
     /// The value of [`ENDPOINT_LABEL`].

@@ -185,6 +185,7 @@ mod tests {
             is_end_acknowledged: false,
             is_end_logged: false,
             is_withheld: false,
+            is_readiness_assumed: false,
         }
     }
 

@@ -21,7 +21,8 @@ pub(super) const DISCONNECT_GRACE: Duration = Duration::from_secs(7);
 impl Task {
     /// The task's endpoint, given the registered and the unreachable agents.
     pub fn endpoint(&self, agents: &CowMap<AgentId, Agent>, lost: &CowMap<AgentId, LostAgent>) -> Endpoint {
-        self.facts(agents, lost).map_or(Endpoint::DOWN, |facts| Endpoint::of(&facts))
+        let Some(facts) = self.facts(agents, lost) else { return Endpoint::DOWN };
+        Endpoint { is_assumed: self.is_readiness_assumed, ..Endpoint::of(&facts) }
     }
 
     /// The facts that decide the endpoint. None if the task has statuses but no RUNNING yet, or its agent's address is unknown.
@@ -109,10 +110,14 @@ pub(super) fn on_readiness_report(state: &mut State, framework: &FrameworkId, da
     let is_service = state.networks.services.contains(&key);
     // `is_withheld` is the opposite of ready, so equal values mean a change.
     let changes_readiness = task.is_some_and(|task| {
-        task.is_withheld == report.ready && (is_service || has_readiness_gate(&task.info))
+        (task.is_withheld == report.ready || task.is_readiness_assumed)
+            && (is_service || has_readiness_gate(&task.info))
     });
     if changes_readiness {
-        state.tasks.update(&key, |task| task.is_withheld = !report.ready);
+        state.tasks.update(&key, |task| {
+            task.is_withheld = !report.ready;
+            task.is_readiness_assumed = false;
+        });
         state.touch_endpoint(&key);
     }
 }

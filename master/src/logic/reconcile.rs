@@ -29,7 +29,7 @@ pub(super) fn explicit(state: &mut State, framework: &FrameworkId, tasks: &[(Tas
 }
 
 /// Sends the tasks of a returning agent to the frameworks that adopt tasks. They must know them before its first offer.
-/// Likewise sends tasks with a readiness gate, which get traffic after a failover until their scheduler reports again.
+/// Likewise sends tasks with a readiness gate, whose readiness a new leader assumes until their scheduler reports again.
 pub(super) fn announce_tasks(state: &mut State, agent: &AgentId) {
     let statuses = state.tasks.keys_on(agent).into_iter().filter_map(|key| {
         let framework = state.frameworks.get(&key.framework)?;

@@ -329,7 +329,9 @@ pub(super) fn is_over(state: &State, agent: &AgentId, launch: &LaunchKey, report
 /// Builds the row of a reported task. `lost` is its former unreachable row, whose statuses and kill request are kept.
 pub(super) fn reported_task(agent: &AgentId, report: ReportedTask, lost: Option<Task>) -> Task {
     // A new leader doesn't know the task's readiness. The task counts as ready until its scheduler reports again.
-    let is_withheld = lost.as_ref().is_some_and(|task| task.is_withheld) && has_readiness_gate(&report.info);
+    let has_gate = has_readiness_gate(&report.info);
+    let is_withheld = has_gate && lost.as_ref().is_some_and(|task| task.is_withheld);
+    let is_readiness_assumed = has_gate && lost.as_ref().is_none_or(|task| task.is_readiness_assumed);
     let (statuses, kill) = lost.map_or((report.statuses, None), |task| (task.statuses, task.kill));
     let launch = LaunchKey { task: report.key, id: report.launch };
     Task {
@@ -340,6 +342,7 @@ pub(super) fn reported_task(agent: &AgentId, report: ReportedTask, lost: Option<
         kill,
         is_reported: true,
         is_withheld,
+        is_readiness_assumed,
         ..Task::new(launch, agent.clone(), report.info, report.resources)
     }
 }

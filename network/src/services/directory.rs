@@ -153,7 +153,12 @@ impl Directory {
     }
 
     /// Applies a snapshot or a delta from the master. A removed instance stays for a while as down, so that its names resolve.
-    pub(super) fn apply(&mut self, message: link::Services, now: Instant) {
+    pub(super) fn apply(&mut self, mut message: link::Services, now: Instant) {
+        for instance in message.instances.iter_mut().filter(|instance| instance.is_rank_assumed) {
+            if let Some(former) = self.instances.get(&instance.id) {
+                instance.rank = status(instance).assumed_after(status(former)).rank();
+            }
+        }
         let removed =
             if message.replaces { self.instances.keys().cloned().collect() } else { message.removed };
         for id in removed {
@@ -359,6 +364,19 @@ mod tests {
         assert_eq!(directory.resolve(&member(), "tasks.web"), Some(Vec::new()));
         directory.expire(now + NAME_RETENTION);
         assert_eq!(directory.resolve(&member(), "web"), None);
+    }
+
+    #[test]
+    fn instance_that_was_not_ready_gets_no_connections_after_a_failover() {
+        use EndpointStatus::{NotReady, Ready};
+        let web = |number, status| instance(number, "/shop/web", &["team"], status);
+        let mut directory = Directory::from_snapshot(message(vec![web(1, Ready), web(2, NotReady)]));
+        for (is_rank_assumed, expected) in [(true, 1), (true, 1), (false, 2)] {
+            let instances = [1, 2].map(|number| ServiceInstance { is_rank_assumed, ..web(number, Ready) });
+            directory.apply(link::Services { replaces: true, ..message(instances.into()) }, Instant::now());
+            let serving = directory.backends(&directory.visible_to(&member())[0].instances).serving;
+            assert_eq!(serving.len(), expected);
+        }
     }
 
     #[test]

@@ -71,7 +71,7 @@ impl Directory {
 
     /// The address of a task's port with this index, as in [`Task::endpoint`]. Its agent may be unreachable.
     pub fn address(&self, task: &Task, index: usize) -> Option<SocketAddr> {
-        let Endpoint { status, host } = self.endpoint(task);
+        let Endpoint { status, host, .. } = self.endpoint(task);
         if status == EndpointStatus::Down {
             return None;
         }

@@ -40,7 +40,7 @@ fn verified_stack<'a>(labels: Option<&'a v1::Labels>, path: &str) -> Option<&'a 
 pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<link::ServiceInstance> {
     let task = state.tasks.find(key)?;
     let framework = state.frameworks.get(&key.framework)?;
-    let Endpoint { status, host } = task.endpoint(&state.agents, state.agents.unreachable());
+    let Endpoint { status, host, is_assumed } = task.endpoint(&state.agents, state.agents.unreachable());
     if status == EndpointStatus::Down && (task.latest_state.is_terminal() || task.unreachable_since.is_some())
     {
         return None;
@@ -65,6 +65,7 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<link::ServiceInsta
         ports: ports(state, framework, task),
         host: if let IpAddr::V4(host) = host { host.to_bits() } else { 0 },
         rank: status.rank(),
+        is_rank_assumed: is_assumed,
         has_health_check: task.info.health_check.is_some(),
         is_round_robin: label(labels, ENDPOINT_MODE_LABEL) == Some("dnsrr"),
     })

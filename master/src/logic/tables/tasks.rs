@@ -64,6 +64,8 @@ pub struct Task {
     pub is_end_logged: bool,
     /// Whether the task is kept out of rotation, usually because its scheduler has not reported it as ready.
     pub is_withheld: bool,
+    /// Whether the task has a readiness gate, and its scheduler has reported only to former leaders.
+    pub is_readiness_assumed: bool,
 }
 
 impl Task {
@@ -86,6 +88,7 @@ impl Task {
             is_end_acknowledged: false,
             is_end_logged: false,
             is_withheld: false,
+            is_readiness_assumed: false,
         }
     }
 

@@ -24,7 +24,7 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPo
     if !may_have_labels(discovery, labels) {
         return None;
     }
-    let Endpoint { status, host } = task.endpoint(&state.agents, state.agents.unreachable());
+    let Endpoint { status, host, .. } = task.endpoint(&state.agents, state.agents.unreachable());
     if status == EndpointStatus::Down {
         return Some(BTreeMap::new());
     }

@@ -145,7 +145,8 @@ impl State {
             virtual_addresses: self.directory.virtual_addresses.clone(),
             ..Directory::default()
         };
-        for (key, task) in tasks {
+        for (key, mut task) in tasks {
+            self.correct_assumed_status(&key, &mut task);
             directory.put_task(key, Arc::new(task));
         }
         let changes = Changes { is_everything: true, ..Changes::default() };
@@ -226,7 +227,18 @@ impl State {
         }
     }
 
-    fn add_task(&mut self, key: TaskKey, task: Task) {
+    /// Keeps a task that wasn't ready from getting traffic just because a new leader assumes that it is.
+    fn correct_assumed_status(&self, key: &TaskKey, task: &mut Task) {
+        if let Some(endpoint) = &mut task.published
+            && endpoint.is_assumed
+            && let Some(former) = self.directory.tasks.get(key).and_then(|former| former.published)
+        {
+            endpoint.status = endpoint.status.assumed_after(former.status);
+        }
+    }
+
+    fn add_task(&mut self, key: TaskKey, mut task: Task) {
+        self.correct_assumed_status(&key, &mut task);
         // The present leader has reported the task, so it no longer expires with those of the former one.
         if let Some(kept) = self.kept.get_mut(&task.agent) {
             kept.tasks.remove(&key);

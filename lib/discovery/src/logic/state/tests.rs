@@ -1,6 +1,7 @@
 //! Tests that the tables follow the events of masters.
 
 use model::CowMap;
+use model::endpoints::Endpoint;
 use proptest::prelude::*;
 
 use super::*;
@@ -98,6 +99,32 @@ fn tables_track_task_changes() {
     state.step(at(2), Event::FrameworkRemoved(id.clone()));
     assert!(tasks(&state).is_empty() && state.directory().framework(&id).is_none());
     assert_eq!((state.directory().agents().count(), state.next_wakeup()), (2, None));
+}
+
+#[test]
+fn task_that_was_not_ready_is_a_fallback_while_a_new_leader_assumes_its_readiness() {
+    use EndpointStatus::{NotReady, Ready, Silent};
+    let (key, row) = task("web.1", 1);
+    let published = |status, is_assumed| {
+        let endpoint = Endpoint { status, host: [10, 0, 0, 1].into(), is_assumed };
+        (key.clone(), Task { published: Some(endpoint), ..row.clone() })
+    };
+    let status = |state: &State| state.directory().task(&key).unwrap().published.unwrap().status;
+    for (former, expected) in [(Ready, Ready), (NotReady, Silent)] {
+        let mut state = State::default();
+        state.step(at(0), snapshot(&[1], &[], &[]));
+        state.step(at(0), reported(published(former, false)));
+        state.step(at(1), snapshot(&[], &[], &[1]));
+        state.step(at(2), added(agent(1)));
+        state.step(at(2), reported(published(Ready, true)));
+        assert_eq!(status(&state), expected);
+        let again =
+            Snapshot { agents: vec![agent(1)], tasks: vec![published(Ready, true)], ..Snapshot::default() };
+        state.step(at(3), Event::Subscribed { leader: LEADER.parse().unwrap(), state: Box::new(again) });
+        assert_eq!(status(&state), expected);
+        state.step(at(4), reported(published(Ready, false)));
+        assert_eq!(status(&state), Ready);
+    }
 }
 
 #[test]

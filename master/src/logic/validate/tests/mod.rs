@@ -37,6 +37,7 @@ fn row(id: &str) -> Task {
         is_end_acknowledged: false,
         is_end_logged: false,
         is_withheld: false,
+        is_readiness_assumed: false,
     }
 }
 

@@ -108,3 +108,20 @@ fn endpoint_is_published_together_with_task_running() {
         assert_eq!(published, Some(expected));
     }
 }
+
+#[test]
+fn readiness_of_a_reported_task_is_assumed_until_its_scheduler_reports() {
+    let mut cluster = Cluster::new(1);
+    let gate = v1::Label { key: READINESS_GATE.to_owned(), value: None };
+    let gated = v1::Task { labels: Some(v1::Labels { labels: vec![gate] }), ..web("t2", 31_002) };
+    cluster.report(101, &[web("t1", 31_001), gated]);
+    let assumed = |cluster: &Cluster| {
+        let state = &cluster.state;
+        let tasks = state.tasks.values();
+        tasks.filter(|task| task.endpoint(&state.agents, state.agents.unreachable()).is_assumed).count()
+    };
+    assert_eq!(assumed(&cluster), 1);
+    let report = ReadinessReport { task_id: "t2".into(), ready: true };
+    endpoints::on_readiness_report(&mut cluster.state, &"marathon".into(), &report.to_message());
+    assert_eq!(assumed(&cluster), 0);
+}
