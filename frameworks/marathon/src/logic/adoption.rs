@@ -43,15 +43,18 @@ impl State {
             return None;
         }
         let since = Version::default().next(facts.since.map_or(now.wall, |since| since.min(now.wall)));
+        let ports = host_ports(&spec, facts);
+        // Its task may have a readiness gate, for which the master needs a report.
+        let has_port_gate = !spec.routed_ports(&ports).is_empty();
         let mut record = Instance {
             config,
             agent: facts.agent.clone(),
-            ports: host_ports(&spec, facts),
+            ports,
             launched: since,
             started: facts.since.map(|_| since),
             healthy: None,
             awaits_readiness: false,
-            has_port_gate: false,
+            has_port_gate,
             awaited_ports: Vec::new(),
             stopping: None,
             finished: absent.into_iter().flatten().map(str::to_owned).collect(),
