@@ -205,7 +205,12 @@ async fn deploy(
     let apps: Vec<&Definition> = changed(Kind::App).map(|(app, _)| &app.definition).collect();
     if !apps.is_empty() {
         // Never `PUT /v2/groups`, which deletes omitted apps with their persistent volumes.
-        let path = format!("/v2/apps?partialUpdate=false&force={force}&awaitPorts=true");
+        let start_periods = changed(Kind::App).filter_map(|(app, _)| {
+            let seconds = plan.stack.start_periods.get(&app.id)?;
+            Some(format!("&startPeriod={}:{seconds}", escape(&app.id)))
+        });
+        let start_periods: String = start_periods.collect();
+        let path = format!("/v2/apps?partialUpdate=false&force={force}&awaitPorts=true{start_periods}");
         let path = with_commit(&path, &plan.origin.commit);
         let accepted = marathon.send(Method::PUT, &path, Some(&json!(apps))).await?;
         started.extend(changed(Kind::App).map(|(app, _)| (app.id.clone(), Some(accepted.version.clone()))));

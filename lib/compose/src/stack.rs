@@ -22,6 +22,9 @@ pub struct Stack {
     pub objects: Vec<Object>,
     /// By the index of a service, the ids of the apps that must be healthy before it starts.
     pub awaited_health: BTreeMap<usize, Vec<String>>,
+    /// By the id of an app, its health check's `start_period` in seconds. The definition has only a grace period, which
+    /// also covers the first interval.
+    pub start_periods: BTreeMap<String, u64>,
     /// The workloads that must be [pinned](Stack::pin) to an agent.
     pub placement_sets: Vec<PlacementSet>,
     /// Indexes of the single instances that rely on their host, and so belong on the stack's home agent.

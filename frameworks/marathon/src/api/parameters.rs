@@ -1,5 +1,8 @@
 //! Query parameters of a URL.
 
+use std::collections::BTreeMap;
+
+use api::PathId;
 use wire::query::decode;
 
 use super::Refusal;
@@ -34,6 +37,15 @@ impl Parameters {
     /// A boolean parameter; without a value it is true. Python's clients write `True`.
     pub(super) fn is_set(&self, name: &str, default: bool) -> bool {
         self.get(name).map_or(default, |value| value.is_empty() || value.eq_ignore_ascii_case("true"))
+    }
+
+    /// The seconds of each `startPeriod=APP:SECONDS`. Other values are ignored.
+    pub(super) fn start_periods(&self) -> BTreeMap<PathId, u64> {
+        let periods = self.all("startPeriod").filter_map(|value| {
+            let (app, seconds) = value.rsplit_once(':')?;
+            Some((PathId::new(app), seconds.parse().ok()?))
+        });
+        periods.collect()
     }
 
     /// The label selector in the `label` parameter.

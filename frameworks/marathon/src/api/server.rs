@@ -270,8 +270,9 @@ impl ApiRequest {
         self.check_change(&change)?;
         let group = group_of(&change);
         let awaits_ports = self.parameters.is_set("awaitPorts", false);
-        let request = logic::Request::Change(Change { force, awaits_ports, author: self.author(), ..change });
-        match self.leader.event_loop.request(request).await? {
+        let start_periods = self.parameters.start_periods();
+        let change = Change { force, awaits_ports, start_periods, author: self.author(), ..change };
+        match self.leader.event_loop.request(logic::Request::Change(change)).await? {
             Ok(accepted) => Ok(Some(accepted)),
             Err(RequestError::Changed(_)) if tries < MAX_TRIES => Ok(None),
             Err(error) => {

@@ -63,7 +63,8 @@ impl State {
         out: &mut Vec<Effect>,
     ) -> Result<Accepted, RequestError> {
         self.check_unchanged(&change)?;
-        let Change { apps, mut groups, whole_group, force, limits, awaits_ports, author } = change;
+        let Change { apps, mut groups, whole_group, force, limits, awaits_ports, start_periods, author } =
+            change;
         self.add_new_groups(&apps, &mut groups);
         let version = self.last_version.next(now.wall);
         let (mut goals, mut assigned_ports) = (Goals::new(), BTreeSet::new());
@@ -96,7 +97,7 @@ impl State {
             self.release_reservations(now, &app, out);
         }
         for (app, goal) in &goals {
-            self.set_port_gate(app, goal.as_ref(), awaits_ports, out);
+            self.set_port_gate(app, goal.as_ref(), awaits_ports, start_periods.get(app).copied(), out);
         }
         let groups = self.set_groups(groups, out);
         let new = NewDeployment { groups, limits, ..NewDeployment::of(version, goals, author) };

@@ -87,6 +87,8 @@ pub struct Change {
     pub limits: Option<Limits>,
     /// New instances must open the routed ports that are open on the old ones.
     pub awaits_ports: bool,
+    /// For the timeout of that wait: Compose's `start_period` of some apps, in seconds.
+    pub start_periods: BTreeMap<PathId, u64>,
     pub author: Author,
 }
 

@@ -44,6 +44,8 @@ pub struct PortGate {
     pub open: BTreeSet<String>,
     /// Whether old instances are still being asked.
     pub is_surveying: bool,
+    /// Compose's `start_period` in seconds, if the client has named it. A check's grace period may be longer.
+    pub start_period: Option<u64>,
 }
 
 /// A question to an agent: where does this instance listen?
@@ -83,10 +85,13 @@ impl InstanceState {
 
     /// How long a healthy instance may keep a port closed. Without a health check nothing tells when its program has
     /// started, so it has as long as a launch may take.
-    fn port_timeout(&self, settings: &Settings) -> Duration {
+    fn port_timeout(&self, settings: &Settings, start_period: Option<u64>) -> Duration {
         let checks = self.spec.health_checks.iter().filter(|check| self.spec.has_port_of(check));
         let timeout = match checks.map(|check| check.grace_period_seconds).max() {
-            Some(seconds) => Duration::from_secs(seconds).max(MIN_PORT_TIMEOUT),
+            Some(grace) => {
+                let seconds = start_period.map_or(grace, |seconds| seconds.min(grace));
+                Duration::from_secs(seconds).max(MIN_PORT_TIMEOUT)
+            }
             None => settings.launch_timeout,
         };
         timeout.max(self.spec.options().ready_delay.unwrap_or_default())
@@ -108,6 +113,7 @@ impl State {
         id: &PathId,
         goal: Option<&Goal>,
         is_requested: bool,
+        start_period: Option<u64>,
         out: &mut Vec<Effect>,
     ) {
         let Some(current) = self.desired(id) else { return };
@@ -125,7 +131,9 @@ impl State {
             }
         }
         if let Some(app) = self.apps.get_mut(id) {
-            app.record.port_gate.get_or_insert_default().is_surveying = true;
+            let gate = app.record.port_gate.get_or_insert_default();
+            gate.is_surveying = true;
+            gate.start_period = start_period;
             app.survey_deadline = None;
         }
     }
@@ -294,8 +302,9 @@ impl State {
         out: &mut Vec<Effect>,
     ) {
         let is_surveying = self.is_surveying(&id.app);
+        let start_period = self.port_gate(&id.app).and_then(|gate| gate.start_period);
         let Some(instance) = self.instances.get_mut(id) else { return };
-        let timeout = instance.port_timeout(&self.settings);
+        let timeout = instance.port_timeout(&self.settings, start_period);
         if instance.health() == Health::Healthy {
             instance.port_status.closed_since.get_or_insert(now.instant);
         }

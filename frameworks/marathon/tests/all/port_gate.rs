@@ -38,10 +38,19 @@ fn with_rollback(mut service: Value) -> Value {
 
 /// Sends a definition as `tepui apply` does.
 fn apply(scheduler: &mut Scheduler, body: &Value) -> Vec<Effect> {
+    apply_with_start_period(scheduler, body, None)
+}
+
+fn apply_with_start_period(scheduler: &mut Scheduler, body: &Value, seconds: Option<u64>) -> Vec<Effect> {
+    let start_periods = seconds.map(|seconds| (PathId::new(WEB), seconds)).into_iter().collect();
     let update = Update { partial: false, create: true };
     let change = update_app(&scheduler.view(), &cluster(), &PathId::new(WEB), body, update).unwrap();
-    let (answer, effects) =
-        scheduler.request(Request::Change(Change { force: true, awaits_ports: true, ..change }));
+    let (answer, effects) = scheduler.request(Request::Change(Change {
+        force: true,
+        awaits_ports: true,
+        start_periods,
+        ..change
+    }));
     answer.unwrap();
     effects
 }
@@ -159,9 +168,15 @@ fn timeout_follows_the_health_check_and_monitor() {
     with_monitor["labels"][api::labels::READY_DELAY_LABEL] = json!("90");
     let mut unchecked = service("run 2", "start-first");
     unchecked["healthChecks"] = json!([]);
-    for (body, seconds) in [(with_start_period, 60), (with_monitor, 90), (unchecked, 300)] {
+    for (body, start_period, seconds) in [
+        (&with_start_period, None, 60),
+        (&with_start_period, Some(40), 40),
+        (&with_start_period, Some(0), 20),
+        (&with_monitor, Some(0), 90),
+        (&unchecked, None, 300),
+    ] {
         let (mut scheduler, old) = deployed(&service("run 1", "start-first"));
-        apply(&mut scheduler, &body);
+        apply_with_start_period(&mut scheduler, body, start_period);
         answer(&mut scheduler, &old, &[8080]);
         let new = start(&mut scheduler).id;
         answer(&mut scheduler, &new, &[]);

@@ -60,6 +60,20 @@ fn test(service: &Service<'_>) -> Option<CheckCommand> {
     }
 }
 
+/// A duration of the health check, from the file or else the image. Docker: 0 means the default.
+fn setting_seconds(service: &Service<'_>, key: &str, image_nanoseconds: u64) -> Option<u64> {
+    let in_file = service.node.get("healthcheck").and_then(|check| check.get(key)?.duration());
+    let in_image = Duration::from_nanos(image_nanoseconds);
+    [in_file.unwrap_or_default(), in_image].into_iter().find(|duration| !duration.is_zero()).map(seconds)
+}
+
+/// The `start_period` in seconds; `None` if the service has no health check, or it is unknown.
+pub(super) fn start_period(service: &Service<'_>) -> Option<u64> {
+    test(service)?;
+    let in_image = of_image(service).map_or(0, |image| image.start_period);
+    Some(setting_seconds(service, "start_period", in_image).unwrap_or_default())
+}
+
 /// Marathon's health check for a service.
 pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
     if is_unknown(service) {
@@ -75,17 +89,11 @@ pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
     }
     let command = test(service)?;
     let image = of_image(service).cloned().unwrap_or_default();
-    // Docker: 0 means the default.
-    let setting_seconds = |key: &str, image_nanoseconds: u64| {
-        let in_file = check.and_then(|check| check.get(key)?.duration()).unwrap_or_default();
-        let in_image = Duration::from_nanos(image_nanoseconds);
-        [in_file, in_image].into_iter().find(|duration| !duration.is_zero()).map(seconds)
-    };
-    let interval = setting_seconds("interval", image.interval).unwrap_or(DEFAULT_INTERVAL);
-    let timeout = setting_seconds("timeout", image.timeout).unwrap_or(DEFAULT_INTERVAL);
+    let interval = setting_seconds(service, "interval", image.interval).unwrap_or(DEFAULT_INTERVAL);
+    let timeout = setting_seconds(service, "timeout", image.timeout).unwrap_or(DEFAULT_INTERVAL);
     let start_interval =
-        setting_seconds("start_interval", image.start_interval).unwrap_or(DEFAULT_START_INTERVAL);
-    let start_period = setting_seconds("start_period", image.start_period).unwrap_or_default();
+        setting_seconds(service, "start_interval", image.start_interval).unwrap_or(DEFAULT_START_INTERVAL);
+    let start_period = start_period(service).unwrap_or_default();
     let retries = match check.and_then(|check| check.get("retries")?.as_i64()) {
         Some(retries) if retries > 0 => retries,
         _ if image.retries > 0 => i64::from(image.retries),

@@ -109,6 +109,9 @@ pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems
         let service = workload.service;
         let [app, job] = ids(&stack.name, service.name);
         let (kind, id) = if service.is_job { (Kind::Job, job) } else { (Kind::App, app) };
+        if let Some(seconds) = health::start_period(service) {
+            stack.start_periods.insert(id.clone(), seconds);
+        }
         stack.objects.push(Object {
             kind,
             definition: workload.definition(&id),

@@ -514,3 +514,11 @@ fn large_file_is_an_image_unless_it_is_a_secret() {
     let errors = shop.translate(&yaml.replace("configs", "secrets"), &options).unwrap_err();
     assert_eq!(errors.to_string().matches("exceeds the limit").count(), 2);
 }
+
+#[test]
+fn start_period_is_known_apart_from_the_interval() {
+    let start_period = |keys: &str| stack(&web(keys)).start_periods.get("/shop/web").copied();
+    assert_eq!(start_period("healthcheck: {test: ok, interval: 90s, start_period: 40s}"), Some(40));
+    assert_eq!(start_period("healthcheck: {test: ok}"), Some(0));
+    assert_eq!(start_period("healthcheck: {disable: true}"), None);
+}
