@@ -36,6 +36,8 @@ pub enum CheckEvent {
     Readiness(InstanceId, bool),
     /// Where an instance listens; `None` if its agent can't tell.
     Listeners(InstanceId, Option<Listeners>),
+    /// Why the question where an instance listens got no answer this time.
+    ListenersFailed(InstanceId, String),
     /// The quotas of roles, as the master reports them while instances wait.
     Quotas(Arc<Quotas>),
     /// The master's response to an order to pull an image.

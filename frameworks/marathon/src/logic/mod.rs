@@ -191,6 +191,9 @@ impl State {
             Event::Check(CheckEvent::Listeners(instance, listeners)) => {
                 self.on_listeners(now, &instance, listeners.as_ref(), out);
             }
+            Event::Check(CheckEvent::ListenersFailed(instance, error)) => {
+                self.on_listeners_failed(now, &instance, &error, out);
+            }
             Event::Check(CheckEvent::Quotas(quotas)) => self.quotas = quotas,
             Event::Check(CheckEvent::Resolved(order, image)) => self.on_resolved(&order, *image, out),
             Event::Check(CheckEvent::Pull(order, response)) => {

@@ -35,6 +35,8 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 const SURVEY_TIMEOUT_AFTER_ELECTION: Duration = Duration::from_secs(15);
 /// The shortest time that an instance has to open its ports after its health check has passed.
 const MIN_PORT_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long all questions about an instance may fail. It outlasts the restart of an agent, and a failover.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The stored gate of an app.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -62,6 +64,8 @@ pub(super) struct PortStatus {
     is_surveyed: bool,
     /// The first time that an awaited port was closed although the instance was healthy.
     closed_since: Option<Instant>,
+    /// The first failed question since the last answer.
+    unanswered_since: Option<Instant>,
     /// The port that was closed at the last answer, and where the instance listened.
     pub cause: Option<String>,
     /// The timeout has expired.
@@ -291,8 +295,7 @@ impl State {
         }
     }
 
-    /// Records that an awaited port is closed, and fails the update once the instance's time is up. Only an answer does
-    /// that, so an agent that can't be asked for a while fails no update.
+    /// Records that an awaited port is closed, and fails the update once the instance's time is up.
     fn on_closed_port(
         &mut self,
         now: Moment,
@@ -309,17 +312,48 @@ impl State {
             instance.port_status.closed_since.get_or_insert(now.instant);
         }
         let status = &mut instance.port_status;
+        status.unanswered_since = None;
         let has_just_expired = !status.is_overdue
             && !is_surveying
             && status.closed_since.is_some_and(|since| now >= since + timeout);
         status.is_overdue |= has_just_expired;
         let after = if status.is_overdue { format!(" after {} s", timeout.as_secs()) } else { String::new() };
         let cause = format!("port {port} is not open to clients{after}; {}", listeners.describe());
-        status.cause = Some(cause.clone());
-        let record = &instance.record;
-        if !has_just_expired {
+        status.cause = Some(cause);
+        if has_just_expired {
+            self.fail_for_port(now, id, out);
+        }
+    }
+
+    /// Fails the update if an instance's agent has given no answer for [`ANSWER_TIMEOUT`]. A status restarts that time,
+    /// since it follows a failover or the agent's return.
+    pub(super) fn on_listeners_failed(
+        &mut self,
+        now: Moment,
+        id: &InstanceId,
+        error: &str,
+        out: &mut Vec<Effect>,
+    ) {
+        let Some(instance) = self.instances.get_mut(id).filter(|instance| instance.awaits_ports()) else {
+            return;
+        };
+        let since =
+            (*instance.port_status.unanswered_since.get_or_insert(now.instant)).max(instance.last_status);
+        let status = &mut instance.port_status;
+        if status.is_overdue || now < since + ANSWER_TIMEOUT {
             return;
         }
+        status.is_overdue = true;
+        let seconds = ANSWER_TIMEOUT.as_secs();
+        status.cause = Some(format!("its agent has not said for {seconds} s where it listens: {error}"));
+        self.fail_for_port(now, id, out);
+    }
+
+    /// Records the failure of an instance whose time is up, and fails its update.
+    fn fail_for_port(&mut self, now: Moment, id: &InstanceId, out: &mut Vec<Effect>) {
+        let Some(instance) = self.instances.get(id) else { return };
+        let cause = instance.port_status.cause.clone().unwrap_or_default();
+        let record = &instance.record;
         let failure = Failure {
             instance: Some(id.clone()),
             container: None,

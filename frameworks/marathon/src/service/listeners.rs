@@ -20,6 +20,8 @@ const MIN_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_PARALLEL_REQUESTS: usize = 32;
+/// Most characters of an error response that a message repeats.
+const MAX_ERROR_LENGTH: usize = 120;
 
 #[derive(Clone)]
 struct Prober {
@@ -62,9 +64,11 @@ impl Prober {
     async fn repeat(self, probe: PortProbe) -> InstanceId {
         let began = Instant::now();
         while self.is_needed(&probe) {
-            if let Some(answer) = self.ask(&probe).await {
-                self.event_loop.send_event(Event::Check(answer)).await;
-            }
+            let event = match self.ask(&probe).await {
+                Ok(listeners) => CheckEvent::Listeners(probe.instance.clone(), listeners),
+                Err(error) => CheckEvent::ListenersFailed(probe.instance.clone(), error),
+            };
+            self.event_loop.send_event(Event::Check(event)).await;
             tokio::time::sleep((began.elapsed() / 10).clamp(MIN_PAUSE, MAX_PAUSE)).await;
         }
         probe.instance
@@ -75,21 +79,23 @@ impl Prober {
         view.port_probes.get(&probe.instance.app).is_some_and(|probes| probes.contains(probe))
     }
 
-    /// Sends one request; `None` after a temporary error.
-    async fn ask(&self, probe: &PortProbe) -> Option<CheckEvent> {
+    /// Sends one request. `None` means that the agent will never tell, whereas an error may be temporary.
+    async fn ask(&self, probe: &PortProbe) -> Result<Option<Listeners>, String> {
         let PortProbe { instance, agent } = probe;
         let path = listeners::path(agent.as_str(), instance.task_id().as_str());
-        let _permit = self.permits.acquire().await.ok()?;
-        let response = Box::pin(self.master.send(HttpRequest::get(&path), REQUEST_TIMEOUT)).await.ok()?;
+        let _permit = self.permits.acquire().await.map_err(|error| error.to_string())?;
+        let response = Box::pin(self.master.send(HttpRequest::get(&path), REQUEST_TIMEOUT)).await;
+        let response = response.map_err(|error| format!("the request failed: {error}"))?;
         if response.status == StatusCode::OK {
-            let listeners: Listeners = serde_json::from_slice(&response.body).ok()?;
-            return Some(CheckEvent::Listeners(instance.clone(), Some(listeners)));
-        }
-        if !listeners::is_unavailable(response.status.as_u16(), &response.body) {
-            return None;
+            return serde_json::from_slice(&response.body).map(Some).map_err(|error| error.to_string());
         }
         let status = response.status.as_u16();
+        if !listeners::is_unavailable(status, &response.body) {
+            let text: String =
+                String::from_utf8_lossy(&response.body).chars().take(MAX_ERROR_LENGTH).collect();
+            return Err(format!("HTTP {status} {}", text.trim()));
+        }
         tracing::warn!(%instance, status, "updating without a check of ports, which the agent doesn't report");
-        Some(CheckEvent::Listeners(instance.clone(), None))
+        Ok(None)
     }
 }

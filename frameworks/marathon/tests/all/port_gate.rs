@@ -222,6 +222,24 @@ fn update_is_not_gated_without_an_open_predecessor_or_an_answer() {
 }
 
 #[test]
+fn update_fails_if_the_agent_keeps_giving_no_answer() {
+    let (mut scheduler, old) = deployed(&service("run 1", "start-first"));
+    apply(&mut scheduler, &with_rollback(service("run 2", "start-first")));
+    answer(&mut scheduler, &old, &[8080]);
+    let new = scheduler.run_all().remove(0).id;
+    let error = || Event::Check(CheckEvent::ListenersFailed(new.clone(), "HTTP 503".to_owned()));
+    scheduler.step(error());
+    scheduler.wait(100);
+    answer(&mut scheduler, &new, &[]);
+    for _ in 0..2 {
+        assert!(kills(&scheduler.step(error())).is_empty());
+        scheduler.wait(100);
+    }
+    assert_eq!(kills(&scheduler.step(error())), std::slice::from_ref(&new));
+    assert!(progress(&scheduler)["rolledBack"].as_str().unwrap().contains("HTTP 503"));
+}
+
+#[test]
 fn update_through_marathons_own_api_is_not_gated() {
     let (mut scheduler, _) = deployed(&service("run 1", "start-first"));
     scheduler.put(WEB, json!({"cmd": "run 2"}));
