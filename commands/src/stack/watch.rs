@@ -366,7 +366,16 @@ async fn describe_failure(marathon: &Marathon, app: &App, why: &str) -> String {
         None => None,
     };
     let printed = line.map(|line| format!(" ({line})")).unwrap_or_default();
-    visible(&format!("{id}: {why}{printed}; see `tepui app logs {id}` and `tepui app explain {id}`"))
+    // Only an instance that hasn't opened its ports fails while it runs.
+    let is_port_failure =
+        app.last_task_failure.as_ref().is_some_and(|failure| failure.state == "TASK_RUNNING");
+    let lacks_port = app.progress.is_port_overdue || (is_port_failure && app.progress.rolled_back.is_some());
+    let remedy = if lacks_port {
+        ". To close a port on purpose, remove it or its route from the service, or stop the service first"
+    } else {
+        ""
+    };
+    visible(&format!("{id}: {why}{printed}; see `tepui app logs {id}` and `tepui app explain {id}`{remedy}"))
 }
 
 /// Waits until all targets satisfy `wait` at the same time, and returns the stack's apps; none if there are no targets.

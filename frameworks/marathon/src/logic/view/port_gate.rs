@@ -47,7 +47,8 @@ impl View {
             let agent = &instance.record.agent;
             agent_row(agent, agent.host.clone(), instance.describe_awaited_port())
         });
-        let remedy = "Let the program listen on that port and on 0.0.0.0, or change the port of the route.";
+        let remedy = "Let the program listen on that port and on 0.0.0.0, or change the port of the route. \
+                      To close the port on purpose, remove it from the service, or stop the service first.";
         Some(with_table(Explanation::new(headline), ["Instance", "In the way"], rows).with_remedy(remedy))
     }
 }
