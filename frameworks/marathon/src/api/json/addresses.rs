@@ -1,6 +1,7 @@
 //! The JSON of `/overview/addresses`: the ingress host names, VIPs and DNS names of an app. Marathon has no such API.
 
 use core::net::SocketAddr;
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use model::TaskState;
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 
 use super::route_conflicts::GROUP;
 use crate::logic::spec::Spec;
-use crate::logic::{PathId, View};
+use crate::logic::{PathId, Version, View};
 
 /// The default domain of the DNS server. Marathon doesn't know if it has another one.
 const DNS_DOMAIN: &str = "mesos";
@@ -25,7 +26,8 @@ pub struct RunningInstance {
     agent_id: String,
     task_id: String,
     host_ports: Vec<u16>,
-    /// Whether it has passed its health and readiness checks.
+    started: Option<Version>,
+    /// Whether it has passed its checks, and gets requests.
     is_ready: bool,
 }
 
@@ -36,7 +38,8 @@ impl RunningInstance {
     }
 }
 
-/// Some running instances of an app's current definition, beginning with those that are ready.
+/// Some running instances of an app's current definition, beginning with those that are ready. Of these the newest come
+/// first, since they are the last to open their ports.
 pub fn running_instances(view: &View, id: &PathId) -> Vec<RunningInstance> {
     let Some((app, goal)) = view.run_spec(id) else { return Vec::new() };
     let mut running = Vec::new();
@@ -56,11 +59,12 @@ pub fn running_instances(view: &View, id: &PathId) -> Vec<RunningInstance> {
                 agent_id: record.agent.id.to_string(),
                 task_id: id.task_id_of(container.map(String::as_str)).as_str().to_owned(),
                 host_ports: record.ports.clone(),
-                is_ready: is_healthy && !record.awaits_readiness,
+                started: record.started,
+                is_ready: is_healthy && instance.can_serve(),
             });
         }
     }
-    running.sort_by_key(|instance| !instance.is_ready);
+    running.sort_by_key(|instance| (!instance.is_ready, Reverse(instance.started)));
     running.truncate(MAX_INSTANCES);
     running
 }
@@ -314,6 +318,7 @@ mod tests {
             agent_id: "a".to_owned(),
             task_id: "t".to_owned(),
             host_ports: vec![31_000, 31_001],
+            started: None,
             is_ready: false,
         }];
         let spec = app(&[("HAPROXY_1_VHOST", "a.example")]);

@@ -68,7 +68,8 @@ fn oom_problem(now: Moment, id: &PathId, app: &AppState, goal: &Goal) -> Option<
 }
 
 impl InstanceState {
-    fn can_serve(&self) -> bool {
+    /// Whether it runs, and nothing keeps requests from it.
+    pub fn can_serve(&self) -> bool {
         self.shown_state() == TaskState::Running
             && !self.is_unreachable()
             && self.was_healthy()
