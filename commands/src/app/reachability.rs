@@ -59,6 +59,16 @@ impl Reachability {
             .collect()
     }
 
+    /// The routes whose port is closed, each with the cause.
+    pub fn closed_routes(&self) -> Vec<String> {
+        let routes = self.list.addresses.iter().filter(|address| is_routed(address));
+        let describe_closed = |address: &Address| {
+            let why = address.ports.iter().find_map(|port| self.why_closed(port))?;
+            Some(format!("{} may not answer ({why})", address.address))
+        };
+        routes.filter_map(describe_closed).collect()
+    }
+
     /// Adds the remark about the published ports to the line that lists them.
     pub fn with_port_remark(&self, line: String) -> String {
         let published = &self.list.published;
@@ -183,6 +193,9 @@ mod tests {
             let expected =
                 [format!("http://a/ through the gateway{remark}"), "web:80 within the cluster".to_owned()];
             assert_eq!(found.addresses(), expected);
+            let closed =
+                if remark.contains("port 80") { format!("a may not answer{remark}") } else { String::new() };
+            assert_eq!(found.closed_routes().concat(), closed);
             assert_eq!(found.with_port_remark("at a:80".to_owned()), format!("at a:80{remark}"));
         }
     }

@@ -121,6 +121,9 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
             ));
         }
     }
+    for app in apps.iter().filter(|app| !started.contains_key(&app.id)) {
+        Box::pin(warn_of_closed_routes(clients, app)).await;
+    }
     let has_rerun_jobs = reruns && selected(plan).any(|(object, _)| object.one_shot);
     Ok(!started.is_empty() || has_rerun_jobs)
 }
@@ -144,6 +147,18 @@ async fn report(clients: &Clients, app: &App, deadline: Instant) {
     };
     for line in lines {
         let _ = print::line(&format!("{}: {}", app.id, visible(&line)));
+    }
+}
+
+/// Checks the routes of an unchanged app once, so that "up to date" doesn't hide a site that is down.
+async fn warn_of_closed_routes(clients: &Clients, app: &App) {
+    let labels = app.labels.keys().map(|key| (key.clone(), String::new())).collect();
+    if app.tasks_running == 0 || (app.pod.is_none() && !routing::labels::has_any(&labels)) {
+        return;
+    }
+    let found = Reachability::of_service(&clients.marathon, &clients.master, &app.id, Instant::now()).await;
+    for route in found.closed_routes() {
+        super::warn(format_args!("{}: {route}", app.id));
     }
 }
 
