@@ -314,11 +314,14 @@ impl App {
                 }
                 found
             };
+            let has_tasks = version_tasks
+                .iter()
+                .any(|(_, task)| directory.endpoint(task).status != EndpointStatus::Draining);
             let claim = |options: &RouteOptions, weight, instances| Claim {
                 options: Arc::new(options.clone()),
                 weight,
                 is_fallback: false,
-                has_tasks: !version_tasks.is_empty(),
+                has_tasks,
                 instances,
             };
             for exposure in &version.exposures.http {

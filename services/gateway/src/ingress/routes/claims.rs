@@ -36,7 +36,7 @@ pub(super) struct Claim {
     pub(super) weight: i64,
     /// Only a redirect to HTTPS, which gives way to the app's other claims.
     pub(super) is_fallback: bool,
-    /// Whether the app has any task, healthy or not.
+    /// Whether the app has any task that isn't being killed, healthy or not.
     pub(super) has_tasks: bool,
     pub(super) instances: Vec<Arc<Instance>>,
 }

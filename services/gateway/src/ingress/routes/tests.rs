@@ -202,8 +202,10 @@ fn older_app_wins_a_host_name_conflict() {
     assert_eq!(cluster.found("shop.example/"), "vip 3000");
     cluster.update("3", model::TaskState::Failed, None);
     assert_eq!(cluster.found("shop.example/"), "zoo 1000");
-    cluster.update("1", model::TaskState::Failed, None);
-    assert_eq!(cluster.found("shop.example/"), "app 2000");
+    for state in [model::TaskState::Killing, model::TaskState::Killed] {
+        cluster.update("1", state, None);
+        assert_eq!(cluster.found("shop.example/"), "app 2000", "{state:?}");
+    }
     // It was only away for a moment.
     cluster.add("4", task("zoo", 4000, &[SHOP]));
     assert_eq!(cluster.found("shop.example/"), "zoo 4000");
