@@ -131,12 +131,18 @@ impl Run {
                 Identity::fetch(&App::Web.request("GET", "/"), self.system.ingress()).ok()
             });
         }
-        if self.finish(first).code == 0 {
-            return;
-        }
+        let has_succeeded = self.finish(first).code == 0;
+        // The ingress starts from its state file, before the agents and schedulers are back.
+        within(CHANGE_TIMEOUT, "all agents are active", || {
+            let agents = self.system.registered_agents().ok()?;
+            self.system.hostnames.iter().all(|name| agents.get(name) == Some(&true)).then_some(())
+        });
         within(CHANGE_TIMEOUT, "the schedulers answer", || {
             (self.system.member.try_run("tepui app list && tepui job list").code == 0).then_some(())
         });
+        if has_succeeded {
+            return;
+        }
         // The long form waits until the lease of the first command has expired.
         let flag = if testkit::is_soak() { "" } else { "--force_unlock" };
         self.finish(self.system.member.spawn(&format!("tepui rollback -p shop {number} {flag}"))).expect(0);
