@@ -8,7 +8,7 @@ use anyhow::ensure;
 use api::stored_logs::{LogQuery, StoredTask};
 use background::JoinSet;
 use clap::{ArgMatches, Command};
-use client::stored_logs::StoredLogs;
+use client::stored_logs::{StoredLogs, TaskOnAgent};
 use client::{Master, Outage, Task};
 use command_line::connection::{self, Connection, with_master};
 use command_line::flags::{FlagSet, Flags};
@@ -96,6 +96,24 @@ struct Source<'a> {
     is_current: bool,
 }
 
+/// The replica number of each task, by its id. `tasks` begins with the last that ended. Those that aren't `running` get
+/// the lowest number that was free in their time, so that the lines of instances that ran together can be told apart.
+fn replica_numbers(tasks: &[TaskOnAgent], running: &BTreeMap<&str, usize>) -> BTreeMap<String, usize> {
+    let mut numbers = BTreeMap::new();
+    // For each service and number, the time from which later instances have that number.
+    let mut services = BTreeMap::<String, BTreeMap<usize, i64>>::new();
+    for TaskOnAgent { task, .. } in tasks {
+        let taken = services.entry(task.service()).or_default();
+        let is_free = |number: &usize| taken.get(number).is_none_or(|since| task.latest_output() <= *since);
+        let free_number = (1..=taken.len()).find(is_free).unwrap_or(taken.len() + 1);
+        let number = running.get(task.id.as_str()).copied().unwrap_or(free_number);
+        // The start of a task without a checkpoint is unknown.
+        taken.insert(number, if task.started > 0 { task.started } else { task.ended.unwrap_or(0) });
+        numbers.insert(task.id.clone(), number);
+    }
+    numbers
+}
+
 impl StackLogs {
     /// The selected services' tasks that have a container, each with a line prefix such as `web-1 | `.
     fn sources<'a>(&self, all_tasks: &'a [Task]) -> Vec<Source<'a>> {
@@ -121,25 +139,25 @@ impl StackLogs {
         sources
     }
 
-    /// Prints the output of these stored instances, and then follows the current ones if that is wanted. Running replicas
-    /// have their usual prefixes, and other instances one such as `web.2c2ab1f6 | `.
+    /// Prints the output of these stored instances, and then follows the current ones if that is wanted.
     pub async fn print_stored(&self, master: &Master, found: &StoredLogs) -> anyhow::Result<()> {
         let all_tasks = master.tasks().await?;
-        let mut names = BTreeMap::<&str, String>::new();
-        for (service, tasks) in self.scope.tasks(&all_tasks) {
+        let mut running = BTreeMap::<&str, usize>::new();
+        for tasks in self.scope.tasks(&all_tasks).into_values() {
             for (index, task) in replicas(&tasks).into_iter().enumerate() {
-                names.insert(&task.id, format!("{service}-{}", index + 1));
+                running.insert(&task.id, index + 1);
             }
         }
-        let name = |task: &StoredTask| match names.get(task.id.as_str()) {
-            Some(name) => visible(name),
-            None => visible(&format!("{}.{}", self.scope.name_of(&task.service()), task.short_id())),
+        let numbers = replica_numbers(&found.tasks, &running);
+        let name = |task: &StoredTask| {
+            let number = numbers.get(&task.id).copied().unwrap_or(1);
+            format!("{}-{number}", visible(&self.scope.name_of(&task.service())))
         };
         let width = found.tasks.iter().map(|found| name(&found.task).len() + 1).max().unwrap_or_default();
         let prefix = |task: &StoredTask| {
             if self.has_prefix { format!("{:width$} | ", name(task)) } else { String::new() }
         };
-        if found.tasks.is_empty() && names.is_empty() {
+        if found.tasks.is_empty() && running.is_empty() {
             print::note(format_args!(
                 "{}: no stored instance was found; see `tepui compose ps -a`",
                 self.scope.stack
@@ -235,5 +253,32 @@ impl StackLogs {
             report(copied?)?;
         }
         Ok(result)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn instances_share_a_number_unless_they_ran_together() {
+        let tasks = [
+            ("ct:1:0:web:running", 30, None),
+            ("ct:1:0:seed:other", 30, Some(40)),
+            ("ct:1:0:web:replaced", 20, Some(35)),
+            ("ct:1:0:web:crashed", 10, Some(15)),
+        ]
+        .map(|(id, started, ended)| TaskOnAgent {
+            task: StoredTask { id: id.to_owned(), started, ended, ..StoredTask::default() },
+            agent: Arc::default(),
+        });
+        let numbers = |running_number: usize| {
+            let by_id = replica_numbers(&tasks, &BTreeMap::from([("ct:1:0:web:running", running_number)]));
+            tasks.each_ref().map(|found| by_id[&found.task.id])
+        };
+        assert_eq!(numbers(1), [1, 1, 2, 1]);
+        assert_eq!(numbers(2), [2, 1, 1, 1]);
     }
 }
