@@ -33,8 +33,8 @@ model::flags! {
         stderr: Option<bool>,
         /// Follow the output until the task exits.
         follow: bool,
-        /// Print only the last N lines of each task, or with --since, --until or --grep of each app or job;
-        /// 'all' prints all.
+        /// Print only the last N lines of each task; 'all' prints all. With --since, --until or --grep, earlier
+        /// instances add only lines that are among the last N of their app or job.
         tail: Option<String>,
         /// Print only output since this time: 10m for the last ten minutes, or a time such as
         /// 2026-01-31T08:00:00Z.

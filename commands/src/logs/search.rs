@@ -98,22 +98,22 @@ fn newest(mut groups: Vec<Group>, tail: Option<usize>) -> Vec<Group> {
     if let Some(tail) = tail
         && groups.iter().any(|group| order(group).is_some())
     {
-        keep_last(&mut groups, tail, Group::match_count);
+        let first = start_of_last(&groups, tail, Group::match_count).unwrap_or(0);
+        groups.drain(..first);
     }
     groups
 }
 
-/// Keeps the fewest items at the end that have `tail` lines, where an item has `count` of them. Returns whether there
-/// are that many.
-pub fn keep_last<T>(items: &mut Vec<T>, tail: usize, count: fn(&T) -> usize) -> bool {
+/// The index of the item with which the last `tail` lines begin, where an item has `count` of them. `None` if there are
+/// fewer.
+pub fn start_of_last<T>(items: &[T], tail: usize, count: fn(&T) -> usize) -> Option<usize> {
     let mut first = items.len();
     let mut total = 0;
     while total < tail && first > 0 {
         first -= 1;
         total += count(&items[first]);
     }
-    items.drain(..first);
-    total >= tail
+    (total >= tail).then_some(first)
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use command_line::print::{self, visible};
 use tokio::sync::{mpsc, watch};
 
 use super::printer::LogPrinter;
-use super::search::keep_last;
+use super::search::start_of_last;
 use super::writer::{Entry, Terminal, Writer};
 use super::{LogOptions, report};
 use crate::run::output::copy_to_end;
@@ -154,7 +154,11 @@ impl Reader {
         loop {
             if let Some(entry) = self.batch.next() {
                 self.millis = self.millis.max(entry.millis.unwrap_or(i64::MIN));
-                return Some(Entry { millis: Some(self.millis), ..entry });
+                return Some(Entry {
+                    millis: Some(self.millis),
+                    is_current: self.task.ended.is_none(),
+                    ..entry
+                });
             }
             self.batch = self.batches.recv().await?.into_iter();
         }
@@ -203,7 +207,8 @@ impl<'a> Readers<'a> {
         }
     }
 
-    /// The last `tail` lines of each app and job, in the order of time. `tasks` begins with the last that ended.
+    /// The last `tail` lines of each app and job, and of each running task, in the order of time. `tasks` begins with the
+    /// last that ended.
     async fn last_entries(&mut self, tasks: &'a [TaskOnAgent], tail: usize) -> anyhow::Result<Vec<Entry>> {
         let mut services = BTreeMap::<String, VecDeque<&TaskOnAgent>>::new();
         for found in tasks {
@@ -222,7 +227,9 @@ impl<'a> Readers<'a> {
                 }
                 self.finish(reader).await?;
                 entries.sort_by_key(|entry| entry.millis);
-                if keep_last(&mut entries, tail, |entry| entry.count) {
+                if let Some(first) = start_of_last(&entries, tail, |entry| entry.count) {
+                    // A reader sends only the last `tail` lines of its task.
+                    all_entries.extend(entries.drain(..first).filter(|entry| entry.is_current));
                     oldest_millis = entries.first().and_then(|entry| entry.millis).unwrap_or(i64::MAX);
                 }
             }
@@ -331,5 +338,18 @@ mod tests {
         assert_eq!(times, [12, 985, 990, 995, 2000]);
         assert!(start_count.load(Ordering::Relaxed) <= 3 + READ_AHEAD);
         assert_eq!(readers.printed.len(), tasks.len());
+    }
+
+    #[tokio::test]
+    async fn tail_keeps_the_last_lines_of_each_running_instance() {
+        let mut tasks = [run("web", 10, 0), run("web", 20, 0), run("web", 25, 30), run("web", 1, 5)];
+        tasks[0].task.ended = None;
+        tasks[1].task.ended = None;
+        let start_count = AtomicUsize::new(0);
+        let start = |found: &TaskOnAgent| start_reader(found, &start_count);
+        let mut readers = Readers::new(&start, &tasks);
+        let entries = readers.last_entries(&tasks, 2).await.unwrap();
+        let times: Vec<i64> = entries.iter().filter_map(|entry| entry.millis).collect();
+        assert_eq!(times, [10, 10, 20, 20, 25, 30]);
     }
 }

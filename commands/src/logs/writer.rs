@@ -23,6 +23,8 @@ pub struct Entry {
     pub starts_group: bool,
     /// Number of lines that count for `--tail`.
     pub count: usize,
+    /// Whether its task still runs. Only the merge sets it.
+    pub is_current: bool,
 }
 
 /// Standard output and standard error, with a buffer.
@@ -169,7 +171,7 @@ impl Writer {
     async fn put_lines(&mut self, file: usize, lines: Vec<Line>) -> anyhow::Result<()> {
         let millis = self.last_millis[file];
         for Line { data, starts_group } in lines {
-            self.put(file, Entry { data, millis, starts_group, count: 1, is_error: false }).await?;
+            self.put(file, Entry { data, millis, starts_group, count: 1, ..Entry::default() }).await?;
         }
         Ok(())
     }
