@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{anyhow, bail};
 use api::PathId;
 use api::stored_logs::LogQuery;
 use background::JoinSet;
@@ -70,9 +70,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             return follow(&logs, &marathon, &id, &app, past).await;
         }
         if running.is_empty() && past.is_empty() {
-            bail!(
-                "{id} has no running instance, and Marathon knows no earlier one; `tepui app explain {id}` says why"
-            );
+            return Err(no_instance(&id));
         }
         print_all(&logs, [running, past].concat()).await
     })
@@ -95,8 +93,21 @@ async fn search(
         Some(app) if options.follows => {
             follow(&TaskLogs::new(registration, options), marathon, id, &app, Vec::new()).await
         }
+        Some(app) if found.tasks.is_empty() && app.tasks.iter().flat_map(started).next().is_none() => {
+            // An instance may have run outside of the period.
+            match ended_to_show(marathon.details(id).await.ended, &app, false) {
+                Some(_) => Ok(()),
+                None => Err(no_instance(id)),
+            }
+        }
         _ => Ok(()),
     }
+}
+
+fn no_instance(id: &PathId) -> anyhow::Error {
+    anyhow!(
+        "{id} has no running instance, and Marathon knows no earlier one; `tepui app explain {id}` says why"
+    )
 }
 
 fn location(task: &str, agent: &str, host: &str) -> TaskLocation {

@@ -59,7 +59,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             let query = LogQuery { job: Some(job.to_string()), ..LogQuery::default() };
             let found = stored::find(&registration.master, query, &options, &|_| true).await?;
             options = stored::print_service(&registration.master, &found, &options, false).await?;
-            if !follows || last_run.is_none() {
+            let has_never_run = last_run.is_none() && found.tasks.is_empty();
+            if !has_never_run && (!follows || last_run.is_none()) {
                 return Ok(());
             }
         }

@@ -58,7 +58,7 @@ pub fn note_gaps(logs: &StoredLogs) {
 }
 
 /// Prints the stored output. Returns the options with which `--follow` continues after it; without `--follow` it fails
-/// if some output can't be read.
+/// if a running instance can't be read, or none can.
 pub async fn print(
     master: &Master,
     logs: &StoredLogs,
@@ -83,8 +83,11 @@ pub async fn print(
     }
     terminal.flush().await?;
     let unreadable_count = readers.failed_count + logs.unreachable_count;
+    // For an earlier instance the note is enough: its files may just have been deleted.
+    let lacks_running = readers.failed_running_count + logs.unreachable_count > 0;
+    let lacks_all = readers.failed_count > 0 && readers.failed_count == logs.tasks.len();
     ensure!(
-        options.follows || unreadable_count == 0,
+        options.follows || !(lacks_running || lacks_all),
         "the output of {unreadable_count} of the instances can't be read"
     );
     Ok(LogOptions { printed: Arc::new(readers.printed), ..options.clone() })
@@ -171,7 +174,9 @@ struct Readers<'a> {
     queued: VecDeque<&'a TaskOnAgent>,
     started: VecDeque<Reader>,
     printed: BTreeMap<String, Progress>,
+    /// Numbers of the tasks that can't be read: all, and those that still run.
     failed_count: usize,
+    failed_running_count: usize,
 }
 
 impl<'a> Readers<'a> {
@@ -179,7 +184,14 @@ impl<'a> Readers<'a> {
         // A task that has ended has nothing to follow, even if `--tail` leaves it out.
         let ended = tasks.iter().filter(|found| found.task.ended.is_some());
         let printed = ended.map(|found| (found.task.id.clone(), Progress::Complete)).collect();
-        Readers { start, queued: VecDeque::new(), started: VecDeque::new(), printed, failed_count: 0 }
+        Readers {
+            start,
+            queued: VecDeque::new(),
+            started: VecDeque::new(),
+            printed,
+            failed_count: 0,
+            failed_running_count: 0,
+        }
     }
 
     /// Takes the reader of the next task, if that task `is_due`.
@@ -202,6 +214,7 @@ impl<'a> Readers<'a> {
             }
             Err(error) => {
                 self.failed_count += 1;
+                self.failed_running_count += usize::from(task.ended.is_none());
                 report(Err(error.context(visible(&task.id))))
             }
         }
