@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use anyhow::bail;
 use client::{CHUNK, Sandbox};
-use model::log_search::Pattern;
+use model::log_search::{MAX_SCANNED, SMALL_SCAN};
 
 use super::merge::{FILES, Mark, Merge};
 use super::search::OutputSearch;
@@ -116,7 +116,12 @@ impl LogPrinter {
                 self.move_to(sizes);
                 self.read_times_of_offsets(options, sizes, times_size).await?;
             }
-            return Box::pin(self.print_matches(options, pattern, ranges)).await;
+            // Small searches don't count for a team member's rate limit, which the runs of a job could use up.
+            let is_small = sizes[0].max(sizes[1]).max(times_size) < SMALL_SCAN / 2;
+            let bytes = if is_small { SMALL_SCAN } else { MAX_SCANNED };
+            let tail = options.tail.map(|tail| usize::try_from(tail).unwrap_or(usize::MAX));
+            let search = OutputSearch { pattern, context: options.context, ranges, tail, bytes };
+            return Box::pin(self.print_matches(&search)).await;
         }
         let Some(tail) = options.tail else { return Ok(()) };
         let mut lines = 0;
@@ -208,15 +213,8 @@ impl LogPrinter {
         Ok(sizes)
     }
 
-    /// Prints the matching lines in a range of each file.
-    async fn print_matches(
-        &mut self,
-        options: &LogOptions,
-        pattern: &Pattern,
-        ranges: [Range<u64>; 2],
-    ) -> anyhow::Result<()> {
-        let tail = options.tail.map(|tail| usize::try_from(tail).unwrap_or(usize::MAX));
-        let search = OutputSearch { pattern, context: options.context, ranges, tail };
+    /// Prints the matching lines.
+    async fn print_matches(&mut self, search: &OutputSearch<'_>) -> anyhow::Result<()> {
         let groups = search.run(&self.sandbox, self.writer.label()).await?;
         for group in groups {
             self.writer.add_group(group).await?;

@@ -19,6 +19,8 @@ pub struct OutputSearch<'a> {
     pub ranges: [Range<u64>; 2],
     /// Maximum number of matching lines that the user wants.
     pub tail: Option<usize>,
+    /// Maximum bytes of each file that the agent reads.
+    pub bytes: u64,
 }
 
 /// Lines that are printed together: a match, or with context all lines that follow each other in a file.
@@ -50,6 +52,7 @@ impl OutputSearch<'_> {
                 range: range.clone(),
                 context: self.context,
                 lines: self.tail.unwrap_or(MAX_LINES),
+                bytes: self.bytes,
                 ..LogSearch::default()
             };
             let matches = sandbox.search(FILES[file], &search).await?;
