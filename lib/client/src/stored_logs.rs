@@ -14,6 +14,7 @@ use background::JoinSet;
 use http::StatusCode;
 use model::Timestamp;
 use model::services::STACK_LABEL;
+use model::volumes::VolumeList;
 use security::access::PATH_LABEL;
 use wire::query::encode;
 
@@ -98,7 +99,7 @@ pub struct StoredLogs {
     pub unreachable_count: usize,
 }
 
-/// An agent and its response; `None` if it isn't connected to the master.
+/// An agent and its response; `None` if it doesn't respond to the master.
 struct Listing {
     agent: Agent,
     response: Option<Result<StoredTasks, RequestError>>,
@@ -117,9 +118,13 @@ pub async fn find(
     let known = master.get::<WithJson<TaskList>>(TaskList::PATH).await?.typed.tasks;
     let AgentList { slaves, recovered_slaves, lost_slaves } =
         master.get::<WithJson<AgentList>>("/slaves").await?.typed;
-    let absent = recovered_slaves.into_iter().chain(lost_slaves);
+    // Each search would wait for the timeout of a host that has lost power, until the master gives it up.
+    let down = master.get::<VolumeList>("/volumes").await.unwrap_or_default().down;
+    let (silent, responsive): (Vec<Agent>, Vec<Agent>) =
+        slaves.into_iter().partition(|agent| down.contains(&agent.id));
+    let absent = silent.into_iter().chain(recovered_slaves).chain(lost_slaves);
     let mut listings: Vec<Listing> = absent.map(|agent| Listing { agent, response: None }).collect();
-    let mut unasked = slaves.into_iter();
+    let mut unasked = responsive.into_iter();
     let mut requests = JoinSet::new();
     loop {
         for agent in unasked.by_ref().take(MAX_PARALLEL - requests.len()) {
@@ -203,7 +208,7 @@ fn combine(
             }
             failure => {
                 let why = failure.and_then(Result::err).map(|error| error.text());
-                let why = why.unwrap_or_else(|| "It isn't connected to the master.".to_owned());
+                let why = why.unwrap_or_else(|| "It doesn't respond to the master.".to_owned());
                 logs.gaps.push(Gap::SilentAgent { host, why });
                 logs.unreachable_count += known_here.iter().filter(|task| task.ended.is_none()).count();
                 continue;
