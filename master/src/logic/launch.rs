@@ -184,6 +184,7 @@ fn check_images(workload: &Workload<'_>) -> Result<(), String> {
 fn resolve_secrets(context: LaunchContext<'_>, tasks: &mut [v1::TaskInfo]) -> Result<(), StatusUpdate> {
     let mut resolver = Resolver::new(&context.state.secrets, &context.state.policy.grants);
     let resolved = tasks.iter_mut().try_for_each(|task| resolver.resolve(task, context.path_of(task)));
+    Resolver::label_group(tasks);
     resolved.inspect_err(|update| tracing::info!("task refused: {}", update.message))
 }
 

@@ -43,14 +43,14 @@ impl Secrets {
 
     /// The secrets of a task, without its id and origin. `is_reported` tells that an earlier leader has launched it.
     pub fn used_by(&self, task: &v1::Task, is_reported: bool) -> TaskSecrets {
-        let revisions: Revisions = read_label(task.labels.as_ref(), LABEL);
+        let revisions: Option<Revisions> = read_label(task.labels.as_ref(), LABEL);
         let mut used =
-            TaskSecrets { is_unlabelled: is_reported && revisions.is_empty(), ..TaskSecrets::default() };
+            TaskSecrets { is_unlabelled: is_reported && revisions.is_none(), ..TaskSecrets::default() };
         if let Some(container) = &task.container {
             used.sources.delivered.extend(file_references(container).map(str::to_owned));
             used.sources.pulls.extend(pull_references(container).map(str::to_owned));
         }
-        for (path, revision) in revisions {
+        for (path, revision) in revisions.unwrap_or_default() {
             let stored = path.parse::<SecretPath>().ok().and_then(|path| self.table.get(&path));
             if stored.is_some_and(|secret| secret.revision != revision) {
                 used.outdated.insert(path.clone());
@@ -90,10 +90,27 @@ impl Resolver<'_> {
             labels.labels.retain(|label| label.key != LABEL);
         }
         if !revisions.is_empty() {
-            let value = serde_json::to_string(&revisions).ok();
-            task.labels.get_or_insert_default().labels.push(v1::Label { key: LABEL.to_owned(), value });
+            add_label(task, &revisions);
         }
     }
+
+    /// Labels the other tasks of a group in which one has revisions. After a failover they would otherwise look like
+    /// tasks from before revisions, and their pod like one with old values.
+    pub fn label_group(tasks: &mut [v1::TaskInfo]) {
+        let has_label = |task: &v1::TaskInfo| {
+            task.labels.iter().flat_map(|list| &list.labels).any(|label| label.key == LABEL)
+        };
+        if tasks.iter().any(has_label) {
+            for task in tasks.iter_mut().filter(|task| !has_label(task)) {
+                add_label(task, &Revisions::new());
+            }
+        }
+    }
+}
+
+fn add_label(task: &mut v1::TaskInfo, revisions: &Revisions) {
+    let value = serde_json::to_string(revisions).ok();
+    task.labels.get_or_insert_default().labels.push(v1::Label { key: LABEL.to_owned(), value });
 }
 
 /// The names in the secrets that the master has yet to resolve.

@@ -119,6 +119,20 @@ fn a_task_is_outdated_only_by_another_value_of_its_variables_and_files() {
 }
 
 #[test]
+fn a_task_without_secrets_is_labelled_only_in_a_group_that_has_some() {
+    let secrets = secrets(&[("/db", b"value")]);
+    let is_sidecar_unlabelled = |sources: &[&str]| {
+        let mut group = [task(sources), task(&[])];
+        Resolver::new(&secrets, &Default::default()).resolve(&mut group[0], Path::of("/pod")).unwrap();
+        Resolver::label_group(&mut group);
+        let row = v1::Task { labels: group[1].labels.clone(), ..Default::default() };
+        secrets.used_by(&row, true).is_unlabelled
+    };
+    assert!(!is_sidecar_unlabelled(&["/db"]));
+    assert!(is_sidecar_unlabelled(&[]));
+}
+
+#[test]
 fn the_same_value_keeps_its_revision_under_a_new_key() {
     let both = Arc::new(SecretsKeys::parse(&format!("{}\n{}", "b".repeat(32), "a".repeat(32))).unwrap());
     let rotated = Secrets { keys: Arc::new(Ok(both.clone())), ..secrets(&[("/a", b"old")]) };
