@@ -136,8 +136,11 @@ impl SecretUsers {
     fn locate(&self, source: &str, workload: &Workload) -> Option<String> {
         let path: SecretPath = source.parse().ok()?;
         let exists = |path: &SecretPath| self.stored.contains(path.as_str());
-        let team_path =
-            path.in_top_level_of(&workload.path).filter(|team_path| !exists(&path) && exists(team_path));
+        // If neither exists, the team's is the one to create: all workloads can read a secret at the root.
+        let prefers_team = !source.contains('/') && workload.path.matches('/').count() > 1;
+        let team_path = path
+            .in_top_level_of(&workload.path)
+            .filter(|team_path| !exists(&path) && (prefers_team || exists(team_path)));
         Some(team_path.unwrap_or(path).to_string())
     }
 

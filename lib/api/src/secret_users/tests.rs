@@ -42,6 +42,13 @@ fn definitions_are_users_while_nothing_runs() {
 }
 
 #[test]
+fn a_missing_secret_with_a_plain_name_is_missing_in_the_team() {
+    let missing = lines(&users(json!({"tasks": {}})), &ProblemKind::SecretMissing);
+    let line = missing.iter().find(|line| line.starts_with("app /shop/web:")).unwrap();
+    assert!(line.contains("run `tepui secret set /shop/db`"), "{line}");
+}
+
+#[test]
 fn an_outdated_task_counts_for_the_workload_of_its_framework() {
     let task = |id: &str, framework: &str, path: &str| {
         json!({
