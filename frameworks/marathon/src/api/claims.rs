@@ -84,7 +84,7 @@ impl Api {
                 };
                 teams.insert(team.clone(), holders);
             }
-            let checked = names.iter().try_for_each(|name| teams[&team].check(name, &may_edit));
+            let checked = teams[&team].check(names, &may_edit);
             checked.map_err(|owned| Refusal::new(403, owned.to_string()).about(id))?;
         }
         Ok(())

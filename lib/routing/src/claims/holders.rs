@@ -126,8 +126,8 @@ impl NameHolders {
         held.max_by_key(|(claim, _)| (*claim == name, claim.name.len()))
     }
 
-    /// The held names whose owners must agree to a new name.
-    fn affected(&self, name: &Claim) -> Vec<(&Claim, &BTreeSet<NameHolder>)> {
+    /// The held names whose owners must agree to a new name, which is one of the `requested`.
+    fn affected(&self, name: &Claim, requested: &BTreeSet<Claim>) -> Vec<(&Claim, &BTreeSet<NameHolder>)> {
         // The catch-all host gets the requests for every path that another host name doesn't serve.
         if name.kind == Kind::Host && name.name == "*" {
             return self.holders.iter().filter(|(held, _)| held.kind == Kind::Host).collect();
@@ -145,7 +145,8 @@ impl NameHolders {
         // A wildcard takes all free names below a domain, so the nearest domain in use decides, unless a wildcard for it does.
         for domain in name.domains() {
             let wildcard = Claim { kind: Kind::Host, name: format!("*.{}", domain.name) };
-            if self.holders.contains_key(&wildcard) {
+            // A requested domain has a check of its own.
+            if self.holders.contains_key(&wildcard) || requested.contains(&domain) {
                 break;
             }
             if let Some(held) = self.holders.get_key_value(&domain) {
@@ -156,15 +157,28 @@ impl NameHolders {
         affected
     }
 
-    /// Fails if `name` or an overlapping name is in use, and the client may edit none of its holders. `may_edit` tells
-    /// whether the client may edit a path.
-    pub fn check(&self, name: &Claim, may_edit: &dyn Fn(&str) -> bool) -> Result<(), OwnedName> {
+    /// Fails if a requested or an overlapping name is in use, and the client may edit none of its holders. `may_edit`
+    /// tells whether the client may edit a path.
+    pub fn check(
+        &self,
+        requested: &BTreeSet<Claim>,
+        may_edit: &dyn Fn(&str) -> bool,
+    ) -> Result<(), OwnedName> {
+        requested.iter().try_for_each(|name| self.check_name(name, requested, may_edit))
+    }
+
+    fn check_name(
+        &self,
+        name: &Claim,
+        requested: &BTreeSet<Claim>,
+        may_edit: &dyn Fn(&str) -> bool,
+    ) -> Result<(), OwnedName> {
         let is_in_reach =
             |holders: &BTreeSet<NameHolder>| holders.iter().any(|holder| may_edit(&holder.path));
         if self.holders.get(name).is_some_and(is_in_reach) {
             return Ok(());
         }
-        for (held, holders) in self.affected(name) {
+        for (held, holders) in self.affected(name, requested) {
             // The message names the stack rather than one of its apps.
             if let Some(owner) = holders.iter().find(|holder| holder.is_stack).or(holders.first())
                 && !is_in_reach(holders)
@@ -179,6 +193,10 @@ impl NameHolders {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn claims(names: &str) -> BTreeSet<Claim> {
+        names.split(' ').map(|name| name.parse().unwrap()).collect()
+    }
 
     #[test]
     fn wildcards_and_paths_are_no_way_around_an_owner() {
@@ -195,7 +213,7 @@ mod tests {
             holders.add(name.parse().unwrap(), path.to_owned(), is_stack);
         }
         let holders: NameHolders = serde_json::from_value(serde_json::json!(holders)).unwrap();
-        let check = |name: &str| holders.check(&name.parse().unwrap(), &|path| path == "/shop/test");
+        let check = |name: &str| holders.check(&claims(name), &|path| path == "/shop/test");
         for name in [
             "host:WWW.shop.example",
             "host:*.shop.example",
@@ -232,13 +250,15 @@ mod tests {
         ] {
             holders.add(name.parse().unwrap(), path.to_owned(), false);
         }
-        let check = |name: &str| holders.check(&name.parse().unwrap(), &|path| path == "/shop/test/web");
+        let check = |name: &str| holders.check(&claims(name), &|path| path == "/shop/test/web");
         for name in [
             "host:Shop.Example.",
             "host:shop.example:443",
             "path:shop.example/login",
             "host:*.shop.example",
             "host:*.eu.shop.example",
+            "host:*.shop.example host:shop.example",
+            "host:*.shop.example host:example",
             "host:*",
             "host:v3.api.example",
             // The wildcard serves the other paths of this host.
@@ -246,11 +266,12 @@ mod tests {
         ] {
             let why = check(name).unwrap_err().to_string();
             assert!(why.contains("belongs to the workload /shop/prod/web,"), "{name}: {why}");
-            assert_eq!(holders.check(&name.parse().unwrap(), &|_| true), Ok(()), "{name}");
+            assert_eq!(holders.check(&claims(name), &|_| true), Ok(()), "{name}");
         }
         for name in [
             "host:preview.shop.example",
             "host:*.test.shop.example",
+            "host:*.preview.shop.example host:preview.shop.example",
             "host:*.other.example",
             "path:v2.api.example/beta/more",
             "path:test.shop.example/login",

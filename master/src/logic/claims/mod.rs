@@ -139,11 +139,7 @@ pub(super) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> R
         return Ok(());
     }
     let holders = table.holders(&state.stacks, &|path| owner.covers(path)).remove(&owner).unwrap_or_default();
-    task_claims
-        .explicit
-        .iter()
-        .try_for_each(|name| holders.check(name, &may_edit))
-        .map_err(|owned| owned.to_string())
+    holders.check(&task_claims.explicit, &may_edit).map_err(|owned| owned.to_string())
 }
 
 impl State {

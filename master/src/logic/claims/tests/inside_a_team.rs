@@ -40,7 +40,9 @@ impl Cluster {
         self.change_stack(who, stack, StackChange::Acquire)?;
         let holders = self.state.claims.table.holders(&self.state.stacks, &|_| true);
         let holders = holders.get(&Path::of("/shop")).cloned().unwrap_or_default();
-        if let Err(owned) = holders.check(&host.parse().unwrap(), &|path| self.may_edit(who, path)) {
+        if let Err(owned) =
+            holders.check(&BTreeSet::from([host.parse().unwrap()]), &|path| self.may_edit(who, path))
+        {
             self.change_stack(who, stack, StackChange::Release)?;
             return Err(owned.to_string());
         }
