@@ -98,9 +98,9 @@ impl NameHolders {
         self.holders.entry(name).or_default().insert(NameHolder { path, is_stack });
     }
 
-    /// Each name with each of its holders.
-    pub fn all(&self) -> impl Iterator<Item = (&Claim, &NameHolder)> {
-        self.holders.iter().flat_map(|(name, holders)| holders.iter().map(move |holder| (name, holder)))
+    /// Each name with its holders.
+    pub fn all(&self) -> impl Iterator<Item = (&Claim, &BTreeSet<NameHolder>)> {
+        self.holders.iter()
     }
 
     /// The name itself, and those that cover it or that it covers.

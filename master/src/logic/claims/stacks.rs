@@ -105,36 +105,59 @@ pub(in crate::logic) fn shared_names(state: &State) -> Vec<Problem> {
     if teams.is_empty() {
         return Vec::new();
     }
-    // Finds another workload with an overlapping name, and a grant that edits it but not the owner.
-    let describe = |holders: &NameHolders, name: &Claim, holder: &NameHolder| {
-        let owner = Path::of(&holder.path);
-        // The app of a stack is reported as that stack.
-        if !holder.is_stack && stacks_of(&state.stacks, &owner).next().is_some() {
-            return None;
-        }
-        let others = holders.overlapping(name).into_iter().flat_map(|(_, holders)| holders);
-        let (other, grant) = others
-            .map(|other| Path::of(&other.path))
-            .filter(|other| !is_own(state, &owner, other))
-            .find_map(|other| {
-                let grant = narrow_grants.iter().find(|row| row.edits_without(&other, &owner))?;
-                Some((other, grant))
-            })?;
-        let noun = if holder.is_stack { "stack" } else { "workload" };
-        let cause = format!(
-            "{other} uses it too, so the role edit at {} reaches this host name of the {noun} {owner}",
-            grant.path
-        );
-        let remedy = "if that isn't intended, apply one of the two with another host name";
-        let subject = Subject::new("host name", name.to_string().trim_start_matches("host:"));
-        Some(Problem::advice(ProblemKind::HostNameShared, subject, cause, remedy).owned_by(owner))
-    };
     let mut problems = Vec::new();
     for holders in
         state.claims.table.holders(&state.stacks, &|path| teams.contains(&path.top_level())).values()
     {
-        let hosts = holders.all().filter(|(name, _)| name.kind() == Kind::Host);
-        problems.extend(hosts.filter_map(|(name, holder)| describe(holders, name, holder)));
+        for (name, owners) in holders.all().filter(|(name, _)| name.kind() == Kind::Host) {
+            let users = holders.overlapping(name).into_iter().flat_map(|(_, users)| users);
+            let users: Vec<Path> = users.map(|user| Path::of(&user.path)).collect();
+            problems.extend(describe_shared(state, name, owners, &users, &narrow_grants));
+        }
+    }
+    problems
+}
+
+/// The advice about one host name. `users` are the paths of all that hold it or an overlapping name.
+fn describe_shared(
+    state: &State,
+    name: &Claim,
+    owners: &BTreeSet<NameHolder>,
+    users: &[Path],
+    grants: &[&Grant],
+) -> Vec<Problem> {
+    // Thousands of apps can split one host name, so the users are searched once for each grant, not for each owner.
+    let mut reaches = Vec::new();
+    for grant in grants {
+        let edited: Vec<&Path> =
+            users.iter().filter(|user| grant.edits_without(user, &Path::root())).collect();
+        if !edited.is_empty() {
+            reaches.push((&grant.path, edited));
+        }
+    }
+    let mut reported_grants = BTreeSet::new();
+    let mut problems = Vec::new();
+    for holder in owners {
+        let owner = Path::of(&holder.path);
+        // The app of a stack is reported as that stack.
+        if !holder.is_stack && stacks_of(&state.stacks, &owner).next().is_some() {
+            continue;
+        }
+        let found = reaches.iter().filter(|(grant, _)| !grant.covers(&owner)).find_map(|(grant, edited)| {
+            Some((*grant, *edited.iter().find(|other| !is_own(state, &owner, other))?))
+        });
+        let Some((grant, other)) = found else { continue };
+        // One workload stands for all that a grant reaches.
+        if !holder.is_stack && !reported_grants.insert(grant) {
+            continue;
+        }
+        let noun = if holder.is_stack { "stack" } else { "workload" };
+        let cause = format!(
+            "{other} uses it too, so the role edit at {grant} reaches this host name of the {noun} {owner}"
+        );
+        let remedy = "if that isn't intended, apply one of the two with another host name";
+        let subject = Subject::new("host name", name.to_string().trim_start_matches("host:"));
+        problems.push(Problem::advice(ProblemKind::HostNameShared, subject, cause, remedy).owned_by(owner));
     }
     problems
 }

@@ -160,6 +160,15 @@ fn a_stack_owns_neither_the_names_of_other_apps_below_it_nor_anything_against_ot
 }
 
 #[test]
+fn a_host_name_that_many_apps_split_is_reported_once_for_a_grant() {
+    let mut cluster = Cluster::with_narrow_grants();
+    for app in ["/shop/a", "/shop/b", "/shop/c", "/shop/prod/web"] {
+        cluster.declare(app, &[HOSTS[0]]).unwrap();
+    }
+    assert_eq!(crate::logic::claims::shared_names(&cluster.state).len(), 1);
+}
+
+#[test]
 fn a_name_shared_with_an_app_outside_of_stacks_stays_shared_after_a_failover() {
     let mut cluster = Cluster::with_narrow_grants();
     cluster.declare("/shop/plain", &[HOSTS[0]]).unwrap();
