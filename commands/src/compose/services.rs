@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::ensure;
 use api::definition::{AppDefinition, Definition};
@@ -17,12 +18,13 @@ use compose::translate::ids;
 use http::Method;
 use model::stacks::StackChange;
 use serde_json::{Value, json};
+use tokio::time::{Instant, timeout_at};
 
 use super::project::Scope;
 use super::start_order::{StartOrder, Step};
 use crate::job::run::run_once;
 use crate::stack::record::Lease;
-use crate::stack::watch::{self, Target, Wait};
+use crate::stack::watch::{self, Feed, Target, Wait};
 use crate::stack::{Clients, ServerFlags, edited_files, require_responsive};
 
 model::flags! {
@@ -34,6 +36,9 @@ model::flags! {
 }
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<ChangeFlags>();
+
+/// How long `start` and `restart` watch the new instances for a crash.
+const CRASH_WATCH: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy)]
 pub(super) enum Change<'a> {
@@ -84,6 +89,12 @@ impl Services {
     pub fn names(&self, scope: &Scope) -> BTreeSet<String> {
         let ids = self.apps.iter().map(|app| app.id.as_str()).chain(self.jobs.iter().map(job_name));
         ids.map(|id| scope.name_of(id)).collect()
+    }
+
+    /// Whether an app depends on another selected one, and so may exit until that accepts connections.
+    fn has_dependencies(&self, id: &str) -> bool {
+        let app = self.apps.iter().find(|app| app.id == id);
+        app.is_some_and(|app| self.apps.iter().any(|other| app.dependencies.contains(&other.id)))
     }
 
     /// The selected apps that must be healthy before this one starts.
@@ -277,21 +288,18 @@ fn launch_of(scope: &Scope, app: &App, edited: Option<&BTreeMap<String, Value>>)
     None
 }
 
-/// Launches apps in dependency order, and waits until all selected ones work. A failed health check holds back only the
-/// apps that depend on it. Returns the selected apps as they are then.
+/// Launches apps in dependency order. A failed health check holds back only the apps that depend on it. Returns the
+/// versions of the changes, by app id.
 async fn launch_in_order(
     marathon: &Marathon,
     scope: &Scope,
     services: &Services,
     mut order: StartOrder<'_>,
     launches: BTreeMap<&str, Launch>,
-) -> anyhow::Result<Vec<App>> {
+) -> anyhow::Result<BTreeMap<String, String>> {
     let mut versions: BTreeMap<String, String> = BTreeMap::new();
     let target = |id: &str, version: Option<String>| {
-        let app = services.apps.iter().find(|app| app.id == id);
-        let has_dependencies =
-            app.is_some_and(|app| services.apps.iter().any(|other| app.dependencies.contains(&other.id)));
-        (id.to_owned(), Target::new(version, has_dependencies))
+        (id.to_owned(), Target::new(version, services.has_dependencies(id)))
     };
     let mut errors = Vec::new();
     while let Some(step) = order.next_step() {
@@ -334,11 +342,53 @@ async fn launch_in_order(
         }
     }
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
-    let active = services.apps.iter().filter(|app| app.instances > 0 || versions.contains_key(&app.id));
-    let targets = active.map(|app| target(&app.id, versions.get(&app.id).cloned())).collect();
-    let mut apps = Box::pin(watch::apps(marathon, &scope.stack, targets, Wait::Works)).await?;
+    Ok(versions)
+}
+
+/// Whether an app is down or rolled back because it has failed after the change `version`. An `is_early` app may exit
+/// as long as it is restarted.
+fn has_crashed(app: &App, version: &str, is_early: bool) -> bool {
+    let progress = &app.progress;
+    let has_failed = app.failure_since(version).is_some_and(|failure| failure.state == "TASK_FAILED");
+    let is_down = progress.has_exited && app.lacks_instances() && !is_early;
+    has_failed && (is_down || progress.failed > 0 || progress.rolled_back.is_some())
+}
+
+/// Fails for a service that has crashed right after its launch, or whose agent doesn't answer. Docker Compose doesn't
+/// wait for health checks either: `start db` is often followed by an `exec` that makes it healthy.
+async fn check_outcome(
+    clients: &Clients,
+    scope: &Scope,
+    services: &Services,
+    versions: &BTreeMap<String, String>,
+) -> anyhow::Result<()> {
+    let is_crashed = |app: &App| {
+        versions
+            .get(&app.id)
+            .is_some_and(|version| has_crashed(app, version, services.has_dependencies(&app.id)))
+    };
+    let deadline = Instant::now() + CRASH_WATCH;
+    let mut feed = Feed::new(&clients.marathon, &scope.stack);
+    let mut apps = feed.next().await?.apps;
+    while !versions.is_empty()
+        && Instant::now() < deadline
+        && !apps.iter().any(is_crashed)
+        && let Ok(status) = timeout_at(deadline, Box::pin(feed.next())).await
+    {
+        apps = status?.apps;
+    }
     apps.retain(|app| services.apps.iter().any(|selected| selected.id == app.id));
-    Ok(apps)
+    let mut errors = Vec::new();
+    for app in &apps {
+        let text = visible(&format!("{0}: it has exited again; see `tepui app logs {0}`", app.id));
+        if is_crashed(app) {
+            errors.push(text);
+        } else if (app.progress.has_exited && app.lacks_instances()) || app.progress.state == "crashing" {
+            print::note(text);
+        }
+    }
+    ensure!(errors.is_empty(), "{}", errors.join("\n"));
+    Box::pin(require_responsive(&clients.master, &apps, &[])).await
 }
 
 /// Starts the services that are stopped or have finished. For a restart, `edited` holds the changes by app id, and
@@ -376,8 +426,8 @@ async fn start(
     let launched = services.apps.iter().filter(|app| launches.contains_key(app.id.as_str()));
     let starting: Vec<Definition> = launched.map(|app| Definition::of_app(&app.json)).collect();
     Box::pin(require_responsive(&clients.master, &apps, &starting)).await?;
-    let apps = Box::pin(launch_in_order(marathon, scope, services, order, launches)).await?;
-    Box::pin(require_responsive(&clients.master, &apps, &[])).await?;
+    let versions = Box::pin(launch_in_order(marathon, scope, services, order, launches)).await?;
+    Box::pin(check_outcome(clients, scope, services, &versions)).await?;
     if !scope.selected.is_empty() {
         for job in &services.jobs {
             let name = JobName::new(job_name(job)).map_err(anyhow::Error::msg)?;
@@ -402,6 +452,20 @@ mod tests {
         assert_eq!(count(&scope), None);
         scope.selected.push("db".to_owned());
         assert_eq!(count(&scope), Some(1));
+    }
+
+    #[test]
+    fn only_a_crash_after_the_change_fails_the_start() {
+        let mut app: App = client::view(&json!({
+            "instances": 1, "lastTaskFailure": {"state": "TASK_FAILED", "timestamp": "2"},
+        }));
+        app.progress.has_exited = true;
+        assert!(has_crashed(&app, "1", false) && !has_crashed(&app, "3", false));
+        assert!(!has_crashed(&app, "1", true), "it restarts until its dependencies are ready");
+        app.tasks = client::view(&json!([{"state": "TASK_RUNNING"}]));
+        assert!(!has_crashed(&app, "1", false), "it has recovered");
+        app.progress.failed = 1;
+        assert!(has_crashed(&app, "1", true), "it isn't restarted");
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub enum Wait {
 }
 
 /// The changes of a stack's status.
-pub(super) struct Feed<'a> {
+pub(crate) struct Feed<'a> {
     marathon: &'a Marathon,
     stack: &'a str,
     token: String,
