@@ -31,15 +31,15 @@ fn shares_host(app: &App) -> bool {
     agents.len() < app.tasks.len()
 }
 
-/// The exit of a replica after the change `version`, on a host where another one runs.
-fn find_clash<'a>(app: &'a App, version: &str) -> Option<&'a Failure> {
-    let failure = app.failure_since(version)?;
+/// The exit of a replica after the time `since`, on a host where another one runs.
+fn find_clash<'a>(app: &'a App, since: &str) -> Option<&'a Failure> {
+    let failure = app.failure_since(since)?;
     let has_sibling = app.tasks.iter().any(|task| task.is_running() && task.slave_id == failure.slave_id);
     (failure.state == "TASK_FAILED" && app.is_current(&failure.version) && has_sibling).then_some(failure)
 }
 
-/// Fails if a replica of a changed service exits beside another one. `started` has the versions of the changes. The
-/// `early` apps are skipped, since they may exit until their dependencies are ready.
+/// Fails if a replica of a starting service exits beside another one. `started` has the versions of the changes, and none
+/// for a repeated attempt. The `early` apps are skipped, since they may exit until their dependencies are ready.
 pub(super) async fn watch_replicas(
     marathon: &Marathon,
     stack: &Stack,
@@ -48,10 +48,10 @@ pub(super) async fn watch_replicas(
 ) -> anyhow::Result<()> {
     let mut versions = BTreeMap::new();
     for object in stack.objects.iter().filter(|object| has_replicas_on_host_network(object)) {
-        if let Some(Some(version)) = started.get(&object.id)
+        if let Some(version) = started.get(&object.id)
             && !early.contains(&PathId::new(&object.id))
         {
-            versions.insert(&object.id, version);
+            versions.insert(&object.id, version.clone());
         }
     }
     let mut feed = Feed::new(marathon, &stack.name);
@@ -60,15 +60,19 @@ pub(super) async fn watch_replicas(
     while is_shared && began.elapsed() < WATCH_TIME {
         is_shared = false;
         for app in feed.next().await?.apps {
-            let Some(version) = versions.get(&app.id) else { continue };
-            if let Some(failure) = find_clash(&app, version) {
+            let Some(version) = versions.get_mut(&app.id) else { continue };
+            let since = version.get_or_insert_with(|| {
+                app.last_task_failure.as_ref().map(|failure| failure.timestamp.clone()).unwrap_or_default()
+            });
+            if let Some(failure) = find_clash(&app, since) {
                 bail!(visible(&format!(
                     "{0}: a replica has exited beside another one on {1}. With network_mode: host they can't listen on \
                      the same port; reduce the replicas, or publish the port instead. See `tepui app logs {0}`",
                     app.id, failure.host
                 )));
             }
-            is_shared |= shares_host(&app);
+            // A replica that is still missing may be launched beside another one.
+            is_shared |= shares_host(&app) || app.lacks_instances();
         }
     }
     Ok(())

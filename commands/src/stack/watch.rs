@@ -205,7 +205,12 @@ impl Target {
         if progress.is_held {
             return Verdict::Pending;
         }
-        let is_looping = progress.has_exited && app.old_count() == 0 && progress.state != "waiting";
+        // `has_exited` stays set after a crash long ago, which says nothing about the instances of this change.
+        let is_first_launch = self.sent.is_some()
+            && failure.is_none()
+            && matches!(progress.state.as_str(), "deploying" | "starting");
+        let is_looping =
+            progress.has_exited && app.old_count() == 0 && progress.state != "waiting" && !is_first_launch;
         let is_complete = !app.lacks_instances() && app.new_instances().count() as u64 <= app.instances;
         if wait == Wait::Running && (is_complete || is_looping) {
             return Verdict::Done;

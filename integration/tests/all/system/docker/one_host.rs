@@ -141,6 +141,7 @@ fn services_keep_their_addresses_and_find_their_host_again() {
 
     assert_contains(&run("tepui compose up -d --scale db=2; true"), &["can have only one replica"]);
     assert_contains(&run("! tepui compose up -d --scale hub=2 hub"), &["can't listen on the same port"]);
+    run("! tepui compose up -d --scale hub=2 hub");
     run("tepui compose up -d --scale hub=1 hub");
 
     let look_up = |name: &str| {
