@@ -15,8 +15,7 @@ fn check_replicas(stack: &Stack, fixed: &FixedHostPort, agents: &[AgentState]) -
     let Object { id, definition, .. } = &stack.objects[fixed.object];
     let port = fixed.port;
     let count = definition.count().number()?;
-    let is_pinned = stack.host_users.contains(&fixed.object)
-        || stack.placement_sets.iter().any(|set| set.members.contains(&fixed.object));
+    let is_pinned = stack.placement_sets.iter().any(|set| set.members.contains(&fixed.object));
     let is_usable = |state: &&AgentState| {
         state.agent.resources.has_port(port) && state.agent.meets_all(definition.constraints())
     };
@@ -80,6 +79,7 @@ pub(super) fn check_agents(stack: &Stack, agents: &[AgentState], checks_dns: boo
 #[cfg(test)]
 mod tests {
     use client::view;
+    use compose::stack::PlacementSet;
     use serde_json::json;
 
     use super::*;
@@ -92,7 +92,7 @@ mod tests {
         let agents = [agent("a1", 256, &[]), agent("a2", 256, &[])];
         assert!(check_replicas(&stack, &fixed, &agents).is_none());
         assert!(check_replicas(&stack, &fixed, &agents[..1]).unwrap().message.contains("at most 1 can run"));
-        stack.host_users.push(0);
+        stack.placement_sets.push(PlacementSet { members: vec![0], ..PlacementSet::default() });
         assert!(check_replicas(&stack, &fixed, &agents).is_some());
     }
 
