@@ -122,6 +122,7 @@ async fn serve_tunnel(api: Option<Arc<Api>>, request: OpenTunnel, channel: Chann
         caller: Caller {
             principal,
             address: model::client_address(&request.client),
+            forwarded_client: request.forwarded_client.parse().ok(),
             name: request.client,
             scope: TokenScope::decode(&request.token_scope),
         },

@@ -17,6 +17,8 @@ pub struct Caller {
     pub name: String,
     /// Where the request comes from. None for a component that calls itself.
     pub address: Option<IpAddr>,
+    /// The client's address, if a trusted proxy at `address` has reported it.
+    pub forwarded_client: Option<IpAddr>,
     /// Groups and limits of the client's token, if it has any.
     pub scope: Option<Arc<TokenScope>>,
 }
@@ -25,7 +27,7 @@ impl Caller {
     /// Creates the caller of a request that comes from this address.
     pub fn new(principal: Option<String>, address: IpAddr) -> Caller {
         let name = client_name(principal.as_deref(), address);
-        Caller { principal, name, address: Some(address.to_canonical()), scope: None }
+        Caller { principal, name, address: Some(address.to_canonical()), forwarded_client: None, scope: None }
     }
 
     /// Creates the caller of a request from the result of its authentication.

@@ -191,7 +191,9 @@ impl Api {
         if principal.is_some() {
             serving::token_uses::record_direct(&self.guard, request.headers(), connection);
         }
-        let caller = Caller::of(principal, security::client_address(request.extensions(), peer));
+        let forwarded = request.extensions().get::<security::ForwardedClient>();
+        let forwarded_client = forwarded.map(|client| client.0.to_canonical());
+        let caller = Caller { forwarded_client, ..Caller::of(principal, peer) };
         serving::audit::set_caller(&caller);
         if matches!(route, Ok(Route::Scheduler)) {
             serving::audit::admit_change(|| self.policy().rights(caller.subject()))?;

@@ -101,6 +101,7 @@ async fn set(api: &Api, path: SecretPath, secret: Arc<StoredSecret>, caller: Cal
             principal: Some(SERVER_PRINCIPAL.to_owned()),
             name,
             address: caller.address,
+            forwarded_client: caller.forwarded_client,
             scope: None,
         };
         for path in evicted {

@@ -216,6 +216,7 @@ impl Tunnels {
             may_share_connection: true,
             principal: caller.principal.unwrap_or_default(),
             token_scope: TokenScope::encode(caller.scope.as_deref()),
+            forwarded_client: caller.forwarded_client.map(|address| address.to_string()).unwrap_or_default(),
         };
         handle.open_tunnel(agent, request).await?;
         let Ok(Ok(stream)) = tokio::time::timeout(OPEN_TIMEOUT, opening).await else {

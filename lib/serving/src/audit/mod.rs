@@ -252,8 +252,8 @@ impl AuditLog {
         names: impl IntoIterator<Item = T>,
     ) -> Draft {
         let who = caller.principal.clone();
-        let client = caller.address.map(|address| address.to_string());
-        let from = client.clone().unwrap_or_default();
+        let client = client_of(caller);
+        let from = caller.address.map(|address| address.to_string()).unwrap_or_default();
         let (action, target) = (action.to_owned(), target_of(names));
         let entry = AuditEntry { who, from, client, action, target, allowed: true, ..AuditEntry::default() };
         Draft::new(self, entry, true)
@@ -345,6 +345,10 @@ impl AuditLog {
     }
 }
 
+fn client_of(caller: &Caller) -> Option<String> {
+    caller.forwarded_client.or(caller.address).map(|address| address.to_string())
+}
+
 fn now_millis() -> i64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     since_epoch.as_millis().try_into().unwrap_or(i64::MAX)
@@ -422,9 +426,9 @@ pub fn set_caller(caller: &Caller) {
 pub fn set_tunneled_caller(caller: &Caller) {
     set_caller(caller);
     change_draft(|draft| {
-        draft.entry.client = caller.address.map(|address| address.to_string());
-        if let Some(address) = &draft.entry.client {
-            draft.entry.from.clone_from(address);
+        draft.entry.client = client_of(caller);
+        if let Some(address) = caller.address {
+            draft.entry.from = address.to_string();
         }
     });
 }

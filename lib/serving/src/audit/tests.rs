@@ -98,6 +98,10 @@ async fn client_is_the_peer_unless_a_trusted_proxy_names_another() {
     let clients: Vec<_> = entries.iter().map(|entry| entry.client.as_deref()).collect();
     assert_eq!(clients, [Some("10.0.0.8"), Some("10.0.0.5")]);
     assert_eq!(entries[0].from, "10.0.0.5");
+    let caller = Caller { forwarded_client: Some([10, 0, 0, 9].into()), ..Caller::new(None, PEER) };
+    drop(log.begin(&caller, "ACCEPT", ["task"]));
+    let entries = search(&log, "").await.entries;
+    assert_eq!((entries[0].from.as_str(), entries[0].client.as_deref()), ("10.0.0.5", Some("10.0.0.9")));
 }
 
 #[tokio::test]
