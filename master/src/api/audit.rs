@@ -179,6 +179,8 @@ impl CallAudit {
         if status.is_success()
             && let Some(start) = start
         {
+            // A crash of the master would lose the waiting entry. Searches hide the copy as routine.
+            draft.write_copy();
             background::spawn(async move {
                 if let Ok(Ok(start)) = tokio::time::timeout(START_TIMEOUT, start).await {
                     start.write(draft);

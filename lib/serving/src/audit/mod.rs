@@ -384,6 +384,12 @@ impl Draft {
         self
     }
 
+    /// Writes a copy of the entry without its summary now, while this draft waits for a result.
+    pub fn write_copy(&self) {
+        let affected_paths = Some(paths::to_stored(&self.paths));
+        self.log.write(AuditEntry { summary: None, affected_paths, ..self.entry.clone() }, false);
+    }
+
     /// Writes the entry as that of a task that didn't start, by dropping the draft.
     pub fn fail(mut self, reason: &str) {
         self.entry.failure = Some(reason.to_owned());
