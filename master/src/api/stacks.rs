@@ -28,9 +28,12 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     let stack_request: StackRequest = api.read_json(request, example).await?;
     serving::audit::set_target([format!("/{}", stack_request.name)]);
     serving::audit::add_paths([Path::of(&stack_request.name)]);
-    let verb = match stack_request.change {
+    let verb = match &stack_request.change {
+        StackChange::Begin { settings, .. } if settings.rollback_target.is_some() => "roll back",
         StackChange::Begin { .. } => "apply",
-        StackChange::Finish { .. } => "record the result of",
+        StackChange::Finish { .. } | StackChange::RecordFailure(_) => "record the result of",
+        StackChange::HoldRelease(_) => "hold a release of",
+        StackChange::ConfirmRelease(_) => "confirm a release of",
         StackChange::KeepRelease(_) => "record a release of",
         StackChange::Delete(_) => "delete",
         StackChange::Seize => "take the lease of",
@@ -62,8 +65,6 @@ pub async fn releases(api: &Api, request: HttpRequest, caller: Caller) -> HttpRe
     };
     let number: u64 = number.parse().map_err(|_| bad_request("`number` must be the number of a release"))?;
     let path = Path::of(&name);
-    serving::audit::set_target([&path]);
-    serving::audit::add_paths([Path::of(path.as_str())]);
     let allowed = api.policy().require(&caller.subject(), Action::EditApp, &Object::at(path));
     allowed.map_err(|denied| denied.attempting("read the releases of this stack"))?;
     let key = ReleaseKey { stack: name, number };
