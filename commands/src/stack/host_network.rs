@@ -38,20 +38,20 @@ fn find_clash<'a>(app: &'a App, since: &str) -> Option<&'a Failure> {
     (failure.state == "TASK_FAILED" && app.is_current(&failure.version) && has_sibling).then_some(failure)
 }
 
-/// Fails if a replica of a starting service exits beside another one. `started` has the versions of the changes, and none
-/// for a repeated attempt. The `early` apps are skipped, since they may exit until their dependencies are ready.
+/// Fails if a replica exits beside another one. It watches the `started` apps, which have the versions of their changes,
+/// and those of `apps` that have crashed before. The `early` ones may exit until their dependencies are ready.
 pub(super) async fn watch_replicas(
     marathon: &Marathon,
     stack: &Stack,
+    apps: &[App],
     started: &BTreeMap<String, Option<String>>,
     early: &[PathId],
 ) -> anyhow::Result<()> {
     let mut versions = BTreeMap::new();
     for object in stack.objects.iter().filter(|object| has_replicas_on_host_network(object)) {
-        if let Some(version) = started.get(&object.id)
-            && !early.contains(&PathId::new(&object.id))
-        {
-            versions.insert(&object.id, version.clone());
+        let has_exited = apps.iter().any(|app| app.id == object.id && app.progress.has_exited);
+        if (has_exited || started.contains_key(&object.id)) && !early.contains(&PathId::new(&object.id)) {
+            versions.insert(&object.id, started.get(&object.id).cloned().flatten());
         }
     }
     let mut feed = Feed::new(marathon, &stack.name);

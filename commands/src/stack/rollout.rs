@@ -106,7 +106,7 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     let mut apps = Box::pin(watch::apps(marathon, name, targets, wait)).await?;
     apps.retain(|app| selected(plan).any(|(object, _)| object.id == app.id));
     Box::pin(super::agents::require_responsive(&clients.master, &apps, &[])).await?;
-    Box::pin(super::host_network::watch_replicas(marathon, &plan.stack, &started, &early)).await?;
+    Box::pin(super::host_network::watch_replicas(marathon, &plan.stack, &apps, &started, &early)).await?;
     let deadline = if wait == Wait::Works { Instant::now() + PORT_WAIT } else { Instant::now() };
     for app in &apps {
         let id = &app.id;
