@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 /// Fields that are boxed because they are large and rarely set. Masters hold hundreds of thousands of resources and
 /// tasks, and send mostly pings to their agents.
-const LARGE_AND_RARE: [&str; 13] = [
+const LARGE_AND_RARE: [&str; 14] = [
     ".mesos.v1.Resource.disk",
     ".mesos.v1.Resource.reservation",
     ".mesos.v1.Task.check",
@@ -25,6 +25,7 @@ const LARGE_AND_RARE: [&str; 13] = [
     ".tepui.link.v1.FromMaster.body.apply_operation",
     ".tepui.link.v1.FromMaster.body.from_tracker",
     ".tepui.link.v1.FromMaster.body.isolation",
+    ".tepui.link.v1.FromMaster.body.open_tunnel",
     ".tepui.link.v1.FromMaster.body.run_task",
     ".tepui.link.v1.NetworkNeeds.isolation",
     ".tepui.link.v1.FromMaster.body.run_tasks",

@@ -332,7 +332,7 @@ impl MasterLink {
                 if let Some(tunnels) = &tunnels {
                     let connecting =
                         connect(master.clone(), CONNECT_TIMEOUT, tls.clone(), Some(WINDOW_SIZES));
-                    tunnels.open(request, &mut connection, connecting);
+                    tunnels.open(*request, &mut connection, connecting);
                 }
             }
             from_master::Body::Grants(grants) => {
