@@ -35,7 +35,7 @@ impl Cluster {
     /// Returns the error of a refused call.
     fn step(&mut self, event: Event) -> Option<String> {
         let mut effects = Vec::new();
-        let now = self.state.now + Duration::from_millis(1);
+        let now = self.state.now.after(Duration::from_millis(1));
         self.state.step(now, event, &mut effects);
         let mut error = None;
         for effect in effects {
