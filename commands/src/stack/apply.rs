@@ -136,12 +136,12 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
             let begin = |settings| StackChange::Begin { origin: plan.origin.clone(), settings };
             lease.update(begin(plan.settings.clone())).await?;
             let changes = async {
-                let has_started = Box::pin(rollout::run(&clients, &plan, wait, rerun)).await?;
+                let outcome = Box::pin(rollout::run(&clients, &plan, wait, rerun)).await?;
                 Box::pin(remove_unused(&clients, &plan, options.prune)).await?;
-                Ok(has_started)
+                Ok(outcome)
             };
-            let has_started = match with_timeout(timeout, Box::pin(changes)).await {
-                Ok(has_started) => has_started,
+            let outcome = match with_timeout(timeout, Box::pin(changes)).await {
+                Ok(outcome) => outcome,
                 Err(cause) if rolls_back => {
                     return Err(Box::pin(rollback::undo(&clients, &lease, &plan, cause)).await);
                 }
@@ -151,12 +151,12 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
             if settings != plan.settings {
                 lease.update(begin(settings)).await?;
             }
-            Box::pin(release::keep(&clients, &lease, &plan, wait)).await;
+            Box::pin(release::keep(&clients, &lease, &plan, outcome)).await;
             Box::pin(super::outdated_secrets::note(&clients, &plan.stack)).await;
-            let outcome =
-                if plan.has_changes() || plan.is_resumed || has_started { "applied" } else { "up to date" };
-            let _ = print::line(&format!("{name}: {outcome}"));
-            Ok(StackChange::Finish { is_success: true, message: outcome.to_owned() })
+            let has_changed = plan.has_changes() || plan.is_resumed || outcome.has_started;
+            let message = if has_changed { "applied" } else { "up to date" };
+            let _ = print::line(&format!("{name}: {message}"));
+            Ok(StackChange::Finish { is_success: true, message: message.to_owned() })
         };
         lease.guard(Box::pin(work)).await.map_err(failed)
     })

@@ -275,14 +275,16 @@ impl Rollback {
             .update(StackChange::Begin { origin: plan.origin.clone(), settings: plan.settings.clone() })
             .await?;
         let changes = async {
-            Box::pin(rollout::run(clients, plan, Wait::Works, false)).await?;
-            Box::pin(teardown::run(clients, &plan.stack.name, &plan.removal)).await
+            let outcome = Box::pin(rollout::run(clients, plan, Wait::Works, false)).await?;
+            Box::pin(teardown::run(clients, &plan.stack.name, &plan.removal)).await?;
+            anyhow::Ok(outcome)
         };
-        changes.await.with_context(|| format!("the rollback to release {number} has failed"))?;
+        let outcome =
+            changes.await.with_context(|| format!("the rollback to release {number} has failed"))?;
         lease
             .update(StackChange::Begin { origin: restored.final_origin(), settings: plan.settings.clone() })
             .await?;
-        Box::pin(release::keep_restored(lease, restored)).await;
+        Box::pin(release::keep_restored(lease, restored, outcome)).await;
         Ok(format!("rolled back to release {number}"))
     }
 }

@@ -51,9 +51,18 @@ pub(super) async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::
     Box::pin(secrets::store(master, &plan.stack, |_| true)).await
 }
 
+/// The result of a rollout that has succeeded.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Outcome {
+    /// Whether anything was started.
+    pub has_started: bool,
+    /// Whether the command has waited until the apps work, and found the ports of their routes open.
+    pub is_working: bool,
+}
+
 /// Deploys the plan phase by phase, and waits for its apps. With `reruns`, services that have finished with success run
-/// again. Returns whether anything was started.
-pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool) -> anyhow::Result<bool> {
+/// again.
+pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool) -> anyhow::Result<Outcome> {
     let may_roll_back = |(object, action): &(&Object, &Action)| {
         matches!(action, Action::Update(_))
             && action.replaces()
@@ -108,10 +117,11 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     Box::pin(super::agents::require_responsive(&clients.master, &apps, &[])).await?;
     Box::pin(super::host_network::watch_replicas(marathon, &plan.stack, &apps, &started, &early)).await?;
     let deadline = if wait == Wait::Works { Instant::now() + PORT_WAIT } else { Instant::now() };
+    let mut is_working = wait == Wait::Works;
     for app in &apps {
         let id = &app.id;
         if started.contains_key(id) {
-            Box::pin(report(clients, app, deadline)).await;
+            is_working &= Box::pin(report(clients, app, deadline)).await;
         } else if app.instances == 0 {
             print::note(format_args!("{id}: stays scaled to 0"));
         }
@@ -122,10 +132,14 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
         }
     }
     for app in apps.iter().filter(|app| !started.contains_key(&app.id)) {
-        Box::pin(warn_of_closed_routes(clients, app)).await;
+        // "Up to date" must not hide a site that is down.
+        for route in Box::pin(closed_routes(clients, app)).await {
+            super::warn(format_args!("{}: {route}", app.id));
+            is_working = false;
+        }
     }
     let has_rerun_jobs = reruns && selected(plan).any(|(object, _)| object.one_shot);
-    Ok(!started.is_empty() || has_rerun_jobs)
+    Ok(Outcome { has_started: !started.is_empty() || has_rerun_jobs, is_working })
 }
 
 /// The steps of the objects that the command is about.
@@ -134,13 +148,15 @@ fn selected(plan: &Plan) -> impl Iterator<Item = (&Object, &Action)> {
 }
 
 /// Prints the state and the addresses of an app, after waiting until `deadline` for its ports to open. A closed pipe
-/// doesn't stop the command.
-async fn report(clients: &Clients, app: &App, deadline: Instant) {
+/// doesn't stop the command. Returns whether the ports of its routes are open.
+async fn report(clients: &Clients, app: &App, deadline: Instant) -> bool {
     // An empty version skips the check for a later change.
     let outcome = status::outcome(Some(app), "").unwrap_or_else(|why| why);
     let has_no_ports = app.container.port_mappings.get().is_some_and(Vec::is_empty);
+    let mut are_routes_open = true;
     let lines = if app.tasks_running > 0 && (app.pod.is_some() || !has_no_ports) {
         let found = Reachability::of_service(&clients.marathon, &clients.master, &app.id, deadline).await;
+        are_routes_open = found.closed_routes().is_empty();
         [vec![found.with_port_remark(outcome)], found.addresses()].concat()
     } else {
         vec![outcome]
@@ -148,18 +164,17 @@ async fn report(clients: &Clients, app: &App, deadline: Instant) {
     for line in lines {
         let _ = print::line(&format!("{}: {}", app.id, visible(&line)));
     }
+    are_routes_open
 }
 
-/// Checks the routes of an unchanged app once, so that "up to date" doesn't hide a site that is down.
-async fn warn_of_closed_routes(clients: &Clients, app: &App) {
+/// The routes of an app whose port is closed at this moment, each with the cause.
+pub(super) async fn closed_routes(clients: &Clients, app: &App) -> Vec<String> {
     let labels = app.labels.keys().map(|key| (key.clone(), String::new())).collect();
     if app.tasks_running == 0 || (app.pod.is_none() && !routing::labels::has_any(&labels)) {
-        return;
+        return Vec::new();
     }
     let found = Reachability::of_service(&clients.marathon, &clients.master, &app.id, Instant::now()).await;
-    for route in found.closed_routes() {
-        super::warn(format_args!("{}: {route}", app.id));
-    }
+    found.closed_routes()
 }
 
 fn failed_to_send(object: &Object) -> String {

@@ -24,8 +24,9 @@ use serde_json::{Value, json};
 use super::dry_run::{self, Located};
 use super::plan::Plan;
 use super::record::Lease;
+use super::rollout::{Outcome, closed_routes};
 use super::snapshot::Snapshot;
-use super::watch::{Feed, Wait};
+use super::watch::Feed;
 use super::{Clients, Findings, warn};
 use crate::volume::named::Records;
 use format::Release;
@@ -73,14 +74,14 @@ impl Current {
 }
 
 /// Records what the stack runs after a plan. The apply has succeeded, so a failure is only a warning.
-pub(super) async fn keep(clients: &Clients, lease: &Lease<'_>, plan: &Plan, wait: Wait) {
+pub(super) async fn keep(clients: &Clients, lease: &Lease<'_>, plan: &Plan, outcome: Outcome) {
     if !lease.is_held() {
         return;
     }
     let kept = async {
         let release = Box::pin(capture(clients, plan)).await?;
         // The apply has waited only for the selected services.
-        let is_good = wait == Wait::Works
+        let is_good = outcome.is_working
             && (plan.skipped.is_empty() || Box::pin(is_working(clients, &plan.stack.name, &release)).await?);
         let new = NewRelease { digest: release.digest(), is_good, content: json!(release) };
         anyhow::Ok(lease.update(StackChange::KeepRelease(new)).await?)
@@ -98,11 +99,12 @@ pub(super) async fn keep(clients: &Clients, lease: &Lease<'_>, plan: &Plan, wait
     warn(format_args!("no release was recorded, so `tepui rollback` can't return to this state: {why}"));
 }
 
-/// Records that the stack runs an earlier release again. It was seen to work unless a service stays stopped.
-pub(super) async fn keep_restored(lease: &Lease<'_>, restored: &Restored) {
+/// Records that the stack runs an earlier release again. A service that stays stopped wasn't seen to work.
+pub(super) async fn keep_restored(lease: &Lease<'_>, restored: &Restored, outcome: Outcome) {
     let new = NewRelease {
         digest: restored.summary.digest.clone(),
-        is_good: !restored.stack.objects.iter().any(|object| object.definition.is_stopped()),
+        is_good: outcome.is_working
+            && !restored.stack.objects.iter().any(|object| object.definition.is_stopped()),
         content: json!(restored.release),
     };
     if let Err(error) = lease.update(StackChange::KeepRelease(new)).await {
@@ -159,7 +161,12 @@ async fn is_working(clients: &Clients, name: &str, release: &Release) -> anyhow:
     let was_started = |app: &&App| {
         release.objects.iter().any(|object| object.id == app.id && object.typed().count() != Count::Number(0))
     };
-    Ok(apps.iter().filter(was_started).all(is_app_working))
+    for app in apps.iter().filter(was_started) {
+        if !is_app_working(app) || !Box::pin(closed_routes(clients, app)).await.is_empty() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Whether an app has all of its instances, and they are healthy. A stopped one may have been stopped because it fails.
