@@ -109,9 +109,11 @@ fn wishes(stack: &Stack, snapshot: &Snapshot) -> Vec<Wish> {
                 obstacle: None,
             };
             // A mapping starts from the port that was deployed for the same request, which may be a substitute.
+            // A release has its own substitutes.
+            let request = Published { port: first.requested, ..first };
             let kept = deployed_ports
                 .iter()
-                .filter(|old| Published { port: old.requested, ..**old }.overlaps(first));
+                .filter(|old| Published { port: old.requested, ..**old }.overlaps(request));
             if let Some(old) =
                 kept.min_by_key(|old| (old.target != first.target, old.address != first.address))
             {
