@@ -23,9 +23,6 @@ answers! {
         who: Option<String>,
         /// IP address from which the request came, which may be that of a gateway.
         from: String,
-        /// IP address of the client, also behind the cluster's own proxies. None in entries of earlier versions.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        client: Option<String>,
         /// The address for which the client claims to act, as a console or proxy does.
         #[serde(skip_serializing_if = "Option::is_none")]
         forwarded_for: Option<String>,
@@ -37,13 +34,6 @@ answers! {
         /// Verb and object, if `action` and `target` leave them open.
         #[serde(skip_serializing_if = "Option::is_none")]
         summary: Option<String>,
-        /// The paths that decide which teams see the entry; `/` stands for the cluster. Empty if the request didn't get
-        /// far enough to have any, and none in entries of earlier versions. Searches return them as `paths`.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        affected_paths: Option<Vec<String>>,
-        /// Whether only cluster admins see the entry, whatever its paths are.
-        #[serde(skip_serializing_if = "std::ops::Not::not")]
-        cluster_only: bool,
         /// False if the client lacks credentials or a permission, or exceeds its rate limit.
         allowed: bool,
         /// Status of the answer; none if the client didn't wait for it, or if it was an event.
@@ -57,5 +47,15 @@ answers! {
         /// Number of this user's refused requests that the entry stands for. It describes the last of them.
         #[serde(skip_serializing_if = "Option::is_none")]
         repeated: Option<u64>,
+        /// IP address of the client, also behind the cluster's own proxies. None in entries of earlier versions.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        client: Option<String>,
+        /// The paths that decide which teams see the entry; `/` stands for the cluster. Empty if the request didn't get
+        /// far enough to have any, and none in entries of earlier versions. Searches return them as `paths`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        affected_paths: Option<Vec<String>>,
+        /// Whether only cluster admins see the entry, whatever its paths are.
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        cluster_only: bool,
     }
 }
