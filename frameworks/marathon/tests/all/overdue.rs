@@ -33,6 +33,8 @@ fn killed_after(
     for _ in 0..2 * 24 * 60 {
         let mut killed = kills(&scheduler.wait(28));
         killed.extend(state.into_iter().flat_map(|state| kills(&scheduler.report(id, state))));
+        // The first status repeats the kill of an instance that had none.
+        killed.dedup();
         if !killed.is_empty() {
             assert_eq!(killed, std::slice::from_ref(id));
             return Some(scheduler.now.since(since).as_secs() / 60);

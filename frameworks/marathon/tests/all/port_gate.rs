@@ -271,7 +271,9 @@ fn awaited_ports_follow_their_routes() {
         json!({"ports": mapped(&[9000, port]), "labels": labels})
     };
     let site = traefik("a.example", 8080);
-    assert_eq!(awaited(&site, &[8080, 9000], &site), [8080]);
+    // On a bridge, every mapping gets a host port.
+    assert_eq!(awaited(&site, &[8080, 9000], &site), [8080, 9000]);
+    assert_eq!(awaited(&site, &[8080, 9001], &site), [8080]);
     assert_eq!(awaited(&site, &[8080], &traefik("a.example", 3000)), [3000]);
     assert_eq!(awaited(&site, &[8080], &traefik("b.example", 3000)), [3000]);
 

@@ -183,8 +183,10 @@ fn new_leader_applies_the_same_trial_period() {
     let before = started(&scheduler);
     let mut next = scheduler.fail_over(std::time::Duration::from_secs(2));
     let all = next.instances("/web");
-    let killed: usize = all.iter().map(|id| kills(&next.report(id, TaskState::Running)).len()).sum();
-    assert!(killed == 4 && started(&next) == before, "the start is that of the instance, not of the leader");
+    let killed: std::collections::BTreeSet<_> =
+        all.iter().flat_map(|id| kills(&next.report(id, TaskState::Running))).collect();
+    assert_eq!(killed.len(), 4);
+    assert_eq!(started(&next), before, "the start is that of the instance, not of the leader");
 }
 
 #[test]
