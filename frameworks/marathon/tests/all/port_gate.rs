@@ -275,7 +275,9 @@ fn awaited_ports_follow_their_routes() {
     assert_eq!(awaited(&site, &[8080, 9000], &site), [8080, 9000]);
     assert_eq!(awaited(&site, &[8080, 9001], &site), [8080]);
     assert_eq!(awaited(&site, &[8080], &traefik("a.example", 3000)), [3000]);
-    assert_eq!(awaited(&site, &[8080], &traefik("b.example", 3000)), [3000]);
+    let alone =
+        |host: &str, port: u16| json!({"ports": mapped(&[port]), "labels": traefik(host, port)["labels"]});
+    assert_eq!(awaited(&alone("a.example", 8080), &[8080], &alone("b.example", 3000)), [3000]);
 
     let labels =
         json!({"HAPROXY_0_VHOST": "a.example", "HAPROXY_1_VHOST": "b.example", "HAPROXY_2_PORT": "5432"});
