@@ -65,6 +65,7 @@ pub struct TaskFacts {
     pub volumes: Vec<String>,
     pub images: Vec<String>,
     pub since: Option<Timestamp>,
+    pub definition: Option<String>,
 }
 
 impl TaskFacts {
@@ -84,6 +85,7 @@ impl TaskFacts {
             volumes: facts.volumes,
             images: facts.images,
             since: facts.since.map(Timestamp::from_secs_f64),
+            definition: facts.definition,
         }))
     }
 }

@@ -23,6 +23,9 @@ pub const RESTART_LABEL: &str = "TEPUI_RESTART";
 /// Counts the restarts of a Compose service without a change. As part of the definition they follow the order of
 /// dependencies, and an interrupted `apply` can't lose them.
 pub const GENERATION_LABEL: &str = "tepui.stack.generation";
+/// On Marathon's tasks: the oldest stored version of the app with the task's definition. After a restore it tells whether
+/// a task that is newer than the backup runs a definition of that backup.
+pub const DEFINITION_LABEL: &str = "tepui.definition";
 /// The dependencies of a Compose service that need only run, not be healthy, separated by commas.
 pub const STARTED_LABEL: &str = "tepui.stack.after-start";
 /// The seconds for which new instances must run before they count as working.

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::labels::DEFINITION_LABEL;
 use model::{ExecutorId, Timestamp};
 use prost::Message as _;
 use wire::link::{ADOPTS_TASKS_LABEL, TaskFacts};
@@ -69,7 +70,9 @@ pub(super) fn add_facts(state: &State, framework: &Framework, task: &Task, statu
         return;
     }
     let Some(agent) = state.agents.get(&task.agent) else { return };
+    let mut labels = task.info.labels.iter().flat_map(|list| &list.labels);
     let mut facts = TaskFacts {
+        definition: labels.rfind(|label| label.key == DEFINITION_LABEL).and_then(|label| label.value.clone()),
         agent: Some(agent.facts.info.clone()),
         since: task.statuses.first().and_then(|status| status.timestamp),
         ..TaskFacts::default()

@@ -230,6 +230,7 @@ fn run_that_is_newer_than_a_restored_backup_is_adopted_and_not_repeated() {
         volumes: Vec::new(),
         images: Vec::new(),
         since: None,
+        definition: None,
     };
     let status = scheduling::read_status(&Default::default());
     let facts = Some(facts.into());

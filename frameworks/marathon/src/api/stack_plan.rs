@@ -147,6 +147,11 @@ impl Api {
             ignored.extend(request.image_warnings_of(&id));
             let mut item = dry_run.of_app(&view, request.now, &id, ignored);
             item["isNew"] = view.run_spec(&id).is_none().into();
+            // A change may return to the config of instances that a running deployment would have replaced.
+            let unrecognized = view.count_unrecognized(&id, dry_run.replaces(&view, &id));
+            if unrecognized > 0 {
+                item["unrecognizedInstances"] = unrecognized.into();
+            }
             if let Some(blocker) = blockers.get(&id) {
                 item["blocker"] = json!(blocker);
             }

@@ -2,7 +2,8 @@
 //! and the API treat it like any other instance.
 //!
 //! The survivor's definition is lost, so the app's stands in for it. The app's health checks may not fit, so each counts
-//! only once it has passed, or the agent has reported on it.
+//! only once it has passed, or the agent has reported on it. A survivor is *recognized* if its label names a stored config
+//! with the app's definition, as after a crash or a restart. The others may run anything, so `tepui apply` replaces them.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +17,35 @@ use super::ports::PortRequest;
 use super::reservations::{Reservation, ReservationId, Stage};
 use super::resize::volume_sizes;
 use super::spec::{SharedSpec, Spec};
-use super::state::{ConfigId, Goal, Instance, InstanceState, State, instances_of};
+use super::state::{AppState, ConfigId, Goal, Instance, InstanceState, State, instances_of};
 use super::survivors::Survivor;
 use super::tasks::tasks_and_agent;
 use super::{Effect, RecordChange};
+
+impl AppState {
+    /// The oldest stored config with the definition of a goal. A backup from before a restart has it too.
+    pub(super) fn first_config_like(&self, goal: &Goal) -> ConfigId {
+        let mut earlier = self.specs.range(..goal.config);
+        let first = earlier.find(|(_, spec)| is_same_definition(spec, &goal.spec));
+        first.map_or(goal.config, |(config, _)| *config)
+    }
+
+    /// Whether a survivor is known to have been launched with this definition.
+    fn recognizes(&self, facts: &TaskFacts, spec: &Spec) -> bool {
+        let Some(name) = &facts.definition else { return false };
+        self.specs
+            .iter()
+            .any(|(config, stored)| config.to_string() == *name && is_same_definition(stored, spec))
+    }
+}
+
+/// Whether two definitions differ at most by the labels of stops and restarts.
+fn is_same_definition(first: &Spec, second: &Spec) -> bool {
+    // Each launch compares all stored definitions, so the usual differences are found without copies.
+    first.container == second.container
+        && first.env == second.env
+        && first.without_marks() == second.without_marks()
+}
 
 impl State {
     /// Creates a survivor's instance. `None` if the app has no active goal, or one with other containers or persistent volumes.
@@ -46,6 +72,7 @@ impl State {
         let ports = host_ports(&spec, facts);
         // Its task may have a readiness gate, for which the master needs a report.
         let has_port_gate = !spec.routed_ports(&ports).is_empty();
+        let is_recognized = self.apps.get(&id.app)?.recognizes(facts, &spec);
         let mut record = Instance {
             config,
             agent: facts.agent.clone(),
@@ -59,9 +86,10 @@ impl State {
             stopping: None,
             finished: absent.into_iter().flatten().map(str::to_owned).collect(),
             chosen_addresses: chosen_addresses(&spec, survivor),
-            delegated_check: None,
+            delegated_check: if is_recognized { spec.delegated_check() } else { None },
             reservation: None,
             adopted: true,
+            is_recognized,
             replica: facts.volumes.iter().find_map(|volume| model::replicas::replica_of(volume)),
         };
         if goal.spec.is_resident() {

@@ -26,6 +26,8 @@ pub struct Launch {
     pub has_peers: bool,
     /// The oldest version of the app that is still known.
     pub first_version: Version,
+    /// The oldest stored config with the same definition, apart from restarts.
+    pub first_config: Version,
     /// The label by which the master checks the placement, if there are named volumes.
     pub volume_label: Option<(String, String)>,
     pub settings: Arc<Settings>,

@@ -265,9 +265,12 @@ pub struct Instance {
     /// The reservation with its persistent volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reservation: Option<Uuid>,
-    /// It is newer than a restored backup, so its real definition is unknown.
+    /// It is newer than a restored backup, so its real definition is unknown unless `is_recognized` is set.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub adopted: bool,
+    /// It is adopted, and its task's label shows that it has the definition of `config`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_recognized: bool,
     /// Its number among the instances of a Compose service, from 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<u32>,

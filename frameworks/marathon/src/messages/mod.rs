@@ -49,6 +49,7 @@ pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>
         chosen_addresses: BTreeMap::new(),
         delegated_check: spec.delegated_check(),
         adopted: false,
+        is_recognized: false,
         replica: None,
         reservation: None,
     };
@@ -65,6 +66,7 @@ pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>
         enforces_role: false,
         has_peers: false,
         first_version: Version::default(),
+        first_config: Version::default(),
         settings: settings.clone(),
     })
 }

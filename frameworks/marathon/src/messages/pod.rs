@@ -15,7 +15,7 @@ use wire::v1::volume::{Source, source};
 
 use super::container::networks;
 use super::environment::{Port, container_variables, ports};
-use super::task::{discovery, health_check};
+use super::task::{definition_label, discovery, health_check};
 use crate::logic::Launch;
 use crate::logic::spec::{
     ContainerType, Pod, PodCommand, PodContainer, PodResources, PodVolume, VolumeMount,
@@ -114,6 +114,7 @@ fn describe(
         labels: task_labels(&container.labels, launch.id.app.as_str())
             .into_iter()
             .chain(launch.volume_label.clone())
+            .chain([definition_label(launch)])
             .collect(),
         health_check: check.map(|(_, check)| health_check(check, ports)),
         discovery: Some(discovery(launch, ports.get(port_indexes).unwrap_or_default())),

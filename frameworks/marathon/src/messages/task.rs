@@ -1,5 +1,6 @@
 //! Converts launches of apps to Mesos' `TaskInfo`.
 
+use api::labels::DEFINITION_LABEL;
 use model::endpoints::READINESS_GATE;
 use model::services::{ONE_HOST_LABEL, SOLE_INSTANCE_LABEL};
 use routing::claims::CREATED_LABEL;
@@ -67,6 +68,7 @@ fn app_labels(launch: &Launch) -> Vec<(String, String)> {
     let volumes = launch.spec.container.iter().flat_map(|container| &container.volumes);
     labels.extend(volumes.filter_map(|volume| Some(volume.file_mode?.label(&volume.container_path))));
     labels.extend(launch.volume_label.clone());
+    labels.push(definition_label(launch));
     labels.extend(port_labels(launch));
     if !launch.has_peers && launch.spec.labels.contains_key(ONE_HOST_LABEL) {
         labels.push((SOLE_INSTANCE_LABEL.to_owned(), "true".to_owned()));
@@ -77,6 +79,11 @@ fn app_labels(launch: &Launch) -> Vec<(String, String)> {
         labels.push((READINESS_GATE.to_owned(), "true".to_owned()));
     }
     labels
+}
+
+/// The label by which a restored scheduler recognizes the definition of a task.
+pub(super) fn definition_label(launch: &Launch) -> (String, String) {
+    (DEFINITION_LABEL.to_owned(), launch.first_config.to_string())
 }
 
 /// Discovery information, by which Mesos-DNS and load balancers find these ports of the instance.

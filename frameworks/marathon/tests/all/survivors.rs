@@ -49,6 +49,12 @@ fn announce(scheduler: &mut Scheduler, launch: &Launch) -> Vec<Effect> {
             .into_iter()
             .collect(),
         since: Some(launch.instance.launched.time()),
+        definition: task_info(launch)
+            .labels
+            .into_iter()
+            .flat_map(|list| list.labels)
+            .find(|label| label.key == api::labels::DEFINITION_LABEL)
+            .and_then(|label| label.value),
     };
     let agent = Some(facts.agent.id.clone());
     let status =
@@ -92,6 +98,29 @@ fn tasks_newer_than_the_backup_become_instances() {
     scheduler.report(&newer[1].id, TaskState::Killed);
     assert_eq!(scheduler.run_all().len(), 1);
     assert!(problems(&scheduler).is_empty() && scheduler.stored.survivors.is_empty());
+}
+
+#[test]
+fn only_a_survivor_with_the_stored_definition_is_recognized() {
+    let id = PathId::new("/web");
+    for (command, unrecognized) in [("run 1", 0), ("run 2", 1)] {
+        let mut old = Scheduler::new();
+        old.put("/web", json!({"cmd": "run 1"}));
+        let saved = old.run_all().remove(0);
+        old.wait(1);
+        let backup = back_up(&old);
+        old.wait(1);
+        old.report(&saved.id, TaskState::Killed);
+        old.put("/web", json!({"cmd": command, "labels": {api::labels::GENERATION_LABEL: "1"}}));
+        let newer = old.run_all();
+        let mut scheduler = restore(&old, backup, &newer).fail_over(Duration::from_secs(60));
+        scheduler.report(&newer[0].id, TaskState::Running);
+        assert_eq!(scheduler.view().count_unrecognized(&id, false), unrecognized, "{command}");
+        assert_eq!(problems(&scheduler).is_empty(), unrecognized == 0, "{command}");
+
+        scheduler.put("/web", json!({"cmd": "run 3"}));
+        assert_eq!(scheduler.view().count_unrecognized(&id, false), 0, "{command}");
+    }
 }
 
 #[test]

@@ -504,6 +504,7 @@ impl State {
             chosen_addresses: addresses,
             delegated_check: spec.delegated_check(),
             adopted: false,
+            is_recognized: false,
             replica: self.next_replica(app, goal, &offer.agent),
             reservation,
         };
@@ -518,6 +519,7 @@ impl State {
             app.top().and_then(|group| self.groups.get(&group)).is_some_and(|g| g.enforce_role);
         let oldest = self.apps.get(app).and_then(|app| app.record.versions.last());
         let first_version = oldest.map_or(record.config, |past| past.version);
+        let first_config = self.apps.get(app).map_or(goal.config, |app| app.first_config_like(goal));
         Launch {
             id,
             instance: record,
@@ -526,6 +528,7 @@ impl State {
             enforces_role,
             has_peers: goal.count.number() != Some(1),
             first_version,
+            first_config,
             volume_label,
             settings: self.settings.clone(),
         }
