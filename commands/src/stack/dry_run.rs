@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::secrets::NewSecret;
 use super::snapshot::{Key, Snapshot};
-use super::{Clients, Findings, MAX_PARALLEL};
+use super::{Clients, Findings, MAX_PARALLEL, unrecognized};
 
 /// A stack with the sources of its objects, which only native definitions have.
 #[derive(Clone, Copy)]
@@ -75,7 +75,8 @@ impl Located<'_> {
     }
 }
 
-/// The changed fields of each object. There are none for networks, and for definitions that are refused.
+/// The changed fields of each object. There are none for networks, and for definitions that are refused. Instances that may run
+/// another definition than the stored one count as a change.
 pub(super) async fn compare(
     clients: &Clients,
     located: Located<'_>,
@@ -99,7 +100,10 @@ pub(super) async fn compare(
                     "Marathon can't plan stacks; upgrade it"
                 );
                 for (index, diff) in workloads.into_iter().zip(apps.into_iter().chain(pods)) {
+                    let restart =
+                        unrecognized::change(&stack.objects[index], diff.unrecognized_instances, snapshot);
                     changes[index] = located.accept(index, diff, findings);
+                    changes[index].extend(restart);
                 }
                 findings.errors.extend(destroys_volumes.iter().map(|volume| {
                     Location::default().problem(format!(

@@ -56,6 +56,7 @@ mod snapshot;
 mod subnet;
 mod succession;
 mod teardown;
+mod unrecognized;
 mod volume_owners;
 pub(crate) mod watch;
 

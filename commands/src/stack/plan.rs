@@ -74,6 +74,8 @@ pub(super) struct Plan {
     pub former_kinds: Vec<Key>,
     /// The ids of the objects that the command isn't about.
     pub skipped: BTreeSet<String>,
+    /// The indexes of the apps and pods with [unrecognized](super::unrecognized) instances.
+    pub unrecognized: Vec<usize>,
     /// The roles of one-shot jobs, and of the apps and pods that get a new one.
     pub roles: BTreeMap<String, String>,
     /// What the stack's record gets.

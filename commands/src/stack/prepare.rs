@@ -31,7 +31,7 @@ use super::removal::{self, Removal, Selection, Stop};
 use super::services::ServiceSelection;
 use super::snapshot::{Key, Snapshot};
 use super::{Clients, Findings, PlanFlags, invalid, networks, placement, secrets, succession, warn};
-use super::{capacity, earlier_rules, mount_diff, origin, privileges, subnet, volume_owners};
+use super::{capacity, earlier_rules, mount_diff, origin, privileges, subnet, unrecognized, volume_owners};
 use crate::scheduler::definition::parse_amount;
 use crate::volume::named::Records;
 
@@ -431,6 +431,9 @@ async fn draft(
     snapshot.check_jobs(&stack, options.prune)?;
     plan::check_ownership(&stack, snapshot, options.adopt, &mut findings);
     plan::keep_counts(&mut stack, snapshot);
+    if matches!(source, Source::Native(_)) {
+        unrecognized::keep_generations(&mut stack, snapshot);
+    }
     let addresses =
         Box::pin(choose_addresses(clients, &mut stack, snapshot, source, options, &mut findings)).await?;
     if source.is_compose() {
@@ -465,6 +468,7 @@ async fn draft(
     plan.settings.hosts.extend(placed.hosts);
     plan.settings.addresses = addresses;
     plan.settings.pulled.extend(images.moved_for_jobs());
+    plan.unrecognized = unrecognized::restart(&mut plan.stack, &changes);
     add_actions(&mut plan, changes, snapshot);
     if let Some(project) = source.project() {
         options.selection.adapt(&mut plan, project, snapshot)?;

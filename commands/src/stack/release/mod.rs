@@ -82,6 +82,7 @@ pub(super) async fn keep(clients: &Clients, lease: &Lease<'_>, plan: &Plan, outc
         let release = Box::pin(capture(clients, plan)).await?;
         // The apply has waited only for the selected services.
         let is_good = outcome.is_working
+            && !plan.keeps_unrecognized()
             && (plan.skipped.is_empty() || Box::pin(is_working(clients, &plan.stack.name, &release)).await?);
         let new = NewRelease { digest: release.digest(), is_good, content: json!(release) };
         anyhow::Ok(lease.update(StackChange::KeepRelease(new)).await?)

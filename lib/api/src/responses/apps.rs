@@ -152,6 +152,8 @@ crate::responses! {
         obstacle: Option<String>,
         /// Only with `embed=blocker`: the reason why not all instances can start.
         blocker: Option<String>,
+        /// Only for a stack: the instances that are newer than a restored backup, and may run another definition.
+        unrecognized_instances: u32,
     }
 
     /// The dry run of many apps and pods, in the order of the request.

@@ -54,6 +54,11 @@ impl Run {
         self.follow_remedies("volume_missing", "tepui volume forget", "");
         self.follow_remedies("restored_tokens", "tepui token keep", "");
         self.apply_expected();
+        let problems = self.system.problems().or_fail("the problems");
+        let is_adopted = |problem: &Problem| {
+            problem.kind.as_str() == "instances_adopted" && problem.subject.name == "/shop/web"
+        };
+        assert!(!problems.iter().any(is_adopted), "{problems:#?}");
         self.follow_remedies("instances_adopted", "tepui app restart", "--no-wait");
         // It starts only on its own volume.
         self.create_app(&newer, "test -e");
