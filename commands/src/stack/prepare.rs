@@ -347,6 +347,7 @@ async fn validate(
     Box::pin(privileges::check(master, &plan, &agents, &mut findings)).await;
     Box::pin(capacity::check(clients, &plan, &agents, &mut findings)).await?;
     Box::pin(super::replica_volumes::check_scheduler(&clients.marathon, &plan, &mut findings)).await;
+    Box::pin(super::outdated_secrets::check_newer(clients, &plan, &mut findings)).await;
     plan.origin = origin;
     plan.schedules = super::schedules::plan(&plan.stack, records.list.backups.as_ref(), &mut findings);
     for volume in plan.stack.placement_sets.iter().flat_map(|set| &set.volumes) {

@@ -188,13 +188,13 @@ fn list(view: &ClientView<'_>, grants: &AccessRecord, has_tasks: bool) -> Respon
         answer["partial"] = true.into();
     }
     if has_tasks {
-        answer["tasks"] = json!(live_tasks(view));
+        answer["tasks"] = json!(live_tasks(view, grants.restored_at.is_some()));
     }
     json_response(&answer)
 }
 
 /// The secrets of the tasks that the client may see, except those that have exited or are being killed.
-fn live_tasks(view: &ClientView<'_>) -> LiveTasks {
+fn live_tasks(view: &ClientView<'_>, is_restored: bool) -> LiveTasks {
     let revised = view.secrets.revised().filter(|path| is_shown(view, path));
     let names = view.whole.frameworks.values().map(|framework| framework.info.name.as_str());
     let mut live = LiveTasks {
@@ -204,7 +204,11 @@ fn live_tasks(view: &ClientView<'_>) -> LiveTasks {
         ..LiveTasks::default()
     };
     for task in view.tasks.values().filter(|task| !task.latest_state.is_terminal() && task.kill.is_none()) {
-        let used = view.secrets.used_by(&task.info, task.is_reported);
+        let mut used = view.secrets.used_by(&task.info, task.is_reported);
+        if !is_restored {
+            // The stored value is the newest, even if a clock was set back.
+            used.newer.clear();
+        }
         if used.sources.is_empty() && !used.is_unlabelled {
             continue;
         }

@@ -2,7 +2,7 @@
 //!
 //! The master reports the running tasks, and the schedulers their definitions, which also count while nothing runs.
 //! At a launch the master labels the task with the revisions of its secrets. Agents report the label again after a
-//! failover, so no clock takes part.
+//! failover, so no clock takes part. Only after a restore do the times of two values tell which is the newer.
 
 mod reports;
 #[cfg(test)]
@@ -55,18 +55,31 @@ struct Usage {
     is_required: bool,
     /// Whether one of its tasks runs with another value than the stored one.
     is_outdated: bool,
+    /// Whether such a value was set after the stored one, which a restore has brought back.
+    is_newer: bool,
 }
 
-/// A workload that runs with an old value of a secret.
+/// A workload that runs with another value of a secret than the stored one.
 #[derive(Clone, Copy, Debug)]
 pub struct Outdated<'a> {
     pub secret: &'a str,
     pub workload: &'a Workload,
+    /// Whether its value is newer than the restored backup.
+    pub is_newer: bool,
 }
 
 impl Outdated<'_> {
     /// The warning, with the command that delivers the new value.
     pub fn problem(&self) -> Problem {
+        if self.is_newer {
+            let secret = self.secret;
+            let cause = format!(
+                "it runs with a newer value of the secret {secret} than the restored backup has, and its next start gets \
+                 the older one"
+            );
+            let remedy = format!("run `tepui secret set {secret}` with the current value");
+            return self.workload.warning(ProblemKind::SecretOutdated, &cause, &remedy);
+        }
         let cause = format!("it still runs with an old value of the secret {}", self.secret);
         self.workload.warning(ProblemKind::SecretOutdated, &cause, &self.workload.remedy())
     }
@@ -118,7 +131,9 @@ impl SecretUsers {
             // Only a task's own framework knows whether it will start it again.
             users.add(&workload, &task.sources, workload.kind == WorkloadKind::Task);
             for secret in &task.outdated {
-                users.usage(secret.clone(), &workload).is_outdated = true;
+                let usage = users.usage(secret.clone(), &workload);
+                usage.is_outdated = true;
+                usage.is_newer |= task.newer.contains(secret);
             }
             if task.is_unlabelled {
                 users.mark_revised(&workload, &task.sources, tasks);
@@ -183,7 +198,12 @@ impl SecretUsers {
             names.push(format!("image pulls in {}", path.folder()));
         }
         for (workload, usage) in self.users_of(secret).take(MAX_NAMED) {
-            names.push(format!("{workload}{}", if usage.is_outdated { " (old value)" } else { "" }));
+            let age = if usage.is_newer { "newer" } else { "old" };
+            names.push(if usage.is_outdated {
+                format!("{workload} ({age} value)")
+            } else {
+                workload.to_string()
+            });
         }
         let count = self.users_of(secret).count();
         if count > MAX_NAMED {
@@ -217,12 +237,16 @@ impl SecretUsers {
         }
     }
 
-    /// All workloads that run with an old value.
+    /// All workloads that run with another value than the stored one.
     pub fn outdated(&self) -> Vec<Outdated<'_>> {
         let mut outdated = Vec::new();
         for (secret, users) in &self.users {
             let workloads = users.iter().filter(|(_, usage)| usage.is_outdated);
-            outdated.extend(workloads.map(|(workload, _)| Outdated { secret, workload }));
+            outdated.extend(workloads.map(|(workload, usage)| Outdated {
+                secret,
+                workload,
+                is_newer: usage.is_newer,
+            }));
         }
         outdated
     }

@@ -57,6 +57,8 @@ pub struct TaskSecrets {
     pub sources: Sources,
     /// The secrets of which it has another revision than the stored one.
     pub outdated: BTreeSet<String>,
+    /// Those of `outdated` whose stored value is the older one, because it comes from a backup.
+    pub newer: BTreeSet<String>,
     /// Whether a master without revisions may have launched it.
     pub is_unlabelled: bool,
 }

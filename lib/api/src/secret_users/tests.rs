@@ -69,6 +69,17 @@ fn an_outdated_task_counts_for_the_workload_of_its_framework() {
 }
 
 #[test]
+fn a_value_that_is_newer_than_a_restored_backup_is_not_restarted_away() {
+    let users = with_tasks(&json!({"users": [{
+        "id": "1", "origin": {"framework": "m", "path": "/shop/web"},
+        "sources": {"delivered": ["/shop/db"]}, "outdated": ["/shop/db"], "newer": ["/shop/db"],
+    }]}));
+    let line = lines(&users, &ProblemKind::SecretOutdated).remove(0);
+    assert!(line.ends_with("; run `tepui secret set /shop/db` with the current value"), "{line}");
+    assert!(users.summary("/shop/db").starts_with("app /shop/web (newer value)"));
+}
+
+#[test]
 fn tasks_from_before_revisions_are_outdated_once_the_value_changes() {
     let unlabelled =
         json!([{"framework": "m", "path": "/shop/web"}, {"framework": "m", "path": "/shop/pod"}]);

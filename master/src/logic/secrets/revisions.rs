@@ -13,6 +13,7 @@ use model::secrets::{
 use model::volumes::read_label;
 use security::SecretsKeys;
 use security::access::Path;
+use serde::{Deserialize, Serialize};
 use wire::v1;
 
 use super::{Resolver, Secrets};
@@ -20,7 +21,14 @@ use super::{Resolver, Secrets};
 const LABEL: &str = "tepui.secrets";
 
 /// The value of the label: revisions by the paths of their secrets.
-type Revisions = BTreeMap<String, String>;
+type Revisions = BTreeMap<String, Revision>;
+
+#[derive(Deserialize, Serialize)]
+struct Revision {
+    digest: String,
+    /// When the value was set, in microseconds since 1970.
+    changed: i64,
+}
 
 impl Secrets {
     /// The revision for a new value. The same value keeps its revision, also when it is set again for a new key.
@@ -52,8 +60,11 @@ impl Secrets {
         }
         for (path, revision) in revisions.unwrap_or_default() {
             let stored = path.parse::<SecretPath>().ok().and_then(|path| self.table.get(&path));
-            if stored.is_some_and(|secret| secret.revision != revision) {
+            if let Some(secret) = stored.filter(|secret| secret.revision != revision.digest) {
                 used.outdated.insert(path.clone());
+                if revision.changed > secret.changed.micros() {
+                    used.newer.insert(path.clone());
+                }
             }
             used.sources.delivered.insert(path);
         }
@@ -82,7 +93,8 @@ impl Resolver<'_> {
             if let Some(secret) = self.secrets.table.get(&path)
                 && without_digest(path.as_str()).is_none()
             {
-                revisions.insert(path.to_string(), secret.revision.clone());
+                let revision = Revision { digest: secret.revision.clone(), changed: secret.changed.micros() };
+                revisions.insert(path.to_string(), revision);
             }
         }
         // Only the master sets this label, so one from the scheduler is removed.

@@ -116,6 +116,14 @@ fn a_task_is_outdated_only_by_another_value_of_its_variables_and_files() {
     assert_eq!(Vec::from_iter(used.sources.pulls), ["/shop/pull"]);
     assert!(used.outdated.is_empty() && !used.is_unlabelled);
     assert_eq!(Vec::from_iter(with_value(b"new").used_by(&row, true).outdated), ["/shop/db"]);
+    assert!(with_value(b"new").used_by(&row, true).newer.is_empty());
+
+    // A restored backup has a value that was set before the task's.
+    let mut restored = with_value(b"older");
+    for secret in Arc::make_mut(&mut restored.table).values_mut() {
+        Arc::make_mut(secret).changed = Timestamp::from_micros(-1);
+    }
+    assert_eq!(Vec::from_iter(restored.used_by(&row, true).newer), ["/shop/db"]);
 }
 
 #[test]
