@@ -91,7 +91,10 @@ pub(in crate::stack) async fn check_plan(
     reasons.extend(copies.iter().map(|path| format!("its file {path} was pruned or deleted; {REDEPLOY}")));
     for image in images {
         if Box::pin(is_missing(clients, &image)).await {
-            reasons.insert(format!("its image {image} was pruned or deleted; {REDEPLOY}"));
+            reasons.insert(format!(
+                "its image {image} is not on the servers: either it was pruned or deleted, or a restore has not brought \
+                 back its layers; {REDEPLOY}"
+            ));
         }
     }
     if plan.is_compose {

@@ -79,7 +79,12 @@ impl Api {
                     (Part::Image(repository, target), Some(registry)) if !planned.has_images => {
                         let lacks = timeout_at(deadline, registry.lacks(repository, target)).await;
                         let separator = if target.contains(':') { '@' } else { ':' };
-                        (lacks == Ok(true)).then(|| format!("image {HOST}/{repository}{separator}{target}"))
+                        (lacks == Ok(true)).then(|| {
+                            format!(
+                                "image {HOST}/{repository}{separator}{target} is not on the servers: either it was pruned \
+                                 or deleted, or a restore has not brought back its layers"
+                            )
+                        })
                     }
                     (Part::Secret(path), _) if !planned.secrets.contains(&path.to_string()) => {
                         if secrets.is_none() {
@@ -87,14 +92,14 @@ impl Api {
                         }
                         let lacks =
                             secrets.as_ref().is_some_and(|list| lacks_secret(list, path, id.as_str()));
-                        lacks.then(|| format!("file or secret {path}"))
+                        lacks.then(|| format!("file or secret {path} was pruned or deleted"))
                     }
                     _ => None,
                 };
                 if let Some(lost) = lost {
                     let why = format!(
-                        "{id} can't return to an earlier version, whose {lost} was pruned or deleted; nothing was \
-                         changed. Deploy that version's sources again with `tepui apply`"
+                        "{id} can't return to an earlier version, whose {lost}; nothing was changed. Deploy that \
+                         version's sources again with `tepui apply`"
                     );
                     return Err(Refusal::rule("/", why).about(id));
                 }
