@@ -5,7 +5,7 @@ use model::Moment;
 use model::problems::{Problem, ProblemKind, Subject};
 
 use super::explanation::instances;
-use crate::logic::state::View;
+use crate::logic::state::{Phase, View};
 use crate::logic::survivors::Hold;
 
 impl View {
@@ -38,7 +38,8 @@ impl View {
         if app.record.rollout.is_some() || !live().any(|(_, instance)| instance.record.adopted) {
             return None;
         }
-        let count = u32::try_from(live().filter(|(_, instance)| !instance.is_leaving).count()).ok()?;
+        let staying = live().filter(|(_, instance)| instance.phase == Phase::Running && !instance.is_leaving);
+        let count = u32::try_from(staying.count()).ok()?;
         (count > goal.count.number()?).then_some(count)
     }
 
