@@ -83,7 +83,9 @@ impl Api {
         // A client that may not make the change learns nothing about the images and secrets there.
         let checked = Box::pin(self.check_earlier_versions(view, &change, planned)).await;
         checked.or_else(|refusal| request.check_change(&change).and(Err(refusal)))?;
-        self.check_successors(newer_view.as_deref().unwrap_or(view), &change, &planned.secrets).await?;
+        let newest_view = newer_view.as_deref().unwrap_or(view);
+        let checks_all_secrets = request.parameters.is_set("checkSecrets", false);
+        self.check_successors(newest_view, &change, &planned.secrets, checks_all_secrets).await?;
         if !uses_overlay_networks(view, &change) {
             return Ok(change);
         }

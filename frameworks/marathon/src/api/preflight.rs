@@ -21,6 +21,7 @@ use super::change::rollback;
 use super::dry_run::DryRun;
 use super::server::{Api, ApiRequest};
 use super::stack_plan::Planned;
+use crate::logic::plan::update_bounds;
 use crate::logic::resize::{exceeded_limit, needs_more, take_room};
 use crate::logic::{
     Change, CheckEvent, Count, DeploymentId, Event, PathId, Quotas, RESERVATION_LABEL, ReservationId, Spec,
@@ -121,6 +122,11 @@ fn kills_first(target: &Target) -> bool {
         || target.spec.has_chosen_addresses()
         || target.spec.has_exclusive_volume()
         || target.spec.upgrade_strategy.minimum_health_capacity.as_f64() < 1.0
+}
+
+/// Whether the update order in an app's labels stops an instance first, as it does for a single replica.
+fn has_stop_first_order(target: &Target) -> bool {
+    target.count.number().is_some_and(|count| update_bounds(count, &target.spec).0 < count)
 }
 
 /// Why the master can't give an app its secrets, according to its `/secrets`.
@@ -254,22 +260,25 @@ impl Api {
                 .any(|(_, instance)| instance.has_started() && Some(instance.record.config) == config)
         });
         Box::pin(self.check_earlier_versions(&view, &change, &Planned::default())).await?;
-        self.check_successors(&view, &change, &[]).await
+        self.check_successors(&view, &change, &[], false).await
     }
 
-    /// Checks the apps whose instances a change would replace. The `planned` secrets count as existing.
+    /// Checks the apps whose instances a change would replace. The `planned` secrets count as existing. With
+    /// `checks_all_secrets`, a missing secret also refuses a change that would keep the old instances running.
     pub(super) async fn check_successors(
         &self,
         view: &View,
         change: &Change,
         planned: &[String],
+        checks_all_secrets: bool,
     ) -> Result<(), Refusal> {
         let mut secrets = None;
         let mut room = Room::default();
         for (id, app) in &change.apps {
             let (Some(target), Some((_, goal))) = (&app.target, view.run_spec(id)) else { continue };
             let is_same = !target.restart && *goal.spec == target.spec;
-            if is_same || target.count == Count::Number(0) || !kills_first(target) {
+            let is_checked = checks_all_secrets || kills_first(target) || has_stop_first_order(target);
+            if is_same || target.count == Count::Number(0) || !is_checked {
                 continue;
             }
             let mut obstacle = None;
@@ -280,12 +289,12 @@ impl Api {
                 obstacle =
                     secrets.as_ref().and_then(|answer| secret_obstacle(id, &target.spec, answer, planned));
             }
-            if obstacle.is_none() {
+            if obstacle.is_none() && kills_first(target) {
                 obstacle = self
                     .agent_obstacle(view, id, &target.spec, needs_more(&goal.spec, &target.spec), &mut room)
                     .await?;
             }
-            if obstacle.is_none() {
+            if obstacle.is_none() && kills_first(target) {
                 obstacle = match view.bound_agents(id, goal, target) {
                     Ok(agents) => self.first_refusal(view, agents).await,
                     Err(why) => Some(why.to_string()),
