@@ -67,8 +67,8 @@ impl StuckApps {
         StuckApps { apps: BTreeMap::new(), last_dry_run: Instant::now(), advises_rollback: true }
     }
 
-    /// For the apps of a stack, which is rolled back as a whole.
-    pub fn in_stack() -> StuckApps {
+    /// For the apps of a stack, which is rolled back as a whole, and for restarts.
+    pub fn without_rollback_advice() -> StuckApps {
         StuckApps { advises_rollback: false, ..StuckApps::new() }
     }
 

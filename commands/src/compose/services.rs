@@ -39,6 +39,8 @@ pub(super) const FLAGS: FlagSet = FlagSet::of::<ChangeFlags>();
 
 /// How long `start` and `restart` watch the new instances for a crash.
 const CRASH_WATCH: Duration = Duration::from_millis(500);
+/// The parameters of each change.
+const QUERY: &str = "force=true&awaitPorts=true&checkSecrets=true";
 
 #[derive(Clone, Copy)]
 pub(super) enum Change<'a> {
@@ -142,7 +144,7 @@ pub(super) async fn put(marathon: &Marathon, app: &App, change: &Value) -> anyho
         Some(_) => (pod_path(&id), change_pod(marathon.get(&pod_path(&id)).await?, change)),
         None => (app_path(&id), change.clone()),
     };
-    Ok(marathon.send(Method::PUT, &format!("{path}?force=true&awaitPorts=true"), Some(&body)).await?)
+    Ok(marathon.send(Method::PUT, &format!("{path}?{QUERY}"), Some(&body)).await?)
 }
 
 pub(super) fn run(flags: &Flags, scope: &Scope, kind: Change<'_>) -> CommandResult {
@@ -258,7 +260,7 @@ impl Launch {
         match self {
             Launch::Change(change) => put(marathon, app, change).await,
             Launch::Restart => {
-                let path = format!("{}/restart?force=true&awaitPorts=true", app_path(&PathId::new(&app.id)));
+                let path = format!("{}/restart?{QUERY}", app_path(&PathId::new(&app.id)));
                 Ok(marathon.send(Method::POST, &path, None).await?)
             }
         }
@@ -317,7 +319,7 @@ async fn launch_in_order(
                     targets.extend([target(&app.id, Some(accepted.version))]);
                 }
                 let started: Vec<String> = targets.keys().cloned().collect();
-                Box::pin(watch::apps(marathon, &scope.stack, targets, Wait::Running)).await?;
+                Box::pin(watch::apps(marathon, &scope.stack, targets, Wait::Replaced)).await?;
                 for id in started {
                     print::note(format_args!("{}: started", visible(&id)));
                 }

@@ -40,6 +40,9 @@ const MAX_FAILURES: usize = 3;
 pub enum Wait {
     /// The instances have been started.
     Running,
+    /// They have also opened their predecessors' ports, and those are gone. Health counts only where Marathon keeps an
+    /// old instance for it.
+    Replaced,
     /// They pass their health checks and have opened their predecessors' ports, unless their [`Target`] ignores those.
     Healthy,
     /// They have also outlasted Marathon's watch for failures.
@@ -142,6 +145,8 @@ pub(crate) struct Target {
     failures: BTreeSet<String>,
     first_failure: Option<Instant>,
     stalled_since: Option<Instant>,
+    /// A new instance has been seen with a port that it had yet to open.
+    has_awaited_port: bool,
 }
 
 #[derive(PartialEq, Debug)]
@@ -169,6 +174,35 @@ impl Target {
     /// Whether failures are still ignored, because the app starts early and its first one is within `STARTUP_GRACE`.
     fn is_tolerated(&self) -> bool {
         self.is_early && self.first_failure.is_none_or(|first| first.elapsed() < STARTUP_GRACE)
+    }
+
+    /// The rules of [`Wait::Replaced`]; `None` leaves the verdict to the general rules for failures.
+    fn judge_replacement(&mut self, app: &App, is_complete: bool, is_looping: bool) -> Option<Verdict> {
+        let progress = &app.progress;
+        self.has_awaited_port |= progress.awaited_port.is_some();
+        let old_instances = || {
+            app.tasks.iter().filter(|task| !app.is_current(&task.version) && task.state != "TASK_UNREACHABLE")
+        };
+        // An instance that exits no longer awaits its port, but hasn't opened it either.
+        let is_up = if self.has_awaited_port {
+            is_complete && progress.finished == 0 && progress.awaited_port.is_none()
+        } else {
+            is_complete || is_looping
+        };
+        if is_up && old_instances().next().is_none() {
+            return Some(Verdict::Done);
+        }
+        // Without a working old instance, a failing check holds nothing back. But it stops the port's timeout.
+        let is_old_working =
+            old_instances().any(|task| task.is_running() && task.is_healthy() != Some(false));
+        if !is_complete || !progress.is_unhealthy || is_old_working {
+            return None;
+        }
+        if !self.has_stalled(MAX_STALL) {
+            return Some(Verdict::Pending);
+        }
+        let cause = progress.awaited_port.as_ref()?;
+        Some(Verdict::Failed(format!("its new instance is unhealthy, and gets no requests: {cause}")))
     }
 
     /// Decides from an app's status whether the wait is over. Also records its failures, and how long it has stalled.
@@ -215,10 +249,15 @@ impl Target {
         if wait == Wait::Running && (is_complete || is_looping) {
             return Verdict::Done;
         }
+        if wait == Wait::Replaced
+            && let Some(verdict) = self.judge_replacement(app, is_complete, is_looping)
+        {
+            return verdict;
+        }
         if progress.failed > 0 {
             return Verdict::Failed(format!("it has failed, and isn't restarted: {}", progress.exit_message));
         }
-        if wait == Wait::Works && progress.is_server && progress.finished > 0 {
+        if (wait == Wait::Works || self.has_awaited_port) && progress.is_server && progress.finished > 0 {
             return Verdict::Failed("it has exited with 0, so nothing serves its ports".to_owned());
         }
         let is_checked = !app.health_checks.is_empty();
@@ -393,7 +432,7 @@ pub(crate) async fn apps(
 ) -> anyhow::Result<Vec<App>> {
     let mut feed = Feed::new(marathon, stack);
     let mut notes = Notes::default();
-    let mut stuck = StuckApps::in_stack();
+    let mut stuck = StuckApps::without_rollback_advice();
     let pulls = Pulls::default();
     // The dependencies for which a target waits, and which this command hasn't changed.
     let mut awaited_dependencies: BTreeMap<String, Target> = BTreeMap::new();
@@ -469,4 +508,50 @@ pub(crate) async fn apps(
         }
     }
     Ok(Vec::new())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// An app with a health check during its restart at version 2, with a running instance of each of these versions.
+    fn restarting(versions: &[&str]) -> App {
+        let tasks = versions.iter().map(|version| json!({"state": "TASK_RUNNING", "version": version}));
+        client::view(&json!({
+            "instances": 1, "version": "2", "versionInfo": {"lastConfigChangeAt": "2"}, "deployments": [{"id": "d"}],
+            "healthChecks": [{}], "tasks": tasks.collect::<Vec<_>>(), "progress": {"isServer": true},
+        }))
+    }
+
+    fn target() -> Target {
+        Target::new(Some("2".to_owned()), false)
+    }
+
+    #[test]
+    fn restart_waits_for_health_only_while_an_old_instance_serves() {
+        let mut both = restarting(&["1", "2"]);
+        assert_eq!(target().judge(&both, Wait::Replaced), Verdict::Pending);
+        both.progress.is_unhealthy = true;
+        assert!(matches!(target().judge(&both, Wait::Replaced), Verdict::Failed(_)));
+        both.tasks.remove(0);
+        assert_eq!(target().judge(&both, Wait::Replaced), Verdict::Done);
+    }
+
+    #[test]
+    fn exit_does_not_end_the_wait_for_a_port() {
+        let mut target = target();
+        let mut closed = restarting(&["2"]);
+        closed.progress.awaited_port = Some("port 80 is closed".to_owned());
+        assert_eq!(target.judge(&closed, Wait::Replaced), Verdict::Pending);
+        closed.progress.is_unhealthy = true;
+        assert_eq!(target.judge(&closed, Wait::Replaced), Verdict::Pending);
+        let mut exited = restarting(&[]);
+        exited.progress.has_exited = true;
+        assert_eq!(target.judge(&exited, Wait::Replaced), Verdict::Pending);
+        exited.progress.finished = 1;
+        assert!(matches!(target.judge(&exited, Wait::Replaced), Verdict::Failed(_)));
+        assert_eq!(target.judge(&restarting(&["2"]), Wait::Replaced), Verdict::Done);
+    }
 }

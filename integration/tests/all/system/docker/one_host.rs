@@ -204,7 +204,7 @@ fn file_that_replicas_change_on_two_agents_shows_in_the_status() {
     check_restart_after_failed_edit(&cluster);
 }
 
-/// The restart after a broken file is reverted replaces the instance that was left.
+/// A restart with a broken file fails, and the one after the file is reverted replaces the instance that was left.
 fn check_restart_after_failed_edit(cluster: &Comparison) {
     let service = json!({
         "image": format!("{}/busybox", cluster.registry), "command": "sh /run.sh", "volumes": ["./run.sh:/run.sh:ro"],
@@ -215,12 +215,9 @@ fn check_restart_after_failed_edit(cluster: &Comparison) {
     let file = json!({"services": {"web": service}});
     run(&format!("echo '{file}' >compose.yaml; echo 'exec sleep 1000' >run.sh; tepui compose up --wait"));
     let first = run("tepui compose ps -q");
-    // The exit code depends on how soon the crash is reported.
-    run("echo 'exit 1' >run.sh; tepui compose restart; true");
+    run("echo 'exit 1' >run.sh; ! tepui compose restart");
     run("echo 'exec sleep 1000' >run.sh; tepui compose restart");
-    cluster.site.wait_for("tepui compose -p edit ps -q", |seen| {
-        !seen.stdout.is_empty() && !seen.stdout.contains(&first)
-    });
+    assert!(!run("tepui compose ps -q").contains(&first));
 }
 
 #[test]
