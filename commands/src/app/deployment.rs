@@ -75,11 +75,17 @@ pub struct Change {
     deployment: String,
     /// Time of the change, in Marathon's format.
     version: String,
+    /// It changes no definition, so there may be none to roll back to.
+    is_restart: bool,
 }
 
 impl Change {
     pub fn of(accepted: Accepted) -> Change {
-        Change { deployment: accepted.deployment_id, version: accepted.version }
+        Change { deployment: accepted.deployment_id, version: accepted.version, is_restart: false }
+    }
+
+    pub fn of_restart(accepted: Accepted) -> Change {
+        Change { is_restart: true, ..Change::of(accepted) }
     }
 
     /// Waits for the deployment to finish. Returns false at once if the user doesn't want to wait.
@@ -93,11 +99,12 @@ impl Change {
         let mut notes = PrintedNotes { began: Instant::now(), last: BTreeMap::new() };
         let completion = self.wait_for_end(marathon, &mut notes);
         let Some(limit) = options.timeout else { return completion.await.map(|()| true) };
+        let advice = if self.is_restart { "" } else { ", and `tepui app rollback APP` undoes the change" };
         match tokio::time::timeout(limit, completion).await {
             Ok(result) => result.map(|()| true),
             Err(_) => bail!(
                 "the change is not finished after {limit:?} and continues{}; `tepui app explain APP` says \
-                 what an app waits for, and `tepui app rollback APP` undoes the change",
+                 what an app waits for{advice}",
                 notes.problems()
             ),
         }
@@ -165,7 +172,7 @@ impl Change {
     /// Polls and prints progress until the deployment is over. Fails early if an app is stuck.
     async fn wait_for_end(&self, marathon: &Marathon, notes: &mut PrintedNotes) -> anyhow::Result<()> {
         let pulls = Pulls::default();
-        let mut stuck = StuckApps::new();
+        let mut stuck = if self.is_restart { StuckApps::without_rollback_advice() } else { StuckApps::new() };
         let mut outage = Outage::default();
         loop {
             if let Some(progress) = outage.tolerate(self.print_progress(marathon, &pulls, notes).await)? {

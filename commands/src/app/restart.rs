@@ -32,8 +32,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let pull = flags.typed::<RestartFlags>().pull.get()?;
     run_async(async {
         // The path already has a query, so `?force=true` becomes `&force=true`.
-        let path = format!("{}/restart?pull={pull}{}", app_path(&id), options.query().replace('?', "&"));
+        let force = options.query().replace('?', "&");
+        let path = format!("{}/restart?pull={pull}&checkSecrets=true{force}", app_path(&id));
         let answer = marathon.send(Method::POST, &path, None).await?;
-        Change::of(answer).finish_apps(&marathon, options, &[id]).await
+        Change::of_restart(answer).finish_apps(&marathon, options, &[id]).await
     })
 }
