@@ -142,10 +142,15 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
             };
             let outcome = match with_timeout(timeout, Box::pin(changes)).await {
                 Ok(outcome) => outcome,
-                Err(cause) if rolls_back => {
-                    return Err(Box::pin(rollback::undo(&clients, &lease, &plan, cause)).await);
+                Err(cause) => {
+                    let error = if rolls_back {
+                        Box::pin(rollback::undo(&clients, &lease, &plan, cause)).await
+                    } else {
+                        Box::pin(rollback::advise(&clients, name, cause)).await
+                    };
+                    Box::pin(super::outdated_secrets::note_after_failure(&clients, &plan.stack)).await;
+                    return Err(error);
                 }
-                Err(cause) => return Err(Box::pin(rollback::advise(&clients, name, cause)).await),
             };
             let settings = super::kept_images::after_apply(&plan);
             if settings != plan.settings {

@@ -1,6 +1,8 @@
 //! Names the apps of a stack that run with an old value of a secret. A new value changes no definition, so `apply`
 //! restarts nothing for it. After a restore, it also warns before instances lose a value that is newer than the stored one.
 
+use std::time::Duration;
+
 use api::secret_users::SecretUsers;
 use command_line::print::{self, visible};
 use compose::stack::{Object, Stack};
@@ -9,6 +11,9 @@ use model::secrets::copies::without_digest;
 use super::plan::{Action, Plan};
 use super::{Clients, Findings};
 use crate::secret::users::{self, Scheduler};
+
+/// How long the notes may delay an error, whose cause may be a server that doesn't answer.
+const TIMEOUT_AFTER_FAILURE: Duration = Duration::from_secs(3);
 
 /// Whether an app or a pod declares a secret that isn't the copy of a mounted file. Those never change.
 fn has_changeable_secret(object: &Object) -> bool {
@@ -37,6 +42,11 @@ pub(super) async fn check_newer(clients: &Clients, plan: &Plan, findings: &mut F
             findings.warnings.push(object.location.problem(outdated.problem().to_string()));
         }
     }
+}
+
+/// Like [`note`], for an apply that has failed. An old value may be the cause, as when a database refuses a migration.
+pub(super) async fn note_after_failure(clients: &Clients, stack: &Stack) {
+    let _ = tokio::time::timeout(TIMEOUT_AFTER_FAILURE, Box::pin(note(clients, stack))).await;
 }
 
 /// Prints a note for each old value. Call it after the rollout, which may have replaced the instances.
