@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, bail, ensure};
 use api::PathId;
-use client::{Master, SecretList, app_path, escape, json_request, parse};
+use client::{Master, Permissions, SecretList, app_path, escape, json_request, parse};
 use compose::stack::{Kind, Stack};
 use http::Method;
 use model::secrets::copies::without_digest;
@@ -58,8 +58,7 @@ pub(super) async fn resolve(
     let usable = stored.filter(|secret| secret.problem.is_none() || without_digest(&secret.path).is_none());
     let mut known_paths: BTreeSet<String> = usable.map(|secret| secret.path).collect();
     for missing in stack.external_secrets.iter().filter(|secret| !known_paths.contains(&secret.path)) {
-        let path = &missing.path;
-        let why = format!("there is no secret {path}; create it with `tepui secret set {path}`");
+        let why = Box::pin(describe_unlisted(master, &missing.path)).await;
         findings.errors.push(missing.location.problem(why));
     }
     let mut to_create = Vec::new();
@@ -70,6 +69,16 @@ pub(super) async fn resolve(
         }
     }
     Ok(to_create)
+}
+
+/// The error for a secret that the master doesn't list: it is missing, or hidden from the user.
+async fn describe_unlisted(master: &Master, path: &str) -> String {
+    let folder = PathId::new(path).parent().unwrap_or_else(PathId::root);
+    let question = format!("/access/may?action=list_secrets&path={}", escape(folder.as_str()));
+    if master.get::<Permissions>(&question).await.is_ok_and(|permissions| !permissions.allowed) {
+        return format!("can't look up the secret {path}: you may not list the secrets in {folder}");
+    }
+    format!("there is no secret {path}; create it with `tepui secret set {path}`")
 }
 
 /// The SHA-256 of a file in hexadecimal.
