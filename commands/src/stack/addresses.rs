@@ -78,6 +78,22 @@ fn find_network(stack: &Stack, snapshot: &Snapshot, name: &str) -> Option<NewNet
     NewNetwork::parse(&serde_json::from_value(definition.to_json()).ok()?).ok()
 }
 
+/// Gives the services of a release the addresses that they have now, so that it can be compared with what runs. A stack
+/// without data may get another subnet after a `down`.
+pub(super) fn keep_deployed(stack: &mut Stack, snapshot: &Snapshot) {
+    for object in &mut stack.objects {
+        let Some(deployed) = snapshot.find(object) else { continue };
+        let networks = object.definition.app_mut().and_then(|app| app.networks.get_mut());
+        for attachment in networks.into_iter().flatten() {
+            if attachment.labels.get().is_some_and(|labels| labels.contains_key(REPLICA_ADDRESSES))
+                && let Some(addresses) = addresses_of(&deployed.definition, attachment.name.as_str())
+            {
+                attachment.labels.edit().insert(REPLICA_ADDRESSES.to_owned(), addresses.to_string().into());
+            }
+        }
+    }
+}
+
 /// Writes replica addresses into the network attachments of all services that keep their addresses.
 pub(super) fn assign(
     stack: &mut Stack,

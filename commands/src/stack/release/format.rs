@@ -253,6 +253,9 @@ fn capture_object(
     let one_shot = planned.is_some_and(|job| job.one_shot || is_one_shot(&job.definition));
     let definition = match (key.kind, planned) {
         _ if one_shot => json!({"name": key.id}),
+        (Kind::App, Some(app)) => {
+            without_assigned_ports(without_status(shown.get(&key.id)?.clone()), app.definition.to_json())
+        }
         (Kind::App | Kind::Pod, _) => without_status(shown.get(&key.id)?.clone()),
         // Chronos shows a schedule from its next run on.
         (Kind::Job, Some(job)) => job.definition.to_json(),
@@ -291,6 +294,28 @@ fn without_status(mut definition: Value) -> Value {
         });
     }
     definition
+}
+
+/// Leaves the service ports to Marathon, if the files do. It assigns others after each `down`, which is no new release.
+fn without_assigned_ports(mut shown: Value, mut planned: Value) -> Value {
+    let mut names_port = false;
+    visit_service_ports(&mut planned, |port| names_port |= !port.is_null() && port.as_u64() != Some(0));
+    if !names_port && shown["requirePorts"].as_bool() != Some(true) {
+        visit_service_ports(&mut shown, |port| *port = 0.into());
+    }
+    shown
+}
+
+fn visit_service_ports(app: &mut Value, mut visit: impl FnMut(&mut Value)) {
+    for (list, field) in [
+        ("/ports", ""),
+        ("/portDefinitions", "/port"),
+        ("/container/portMappings", "/servicePort"),
+        ("/container/docker/portMappings", "/servicePort"),
+    ] {
+        let items = app.pointer_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
+        items.filter_map(|item| item.pointer_mut(field)).for_each(&mut visit);
+    }
 }
 
 /// A network with its addresses, on which the definitions of its users may rely.

@@ -1,5 +1,5 @@
 //! Turns a release into a stack to apply. It keeps what has changed for reasons other than a deploy: the numbers of
-//! instances, the hosts of data, and substitute ports. No I/O.
+//! instances, the hosts of data, addresses, and substitute ports. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,8 @@ use super::format::{
     is_retired, set_instances, set_pin,
 };
 use crate::stack::plan::{self, Action, Plan};
-use crate::stack::ports;
 use crate::stack::snapshot::{Deployed, Key, Snapshot};
+use crate::stack::{addresses, ports};
 
 /// The present state of a stack.
 #[derive(Debug, Default)]
@@ -61,6 +61,7 @@ impl Restored {
         if release.is_compose {
             ports::keep_deployed(&mut stack, &current.snapshot);
         }
+        addresses::keep_deployed(&mut stack, &current.snapshot);
         let mut notes = Vec::new();
         let is_stopped = is_stack_stopped(current);
         for (object, stored) in stack.objects.iter_mut().zip(stored) {

@@ -74,6 +74,17 @@ fn a_release_has_what_runs_and_not_what_the_files_define() {
 }
 
 #[test]
+fn a_release_has_service_ports_only_if_the_files_name_them() {
+    let web = |port: u16| {
+        let mapping = json!({"containerPort": 80, "servicePort": port});
+        json!([{"id": "/shop/web", "ports": [port], "container": {"portMappings": [mapping]}}])
+    };
+    let digest = |planned, assigned| capture_after(stack(web(planned)), &web(assigned)).digest();
+    assert_eq!(digest(0, 10000), digest(0, 10002));
+    assert_ne!(digest(10000, 10000), digest(10002, 10002));
+}
+
+#[test]
 fn a_release_remembers_only_the_passwords_in_its_definitions() {
     let release = capture(&json!([{"id": "/shop/web", "cmd": "redis-cli -a hunter2"}]));
     assert_eq!(json!(restore(release, &mut current(json!([]))).passwords), json!(["hunter2"]));
