@@ -130,9 +130,7 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
             // A closed pipe must not end the command with success before anything is applied.
             let _ = print::text(&plan.describe());
             teardown::confirm(&plan.removal, is_confirmed).await?;
-            if let Err(error) = Box::pin(release::confirm(&clients, &lease, name)).await {
-                super::warn(format_args!("failed to check whether the last release works: {error:#}"));
-            }
+            Box::pin(release::confirm(&clients, &lease, name)).await;
             let begin = |settings| StackChange::Begin { origin: plan.origin.clone(), settings };
             lease.update(begin(plan.settings.clone())).await?;
             let changes = async {

@@ -19,8 +19,8 @@ use super::record::Lease;
 use super::removal::{Removal, Selection};
 use super::snapshot::{Key, Snapshot};
 use super::{
-    Clients, RunFlags, ServerFlags, agents, earlier_rules, invalid, origin, secrets, teardown, volume_owners,
-    warn, with_timeout,
+    Clients, RunFlags, ServerFlags, agents, earlier_rules, invalid, origin, release, secrets, teardown,
+    volume_owners, warn, with_timeout,
 };
 
 model::flags! {
@@ -84,7 +84,12 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
             }
             let _ = print::text(&removal.describe());
             teardown::confirm(&removal, request.yes).await?;
+            let is_deleted = matches!(last_change, StackChange::Delete(_));
             let changes = async {
+                // Users who deploy with `down` and `up -d` would otherwise never have a good release.
+                if !request.volumes {
+                    Box::pin(release::confirm(&clients, &lease, name)).await;
+                }
                 keep_hosts(&lease, name, hosts).await?;
                 if source.project().is_none() && request.volumes && request.services.is_empty() {
                     lease.update(StackChange::KeepImages(BTreeMap::new())).await?;
@@ -93,11 +98,14 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
                 {
                     warn(format_args!("the next `apply` resolves the tags of {name} again: {error:#}"));
                 }
-                if matches!(last_change, StackChange::Delete(_)) {
+                if is_deleted {
                     Box::pin(super::one_off::stop_all(&clients.master, name)).await?;
                 }
                 teardown::run(&clients, name, &removal).await?;
-                if matches!(last_change, StackChange::Delete(_)) {
+                if is_deleted && request.volumes {
+                    Box::pin(release::drop_all(&clients, &lease, name)).await?;
+                }
+                if is_deleted {
                     secrets::prune_deleted(&clients, name).await
                 } else {
                     secrets::prune(&clients, name, None).await

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use model::stacks::Origin;
+pub(crate) use model::stacks::find_other;
 
 use super::files::Source;
 
@@ -66,16 +67,6 @@ fn normalize(url: &str) -> String {
     format!("{}/{path}", host.split(':').next().unwrap_or(host))
 }
 
-/// The repository or directory of the recorded project, if that is another one than `local`. Without two repositories to
-/// compare, both the directory and the services must differ.
-pub(crate) fn find_other<'a>(recorded: &'a Origin, local: &Origin) -> Option<&'a str> {
-    if !recorded.repository.is_empty() && !local.repository.is_empty() {
-        return (recorded.repository != local.repository).then_some(recorded.repository.as_str());
-    }
-    let differs = recorded.directory != local.directory && recorded.services != local.services;
-    (differs && !recorded.directory.is_empty()).then_some(recorded.directory.as_str())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -89,21 +80,5 @@ mod tests {
         ] {
             assert_eq!(normalize(url), "example.org/a/shop");
         }
-    }
-
-    #[test]
-    fn without_a_remote_directory_and_services_must_both_differ() {
-        let origin = |repository: &str, directory: &str, service: &str| Origin {
-            repository: repository.to_owned(),
-            directory: directory.to_owned(),
-            services: [service.to_owned()].into(),
-            commit: String::new(),
-        };
-        let recorded = origin("r", "/a", "web");
-        assert_eq!(find_other(&recorded, &origin("r", "/b", "db")), None);
-        assert_eq!(find_other(&recorded, &origin("r#test", "/a", "web")), Some("r"));
-        assert_eq!(find_other(&recorded, &origin("", "/b", "web")), None);
-        assert_eq!(find_other(&recorded, &origin("", "/a", "db")), None);
-        assert_eq!(find_other(&recorded, &origin("", "/b", "db")), Some("/a"));
     }
 }

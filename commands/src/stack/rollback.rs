@@ -157,8 +157,11 @@ fn named_target(record: &StackRecord, requested: Option<u64>) -> anyhow::Result<
              files, or return single apps with `tepui app rollback APP`"
         );
     }
-    let is_unfinished = record.last_result.as_ref().is_some_and(|last| !last.is_success);
-    let resumed = if is_unfinished { record.settings.rollback_target } else { None };
+    // Its networks, counts and anonymous volumes are gone, and a new start may need its migrations.
+    let Some(last) = &record.last_result else {
+        bail!("{name} is down; start it with `tepui apply` or `tepui compose up`, and then roll it back");
+    };
+    let resumed = if last.is_success { None } else { record.settings.rollback_target };
     let Some(number) = requested.or(resumed) else { return Ok(None) };
     let release = record.releases.iter().find(|release| release.number == number);
     let missing = || format!("{name} has no release {number}; name one of these: {}", list(&record.releases));
@@ -382,13 +385,17 @@ mod tests {
         assert_eq!(target(&killed, None), Ok(Some(1)));
         assert_eq!(target(&killed, Some(3)), Ok(Some(3)));
         assert_eq!(target(&json!({"is_success": true}), None), Ok(None));
-        assert_eq!(target(&Value::Null, None), Ok(None));
+    }
+
+    #[test]
+    fn a_stack_that_is_down_is_refused() {
+        assert!(target(&Value::Null, Some(1)).unwrap_err().starts_with("shop is down;"));
     }
 
     #[test]
     fn a_missing_release_is_refused_with_the_alternatives() {
         assert_eq!(
-            target(&Value::Null, Some(2)),
+            target(&json!({"is_success": true}), Some(2)),
             Err("shop has no release 2; name one of these: 3, 1".to_owned())
         );
         let error = named_target(&StackRecord::default(), Some(1)).unwrap_err();

@@ -149,7 +149,7 @@ pub(super) async fn prune(clients: &Clients, name: &str, applied: Option<Applied
     delete_unless_deployed(clients, name, unused, applied.is_none_or(|applied| applied.is_pruning)).await
 }
 
-/// Deletes the entries of a stack that is deleted as a whole, and loses its releases.
+/// Deletes the entries of a stack that is deleted as a whole. Its releases keep none, since they may be passwords.
 pub(super) async fn prune_deleted(clients: &Clients, name: &str) -> anyhow::Result<()> {
     delete_unless_deployed(clients, name, list_entries(&clients.master, name).await?, true).await
 }

@@ -38,7 +38,7 @@ pub struct NewRelease {
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReleaseList {
-    /// By stack, newest first.
+    /// By stack, newest first, without those of deleted stacks.
     pub releases: Vec<ReleaseUses>,
 }
 

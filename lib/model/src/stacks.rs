@@ -62,6 +62,9 @@ pub struct StackRecord {
     /// The highest number that a release has had. Only the master sets it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub highest_release: Option<u64>,
+    /// The project whose releases a deleted stack keeps. Only the master sets it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deleted_origin: Option<Box<Origin>>,
 }
 
 impl StackRecord {
@@ -103,6 +106,16 @@ pub struct Origin {
     /// The git commit of its files; empty outside of a repository.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub commit: String,
+}
+
+/// The repository or directory of the recorded project, if that is another one than `local`. Without two repositories to
+/// compare, both the directory and the services must differ.
+pub fn find_other<'a>(recorded: &'a Origin, local: &Origin) -> Option<&'a str> {
+    if !recorded.repository.is_empty() && !local.repository.is_empty() {
+        return (recorded.repository != local.repository).then_some(recorded.repository.as_str());
+    }
+    let differs = recorded.directory != local.directory && recorded.services != local.services;
+    (differs && !recorded.directory.is_empty()).then_some(recorded.directory.as_str())
 }
 
 /// What one command leaves for the next. Flags stay in effect until they are given again.
@@ -229,6 +242,8 @@ pub enum StackChange {
     ConfirmRelease(u64),
     /// Protects the release with this number, its images and its file copies from eviction while the lease lasts.
     HoldRelease(u64),
+    /// Removes all releases.
+    DropReleases,
     /// Records a failure with this message, and keeps the lease. The next `Begin` starts a new entry, for the rollback.
     RecordFailure(String),
     /// Records the outcome, and releases the lease.
@@ -246,6 +261,28 @@ pub enum StackChange {
     KeepImages(BTreeMap<String, String>),
     /// Adds to [`StackSettings::hosts`].
     KeepHosts(BTreeMap<String, String>),
-    /// Removes the record and its releases. If these volumes, its hosts, images or claims remain, it stays without a result.
+    /// Removes the record. If these volumes, its hosts, images or claims remain, it stays with its history and releases, but
+    /// without a result.
     Delete(BTreeSet<String>),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_remote_directory_and_services_must_both_differ() {
+        let origin = |repository: &str, directory: &str, service: &str| Origin {
+            repository: repository.to_owned(),
+            directory: directory.to_owned(),
+            services: [service.to_owned()].into(),
+            commit: String::new(),
+        };
+        let recorded = origin("r", "/a", "web");
+        assert_eq!(find_other(&recorded, &origin("r", "/b", "db")), None);
+        assert_eq!(find_other(&recorded, &origin("r#test", "/a", "web")), Some("r"));
+        assert_eq!(find_other(&recorded, &origin("", "/b", "web")), None);
+        assert_eq!(find_other(&recorded, &origin("", "/a", "db")), None);
+        assert_eq!(find_other(&recorded, &origin("", "/b", "db")), Some("/a"));
+    }
 }

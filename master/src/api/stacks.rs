@@ -35,6 +35,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         StackChange::HoldRelease(_) => "hold a release of",
         StackChange::ConfirmRelease(_) => "confirm a release of",
         StackChange::KeepRelease(_) => "record a release of",
+        StackChange::DropReleases => "delete the releases of",
         StackChange::Delete(_) => "delete",
         StackChange::Seize => "take the lease of",
         _ => "update the record of",
@@ -84,6 +85,10 @@ fn list_releases(view: &ClientView<'_>, name: &str) -> Response<Body> {
     let mut releases = Vec::new();
     for record in find_stacks(view, name, Action::EditApp) {
         let lease = record.lease.as_ref().filter(|lease| lease.expires > now);
+        // The releases of a deleted stack keep no images from the cleanup, until a command brings it back.
+        if record.last_result.is_none() && lease.is_none() {
+            continue;
+        }
         for summary in &record.releases {
             let stored = view.whole.releases.get(&ReleaseKey::new(&record.name, summary.number));
             releases.push(ReleaseUses {

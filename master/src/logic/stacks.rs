@@ -219,6 +219,7 @@ fn decide(
         StackChange::Begin { origin, settings } => {
             // This provisional result remains if the client dies before `Finish`.
             record.last_result = result(false, NOT_FINISHED, &origin, kept_release);
+            releases::on_begin(&mut record, &origin);
             record.origin = origin;
             record.settings = settings;
             record.lease = record.lease.map(|lease| Lease { has_begun: true, ..lease });
@@ -229,6 +230,7 @@ fn decide(
             releases::find_summary(&mut record, number)?;
             record.lease = record.lease.map(|lease| Lease { held_release: Some(number), ..lease });
         }
+        StackChange::DropReleases => record.releases.clear(),
         StackChange::RecordFailure(message) => {
             record.last_result = result(false, &message, &record.origin, kept_release);
             record.lease = record.lease.map(|lease| Lease { has_begun: false, ..lease });
@@ -242,12 +244,12 @@ fn decide(
         StackChange::KeepImages(images) => record.settings.images = images,
         StackChange::KeepHosts(hosts) => record.settings.hosts.extend(hosts),
         StackChange::Delete(volumes) => {
+            releases::on_delete(&mut record);
             if volumes.is_empty() {
                 record.origin = Origin::default();
             }
             record.settings = surviving_settings(StackSettings { volumes, ..record.settings });
             record.last_result = result(true, "deleted", &Origin::default(), None);
-            record.releases.clear();
             archive_result(&mut record);
             record.lease = None;
         }

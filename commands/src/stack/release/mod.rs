@@ -137,9 +137,23 @@ async fn capture(clients: &Clients, plan: &Plan) -> anyhow::Result<Release> {
     Ok(Release::capture(plan, &snapshot, &shown))
 }
 
+/// Deletes the releases of a stack. An older master has none, and would refuse the request.
+pub(super) async fn drop_all(clients: &Clients, lease: &Lease<'_>, name: &str) -> anyhow::Result<()> {
+    if fetch_record(clients, name).await?.is_some_and(|record| !record.releases.is_empty()) {
+        lease.update(StackChange::DropReleases).await?;
+    }
+    Ok(())
+}
+
 /// Marks the newest release as good if the stack still runs it, and works. `compose up -d` has returned before that
-/// was known.
-pub(super) async fn confirm(clients: &Clients, lease: &Lease<'_>, name: &str) -> anyhow::Result<()> {
+/// was known. A failure is only a warning.
+pub(super) async fn confirm(clients: &Clients, lease: &Lease<'_>, name: &str) {
+    if let Err(error) = Box::pin(try_confirm(clients, lease, name)).await {
+        warn(format_args!("failed to check whether the last release works: {error:#}"));
+    }
+}
+
+async fn try_confirm(clients: &Clients, lease: &Lease<'_>, name: &str) -> anyhow::Result<()> {
     if !lease.is_held() {
         return Ok(());
     }

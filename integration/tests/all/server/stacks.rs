@@ -34,10 +34,11 @@ const NEWS: &str = r"x-common: &common
   environment: {EDITION: '${EDITION:?}'}
   deploy: {update_config: {monitor: 1s}}
 services:
-  worker: {<<: *common, command: sleep 999}
+  worker: {<<: *common, command: sleep 999, volumes: [data:/data]}
   migrate: {<<: *common, command: 'test ${EDITION} != bad', depends_on: [worker]}
   web: {<<: *common, command: sleep 999, depends_on: {migrate: {condition: service_completed_successfully}}}
   extra: {<<: *common, command: sleep 999, profiles: [extra]}
+volumes: {data: }
 ";
 
 /// A failed migration leaves the worker on the new edition, and the web server on the old one.
@@ -70,6 +71,12 @@ fn check_rollbacks(site: &Site) {
     assert_contains(&user.run("tepui rollback -p news"), &["/news/web: stays stopped", "to release 1"]);
     assert_eq!(user.run("tepui exec news/worker sh -c 'echo $EDITION'"), "1");
     fails("tepui rollback -p news 9", &["has no release 9"]);
+
+    // The volume keeps the record, and so the releases.
+    user.run("tepui compose -p news down -t 0");
+    fails("tepui rollback -p news", &["news is down"]);
+    fails("EDITION=bad tepui apply -f news --rollback", &["rolled back to release 1"]);
+    assert_eq!(editions(), "1\n1");
     user.run("tepui delete -p news --volumes --yes");
 }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use model::CowMap;
 use model::releases::{NewRelease, ReleaseSummary};
 use model::secrets::copies::without_digest;
-use model::stacks::{MAX_HISTORY, StackRecord};
+use model::stacks::{MAX_HISTORY, Origin, StackRecord, find_other};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -116,6 +116,22 @@ pub(super) fn remove_unlisted(state: &mut State, stack: &str) {
     for key in unlisted {
         state.releases.remove(&key);
         state.persist(RegistryOperation::SetRelease(key, None), PendingWrite::Stack(None));
+    }
+}
+
+/// Remembers whose releases a deleted stack keeps. Its origin goes unless it has volumes, so that the name is free.
+pub(super) fn on_delete(record: &mut StackRecord) {
+    if !record.releases.is_empty() && record.deleted_origin.is_none() {
+        record.deleted_origin = Some(Box::new(record.origin.clone()));
+    }
+}
+
+/// Drops the releases of a deleted stack if another project takes its name.
+pub(super) fn on_begin(record: &mut StackRecord, origin: &Origin) {
+    if let Some(deleted) = record.deleted_origin.take()
+        && find_other(&deleted, origin).is_some()
+    {
+        record.releases.clear();
     }
 }
 

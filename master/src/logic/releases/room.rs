@@ -43,8 +43,11 @@ fn top_level(stack: &str) -> &str {
     stack.split_once('/').map_or(stack, |(top, _)| top)
 }
 
-/// The rank of each release of a record.
+/// The rank of each release of a record. Those of a deleted stack are all spare.
 fn ranks(record: &StackRecord) -> Vec<Rank> {
+    if record.last_result.is_none() {
+        return vec![Rank::Spare; record.releases.len()];
+    }
     let held = record.lease.as_ref().and_then(|lease| lease.held_release);
     let fallback =
         record.releases.iter().skip(1).find(|summary| summary.is_good).map(|summary| summary.number);

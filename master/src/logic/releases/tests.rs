@@ -69,6 +69,12 @@ impl Cluster {
         self.send_all(stack, vec![StackChange::Acquire, begin(), release, begin(), finish]);
     }
 
+    /// Deletes a stack without volumes. Its record stays for its images.
+    fn delete(&mut self, stack: &str) {
+        let images = StackChange::KeepImages([("/web".to_owned(), "web:1@sha256:1".to_owned())].into());
+        self.send_all(stack, vec![StackChange::Acquire, images, StackChange::Delete(BTreeSet::new())]);
+    }
+
     /// The stored releases as `1a`, with `?` unless they are good. Checks that exactly these have content.
     fn releases(&self, stack: &str) -> String {
         let summaries =
@@ -116,17 +122,55 @@ fn a_known_digest_keeps_its_number_and_becomes_the_newest() {
 }
 
 #[test]
-fn releases_go_with_their_stack_or_team_and_numbers_are_not_reused() {
+fn releases_outlast_a_deletion_as_long_as_the_record_and_numbers_are_not_reused() {
     let mut cluster = Cluster::elect(RegistryState::default());
-    cluster.apply("shop", keep("a", true, 0));
-    cluster.apply("shop/blog", keep("a", true, 0));
-    cluster
-        .send_all("shop", vec![StackChange::Acquire, StackChange::Delete(["/shop/data".to_owned()].into())]);
+    for stack in ["shop", "shop/blog"] {
+        cluster.apply(stack, keep("a", true, 0));
+        cluster.delete(stack);
+    }
+    let mut cluster = Cluster::elect(cluster.registry);
+    cluster.apply("shop", keep("b", true, 0));
+    assert_eq!(cluster.releases("shop"), "2b 1a");
+    cluster.send_all("shop", vec![StackChange::Acquire, StackChange::DropReleases]);
+    cluster.delete("shop");
     assert_eq!([cluster.releases("shop"), cluster.releases("shop/blog")], ["", "1a"]);
     cluster.apply("shop", keep("a", true, 0));
-    assert_eq!(cluster.history(), [Some(2), None, Some(1)]);
+    assert_eq!(cluster.history(), [Some(3), None, Some(2), None, Some(1)]);
+
+    let forget_images = StackChange::KeepImages(BTreeMap::new());
+    cluster.send_all("shop", vec![StackChange::Acquire, forget_images, StackChange::Delete(BTreeSet::new())]);
+    assert_eq!(cluster.releases("shop"), "");
     stacks::remove_below(&mut cluster.state, &Path::of("shop"));
     assert!(cluster.state.releases.is_empty());
+}
+
+#[test]
+fn another_project_does_not_inherit_the_releases_of_a_deleted_stack() {
+    let begin_from = |repository: &str| StackChange::Begin {
+        origin: Origin { repository: repository.to_owned(), ..Origin::default() },
+        settings: StackSettings::default(),
+    };
+    let mut cluster = Cluster::elect(RegistryState::default());
+    cluster.send_all("shop", vec![StackChange::Acquire, begin_from("ours"), keep("a", true, 0)]);
+    for (repository, expected) in [("ours", "1a"), ("theirs", "")] {
+        // The second deletion finds no origin.
+        cluster.delete("shop");
+        cluster.delete("shop");
+        cluster.send_all("shop", vec![StackChange::Acquire, begin_from(repository)]);
+        assert_eq!(cluster.releases("shop"), expected);
+    }
+}
+
+#[test]
+fn all_releases_of_deleted_stacks_make_room() {
+    let mut cluster = Cluster::elect(RegistryState::default());
+    let names = ["shop/a", "shop/b", "shop/c", "shop/d", "shop/e"];
+    for name in names {
+        cluster.apply(name, keep("a", true, MAX_RELEASE_BYTES - 2 * OVERHEAD_BYTES));
+        cluster.delete(name);
+    }
+    assert_eq!(names.map(|name| cluster.releases(name)), ["", "1a", "1a", "1a", "1a"]);
+    assert!(limit_problems(&cluster.state).is_empty());
 }
 
 #[test]
