@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use api::stored_logs::{LogQuery, StoredTask};
 use background::JoinSet;
 use clap::{ArgMatches, Command};
@@ -18,14 +18,18 @@ use compose::Options;
 use tokio::sync::watch;
 
 use super::project::{Scope, replicas};
+use super::services::Services;
 use super::{earlier_logs, redundant, services_argument, switch};
 use crate::logs::{self, LogOptions, report, stored};
+use crate::stack::Clients;
+use crate::stack::access::require_role;
 use crate::task::logs::print_task;
 
 model::flags! {
     pub struct LogsFlags {
         master: connection::MasterFlag,
         marathon: connection::MarathonFlag,
+        chronos: connection::ChronosFlag,
         logs: logs::LogFlags,
         connection: connection::ConnectionFlags,
     }
@@ -66,8 +70,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
             let query = LogQuery { stack: Some(logs.scope.stack.clone()), ..LogQuery::default() };
             let is_selected = |task: &StoredTask| logs.scope.has(&logs.scope.name_of(&task.service()));
             let found = stored::find(&master, query, &logs.options, &is_selected).await?;
+            Box::pin(check_scope(flags, &master, &logs.scope, &found.tasks)).await?;
             return Box::pin(logs.print_stored(&master, &found)).await;
         }
+        Box::pin(check_scope(flags, &master, &logs.scope, &[])).await?;
         // `--tail` applies to each instance, so earlier instances are included only without it.
         if !logs.options.has_tail()
             && let Ok(marathon) = marathon
@@ -77,6 +83,62 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         Box::pin(logs.print(&master)).await
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Fails if the user has no role for the stack, or names a service that it lacks. Both would look like empty logs.
+/// `stored` are the instances that a search has found.
+async fn check_scope(
+    flags: &Flags,
+    master: &Master,
+    scope: &Scope,
+    stored: &[TaskOnAgent],
+) -> anyhow::Result<()> {
+    let tasks = master.tasks().await?;
+    let started = started_services(scope, &tasks, stored);
+    if started.is_empty() {
+        Box::pin(require_role(master, &scope.stack)).await?;
+    }
+    // With files, the names were checked when the project was loaded.
+    if scope.has_files() || (!started.is_empty() && scope.selected.iter().all(|name| started.contains(name)))
+    {
+        return Ok(());
+    }
+    // Logs stay readable while a scheduler is down.
+    let Some(known) = Box::pin(known_services(flags, master, scope, &tasks)).await else { return Ok(()) };
+    if known.is_empty() {
+        // As in Docker Compose, a project that isn't up is not an error.
+        print::note(format_args!(
+            "{}: not deployed; `tepui compose ls` lists the stacks, and -p selects one",
+            visible(&scope.stack)
+        ));
+    } else if let Some(unknown) = scope.selected.iter().find(|name| !known.contains(*name)) {
+        let names = Vec::from_iter(known).join(", ");
+        bail!(visible(&format!("no service '{unknown}'; the stack {} has: {names}", scope.stack)));
+    }
+    Ok(())
+}
+
+/// The names of the selected services that have one of these tasks, and of the services of the `stored` instances.
+fn started_services(scope: &Scope, tasks: &[Task], stored: &[TaskOnAgent]) -> BTreeSet<String> {
+    let stored_names = stored.iter().map(|found| scope.name_of(&found.task.service()));
+    scope.tasks(tasks).into_keys().chain(stored_names).collect()
+}
+
+/// The names of all services that the stack has, or has logs of from any time. `None` if they can't be listed.
+async fn known_services(
+    flags: &Flags,
+    master: &Master,
+    scope: &Scope,
+    tasks: &[Task],
+) -> Option<BTreeSet<String>> {
+    let mut whole_stack = scope.clone();
+    whole_stack.selected.clear();
+    let clients = Box::pin(Clients::connect(flags)).await.ok()?;
+    let mut names = Box::pin(Services::fetch(&clients, &whole_stack)).await.ok()?.names(&whole_stack);
+    let query = LogQuery { stack: Some(scope.stack.clone()), ..LogQuery::default() };
+    let found = stored::find(master, query, &LogOptions::default(), &|_| true).await.ok()?;
+    names.extend(started_services(&whole_stack, tasks, &found.tasks));
+    Some(names)
 }
 
 #[derive(Default)]

@@ -86,6 +86,12 @@ fn runbook_commands_act_on_the_replicas_of_a_service() {
     let groups = compose("logs --grep=reloaded -B1 --no_log_prefix app", 0).stdout;
     assert_eq!(groups, "ready\nreloaded\n--\nready\nreloaded\n");
     assert_eq!(compose("logs --until=1h app", 0).stdout, "");
+    for search in ["", " --grep=ready"] {
+        let mistyped = run(&dev, &format!("compose -p tools logs {master} apq{search}"), 1);
+        assert_contains(&mistyped.stderr, &["no service 'apq'", "app, seed"]);
+        let absent = run(&dev, &format!("compose -p toosl logs {master} app{search}"), 0);
+        assert_contains(&absent.stderr, &["toosl: not deployed"]);
+    }
     for page in ["/ui/stack/tools", "/ui/app/tools/seed"] {
         let html =
             get(dev.master.parse().or_fail("an address"), &format!("{page}?grep=-")).expect(200).text();
