@@ -158,6 +158,11 @@ impl LogOptions {
                 "--until is before --since; a duration counts back from now, as in --since=2h --until=1h",
             ));
         }
+        if since.is_some() && since == until {
+            return Err(usage(
+                "--since and --until are the same time, so the period is empty; a date alone means 00:00 UTC",
+            ));
+        }
         let pattern = log_flags
             .grep
             .text()
@@ -302,6 +307,7 @@ mod tests {
     fn until_must_not_precede_since_and_ends_following() {
         assert!(read(&[("since", "2h"), ("until", "1h")]).unwrap().is_search());
         assert!(read(&[("since", "1h"), ("until", "2h")]).is_err() && read(&[("until", "soon")]).is_err());
+        assert!(read(&[("since", "2026-12-31"), ("until", "2026-12-31")]).is_err());
         let follows = |until| read(&[("follow", "true"), ("until", until)]).unwrap().follows;
         assert_eq!(["1m", "2999-01-01"].map(follows), [false, true]);
     }
