@@ -138,6 +138,11 @@ fn is_default(ports: &[Port]) -> bool {
     matches!(ports, [port] if port.name.as_str() == "default")
 }
 
+/// Whether an address is a route for all names below a domain. Unlike other routes, it has no URL or command.
+pub(super) fn is_wildcard(address: &Address) -> bool {
+    address.address.contains('*')
+}
+
 /// Says in one phrase how an address is reached. Fields that don't apply to the address are empty.
 pub fn describe(address: &Address) -> String {
     let Address { address: name, url, command, ip, routed_to, .. } = address;
@@ -145,6 +150,7 @@ pub fn describe(address: &Address) -> String {
         _ if !routed_to.is_empty() => {
             format!("{name} is routed to {routed_to} instead (older, or a larger weight)")
         }
+        ("", "") if is_wildcard(address) => format!("{name} through the gateway"),
         ("", "") if ip.is_empty() => format!("{name} within the cluster"),
         ("", "") => format!("{name} ({ip}) within the cluster"),
         ("", command) => format!("{name} through the gateway: {command}"),
@@ -236,6 +242,7 @@ mod tests {
         for (address, expected) in [
             (json!({"address": "web:80"}), "web:80 within the cluster"),
             (json!({"address": "web:80", "ip": "11.0.0.1:80"}), "web:80 (11.0.0.1:80) within the cluster"),
+            (json!({"address": "*.a.example"}), "*.a.example through the gateway"),
             (json!({"address": "a", "url": "http://a/"}), "http://a/ through the gateway"),
             (json!({"address": "a", "command": "curl x"}), "a through the gateway: curl x"),
         ] {

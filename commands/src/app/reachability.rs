@@ -9,7 +9,7 @@ use model::error_chain;
 use model::listeners::Listeners;
 use tokio::time::Instant;
 
-use super::expose::describe;
+use super::expose::{describe, is_wildcard};
 
 /// How long a command waits for closed ports to open, for all its apps together.
 pub const PORT_WAIT: Duration = Duration::from_secs(5);
@@ -155,7 +155,8 @@ async fn fetch_listeners(
 
 /// Whether the gateway sends the requests for an address to this app.
 fn is_routed(address: &Address) -> bool {
-    address.routed_to.is_empty() && !(address.url.is_empty() && address.command.is_empty())
+    let is_route = is_wildcard(address) || !address.url.is_empty() || !address.command.is_empty();
+    is_route && address.routed_to.is_empty()
 }
 
 fn with_remark(line: String, remark: Option<String>) -> String {
