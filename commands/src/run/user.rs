@@ -43,5 +43,30 @@ pub(super) fn is_unusable(status: &TaskStatus) -> bool {
 
 /// Whether the command never started, but might start as another user.
 pub(super) fn is_refused(status: &TaskStatus) -> bool {
-    is_unusable(status) || status.reason == Some(Reason::TaskUnauthorized.into())
+    // Mesos: the master names the user that it refuses. Its other refusals, such as of a host name, apply to all users.
+    let may_concern_user = status.source() == Source::Agent || status.message().contains(" user '");
+    is_unusable(status) || (status.reason == Some(Reason::TaskUnauthorized.into()) && may_concern_user)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_refusal_of_the_user_leads_to_a_second_attempt() {
+        for (source, message, expected) in [
+            (
+                Source::Master,
+                "Principal 'ci' no authorized to launch task t of framework f under user 'anna'",
+                true,
+            ),
+            (Source::Agent, "Task is not authorized to launch on this agent.", true),
+            (Source::Master, "host:shop.example belongs to the stack /shop/prod", false),
+        ] {
+            let mut status = TaskStatus { message: Some(message.to_owned()), ..TaskStatus::default() };
+            status.set_source(source);
+            status.set_reason(Reason::TaskUnauthorized);
+            assert_eq!(is_refused(&status), expected, "{message}");
+        }
+    }
 }
