@@ -7,6 +7,8 @@ use std::time::Duration;
 use http::{StatusCode, Uri};
 use locking::lock;
 use model::audit::{RUN_FRAMEWORK_PREFIX, RUN_SUMMARY};
+use model::named_volumes::VolumeError;
+use model::volumes::named_in;
 use model::{FrameworkId, Resources};
 use security::Caller;
 use security::access::{Action, Object, Path};
@@ -219,7 +221,7 @@ pub fn begin_scheduler_call(
         let rights = api.policy().rights(caller.subject());
         subscriber.paths_of_launch(task_paths, &|path| rights.may(Action::EditApp, &Object::at(path.clone())))
     };
-    let start = tasks.first().and_then(|task| subscriber.await_start(&task.task_id.value));
+    let start = tasks.first().and_then(|task| subscriber.await_start(task, caller));
     let names = [framework.to_string()].into_iter().chain(names);
     let draft = api.audit.begin(caller, action.kind().as_str_name(), names);
     Some(CallAudit { draft: draft.with_summary(summary).with_paths(paths), start })
@@ -239,6 +241,15 @@ fn path_of(task: &v1::TaskInfo, caller: &Caller) -> Path {
     let role = task.resources.iter().find_map(|resource| resource.allocation_info.as_ref()?.role.as_deref());
     // A framework with a single role need not repeat it. The entry of its subscription has that role.
     Path::of_task(task.labels.as_ref(), role.unwrap_or_default(), caller.principal.as_deref())
+}
+
+/// Whether a task names a volume that its path may not use.
+fn has_foreign_volume(task: &v1::TaskInfo, caller: &Caller) -> bool {
+    let path = path_of(task, caller);
+    // A name without a directory is never foreign, so the task's path can stand in for its default directory.
+    named_in(task.container.as_ref())
+        .iter()
+        .any(|volume| matches!(volume.path(path.as_str(), path.as_str()), Err(VolumeError::Foreign { .. })))
 }
 
 /// The ids of the tasks that an operation launches, or else its type.
@@ -281,6 +292,7 @@ impl Start {
 #[derive(Debug)]
 struct PendingRun {
     task: String,
+    has_foreign_volume: bool,
     sender: oneshot::Sender<Start>,
 }
 
@@ -318,19 +330,29 @@ impl Subscriber {
     }
 
     /// For a `tepui run`, returns the receiver of a task's result.
-    fn await_start(&self, task: &str) -> Option<oneshot::Receiver<Start>> {
+    fn await_start(&self, task: &v1::TaskInfo, caller: &Caller) -> Option<oneshot::Receiver<Start>> {
         if !self.is_run {
             return None;
         }
         let (sender, receiver) = oneshot::channel();
-        *lock(&self.pending_run) = Some(PendingRun { task: task.to_owned(), sender });
+        *lock(&self.pending_run) = Some(PendingRun {
+            task: task.task_id.value.clone(),
+            has_foreign_volume: has_foreign_volume(task, caller),
+            sender,
+        });
         Some(receiver)
     }
 
     /// Passes a task's result to the entry that waits for it. Returns it if it needs a separate entry instead.
     fn report_start(&self, status: &v1::TaskStatus) -> Option<Start> {
-        let start = Start::of(status)?;
+        let mut start = Start::of(status)?;
         let run = lock(&self.pending_run).take_if(|run| run.task == status.task_id.value);
+        // The agent reports a volume of another path as invalid, although it is a matter of permission.
+        if start == Start::Failed(Reason::TaskInvalid)
+            && run.as_ref().is_some_and(|run| run.has_foreign_volume)
+        {
+            start = Start::Refused;
+        }
         let needs_entry = match run {
             Some(run) => run.sender.send(start).is_err() && start != Start::Started,
             None => start == Start::Refused,
@@ -421,7 +443,22 @@ impl SubscriptionAudit {
 
 #[cfg(test)]
 mod tests {
+    use model::named_volumes::NamedVolume;
+    use security::access::PATH_LABEL;
+
     use super::*;
+
+    /// A task at `/shop` that mounts a named volume.
+    fn task(volume: &str) -> v1::TaskInfo {
+        let mount = NamedVolume::new(volume).unwrap().to_wire("/data", v1::volume::Mode::Rw);
+        let label = v1::Label { key: PATH_LABEL.to_owned(), value: Some("/shop".to_owned()) };
+        v1::TaskInfo {
+            task_id: v1::TaskId { value: "t1".to_owned() },
+            labels: Some(v1::Labels { labels: vec![label] }),
+            container: Some(v1::ContainerInfo { volumes: vec![mount], ..Default::default() }),
+            ..Default::default()
+        }
+    }
 
     fn run_in_shop() -> Subscriber {
         Subscriber { paths: [Path::of("shop")].into(), is_run: true, ..Subscriber::default() }
@@ -453,7 +490,7 @@ mod tests {
             (v1::TaskState::TaskRunning, None, Start::Started),
         ] {
             let subscriber = run_in_shop();
-            let mut start = subscriber.await_start("t1").unwrap();
+            let mut start = subscriber.await_start(&task("data"), &Caller::default()).unwrap();
             assert_eq!(subscriber.report_start(&status(v1::TaskState::TaskStarting, None)), None);
             assert_eq!(subscriber.report_start(&status(state, reason)), None);
             assert_eq!(start.try_recv(), Ok(expected));
@@ -461,9 +498,20 @@ mod tests {
     }
 
     #[test]
+    fn run_with_a_volume_of_another_path_is_refused() {
+        let invalid = Start::Failed(Reason::TaskInvalid);
+        for (volume, expected) in [("blog/data", Start::Refused), ("shop/data", invalid), ("data", invalid)] {
+            let subscriber = run_in_shop();
+            let mut start = subscriber.await_start(&task(volume), &Caller::default()).unwrap();
+            subscriber.report_start(&status(v1::TaskState::TaskError, Some(Reason::TaskInvalid)));
+            assert_eq!(start.try_recv(), Ok(expected), "{volume}");
+        }
+    }
+
+    #[test]
     fn late_failure_of_a_run_gets_a_separate_entry() {
         let subscriber = run_in_shop();
-        drop(subscriber.await_start("t1"));
+        drop(subscriber.await_start(&task("data"), &Caller::default()));
         let failure = status(v1::TaskState::TaskFailed, Some(Reason::ContainerLaunchFailed));
         assert_eq!(subscriber.report_start(&failure), Some(Start::Failed(Reason::ContainerLaunchFailed)));
     }
