@@ -29,7 +29,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     serving::audit::set_target([format!("/{}", stack_request.name)]);
     serving::audit::add_paths([Path::of(&stack_request.name)]);
     let verb = match &stack_request.change {
-        StackChange::Begin { settings, .. } if settings.rollback_target.is_some() => "roll back",
+        StackChange::Begin { settings, .. } if settings.rollback_target.is_some() => "begin a rollback of",
         StackChange::Begin { .. } => "apply",
         StackChange::Finish { .. } | StackChange::RecordFailure(_) => "record the result of",
         StackChange::HoldRelease(_) => "hold a release of",
