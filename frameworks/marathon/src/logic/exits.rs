@@ -34,6 +34,11 @@ impl Exits {
         u32::try_from(self.finished.len()).unwrap_or(u32::MAX)
     }
 
+    /// How many of them have succeeded.
+    pub fn succeeded(&self) -> usize {
+        self.finished.len() - self.failed()
+    }
+
     /// How many of them have failed.
     pub fn failed(&self) -> usize {
         self.finished.values().filter(|has_succeeded| !**has_succeeded).count()

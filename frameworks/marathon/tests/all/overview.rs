@@ -101,3 +101,15 @@ fn app_detail_includes_its_wait_reasons() {
     assert_eq!(why["reasons"][0]["reason"], "InsufficientMemory");
     assert_eq!(answer["deployment"]["actions"][0]["app"], "/large");
 }
+
+#[test]
+fn a_stack_does_not_count_instances_that_have_finished() {
+    let mut scheduler = Scheduler::new();
+    let labels = json!({"tepui.stack": "a", "TEPUI_RESTART": "no"});
+    scheduler.put("/a/seed", json!({"cmd": "run 1", "instances": 2, "labels": labels}));
+    scheduler.finish_deployment();
+    scheduler.report(&scheduler.instances("/a/seed")[0], TaskState::Finished);
+    let answer = overview(&scheduler, ListQuery { stack: "a".to_owned(), ..ListQuery::default() }, None);
+    let counts = &answer["stacks"]["a"];
+    assert_eq!([&counts["instances"], &counts["running"]], [&json!(1); 2]);
+}

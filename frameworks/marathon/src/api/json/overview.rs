@@ -34,15 +34,19 @@ fn has_state(app: &AppRow, state: &str) -> bool {
     }
 }
 
-fn count_by_stack(apps: &[&AppRow]) -> BTreeMap<String, StackCounts> {
+/// Instances that have succeeded and aren't restarted are not counted, since they are not expected to run.
+fn count_by_stack(view: &View, apps: &[&AppRow]) -> BTreeMap<String, StackCounts> {
     let mut stacks = BTreeMap::<String, StackCounts>::new();
     for app in apps {
         let counts = stacks.entry(app.stack.clone()).or_default();
         counts.all += 1;
         counts.attention += usize::from(needs_attention(app));
         counts.deploying += usize::from(app.is_deploying);
-        counts.instances += app.instances;
-        counts.running += app.running.min(app.instances);
+        let succeeded =
+            view.run_spec(&PathId::new(&app.id)).map_or(0, |(state, _)| state.record.exits.succeeded());
+        let instances = app.instances.saturating_sub(succeeded);
+        counts.instances += instances;
+        counts.running += app.running.min(instances);
     }
     stacks
 }
@@ -85,7 +89,7 @@ impl View {
             found: found.len(),
             offset,
             apps: shown.collect(),
-            stacks: if query.stack.is_empty() { BTreeMap::new() } else { count_by_stack(&found) },
+            stacks: if query.stack.is_empty() { BTreeMap::new() } else { count_by_stack(self, &found) },
             details: id.map(|id| AppDetails {
                 digests: self.digests(id),
                 deployment: self.deployment_of(id),
