@@ -67,12 +67,15 @@ impl Details {
     }
 
     pub async fn read(request: &PageRequest, stack: &str, apps: &[WithJson<App>]) -> Details {
-        // Earlier masters have no records.
-        let path = format!("/stacks?name={}", escape(stack));
-        let records = request.master().get::<StackList>(&path).await.map(|list| list.stacks);
-        let record = records.unwrap_or_default().into_iter().find(|record| record.name == stack);
-        Details::new(apps, &record.unwrap_or_default())
+        Details::new(apps, &record(request, stack).await.unwrap_or_default())
     }
+}
+
+/// The record of a stack, if the user may view it. Earlier masters have no records.
+pub async fn record(request: &PageRequest, stack: &str) -> Option<StackRecord> {
+    let path = format!("/stacks?name={}", escape(stack));
+    let list = request.master().get::<StackList>(&path).await.ok()?;
+    list.stacks.into_iter().find(|record| record.name == stack)
 }
 
 /// The latest output of the apps and of each job's last run, or a page of the stack's stored log. If there are too many

@@ -34,7 +34,8 @@ impl Summary {
         match self.apps.attention + self.jobs.attention {
             0 if self.apps.deploying > 0 => Status::new(Look::Run, "Deploying"),
             0 if self.apps.all == 0 => Status::new(Look::Off, "No apps"),
-            0 if self.apps.instances == 0 => Status::new(Look::Off, "Suspended"),
+            // All apps are suspended or have finished.
+            0 if self.apps.instances == 0 => Status::new(Look::Off, "Not running"),
             0 if self.apps.running < self.apps.instances => Status::new(Look::Run, "Starting"),
             0 => Status::new(Look::Ok, "Running"),
             problems => Status::new(Look::Bad, counted(problems, "needs attention", "need attention")),
@@ -147,15 +148,17 @@ async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestErr
     let networks = networks.inspect_err(|why| frame.add_missing("The networks can't be shown", why));
     let mut networks = networks.unwrap_or_default().networks;
     networks.retain(|network| network.labels.get(STACK_LABEL).is_some_and(|stack| stack == name));
-    let Some(summary) = members.summaries().remove(name) else {
+    let summary = members.summaries().remove(name);
+    // The record outlasts the apps and jobs, and so do their logs.
+    let record = Box::pin(stack_details::record(request, name)).await;
+    if summary.is_none() && record.is_none() {
         let why = format!("No app or job that you may see has the label {STACK_LABEL}={name}.");
         return Err(RequestError::Refused(StatusCode::NOT_FOUND, why));
-    };
+    }
+    let summary = summary.unwrap_or_default();
     let apps = stack_details::apps(request, name).await?;
-    let (details, log) = tokio::join!(
-        Box::pin(Details::read(request, name, &apps)),
-        Box::pin(stack_details::log(request, name, &apps, &members.apps, &members.jobs)),
-    );
+    let details = Details::new(&apps, &record.unwrap_or_default());
+    let log = Box::pin(stack_details::log(request, name, &apps, &members.apps, &members.jobs)).await;
     Ok(StackPage { frame, summary, members, networks, details, log, now: time::now() })
 }
 
