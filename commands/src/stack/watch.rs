@@ -414,11 +414,8 @@ async fn describe_failure(marathon: &Marathon, app: &App, why: &str) -> String {
     let is_port_failure =
         app.last_task_failure.as_ref().is_some_and(|failure| failure.state == "TASK_RUNNING");
     let lacks_port = app.progress.is_port_overdue || (is_port_failure && app.progress.rolled_back.is_some());
-    let remedy = if lacks_port {
-        ". To close a port on purpose, remove it or its route from the service, or stop the service first"
-    } else {
-        ""
-    };
+    let remedy =
+        if lacks_port { ". To close a port on purpose, remove it or its route from the service" } else { "" };
     visible(&format!("{id}: {why}{printed}; see `tepui app logs {id}` and `tepui app explain {id}`{remedy}"))
 }
 

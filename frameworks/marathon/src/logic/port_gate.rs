@@ -10,8 +10,11 @@
 //! 3. **Timeout.** The update fails, and is rolled back if its limits say so. Otherwise the instance keeps running and
 //!    waiting: a kill would only restart a slow start, or interrupt a migration.
 //!
-//! The gate belongs to the app's record and lasts until the app reaches a goal, so it also covers an update that follows
-//! a failed or cancelled one. The service sends the [`PortProbe`]s of a view, and returns each answer as an event.
+//! The gate belongs to the app's record and applies until the app reaches a goal, so it also covers an update that follows
+//! a failed or cancelled one. Then it is idle, and keeps the open ports for the next update, which may find the app stopped
+//! or crashed. A stop has a survey too. A change that doesn't ask for the gate removes it.
+//!
+//! The service sends the [`PortProbe`]s of a view, and returns each answer as an event.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,7 +27,7 @@ use serde::{Deserialize, Serialize};
 use super::Effect;
 use super::health::Health;
 use super::plan::InstanceView;
-use super::spec::{Count, Spec};
+use super::spec::Spec;
 use super::state::{Failure, Goal, InstanceState, Phase, Settings, State, Timer, instances_of};
 
 /// Most old instances that a survey asks about.
@@ -46,6 +49,8 @@ pub struct PortGate {
     pub open: BTreeSet<String>,
     /// Whether old instances are still being asked.
     pub is_surveying: bool,
+    /// The app has reached its goal, so nothing is awaited until the next update.
+    pub is_idle: bool,
     /// Compose's `start_period` in seconds, if the client has named it. A check's grace period may be longer.
     pub start_period: Option<u64>,
 }
@@ -103,8 +108,9 @@ impl InstanceState {
 }
 
 impl State {
+    /// An app's gate, unless it is idle.
     fn port_gate(&self, id: &PathId) -> Option<&PortGate> {
-        self.apps.get(id)?.record.port_gate.as_ref()
+        self.apps.get(id)?.record.port_gate.as_ref().filter(|gate| !gate.is_idle)
     }
 
     fn is_surveying(&self, id: &PathId) -> bool {
@@ -124,7 +130,7 @@ impl State {
         if goal.is_some_and(|goal| goal.config == current.config) {
             return;
         }
-        if !is_requested || goal.is_none_or(|goal| goal.count == Count::Number(0)) {
+        if !is_requested || goal.is_none() {
             return self.remove_port_gate(id, out);
         }
         let surveyed =
@@ -137,20 +143,44 @@ impl State {
         if let Some(app) = self.apps.get_mut(id) {
             let gate = app.record.port_gate.get_or_insert_default();
             gate.is_surveying = true;
+            gate.is_idle = false;
             gate.start_period = start_period;
             app.survey_deadline = None;
         }
     }
 
     /// Removes an app's gate. Instances that still await ports keep doing so.
-    pub(super) fn remove_port_gate(&mut self, id: &PathId, out: &mut Vec<Effect>) {
+    fn remove_port_gate(&mut self, id: &PathId, out: &mut Vec<Effect>) {
         self.end_survey(id, out);
-        if self.port_gate(id).is_some()
-            && let Some(app) = self.apps.get_mut(id)
-        {
-            app.record.port_gate = None;
-            self.store_app(id, out);
+        if self.apps.get(id).is_some_and(|app| app.record.port_gate.is_some()) {
+            self.store_port_gate(id, None, out);
         }
+    }
+
+    /// Makes the gate idle when its app has reached a goal. The keys become those of the new instances, if there are any,
+    /// so a port that the update has removed is forgotten.
+    pub(super) fn idle_port_gate(&mut self, id: &PathId, out: &mut Vec<Effect>) {
+        self.end_survey(id, out);
+        let Some(gate) = self.port_gate(id) else { return };
+        let config = self.desired(id).map(|goal| goal.config);
+        let current =
+            instances_of(&self.instances, id).find(|(_, instance)| Some(instance.record.config) == config);
+        let open: BTreeSet<String> = match current {
+            Some((_, instance)) => {
+                let routed = instance.spec.routed_ports(&instance.record.ports);
+                routed.into_values().filter(|keys| !keys.is_disjoint(&gate.open)).flatten().collect()
+            }
+            None => gate.open.clone(),
+        };
+        self.store_port_gate(id, Some(PortGate { open, is_idle: true, ..PortGate::default() }), out);
+    }
+
+    /// Stores a gate whose survey is over. One without open ports is dropped.
+    fn store_port_gate(&mut self, id: &PathId, gate: Option<PortGate>, out: &mut Vec<Effect>) {
+        if let Some(app) = self.apps.get_mut(id) {
+            app.record.port_gate = gate.filter(|gate| !gate.open.is_empty());
+        }
+        self.store_app(id, out);
     }
 
     /// The ports that an instance must open if it is launched now.
@@ -218,10 +248,7 @@ impl State {
             ports.retain(|port| instance.record.awaited_ports.contains(port));
             self.set_awaited_ports(&instance_id, ports, out);
         }
-        if let Some(app) = self.apps.get_mut(id) {
-            app.record.port_gate = (!gate.open.is_empty()).then_some(gate);
-        }
-        self.store_app(id, out);
+        self.store_port_gate(id, Some(gate), out);
     }
 
     fn set_awaited_ports(&mut self, id: &InstanceId, ports: Vec<u16>, out: &mut Vec<Effect>) {

@@ -132,7 +132,7 @@ impl State {
             return;
         }
         progress.finish(app);
-        self.remove_port_gate(app, out);
+        self.idle_port_gate(app, out);
         self.publish_removed_checks(now, app, out);
         let Some(deployment) = self.deployments.get_mut(&id) else { return };
         deployment.unfinished.remove(app);

@@ -130,7 +130,7 @@ pub struct App {
     /// Why the last update of a Compose service was rolled back. The next change or a reset of its delay clears it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<String>,
-    /// The ports that new instances must open, until the app reaches a goal.
+    /// The ports that the new instances of an update must open.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port_gate: Option<PortGate>,
 }

@@ -125,7 +125,61 @@ fn old_instance_stays_until_the_new_one_opens_the_port() {
     assert_eq!(kills(&effects), std::slice::from_ref(&old));
     next.report(&old, TaskState::Killed);
     assert!(!next.is_deploying() && next.view().port_probes.is_empty());
-    assert_eq!(next.stored.apps[&PathId::new(WEB)].port_gate, None);
+    next.put(WEB, json!({"instances": 2}));
+    assert!(!start(&mut next).instance.has_port_gate, "scaling has no gate");
+}
+
+#[test]
+fn ports_that_were_open_at_a_stop_are_awaited() {
+    let (mut scheduler, old) = deployed(&service("run 1", "stop-first"));
+    let mut stopped = service("run 1", "stop-first");
+    stopped["instances"] = json!(0);
+    stopped["labels"][api::labels::STOPPED_LABEL] = json!("1");
+    assert!(kills(&apply(&mut scheduler, &stopped)).is_empty());
+    assert_eq!(kills(&answer(&mut scheduler, &old, &[8080])), std::slice::from_ref(&old));
+    scheduler.report(&old, TaskState::Killed);
+    assert!(!scheduler.is_deploying());
+
+    let mut next = scheduler.fail_over(Duration::ZERO);
+    let mut update = service("run 2", "stop-first");
+    update["instances"] = json!(1);
+    apply(&mut next, &update);
+    let new = start(&mut next).id;
+    time_out(&mut next, &new);
+    assert_eq!(progress(&next)["isPortOverdue"], true);
+}
+
+/// A scheduler whose instance has replaced one with an open port, and has opened it too.
+fn updated() -> (Scheduler, InstanceId) {
+    let (mut scheduler, old) = deployed(&service("run 1", "stop-first"));
+    apply(&mut scheduler, &service("run 2", "stop-first"));
+    answer(&mut scheduler, &old, &[8080]);
+    scheduler.report(&old, TaskState::Killed);
+    let new = start(&mut scheduler).id;
+    answer(&mut scheduler, &new, &[8080]);
+    assert!(!scheduler.is_deploying());
+    (scheduler, new)
+}
+
+#[test]
+fn ports_of_the_last_update_are_awaited_after_a_crash() {
+    let (mut scheduler, old) = updated();
+    scheduler.report(&old, TaskState::Failed);
+    apply(&mut scheduler, &service("run 3", "stop-first"));
+    assert_eq!(start(&mut scheduler).instance.awaited_ports, [8080]);
+}
+
+#[test]
+fn removed_port_is_forgotten() {
+    let (mut scheduler, old) = updated();
+    let mut closed = service("run 3", "stop-first");
+    closed["container"]["portMappings"] = json!([]);
+    closed["labels"].as_object_mut().unwrap().remove(RULE);
+    apply(&mut scheduler, &closed);
+    answer(&mut scheduler, &old, &[8080]);
+    scheduler.report(&old, TaskState::Killed);
+    assert!(!start(&mut scheduler).instance.has_port_gate);
+    assert_eq!(scheduler.stored.apps[&PathId::new(WEB)].port_gate, None);
 }
 
 #[test]

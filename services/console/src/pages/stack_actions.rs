@@ -25,7 +25,11 @@ async fn change_apps(request: &PageRequest, stack: &str, action: &str) -> Result
             "restart" if app.tasks.is_empty() => continue,
             "restart" => {
                 marathon
-                    .change(Method::POST, &format!("{}/restart?force=true", api_path(&app.id)), None)
+                    .change(
+                        Method::POST,
+                        &format!("{}/restart?force=true&awaitPorts=true", api_path(&app.id)),
+                        None,
+                    )
                     .await?;
                 continue;
             }
@@ -37,7 +41,9 @@ async fn change_apps(request: &PageRequest, stack: &str, action: &str) -> Result
             let path = if app.pod.is_some() { pod_path(&app.id) } else { api_path(&app.id) };
             let change =
                 if app.pod.is_some() { change_pod(marathon.get(&path).await?, &change) } else { change };
-            marathon.change(Method::PUT, &format!("{path}?force=true"), Some(&change)).await?;
+            marathon
+                .change(Method::PUT, &format!("{path}?force=true&awaitPorts=true"), Some(&change))
+                .await?;
         }
     }
     Ok(())

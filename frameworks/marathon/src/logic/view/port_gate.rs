@@ -48,7 +48,7 @@ impl View {
             agent_row(agent, agent.host.clone(), instance.describe_awaited_port())
         });
         let remedy = "Let the program listen on that port and on 0.0.0.0, or change the port of the route. \
-                      To close the port on purpose, remove it from the service, or stop the service first.";
+                      To close the port on purpose, remove it or its route from the service.";
         Some(with_table(Explanation::new(headline), ["Instance", "In the way"], rows).with_remedy(remedy))
     }
 }
