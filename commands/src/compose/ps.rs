@@ -93,7 +93,10 @@ impl Row {
             None => "starting",
         };
         let age = rounded_duration(jiff::Timestamp::now().duration_since(started).as_secs_f64().max(0.0));
-        let status = if health.is_empty() { format!("Up {age}") } else { format!("Up {age} ({health})") };
+        let mut status = if health.is_empty() { format!("Up {age}") } else { format!("Up {age} ({health})") };
+        if app.progress.awaiting_ports.contains(&instance.id) {
+            status.push_str(", gets no requests until its port is open");
+        }
         Row { state: "running", health, status, ..self }
     }
 }
@@ -232,6 +235,16 @@ mod tests {
     use client::stack_apps::STOPPED_LABEL;
 
     use super::*;
+
+    #[test]
+    fn an_instance_that_awaits_its_port_is_marked() {
+        let task = |id| json!({"id": id, "state": "TASK_RUNNING", "startedAt": "2020-01-01T00:00:00Z"});
+        let app =
+            json!({"instances": 1, "tasks": [task("a"), task("b")], "progress": {"awaitingPorts": ["b"]}});
+        let rows = app_rows(&Scope::default(), &client::view(&app));
+        let is_marked = |row: &Row| row.status.starts_with("Up ") && row.status.contains("gets no requests");
+        assert_eq!(rows.iter().map(is_marked).collect::<Vec<_>>(), [false, true]);
+    }
 
     #[test]
     fn a_service_without_instances_has_a_row_that_says_why() {

@@ -383,7 +383,7 @@ impl Notes {
             self.print(id, "check", format!("a health check fails: {cause}"));
         }
         if let Some(cause) = &app.progress.awaited_port {
-            self.print(id, "port", format!("waits for its new instance: {cause}"));
+            self.print(id, "port", describe_port_wait(app, cause));
         }
         if !app.lacks_instances() {
             return;
@@ -400,6 +400,19 @@ impl Notes {
             self.print(id, "reason", format!("{}; `tepui app explain {id}` says more", why.headline));
         }
     }
+}
+
+/// Says what a new instance waits for, for how long, and whether another one serves meanwhile.
+fn describe_port_wait(app: &App, cause: &str) -> String {
+    let progress = &app.progress;
+    let start = if app.health_checks.is_empty() { "it has started" } else { "its health check has passed" };
+    let is_served =
+        app.tasks.iter().any(|task| task.is_running() && !progress.awaiting_ports.contains(&task.id));
+    let outage = if is_served { "" } else { ", and the service is down meanwhile" };
+    format!(
+        "waits for its new instance: {cause}. It fails {} s after {start}{outage}",
+        progress.port_timeout_seconds
+    )
 }
 
 /// The error message for a failed app, with the last line of its standard error.

@@ -94,7 +94,7 @@ impl InstanceState {
 
     /// How long a healthy instance may keep a port closed. Without a health check nothing tells when its program has
     /// started, so it has as long as a launch may take.
-    fn port_timeout(&self, settings: &Settings, start_period: Option<u64>) -> Duration {
+    pub(super) fn port_timeout(&self, settings: &Settings, start_period: Option<u64>) -> Duration {
         let checks = self.spec.health_checks.iter().filter(|check| self.spec.has_port_of(check));
         let timeout = match checks.map(|check| check.grace_period_seconds).max() {
             Some(grace) => {

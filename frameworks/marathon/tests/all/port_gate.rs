@@ -234,6 +234,8 @@ fn timeout_follows_the_health_check_and_monitor() {
         answer(&mut scheduler, &old, &[8080]);
         let new = start(&mut scheduler).id;
         answer(&mut scheduler, &new, &[]);
+        assert_eq!(progress(&scheduler)["portTimeoutSeconds"], seconds);
+        assert_eq!(progress(&scheduler)["awaitingPorts"], json!([new.task_id().as_str()]));
         scheduler.wait(seconds - 3);
         answer(&mut scheduler, &new, &[]);
         assert_eq!(progress(&scheduler)["isPortOverdue"], false, "{seconds}");

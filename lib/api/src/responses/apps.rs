@@ -71,6 +71,10 @@ crate::responses! {
         awaited_port: Option<String>,
         /// That instance's time is up, so the update has failed.
         is_port_overdue: bool,
+        /// How long it has, from its start or from the first success of its health check.
+        port_timeout_seconds: u64,
+        /// The ids of the instances that get no requests until they open a port.
+        awaiting_ports: Vec<String>,
     }
     /// `/overview/stack`. `token` changes with the content. `unfinished` has the ids that a deployment is still changing or deleting.
     struct StackStatus { token: String, apps: Vec<App>, unfinished: Vec<String> }

@@ -34,6 +34,13 @@ impl View {
         self.awaiting_ports(id).first().is_some_and(|instance| instance.port_status.is_overdue)
     }
 
+    /// The seconds that a waiting instance has to open its ports; 0 if none waits.
+    pub(super) fn port_timeout_seconds(&self, id: &PathId) -> u64 {
+        let start_period = self.apps.get(id).and_then(|app| app.record.port_gate.as_ref()?.start_period);
+        let waiting = self.awaiting_ports(id);
+        waiting.first().map_or(0, |instance| instance.port_timeout(&self.settings, start_period).as_secs())
+    }
+
     /// Explains that new instances wait for their ports; `None` if none does.
     pub(super) fn explain_ports(&self, id: &PathId) -> Option<Explanation> {
         let waiting = self.awaiting_ports(id);

@@ -32,6 +32,8 @@ pub struct Progress {
     rolled_back: Option<String>,
     awaited_port: Option<String>,
     is_port_overdue: bool,
+    port_timeout_seconds: u64,
+    awaiting_ports: Vec<String>,
 }
 
 impl View {
@@ -57,6 +59,7 @@ impl View {
         let last = app
             .ended_instances()
             .find(|ended| exits.finished() > 0 && ended.is_failure == (exits.failed() > 0));
+        let awaiting_ports = self.instances_of(id).filter(|(_, instance)| instance.awaits_ports());
         Some(Progress {
             state: self.app_state(now, id, app, goal),
             is_held,
@@ -65,6 +68,10 @@ impl View {
             rolled_back: app.record.rolled_back.clone(),
             awaited_port: self.awaiting_ports(id).first().map(|instance| instance.describe_awaited_port()),
             is_port_overdue: self.has_overdue_port(id),
+            port_timeout_seconds: self.port_timeout_seconds(id),
+            awaiting_ports: awaiting_ports
+                .map(|(instance, _)| instance.task_id().as_str().to_owned())
+                .collect(),
             has_exited: !is_held && app.restarts.has_exited,
             finished: exits.finished(),
             failed: exits.failed(),
