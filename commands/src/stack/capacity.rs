@@ -112,11 +112,11 @@ pub(super) async fn check(
             && (demand.live.is_some() || demand.object.one_shot || matches!(demand.action, Action::Create))
     };
     let demands: Vec<Demand<'_>> = demands.filter(is_known).collect();
-    let stopped =
-        plan.predecessors.iter().chain(&plan.blockers).map(|stop| &stop.key).chain(&plan.former_kinds);
+    let stops = plan.predecessors.iter().map(|old| &old.stop).chain(&plan.blockers);
+    let stopped = stops.map(|stop| &stop.key).chain(&plan.former_kinds);
     let stopped: Vec<&App> = stopped.filter_map(|key| find(&key.id)).collect();
     for quota in &quotas.roles {
-        check_quota(quota, &demands, &stopped, &plan.roles, findings);
+        check_quota(quota, &demands, &stopped, plan, findings);
     }
     if !agents.is_empty() {
         check_room(&demands, &stopped, agents, &plan.roles, findings);
@@ -158,25 +158,33 @@ fn check_quota(
     role: &RoleQuota,
     demands: &[Demand<'_>],
     stopped: &[&App],
-    roles: &BTreeMap<String, String>,
+    plan: &Plan,
     findings: &mut Findings,
 ) {
     let name = &role.name;
     let has_role = |demand: &&Demand<'_>| {
-        roles.get(&demand.object.id).or(demand.live.map(|app| &app.role)) == Some(name)
+        plan.roles.get(&demand.object.id).or(demand.live.map(|app| &app.role)) == Some(name)
     };
     let role_demands: Vec<&Demand<'_>> = demands.iter().filter(has_role).collect();
     for resource in RESOURCES {
         let Some(limit) = role.quota.limit.scalar(resource) else { continue };
-        let freed: f64 = stopped.iter().map(|app| amount_of(app, resource) * app.tasks.len() as f64).sum();
+        let held = |app: &&App| amount_of(app, resource) * app.tasks.len() as f64;
+        let freed: f64 = stopped.iter().map(held).sum();
         let left = (limit - role.quota.consumed.scalar(resource).unwrap_or_default() + freed).max(0.0);
-        // The growth of all apps up to this one's phase, plus one instance for a one-shot job or a start-first update.
+        // The growth of all apps up to this one's phase, plus one instance for a one-shot job or a start-first update,
+        // plus the predecessors that stop in a later phase.
         let peak = |demand: &Demand<'_>| {
             let apps = role_demands
                 .iter()
                 .filter(|other| !other.object.one_shot && other.object.phase <= demand.object.phase);
             let is_extra = demand.object.one_shot || demand.starts_first();
+            let stops_later = |app: &&&App| {
+                plan.predecessors
+                    .iter()
+                    .any(|old| old.stop.key.id == app.id && old.phase > demand.object.phase)
+            };
             apps.map(|app| app.growth(resource)).sum::<f64>()
+                + stopped.iter().filter(stops_later).map(held).sum::<f64>()
                 + if is_extra { demand.each(resource) } else { 0.0 }
         };
         let worst =

@@ -20,6 +20,7 @@ use super::removal::{Removal, Stop};
 use super::schedules::ScheduleChange;
 use super::secrets::NewSecret;
 use super::snapshot::{Key, Snapshot};
+use super::succession::Predecessor;
 use crate::app::status;
 use crate::job::order::JobOrder;
 
@@ -68,7 +69,7 @@ pub(super) struct Plan {
     /// Apps and pods to be pruned that are part of that deployment. They are stopped first, so that they can't block it.
     pub blockers: Vec<Stop>,
     /// Apps to be pruned whose volume or port another app takes over. They must have ended before it starts.
-    pub predecessors: Vec<Stop>,
+    pub predecessors: Vec<Predecessor>,
     pub removal: Removal,
     /// The former apps of services that are jobs now, and the reverse. They are deleted first.
     pub former_kinds: Vec<Key>,
@@ -134,6 +135,9 @@ impl Plan {
                 }
             }
         }
+        lines.extend(self.predecessors.iter().map(|Predecessor { stop, successor, .. }| {
+            format!("~ {}: stops before {successor} starts, to free its volumes and ports", stop.key)
+        }));
         lines.iter().map(|line| visible(line) + "\n").collect::<String>() + &self.removal.describe()
     }
 }

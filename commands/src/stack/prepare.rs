@@ -526,6 +526,7 @@ fn add_removals(
             |key| Location::default().problem(format!("{key} is no longer in the files; --prune removes it"));
         findings.notes.extend(reported.map(note));
     }
+    succession::drop_claim_warnings(&leftovers, findings);
     plan.job_order = plan::order_jobs(stack, snapshot, &leftovers, findings);
     let running = plan::running(stack, snapshot);
     let is_blocker = |key: &&Key| running.iter().any(|deployment| deployment.affects(&key.id));

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::plan::{self, Action, Plan};
 use super::snapshot::Key;
+use super::succession::Predecessor;
 use super::watch::{self, Feed, Target, Wait};
 use super::{Clients, secrets, teardown};
 use crate::app::reachability::{PORT_WAIT, Reachability};
@@ -79,18 +80,12 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     }
     create_resources(clients, plan).await?;
     Box::pin(teardown::delete_workloads(clients, name, &plan.former_kinds)).await?;
-    for app in plan.blockers.iter().chain(&plan.predecessors) {
-        teardown::stop(marathon, app).await.with_context(|| format!("failed to stop {}", app.key))?;
+    for app in &plan.blockers {
+        Box::pin(teardown::stop(marathon, app))
+            .await
+            .with_context(|| format!("failed to stop {}", app.key))?;
     }
-    for predecessor in &plan.predecessors {
-        print::note(format_args!("{}: stops first, to free its volumes and ports", predecessor.key.id));
-    }
-    watch::stopped(
-        marathon,
-        name,
-        plan.predecessors.iter().map(|predecessor| predecessor.key.id.as_str()).collect(),
-    )
-    .await?;
+    let mut predecessors: Vec<&Predecessor> = plan.predecessors.iter().collect();
     let early = early_starters(plan);
     let phases: BTreeSet<usize> = selected(plan).map(|(object, _)| object.phase).collect();
     let mut started = BTreeMap::new();
@@ -100,7 +95,9 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
         (id.clone(), target.ignoring_health(!awaited.contains(id)))
     };
     for &phase in &phases {
-        let phase_started = deploy(marathon, plan, phase, reruns).await?;
+        let due: Vec<&Predecessor> = predecessors.extract_if(.., |old| old.phase <= phase).collect();
+        Box::pin(stop_predecessors(marathon, name, &due)).await?;
+        let phase_started = Box::pin(deploy(marathon, plan, phase, reruns)).await?;
         let has_jobs = selected(plan).any(|(object, _)| object.kind == Kind::Job && object.phase == phase);
         if has_jobs {
             let targets = phase_started.iter().map(|(id, sent)| target(id, sent.clone())).collect();
@@ -140,6 +137,21 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     }
     let has_rerun_jobs = reruns && selected(plan).any(|(object, _)| object.one_shot);
     Ok(Outcome { has_started: !started.is_empty() || has_rerun_jobs, is_working })
+}
+
+/// Stops apps, and waits until their volumes and ports are free.
+async fn stop_predecessors(
+    marathon: &Marathon,
+    stack: &str,
+    predecessors: &[&Predecessor],
+) -> anyhow::Result<()> {
+    for Predecessor { stop, .. } in predecessors {
+        Box::pin(teardown::stop(marathon, stop))
+            .await
+            .with_context(|| format!("failed to stop {}", stop.key))?;
+        print::note(format_args!("{}: stops first, to free its volumes and ports", stop.key.id));
+    }
+    watch::stopped(marathon, stack, predecessors.iter().map(|old| old.stop.key.id.as_str()).collect()).await
 }
 
 /// The steps of the objects that the command is about.
@@ -242,7 +254,9 @@ async fn deploy(
         let start_periods: String = start_periods.collect();
         let path = format!("/v2/apps?partialUpdate=false&force={force}&awaitPorts=true{start_periods}");
         let path = with_commit(&path, &plan.origin.commit);
-        let accepted = marathon.send(Method::PUT, &path, Some(&json!(apps))).await?;
+        // The dry run has reported the warnings.
+        let quiet = Marathon(marathon.0.without_warnings());
+        let accepted = quiet.send(Method::PUT, &path, Some(&json!(apps))).await?;
         started.extend(changed(Kind::App).map(|(app, _)| (app.id.clone(), Some(accepted.version.clone()))));
     }
     Ok(started)

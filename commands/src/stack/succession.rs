@@ -14,6 +14,16 @@ use super::snapshot::{Deployed, Key, Snapshot};
 use crate::volume::named::Records;
 use crate::volume::trashed::{self, TrashedCopy};
 
+/// An app to be pruned whose volume or host port another app takes over.
+#[derive(Debug)]
+pub(super) struct Predecessor {
+    pub stop: Stop,
+    /// The id of the first app that needs it to have stopped.
+    pub successor: String,
+    /// The phase of that app. Until then it keeps serving, so a failed migration causes no outage.
+    pub phase: usize,
+}
+
 /// The `leftovers` that have a volume or a host port of a new app, and must stop before it starts. Without `prunes` a
 /// shared volume is an error: two copies of a database would corrupt it.
 pub(super) fn predecessors(
@@ -22,30 +32,37 @@ pub(super) fn predecessors(
     leftovers: &[Key],
     prunes: bool,
     findings: &mut Findings,
-) -> Vec<Stop> {
+) -> Vec<Predecessor> {
     let is_new =
-        |object: &&Object| object.kind == Kind::App && snapshot.find(object).is_none_or(Deployed::is_stopped);
-    let volumes: BTreeMap<String, &Object> = (stack.objects.iter().filter(is_new))
-        .flat_map(|app| app.definition.named_volumes().into_iter().map(move |path| (path, app)))
-        .collect();
-    let published = stack.fixed_host_ports.iter().filter(|fixed| is_new(&&stack.objects[fixed.object]));
-    let mut ports: BTreeSet<u16> = published.map(|fixed| fixed.port).collect();
-    ports.extend(
-        stack
-            .objects
-            .iter()
-            .flat_map(|app| of_mappings(app.definition.port_mappings()))
-            .map(|published| published.port),
-    );
-    let mut stops = Vec::new();
+        |object: &Object| object.kind == Kind::App && snapshot.find(object).is_none_or(Deployed::is_stopped);
+    let mut volumes: Vec<(String, &Object)> = Vec::new();
+    let mut ports: Vec<(u16, &Object)> = Vec::new();
+    for (index, object) in stack.objects.iter().enumerate() {
+        ports.extend(
+            of_mappings(object.definition.port_mappings()).iter().map(|published| (published.port, object)),
+        );
+        if is_new(object) {
+            volumes.extend(object.definition.named_volumes().into_iter().map(|path| (path, object)));
+            let fixed = stack.fixed_host_ports.iter().filter(|fixed| fixed.object == index);
+            ports.extend(fixed.map(|fixed| (fixed.port, object)));
+        }
+    }
+    let mut predecessors = Vec::new();
     for key in leftovers.iter().filter(|key| key.kind == Kind::App) {
         let old = &snapshot.objects[key].definition;
-        let shared = snapshot.data_of(old).into_iter().find_map(|path| volumes.get_key_value(&path));
-        let has_port =
-            of_mappings(old.port_mappings()).iter().any(|published| ports.contains(&published.port));
-        if prunes && (shared.is_some() || has_port) {
-            stops.push(Stop::of(key, snapshot));
-        } else if let Some((path, new_app)) = shared
+        let old_volumes: BTreeSet<String> = snapshot.data_of(old).into_iter().collect();
+        let old_ports: BTreeSet<u16> =
+            of_mappings(old.port_mappings()).iter().map(|published| published.port).collect();
+        let shared: Vec<_> = volumes.iter().filter(|(path, _)| old_volumes.contains(path)).collect();
+        let port_users = ports.iter().filter(|(port, _)| old_ports.contains(port)).map(|(_, app)| *app);
+        let successor = shared.iter().map(|(_, app)| *app).chain(port_users).min_by_key(|app| app.phase);
+        if prunes && let Some(app) = successor {
+            predecessors.push(Predecessor {
+                stop: Stop::of(key, snapshot),
+                successor: app.id.clone(),
+                phase: app.phase,
+            });
+        } else if let Some((path, new_app)) = shared.last()
             && old.count() != 0.into()
         {
             findings.errors.push(new_app.location.problem(format!(
@@ -55,7 +72,15 @@ pub(super) fn predecessors(
             )));
         }
     }
-    stops
+    predecessors
+}
+
+/// Drops Marathon's warnings about the names that an app shares with one that is `pruned`.
+pub(super) fn drop_claim_warnings(pruned: &[Key], findings: &mut Findings) {
+    for key in pruned {
+        let rival = format!(" and {} both claim ", key.id);
+        findings.warnings.retain(|warning| !warning.message.contains(&rival));
+    }
 }
 
 /// What the cluster has of a stack's named volumes.
@@ -173,10 +198,36 @@ mod tests {
         let leftovers: Vec<Key> = snapshot.objects.keys().cloned().collect();
         let mut findings = Findings::default();
         let stops = predecessors(&stack, &snapshot, &leftovers, true, &mut findings);
-        assert_eq!(stops.iter().map(|stop| stop.key.id.as_str()).collect::<Vec<_>>(), ["/shop/db"]);
+        assert_eq!(stops.iter().map(|old| old.stop.key.id.as_str()).collect::<Vec<_>>(), ["/shop/db"]);
         assert_eq!(findings.errors, []);
         assert!(predecessors(&stack, &snapshot, &leftovers, false, &mut findings).is_empty());
         assert_eq!(findings.errors.len(), 1);
+    }
+
+    #[test]
+    fn a_predecessor_stays_until_the_first_phase_that_needs_its_volume() {
+        let snapshot = snapshot(json!([app("/shop/web", "data")]));
+        let mut stack = stack(json!([
+            app("/shop/cache", "other"),
+            app("/shop/front", "data"),
+            app("/shop/jobs", "data")
+        ]));
+        stack.objects[1].phase = 2;
+        stack.objects[2].phase = 1;
+        let leftovers: Vec<Key> = snapshot.objects.keys().cloned().collect();
+        let found = predecessors(&stack, &snapshot, &leftovers, true, &mut Findings::default());
+        let [web] = &found[..] else { panic!("{found:?}") };
+        assert_eq!((web.successor.as_str(), web.phase), ("/shop/jobs", 1));
+    }
+
+    #[test]
+    fn only_a_rival_that_stays_is_reported() {
+        let warning =
+            |rival: &str| compose::Location::default().problem(format!("/a and {rival} both claim path:x/"));
+        let mut findings =
+            Findings { warnings: vec![warning("/web"), warning("/web2")], ..Findings::default() };
+        drop_claim_warnings(&[Key::new(Kind::App, "/web")], &mut findings);
+        assert_eq!(findings.warnings, [warning("/web2")]);
     }
 
     #[test]

@@ -83,7 +83,7 @@ pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
     let Clients { marathon, master, .. } = clients;
     Box::pin(delete_workloads(clients, name, &removal.deleted)).await?;
     for app in &removal.stopped {
-        stop(marathon, app).await.with_context(|| format!("failed to stop {}", app.key))?;
+        Box::pin(stop(marathon, app)).await.with_context(|| format!("failed to stop {}", app.key))?;
     }
     watch::stopped(marathon, name, removal.stopped.iter().map(|app| app.key.id.as_str()).collect()).await?;
     for key in removal.deleted.iter().filter(|key| key.kind == Kind::Network) {
@@ -137,7 +137,9 @@ pub(super) async fn stop(marathon: &Marathon, Stop { key, count }: &Stop) -> any
         let change = AppDefinition { instances: 0.into(), labels: labels.into(), ..AppDefinition::default() };
         (app_path(&id), change.to_json())
     };
-    Ok(marathon.send(Method::PUT, &format!("{path}?force=true"), Some(&body)).await?)
+    // Warnings would be about a definition that is on its way out.
+    let quiet = Marathon(marathon.0.without_warnings());
+    Ok(quiet.send(Method::PUT, &format!("{path}?force=true"), Some(&body)).await?)
 }
 
 /// Repeats a request after any error, for up to `RELEASE_TIMEOUT`.

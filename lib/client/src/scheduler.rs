@@ -126,11 +126,15 @@ impl SchedulerClient {
     }
 
     /// Silences the warnings in responses, for callers that take them from a dry run, where they can name the workload.
-    /// The client's own warning about its address is printed now.
+    /// The client's own warning about its address is printed now, unless a response has done that.
     #[must_use]
-    pub fn without_warnings(self) -> SchedulerClient {
-        self.warning.iter().for_each(|warning| (self.warn)(warning));
-        SchedulerClient { warn: |_| (), ..self }
+    pub fn without_warnings(&self) -> SchedulerClient {
+        let last_address = self.last_address().clone();
+        if last_address.is_none() {
+            self.warning.iter().for_each(|warning| (self.warn)(warning));
+        }
+        let quiet = SchedulerClient::new(self.name, self.http.clone(), self.locator.clone(), None, |_| ());
+        SchedulerClient { last_address: Mutex::new(last_address), ..quiet }
     }
 
     /// Sends a request, and prints the warnings in its response.
