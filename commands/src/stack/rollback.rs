@@ -24,11 +24,16 @@ use super::plan::{self, Plan};
 use super::prepare::{self, Options};
 use super::record::Lease;
 use super::release::{self, Current, Restored, lost};
+use super::rollout::Outcome;
 use super::watch::Wait;
 use super::{Clients, ServerFlags, origin, rollout, teardown, with_timeout};
 
 /// For the advice after a failed apply, whose cause may be an outage of the servers.
 const ADVICE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Follows the message that a rollback has stayed on the running release.
+const FURTHER_BACK: &str =
+    "to go further back, repeat the command or give a number from `tepui compose history`";
 
 model::flags! {
     pub struct RollbackFlags {
@@ -93,6 +98,9 @@ pub(crate) fn execute(flags: &Flags, matches: &ArgMatches, project: &compose::Op
             let rollback = Box::pin(Rollback::choose(&clients, &lease, name, requested)).await?;
             let message = with_timeout(timeout, Box::pin(rollback.run(&clients, &lease))).await?;
             let _ = print::line(&format!("{name}: {message}"));
+            if rollback.stays {
+                let _ = print::line(&format!("{name}: {FURTHER_BACK}"));
+            }
             Ok(StackChange::Finish { is_success: true, message })
         };
         lease.guard(Box::pin(work)).await.map_err(failed)
@@ -172,6 +180,23 @@ fn list(releases: &[ReleaseSummary]) -> String {
     releases.iter().map(|release| release.number.to_string()).collect::<Vec<_>>().join(", ")
 }
 
+/// The newest good release, if the last command has tried to leave it and may not have: it has failed before it
+/// recorded a release, or its release is unconfirmed, and `failure_action` may have reverted it.
+fn release_before_attempt(record: &StackRecord) -> Option<&ReleaseSummary> {
+    let last = record.last_result.as_ref()?;
+    let good = record.releases.iter().find(|release| release.is_good)?;
+    let has_failed = !last.is_success && last.release.is_none();
+    (has_failed || !record.releases.first()?.is_good).then_some(good)
+}
+
+/// The [release before the last attempt](release_before_attempt), if it still runs.
+async fn surviving_release(clients: &Clients, current: &mut Current) -> anyhow::Result<Option<Restored>> {
+    let Some(summary) = release_before_attempt(&current.record).cloned() else { return Ok(None) };
+    let restored = Box::pin(current.restore(clients, &summary)).await?;
+    let is_running = Box::pin(current.runs(clients, &restored)).await?;
+    Ok(is_running.then_some(restored))
+}
+
 /// The newest good release that differs from what runs.
 async fn default_target(clients: &Clients, current: &mut Current) -> anyhow::Result<Restored> {
     let name = current.record.name.clone();
@@ -207,6 +232,8 @@ async fn default_target(clients: &Clients, current: &mut Current) -> anyhow::Res
 struct Rollback {
     restored: Restored,
     plan: Plan,
+    /// Whether the release has survived a failed apply, so that the rollback only checks that it works.
+    stays: bool,
 }
 
 impl Rollback {
@@ -226,6 +253,15 @@ impl Rollback {
         };
         let named = named_target(&record, requested)?.cloned();
         let mut current = Box::pin(Current::fetch(clients, record)).await?;
+        if named.is_none()
+            && let Some(restored) = Box::pin(surviving_release(clients, &mut current)).await?
+        {
+            let mut rollback = Box::pin(Rollback::plan(clients, lease, restored, &current)).await?;
+            rollback.stays = true;
+            // Otherwise the next rollback would resume this one after a failure, and not go further back.
+            rollback.plan.settings.rollback_target = None;
+            return Ok(rollback);
+        }
         let restored = match named {
             Some(summary) => Box::pin(current.restore(clients, &summary)).await?,
             None => Box::pin(default_target(clients, &mut current)).await?,
@@ -247,7 +283,7 @@ impl Rollback {
         let mut plan = Box::pin(prepare::plan(clients, &source, &options)).await?;
         Box::pin(lost::check_plan(clients, &restored, &plan)).await?;
         restored.adapt(&mut plan);
-        Ok(Rollback { restored, plan })
+        Ok(Rollback { restored, plan, stays: false })
     }
 
     /// The release, a line for each change, and what stays as it is.
@@ -259,6 +295,12 @@ impl Rollback {
         } else {
             format!(" of commit {}", visible(&short_commit(commit)))
         };
+        if self.stays {
+            return format!(
+                "{name}: the last apply has not replaced release {number}{commit}, so the stack stays on it\n{}",
+                self.plan.describe()
+            );
+        }
         let notes: String = self.restored.notes.iter().map(|note| visible(note) + "\n").collect();
         format!(
             "{name}: returning to release {number}{commit}\n{}{notes}{name}: a rollback runs no migration, changes no data \
@@ -269,7 +311,7 @@ impl Rollback {
 
     /// Carries it out, and returns the result for the stack's history.
     async fn run(&self, clients: &Clients, lease: &Lease<'_>) -> anyhow::Result<String> {
-        let Rollback { restored, plan } = self;
+        let Rollback { restored, plan, stays } = self;
         let number = restored.summary.number;
         // A closed pipe must not end the command with success before anything is changed.
         let _ = print::text(&self.describe());
@@ -282,13 +324,20 @@ impl Rollback {
             Box::pin(teardown::run(clients, &plan.stack.name, &plan.removal)).await?;
             anyhow::Ok(outcome)
         };
-        let outcome =
-            changes.await.with_context(|| format!("the rollback to release {number} has failed"))?;
+        let outcome = match changes.await {
+            Err(error) if *stays => {
+                // With a release in this entry, the next rollback doesn't take it for a failed apply.
+                Box::pin(release::keep_restored(lease, restored, Outcome::default())).await;
+                bail!("release {number} still runs, but fails: {error:#}\ntepui: {FURTHER_BACK}");
+            }
+            result => result.with_context(|| format!("the rollback to release {number} has failed"))?,
+        };
         lease
             .update(StackChange::Begin { origin: restored.final_origin(), settings: plan.settings.clone() })
             .await?;
         Box::pin(release::keep_restored(lease, restored, outcome)).await;
-        Ok(format!("rolled back to release {number}"))
+        let verb = if *stays { "still runs" } else { "rolled back to" };
+        Ok(format!("{verb} release {number}"))
     }
 }
 
@@ -311,13 +360,16 @@ async fn find_last_good(clients: &Clients, name: &str) -> anyhow::Result<Option<
     Ok(Some(LastGood { restored, current, is_running }))
 }
 
-/// Adds the command for a rollback to the error of an apply, if the stack has left its last good release.
+/// Adds to the error of an apply that the last good release still runs, or else the command that returns to it.
 pub(super) async fn advise(clients: &Clients, name: &str, cause: anyhow::Error) -> anyhow::Error {
     match tokio::time::timeout(ADVICE_TIMEOUT, Box::pin(find_last_good(clients, name))).await {
         Ok(Ok(Some(LastGood { restored, is_running: false, .. }))) => anyhow!(
             "{cause:#}\ntepui: `tepui rollback -p {name}` returns the whole stack to release {}",
             restored.summary.number
         ),
+        Ok(Ok(Some(LastGood { restored, .. }))) => {
+            anyhow!("{cause:#}\ntepui: {name}: still runs release {}", restored.summary.number)
+        }
         _ => cause,
     }
 }
@@ -390,6 +442,20 @@ mod tests {
     #[test]
     fn a_stack_that_is_down_is_refused() {
         assert!(target(&Value::Null, Some(1)).unwrap_err().starts_with("shop is down;"));
+    }
+
+    #[test]
+    fn a_rollback_may_stay_only_after_an_attempt_to_leave_the_good_release() {
+        let before = |last_result: Value, is_newest_good: bool| {
+            let releases = json!([{"number": 2, "is_good": is_newest_good}, {"number": 1, "is_good": true}]);
+            let record: StackRecord = view(&json!({"releases": releases, "last_result": last_result}));
+            release_before_attempt(&record).map(|release| release.number)
+        };
+        assert_eq!(before(json!({"is_success": false}), true), Some(2));
+        assert_eq!(before(json!({"is_success": true, "release": 2}), false), Some(1));
+        assert_eq!(before(json!({"is_success": true, "release": 2}), true), None);
+        // A rollback has stayed on the release, and found that it fails.
+        assert_eq!(before(json!({"is_success": false, "release": 2}), true), None);
     }
 
     #[test]

@@ -53,7 +53,7 @@ pub(super) async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::
 }
 
 /// The result of a rollout that has succeeded.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Outcome {
     /// Whether anything was started.
     pub has_started: bool,

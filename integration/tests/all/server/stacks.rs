@@ -35,7 +35,7 @@ const NEWS: &str = r"x-common: &common
   deploy: {update_config: {monitor: 1s}}
 services:
   worker: {<<: *common, command: sleep 999, volumes: [data:/data]}
-  migrate: {<<: *common, command: 'test ${EDITION} != bad', depends_on: [worker]}
+  migrate: {<<: *common, command: 'test ${MIGRATION:-${EDITION}} != bad', depends_on: [worker]}
   web: {<<: *common, command: sleep 999, depends_on: {migrate: {condition: service_completed_successfully}}}
   extra: {<<: *common, command: sleep 999, profiles: [extra]}
 volumes: {data: }
@@ -67,7 +67,12 @@ fn check_rollbacks(site: &Site) {
     assert_eq!(editions(), "1\n1");
     assert_eq!(history(), "[[true,1],[false,null],[true,1],[false,null],[true,1],[true,1]]");
 
-    user.run("EDITION=2 tepui apply -f news && tepui compose -p news stop web");
+    // This migration fails before any service has changed, so only a second rollback leaves the release.
+    user.run("EDITION=2 tepui apply -f news");
+    fails("EDITION=2 MIGRATION=bad tepui apply -f news", &["news: still runs release 2"]);
+    assert_contains(&user.run("tepui rollback -p news"), &["news: still runs release 2", "further back"]);
+    assert_eq!(editions(), "2\n2");
+    user.run("tepui compose -p news stop web");
     assert_contains(&user.run("tepui rollback -p news"), &["/news/web: stays stopped", "to release 1"]);
     assert_eq!(user.run("tepui exec news/worker sh -c 'echo $EDITION'"), "1");
     fails("tepui rollback -p news 9", &["has no release 9"]);
