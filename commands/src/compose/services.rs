@@ -25,7 +25,7 @@ use super::start_order::{StartOrder, Step};
 use crate::job::run::run_once;
 use crate::stack::record::Lease;
 use crate::stack::watch::{self, Feed, Target, Wait};
-use crate::stack::{Clients, ServerFlags, edited_files, require_responsive};
+use crate::stack::{Clients, RestartRelease, ServerFlags, edited_files, require_responsive};
 
 model::flags! {
     pub struct ChangeFlags {
@@ -165,12 +165,14 @@ pub(super) async fn change(
         lease.acquire(force_unlock).await?;
         // The command that held the lease may have created the stack.
         scope.check_origin(&clients.master).await?;
-        let edited = match kind {
+        let definitions = match kind {
             Change::Restart(files) if scope.has_files() => {
-                Box::pin(send_files(clients, scope, files)).await?
+                Box::pin(edited_files::store(clients, files, &scope.selected)).await?
             }
             _ => BTreeMap::new(),
         };
+        let release = Box::pin(RestartRelease::prepare(clients, &lease, &scope.stack, &definitions)).await;
+        let edited = Box::pin(send_files(clients, definitions)).await?;
         let services = Services::fetch(clients, scope).await?;
         if services.names(scope).is_empty() {
             check_access(clients, &scope.stack).await?;
@@ -181,20 +183,22 @@ pub(super) async fn change(
             Change::Start => start(clients, scope, &services, None).await?,
             Change::Restart(_) => start(clients, scope, &services, Some(&edited)).await?,
         }
-        Ok(StackChange::Release)
+        match release {
+            Some(release) => Ok(Box::pin(release.record(clients, &lease)).await),
+            None => Ok(StackChange::Release),
+        }
     };
     lease.guard(Box::pin(work)).await
 }
 
-/// Stores the edited mounted files, and updates jobs and apps without instances at once.
+/// Takes the definitions with edited files, and updates jobs and apps without instances at once.
 /// Returns the changes for the other apps, by app id.
 async fn send_files(
     clients: &Clients,
-    scope: &Scope,
-    files: &compose::Options,
+    definitions: BTreeMap<String, Definition>,
 ) -> anyhow::Result<BTreeMap<String, Value>> {
     let mut changes = BTreeMap::new();
-    for (id, definition) in edited_files::store(clients, files, &scope.selected).await? {
+    for (id, definition) in definitions {
         let Some(AppDefinition { container, secrets, labels, .. }) = definition.app().cloned() else {
             clients.chronos.send(Method::POST, "/iso8601", Some(&definition.to_json())).await?;
             continue;

@@ -51,7 +51,7 @@ fn directories(definition: &Definition) -> BTreeSet<(String, String)> {
 }
 
 /// A deployed definition with the files of a new one, for the mounts that both have. Also returns the changed paths.
-fn graft(deployed: &Definition, new: &Definition) -> (Definition, BTreeSet<String>) {
+pub(super) fn graft(deployed: &Definition, new: &Definition) -> (Definition, BTreeSet<String>) {
     let common_targets: Vec<String> =
         directories(deployed).intersection(&directories(new)).map(|(target, _)| target.clone()).collect();
     let mut result = deployed.clone();

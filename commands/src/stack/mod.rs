@@ -75,6 +75,7 @@ use crate::cluster_images::registry::Registry;
 
 pub(crate) use agents::{require_responsive, silent_agents};
 pub use build::{BuildFlags, BuilderFlags};
+pub(crate) use release::restart::RestartRelease;
 
 /// Maximum number of requests in parallel.
 pub(crate) const MAX_PARALLEL: usize = 32;

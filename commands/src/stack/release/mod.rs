@@ -5,6 +5,7 @@
 
 mod format;
 pub(super) mod lost;
+pub(super) mod restart;
 mod restore;
 #[cfg(test)]
 mod tests;
