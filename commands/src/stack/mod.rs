@@ -80,6 +80,9 @@ pub(crate) use release::restart::RestartRelease;
 /// Maximum number of requests in parallel.
 pub(crate) const MAX_PARALLEL: usize = 32;
 
+/// Ends the error of a timeout.
+const RESUME_HINT: &str = "; run the command again to resume";
+
 model::flags! {
     /// The servers of the cluster.
     pub struct ServerFlags {
@@ -191,6 +194,6 @@ async fn with_timeout<T>(
     work: impl Future<Output = anyhow::Result<T>>,
 ) -> anyhow::Result<T> {
     let Some(limit) = limit else { return work.await };
-    let expired = |_| anyhow!("not finished after {limit:?}; run the command again to resume");
+    let expired = |_| anyhow!("not finished after {limit:?}{RESUME_HINT}");
     tokio::time::timeout(limit, work).await.map_err(expired)?
 }

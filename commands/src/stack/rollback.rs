@@ -25,8 +25,9 @@ use super::prepare::{self, Options};
 use super::record::Lease;
 use super::release::{self, Current, Restored, lost};
 use super::rollout::Outcome;
+use super::snapshot::Snapshot;
 use super::watch::Wait;
-use super::{Clients, ServerFlags, origin, rollout, teardown, with_timeout};
+use super::{Clients, RESUME_HINT, ServerFlags, origin, rollout, teardown, with_timeout};
 
 /// For the advice after a failed apply, whose cause may be an outage of the servers.
 const ADVICE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -176,8 +177,30 @@ fn named_target(record: &StackRecord, requested: Option<u64>) -> anyhow::Result<
     release.map(Some).with_context(missing)
 }
 
+/// The number of a release, with a mark unless it is good.
+pub(crate) fn label(release: &ReleaseSummary) -> String {
+    let mark = if release.is_good { "" } else { " (unconfirmed)" };
+    format!("{}{mark}", release.number)
+}
+
+/// The labels of releases, by ascending number.
 fn list(releases: &[ReleaseSummary]) -> String {
-    releases.iter().map(|release| release.number.to_string()).collect::<Vec<_>>().join(", ")
+    let mut sorted: Vec<&ReleaseSummary> = releases.iter().collect();
+    sorted.sort_by_key(|release| release.number);
+    sorted.into_iter().map(label).collect::<Vec<_>>().join(", ")
+}
+
+/// The record of a stack that exists. A lease creates an empty one for any name, and older versions kept none.
+async fn find_record(clients: &Clients, name: &str) -> anyhow::Result<StackRecord> {
+    let empty = || StackRecord { name: name.to_owned(), ..StackRecord::default() };
+    let record = release::fetch_record(clients, name).await?.unwrap_or_else(empty);
+    if record.history().next().is_none() {
+        let snapshot = Box::pin(Snapshot::fetch(clients)).await?;
+        if snapshot.owned_by(name).next().is_none() {
+            bail!("there is no stack {name} that you may view; `tepui compose ls` lists them");
+        }
+    }
+    Ok(record)
 }
 
 /// The newest good release, if the last command has tried to leave it and may not have: it has failed before it
@@ -244,19 +267,15 @@ impl Rollback {
         name: &str,
         requested: Option<u64>,
     ) -> anyhow::Result<Rollback> {
-        let record = match Box::pin(clients.master.find_stacks(name)).await? {
-            Some(mut records) => records.pop().with_context(|| {
-                format!("there is no stack {name} that you may view; `tepui compose ls` lists them")
-            })?,
-            // An older master keeps no records.
-            None => StackRecord { name: name.to_owned(), ..StackRecord::default() },
-        };
+        let record = Box::pin(find_record(clients, name)).await?;
         let named = named_target(&record, requested)?.cloned();
         let mut current = Box::pin(Current::fetch(clients, record)).await?;
+        let refused = |error: anyhow::Error| anyhow!("{error:#}\ntepui: {name}: nothing was changed");
         if named.is_none()
             && let Some(restored) = Box::pin(surviving_release(clients, &mut current)).await?
         {
-            let mut rollback = Box::pin(Rollback::plan(clients, lease, restored, &current)).await?;
+            let mut rollback =
+                Box::pin(Rollback::plan(clients, lease, restored, &current)).await.map_err(refused)?;
             rollback.stays = true;
             // Otherwise the next rollback would resume this one after a failure, and not go further back.
             rollback.plan.settings.rollback_target = None;
@@ -266,7 +285,7 @@ impl Rollback {
             Some(summary) => Box::pin(current.restore(clients, &summary)).await?,
             None => Box::pin(default_target(clients, &mut current)).await?,
         };
-        Box::pin(Rollback::plan(clients, lease, restored, &current)).await
+        Box::pin(Rollback::plan(clients, lease, restored, &current)).await.map_err(refused)
     }
 
     async fn plan(
@@ -382,7 +401,8 @@ pub(super) async fn undo(
     cause: anyhow::Error,
 ) -> anyhow::Error {
     let name = &failed_plan.stack.name;
-    let cause = format!("{cause:#}");
+    // A rollback leaves nothing to resume.
+    let cause = format!("{cause:#}").replace(RESUME_HINT, "");
     let result = Box::pin(return_to_last_good(clients, lease, failed_plan, &cause)).await;
     anyhow!(
         "{cause}\ntepui: {name}: {}",
@@ -424,8 +444,8 @@ mod tests {
 
     fn target(last_result: &Value, requested: Option<u64>) -> Result<Option<u64>, String> {
         let record: StackRecord = view(&json!({
-            "name": "shop", "releases": [{"number": 3}, {"number": 1}], "settings": {"rollback_target": 1},
-            "last_result": last_result,
+            "name": "shop", "releases": [{"number": 3}, {"number": 1, "is_good": true}],
+            "settings": {"rollback_target": 1}, "last_result": last_result,
         }));
         let target = named_target(&record, requested).map_err(|error| error.to_string())?;
         Ok(target.map(|release| release.number))
@@ -462,7 +482,7 @@ mod tests {
     fn a_missing_release_is_refused_with_the_alternatives() {
         assert_eq!(
             target(&json!({"is_success": true}), Some(2)),
-            Err("shop has no release 2; name one of these: 3, 1".to_owned())
+            Err("shop has no release 2; name one of these: 1, 3 (unconfirmed)".to_owned())
         );
         let error = named_target(&StackRecord::default(), Some(1)).unwrap_err();
         assert!(error.to_string().contains("is recorded yet"), "{error}");

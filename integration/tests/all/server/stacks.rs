@@ -76,6 +76,7 @@ fn check_rollbacks(site: &Site) {
     assert_contains(&user.run("tepui rollback -p news"), &["/news/web: stays stopped", "to release 1"]);
     assert_eq!(user.run("tepui exec news/worker sh -c 'echo $EDITION'"), "1");
     fails("tepui rollback -p news 9", &["has no release 9"]);
+    fails("tepui rollback -p nwes", &["there is no stack nwes"]);
 
     // The volume keeps the record, and so the releases.
     user.run("tepui compose -p news down -t 0");
