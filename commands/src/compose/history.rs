@@ -13,8 +13,12 @@ use serde_json::json;
 
 use super::project::Scope;
 use super::{format_argument, is_json, with_clients};
+use crate::stack::rollback;
 
 pub(super) use super::ps::FLAGS;
+
+/// Maximum width of a result in the table. The JSON has the whole message.
+const MAX_RESULT_WIDTH: usize = 70;
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -33,7 +37,7 @@ fn time(result: &StackResult) -> String {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
     let scope = Scope::select(Vec::new(), options)?;
     let name = &scope.stack;
-    let results = with_clients(flags, async |clients| {
+    let (results, releases) = with_clients(flags, async |clients| {
         scope.check_origin(&clients.master).await?;
         let record =
             clients.master.find_stacks(name).await?.unwrap_or_default().pop().with_context(|| {
@@ -43,29 +47,29 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
                 )
             })?;
         let apps = clients.marathon.get::<StackApps>(StackApps::PATH).await?.of_stack(name);
-        let mut results = history(&record, &apps);
-        for result in &mut results {
-            result.release.take_if(|number| record.releases.iter().all(|stored| stored.number != *number));
-        }
-        Ok(results)
+        Ok((history(&record, &apps), record.releases))
     })?;
+    let stored =
+        |result: &StackResult| releases.iter().find(|release| Some(release.number) == result.release);
     if is_json(matches) {
         let objects = results.iter().map(|result| {
+            let release = stored(result);
             json!({
                 "Time": time(result), "Author": result.user, "Commit": result.commit, "Success": result.is_success,
-                "Result": result.message, "Release": result.release,
+                "Result": result.message, "Release": release.map(|release| release.number),
+                "Good": release.map(|release| release.is_good),
             })
         });
         return finish(print::json(&objects.collect()));
     }
     let mut table = TextTable::new(&["TIME", "AUTHOR", "COMMIT", "RESULT", "RELEASE"]);
     for result in &results {
-        let release = result.release.map(|number| number.to_string()).unwrap_or_default();
+        let release = stored(result).map(rollback::label).unwrap_or_default();
         table.row([
             time(result),
             result.user.clone(),
             short_commit(&result.commit),
-            result.summary(),
+            print::cut(&result.summary(), MAX_RESULT_WIDTH),
             release,
         ]);
     }

@@ -132,7 +132,7 @@ fn fit(widths: &mut [usize], room: usize) {
 }
 
 /// Truncates a text to `width` terminal columns, ending with an ellipsis.
-fn cut(text: &str, width: usize) -> String {
+pub fn cut(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();
     }

@@ -95,8 +95,10 @@ fn project_files_arrive_as_they_are_and_become_data_when_they_are_changed() {
     );
     assert_eq!(cluster.exec("web", "cat /settings; echo $VERSION"), "new\n1");
     assert_eq!(
-        run("tepui compose history --format=json | jq -c '[.[0].Result, .[0].Release > .[1].Release]'"),
-        r#"["restarted with edited files",true]"#
+        run(
+            "tepui compose history --format=json | jq -c '[.[0].Result, .[0].Good, .[0].Release > .[1].Release]'"
+        ),
+        r#"["restarted with edited files",false,true]"#
     );
     run(
         "cp -a . ../copy; cd ../copy; echo other >settings; tepui compose -f compose.yaml -p shop restart web",
