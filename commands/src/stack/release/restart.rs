@@ -45,7 +45,7 @@ impl RestartRelease {
         name: &str,
         edited: &BTreeMap<String, Definition>,
     ) -> anyhow::Result<Option<RestartRelease>> {
-        Box::pin(confirm(clients, lease, name)).await?;
+        Box::pin(confirm(clients, lease, name)).await;
         let record = fetch_record(clients, name).await?.unwrap_or_default();
         let Some(newest) = record.releases.first().cloned() else { return Ok(None) };
         let has_succeeded = record.last_result.as_ref().is_some_and(|last| last.is_success);
