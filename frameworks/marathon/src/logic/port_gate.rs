@@ -12,7 +12,8 @@
 //!
 //! The gate belongs to the app's record and applies until the app reaches a goal, so it also covers an update that follows
 //! a failed or cancelled one. Then it is idle, and keeps the open ports for the next update, which may find the app stopped
-//! or crashed. A stop has a survey too. A change that doesn't ask for the gate removes it.
+//! or crashed. A stop has a survey too. A start of the same definition is not an update, and leaves the gate idle. A change
+//! that doesn't ask for the gate removes it.
 //!
 //! The service sends the [`PortProbe`]s of a view, and returns each answer as an event.
 
@@ -132,6 +133,13 @@ impl State {
         }
         if !is_requested || goal.is_none() {
             return self.remove_port_gate(id, out);
+        }
+        // A plain start replaces nothing, and may listen only after a long recovery or a command of the user.
+        if self.port_gate(id).is_none()
+            && instances_of(&self.instances, id).next().is_none()
+            && goal.is_some_and(|goal| goal.spec.without_marks() == current.spec.without_marks())
+        {
+            return;
         }
         let surveyed =
             instances_of(&self.instances, id).filter(|(_, instance)| instance.port_status.is_surveyed);

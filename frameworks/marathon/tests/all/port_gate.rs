@@ -170,6 +170,27 @@ fn ports_of_the_last_update_are_awaited_after_a_crash() {
 }
 
 #[test]
+fn start_of_the_same_definition_awaits_no_ports_and_keeps_them_for_an_update() {
+    let (mut scheduler, old) = updated();
+    let mut stopped = service("run 2", "stop-first");
+    stopped["instances"] = json!(0);
+    stopped["labels"][api::labels::STOPPED_LABEL] = json!("1");
+    apply(&mut scheduler, &stopped);
+    answer(&mut scheduler, &old, &[8080]);
+    scheduler.report(&old, TaskState::Killed);
+
+    let mut started = service("run 2", "stop-first");
+    started["instances"] = json!(1);
+    apply(&mut scheduler, &started);
+    let new = start(&mut scheduler);
+    assert!(!new.instance.has_port_gate && !scheduler.is_deploying());
+
+    scheduler.report(&new.id, TaskState::Failed);
+    apply(&mut scheduler, &service("run 3", "stop-first"));
+    assert_eq!(start(&mut scheduler).instance.awaited_ports, [8080]);
+}
+
+#[test]
 fn removed_port_is_forgotten() {
     let (mut scheduler, old) = updated();
     let mut closed = service("run 3", "stop-first");
