@@ -1,6 +1,7 @@
 //! `tepui delete`: removes a stack, and keeps its data unless told otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use anyhow::bail;
 use clap::{ArgMatches, Command};
@@ -22,6 +23,9 @@ use super::{
     Clients, RunFlags, ServerFlags, agents, earlier_rules, invalid, origin, release, secrets, teardown,
     volume_owners, warn, with_timeout,
 };
+
+/// How long the check of the running release may delay a deletion. It waits for agents that don't answer.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
 model::flags! {
     pub struct DeleteFlags {
@@ -85,11 +89,14 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
             let _ = print::text(&removal.describe());
             teardown::confirm(&removal, request.yes).await?;
             let is_deleted = matches!(last_change, StackChange::Delete(_));
-            let changes = async {
-                // Users who deploy with `down` and `up -d` would otherwise never have a good release.
-                if !request.volumes {
-                    Box::pin(release::confirm(&clients, &lease, name)).await;
+            // Users who deploy with `down` and `up -d` would otherwise never have a good release.
+            if !request.volumes {
+                let confirmation = Box::pin(release::confirm(&clients, &lease, name));
+                if tokio::time::timeout(CONFIRM_TIMEOUT, confirmation).await.is_err() {
+                    warn(format_args!("failed to check in time whether the last release works"));
                 }
+            }
+            let changes = async {
                 keep_hosts(&lease, name, hosts).await?;
                 if source.project().is_none() && request.volumes && request.services.is_empty() {
                     lease.update(StackChange::KeepImages(BTreeMap::new())).await?;
