@@ -203,8 +203,8 @@ async fn find_record(clients: &Clients, name: &str) -> anyhow::Result<StackRecor
     Ok(record)
 }
 
-/// The newest good release, if the last command has tried to leave it and may not have: it has failed before it
-/// recorded a release, or its release is unconfirmed, and `failure_action` may have reverted it.
+/// The newest good release, if it may still run: the last command failed before it recorded a release, or the newest
+/// release is unconfirmed and `failure_action` may have reverted it.
 fn release_before_attempt(record: &StackRecord) -> Option<&ReleaseSummary> {
     let last = record.last_result.as_ref()?;
     let good = record.releases.iter().find(|release| release.is_good)?;
@@ -328,7 +328,7 @@ impl Rollback {
         )
     }
 
-    /// Carries it out, and returns the result for the stack's history.
+    /// Performs the rollback, and returns the result for the stack's history.
     async fn run(&self, clients: &Clients, lease: &Lease<'_>) -> anyhow::Result<String> {
         let Rollback { restored, plan, stays } = self;
         let number = restored.summary.number;

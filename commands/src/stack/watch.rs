@@ -29,9 +29,10 @@ const EXPLAIN_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_EXPLAINED: usize = 10;
 /// How long an app may fail while its dependencies start.
 const STARTUP_GRACE: Duration = Duration::from_secs(60);
-/// How long a rollback is awaited, or an agent for a Compose service.
+/// Timeout for Marathon's rollback of an app, for finding an agent for a Compose service, and for an unhealthy instance
+/// with a closed port.
 const MAX_STALL: Duration = Duration::from_secs(60);
-/// How long an app that was waiting already may go on, since this command may just have removed the cause.
+/// Grace period for an app that was already waiting for an agent, since this command may just have removed the cause.
 const OFFER_GRACE: Duration = Duration::from_secs(5);
 const MAX_FAILURES: usize = 3;
 
@@ -40,8 +41,8 @@ const MAX_FAILURES: usize = 3;
 pub enum Wait {
     /// The instances have been started.
     Running,
-    /// They have also opened their predecessors' ports, and those are gone. Health counts only where Marathon keeps an
-    /// old instance for it.
+    /// They have also opened their predecessors' ports, and the old instances are gone. Health counts only while Marathon
+    /// keeps an old instance until the check passes.
     Replaced,
     /// They pass their health checks and have opened their predecessors' ports, unless their [`Target`] ignores those.
     Healthy,

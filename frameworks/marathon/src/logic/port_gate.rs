@@ -39,7 +39,7 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 const SURVEY_TIMEOUT_AFTER_ELECTION: Duration = Duration::from_secs(15);
 /// The shortest time that an instance has to open its ports after its health check has passed.
 const MIN_PORT_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long all questions about an instance may fail. It outlasts the restart of an agent, and a failover.
+/// How long all probes of an instance may fail. It outlasts the restart of an agent, and a failover.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The stored gate of an app.
@@ -56,7 +56,7 @@ pub struct PortGate {
     pub start_period: Option<u64>,
 }
 
-/// A question to an agent: where does this instance listen?
+/// A request to an agent for the ports on which an instance listens.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PortProbe {
     pub instance: InstanceId,
@@ -70,7 +70,7 @@ pub(super) struct PortStatus {
     is_surveyed: bool,
     /// The first time that an awaited port was closed although the instance was healthy.
     closed_since: Option<Instant>,
-    /// The first failed question since the last answer.
+    /// The time of the first failed probe since the last answer.
     unanswered_since: Option<Instant>,
     /// The port that was closed at the last answer, and where the instance listened.
     pub cause: Option<String>,
@@ -271,7 +271,7 @@ impl State {
         self.dirty.insert(id.app.clone());
     }
 
-    /// Updates the questions about an app's instances that the service has to send.
+    /// Updates the probes that the service must send for an app's instances.
     pub(super) fn update_port_probes(&mut self, id: &PathId) {
         let waiting = instances_of(&self.instances, id)
             .map(|(id, instance)| (id, &**instance))
@@ -290,7 +290,7 @@ impl State {
         }
     }
 
-    /// Handles an agent's answer. `None` means that it will never tell, for example because it is too old.
+    /// Handles an agent's answer. `None` means that it can't list ports, for example because it is too old.
     pub(super) fn on_listeners(
         &mut self,
         now: Moment,

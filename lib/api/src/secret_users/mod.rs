@@ -2,7 +2,7 @@
 //!
 //! The master reports the running tasks, and the schedulers their definitions, which also count while nothing runs.
 //! At a launch the master labels the task with the revisions of its secrets. Agents report the label again after a
-//! failover, so no clock takes part. Only after a restore do the times of two values tell which is the newer.
+//! failover, so the comparison needs no clock. Timestamps are used only after a restore, to tell which value is newer.
 
 mod reports;
 #[cfg(test)]
