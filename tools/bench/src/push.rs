@@ -23,11 +23,11 @@ const DOCKERFILE: &str = r#"FROM localhost/python
 COPY answer /
 CMD ["/bin/sleep", "9999"]
 "#;
-/// Adds this host's Python to the layout in `debian`.
+/// Adds this host's Python to the layout in `debian`. That has no history, so buildah builds on it only if it is squashed.
 const BUILD_BASE: &str = "set -e; mkdir base; tar -cf base/python.tar /usr/bin/python3* /usr/lib/python3.*
     buildah tag $(buildah pull --quiet oci:debian:latest) localhost/debian
     printf 'FROM localhost/debian\\nADD python.tar /\\n' >base/Dockerfile
-    buildah build --layers --format=docker --tag=localhost/python base";
+    buildah build --squash --format=docker --tag=localhost/python base";
 
 /// The connection between CLI and server.
 struct Link {
