@@ -135,8 +135,9 @@ impl Scope {
         while let Some(directory) = todo.pop() {
             for entry in fs::read_dir(&directory).into_iter().flatten().flatten() {
                 let path = entry.path();
-                // The image store writes this marker later, when a layer's content has reached the disk.
-                if expected.contains(&path) || entry.file_name() == "settled" {
+                // The image store writes these two files of a layer in the background, after its first task has started.
+                let is_late = entry.file_name() == "seal" || entry.file_name() == "settled";
+                if expected.contains(&path) || is_late {
                     continue;
                 }
                 if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
