@@ -111,7 +111,7 @@ impl Framework {
 }
 
 impl State {
-    /// The current and finished runs that a query selects, whoever may read them.
+    /// The current and finished runs that a query selects. Permissions aren't checked here.
     pub fn stored_logs(&self, query: &LogQuery) -> SelectedLogs {
         let current = self.frameworks.values().flat_map(|framework| {
             framework.executors.values().filter_map(move |executor| framework.logs_of(executor, None))

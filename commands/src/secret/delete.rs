@@ -33,7 +33,7 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let path = path_of(flags, matches)?;
     let as_json = flags.json()?;
-    // Scripts are never asked, so that they keep working. With a redirected stderr, nobody would see the question.
+    // Scripts are never asked, so that they keep working. A redirected stderr would hide the prompt.
     let is_interactive = io::stdin().is_terminal() && io::stderr().is_terminal();
     let asks = !flags.typed::<DeleteFlags>().yes.get()? && is_interactive;
     let users = users::find(flags);

@@ -296,7 +296,7 @@ fn without_status(mut definition: Value) -> Value {
     definition
 }
 
-/// Leaves the service ports to Marathon, if the files do. It assigns others after each `down`, which is no new release.
+/// Omits the service ports that Marathon has assigned. They change after each `down`, and must not change the digest.
 fn without_assigned_ports(mut shown: Value, mut planned: Value) -> Value {
     let mut names_port = false;
     visit_service_ports(&mut planned, |port| names_port |= !port.is_null() && port.as_u64() != Some(0));

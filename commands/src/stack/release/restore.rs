@@ -191,8 +191,8 @@ fn choose_host(
     Some(holder.map_or(pin, |host| host.as_str()).to_owned())
 }
 
-/// Gives an object the count and the restart marker that it has in the cluster. `is_pruned`: it is no longer in the
-/// files, so if it is stopped, an apply has done that to make way for its successor. Returns a note for the user.
+/// Gives an object the count and the restart marker that it has in the cluster. `is_pruned`: the last apply
+/// has removed it from the files, and may have stopped it for its successor. Returns a note for the user.
 fn keep_state(object: &mut Object, deployed: &Deployed, is_pruned: bool) -> Option<String> {
     let definition = &mut object.definition;
     let live = &deployed.definition;
