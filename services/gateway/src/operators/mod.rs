@@ -528,7 +528,9 @@ fn add_slash(uri: &Uri) -> Response<Body> {
 
 /// Turns the proxy's own error response into one that names the cause, since operators may see addresses.
 fn without_failure(mut response: Response<Body>) -> Result<Response<Body>, ErrorResponse> {
-    let Some(FailureCause(cause)) = response.extensions_mut().remove() else { return Ok(response) };
+    let Some(FailureCause { text: cause, .. }) = response.extensions_mut().remove() else {
+        return Ok(response);
+    };
     let message = match response.body() {
         Body::Bytes(message) => format!("{}: {cause}", String::from_utf8_lossy(message)),
         _ => cause,

@@ -37,9 +37,42 @@ pub(super) enum UpstreamError {
 
 /// A response extension with the cause of a proxy error. It contains addresses that clients must not see.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct FailureCause(pub String);
+pub(crate) struct FailureCause {
+    pub kind: FailureKind,
+    pub text: String,
+}
+
+/// The class of a proxy error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FailureKind {
+    /// No connection could be opened.
+    Unreachable,
+    /// The connection or stream ended before the response.
+    Broken,
+    /// The upstream server's answer isn't valid HTTP, or its head is too large.
+    InvalidResponse,
+    TimedOut,
+    NoUpstream,
+    TooManyUpgrades,
+    /// The client caused the error. It says nothing about the upstream server.
+    BadRequest,
+}
 
 impl ProxyError {
+    fn kind(&self) -> FailureKind {
+        match self {
+            ProxyError::Connect | ProxyError::InvalidHost => FailureKind::BadRequest,
+            ProxyError::NoUpstream => FailureKind::NoUpstream,
+            ProxyError::TooManyUpgrades => FailureKind::TooManyUpgrades,
+            ProxyError::Upstream(_, UpstreamError::Unreachable(_)) => FailureKind::Unreachable,
+            ProxyError::Upstream(_, UpstreamError::Broken(error)) if error.is_parse() => {
+                FailureKind::InvalidResponse
+            }
+            ProxyError::Upstream(_, UpstreamError::Broken(_)) => FailureKind::Broken,
+            ProxyError::Upstream(_, UpstreamError::Late(_)) => FailureKind::TimedOut,
+        }
+    }
+
     /// The response to the client.
     pub(super) fn into_response(self) -> Response<Body> {
         let (status, message) = match &self {
@@ -57,7 +90,7 @@ impl ProxyError {
         let cause = error_chain(&self);
         tracing::debug!(cause, "failed to proxy a request");
         let mut response = text(status, message);
-        response.extensions_mut().insert(FailureCause(cause));
+        response.extensions_mut().insert(FailureCause { kind: self.kind(), text: cause });
         response
     }
 }

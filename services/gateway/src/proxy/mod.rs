@@ -38,7 +38,7 @@ use pool::Pool;
 use private::PrivatePool;
 
 pub(crate) use client::{ClientInfo, TrustedProxies};
-pub(crate) use error::FailureCause;
+pub(crate) use error::{FailureCause, FailureKind};
 pub(crate) use failover::Failover;
 pub(crate) use pool::Statistics;
 pub(crate) use routing::labels::{MAX_RESPONSE_TIMEOUT, UpstreamOptions};
