@@ -48,8 +48,8 @@ jobs:
       CARGO_INCREMENTAL: 0
       CARGO_PROFILE_DEV_DEBUG: 0
       PART: ${{ matrix.part }}
-      # Hosted runners have only cgroup v2, and no micromamba to install cosign, rclone and Compose.
-      TEST_MAY_SKIP: hybrid cgroups,cosign,rclone,Docker,current Docker
+      # Hosted runners have only cgroup v2, and no micromamba to install cosign, rclone, Caddy, Traefik and Compose.
+      TEST_MAY_SKIP: hybrid cgroups,cosign,rclone,Caddy,Traefik,Docker,current Docker
       TEST_TIMEOUT_SCALE: 2
     steps:
       - uses: actions/checkout@v6

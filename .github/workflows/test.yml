@@ -15,8 +15,9 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 env:
-  # Hosted runners have only cgroup v2, and no micromamba to install cosign, rclone and Compose. Any other skipped test fails the run.
-  TEST_MAY_SKIP: hybrid cgroups,cosign,rclone,Docker,current Docker
+  # Hosted runners have only cgroup v2, and no micromamba to install cosign, rclone, Caddy, Traefik and Compose.
+  # Any other skipped test fails the run.
+  TEST_MAY_SKIP: hybrid cgroups,cosign,rclone,Caddy,Traefik,Docker,current Docker
   TEST_TIMEOUT_SCALE: 2
 
 jobs:

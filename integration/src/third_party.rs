@@ -26,6 +26,30 @@ pub fn installed() -> PathBuf {
     dir
 }
 
+/// The path of the `caddy` binary. A test that uses it is marked `needs root, Caddy`.
+#[track_caller]
+pub fn caddy() -> PathBuf {
+    installed_proxy("caddy")
+}
+
+/// The path of the `traefik` binary. A test that uses it is marked `needs root, Traefik`.
+#[track_caller]
+pub fn traefik() -> PathBuf {
+    installed_proxy("traefik")
+}
+
+/// The directory into which `tools/scripts/deps.sh` installs `caddy` and `traefik`, if it has micromamba.
+pub fn proxies_dir() -> PathBuf {
+    target_dir().join("clients/proxies/bin")
+}
+
+#[track_caller]
+fn installed_proxy(name: &str) -> PathBuf {
+    let program = proxies_dir().join(name);
+    assert!(program.is_file(), "{} is missing; `make deps` installs it with micromamba", program.display());
+    program
+}
+
 /// The path of our script that drives a client.
 pub fn script(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("clients").join(name)

@@ -221,4 +221,9 @@ if [ "$1" = test ] || [ "$1" = bench ]; then
         echo "libmesos could not be installed" >&2
     "$(dirname "$0")/../../integration/docker/install.sh" "$(target_dir)/clients/docker" ||
         echo "Docker could not be installed; it needs micromamba" >&2
+    # Debian has no Traefik, and its Caddy starts a service on port 80.
+    proxies=$(target_dir)/clients/proxies
+    { [ -x "$proxies/bin/caddy" ] && [ -x "$proxies/bin/traefik" ]; } ||
+        micromamba create --quiet --yes --prefix "$proxies" --override-channels --channel conda-forge caddy=2.11.2 traefik=3.7.1 ||
+        echo "Caddy and Traefik could not be installed; they need micromamba" >&2
 fi

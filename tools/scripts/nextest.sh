@@ -30,6 +30,8 @@ missing_features() {
     [ -e "$(target_dir)/clients/libmesos/stamp" ] || echo "libmesos"
     [ -x "$(target_dir)/clients/cosign/3.0.4/bin/cosign" ] || echo "cosign"
     [ -x "$(target_dir)/clients/rclone/bin/rclone" ] || echo "rclone"
+    [ -x "$(target_dir)/clients/proxies/bin/caddy" ] || echo "Caddy"
+    [ -x "$(target_dir)/clients/proxies/bin/traefik" ] || echo "Traefik"
     [ -e "$(target_dir)/clients/docker/stamp" ] || echo "Docker"
     [ -e "$(target_dir)/clients/current-docker/stamp" ] || echo "current Docker"
 }
