@@ -2,6 +2,7 @@
 //! instances.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -16,6 +17,7 @@ use tokio::sync::watch;
 use super::acme::Challenges;
 use super::labels::HeaderEdit;
 use super::login::BasicAuthChecker;
+use super::outcomes::{Cause, Recording};
 use super::routes::{Route, RoutingTable, without_port};
 use super::sticky;
 use super::stopped::StoppedHosts;
@@ -54,14 +56,15 @@ impl Handler {
         mut request: Request<RequestBody>,
         connection: &ConnectionHandle,
         app_port: Option<u16>,
+        recording: &mut Recording,
     ) -> Response<Body> {
         let client = self.proxy.client(connection, request.headers());
         if let Some(response) = self.challenges.response(request.uri().path()) {
             return text(StatusCode::OK, &response);
         }
         paths::resolve(request.uri_mut());
-        let route = match self.find_route(&request, &client, app_port) {
-            Ok(route) => route,
+        let route: &Arc<Route> = match self.find_route(&request, &client, app_port) {
+            Ok(route) => recording.route.insert(route),
             Err(refusal) => return *refusal,
         };
         let options = &route.options;
@@ -69,7 +72,7 @@ impl Handler {
             let why = format!(
                 "This route is closed: the gateway can't apply the app's label {label}, and its log says why"
             );
-            return text(StatusCode::SERVICE_UNAVAILABLE, &why);
+            return with_cause(text(StatusCode::SERVICE_UNAVAILABLE, &why), Cause::RouteClosed);
         }
         if !options.allowed.is_empty()
             && !options.allowed.iter().any(|network| network.contains(client.address))
@@ -102,12 +105,12 @@ impl Handler {
             return redirect(request.method(), target);
         }
         let stripped = paths::strip_prefix(request.uri_mut(), &options.stripped);
-        if app_port.is_none() && self.may_leave_route(&route, stripped, &request, &client) {
+        if app_port.is_none() && self.may_leave_route(route, stripped, &request, &client) {
             let why = "This path is ambiguous: the app may interpret it as a different route. Write it \
                        without encoded or doubled slashes, backslashes and semicolons";
             return text(StatusCode::BAD_REQUEST, why);
         }
-        self.forward(&route, request, connection, &client).await
+        self.forward(route, request, connection, &client, &mut recording.instance).await
     }
 
     /// Whether the app might interpret the path as one that belongs to a different route. `stripped` is the
@@ -164,19 +167,21 @@ impl Handler {
         }
         if self.stopped_hosts.contains(host) {
             self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
-            return Err(unavailable("No instance of this app is running").into());
+            return Err(with_cause(unavailable("No instance of this app is running"), Cause::Stopped).into());
         }
         self.counters.unknown.fetch_add(1, Ordering::Relaxed);
         Err(text(StatusCode::NOT_FOUND, "No route matches this address").into())
     }
 
     /// Picks instances, preferring pinned and sticky ones, and proxies the request with the route's header edits.
+    /// `used_instance` gets the instance that has answered, or else the first that was tried.
     async fn forward(
         &self,
         route: &Route,
         mut request: Request<RequestBody>,
         connection: &ConnectionHandle,
         client: &ClientInfo,
+        used_instance: &mut Option<SocketAddr>,
     ) -> Response<Body> {
         cookies::remove_sessions(request.headers_mut());
         edit_request(request.headers_mut(), &route.options.request_headers);
@@ -188,7 +193,11 @@ impl Handler {
         let instances = route.instances.choose(pinned.chain(sticky_cookies.iter().map(String::as_str)));
         if instances.is_empty() {
             self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
-            return unavailable("No healthy instance is available; try again in a few seconds");
+            let cause = if route.has_tasks { Cause::NoHealthyInstance } else { Cause::Stopped };
+            return with_cause(
+                unavailable("No healthy instance is available; try again in a few seconds"),
+                cause,
+            );
         }
         let upstreams = instances.iter().map(|instance| Upstream {
             address: instance.address,
@@ -197,17 +206,19 @@ impl Handler {
             options: route.options.upstream,
         });
         let upstreams: Vec<Upstream> = upstreams.collect();
+        *used_instance = upstreams.first().map(|upstream| upstream.address);
         let mut response = self.proxy.forward(request, &upstreams, connection, client).await;
+        // Without the extension, the first upstream has answered.
+        let used = response.extensions().get::<UsedUpstream>().map_or(0, |used| used.0);
+        *used_instance = upstreams.get(used).map(|upstream| upstream.address);
         edit_headers(response.headers_mut(), &route.options.response_headers);
         cookies::protect_sessions(response.headers_mut());
-        if is_sticky && response.extensions().get::<FailureCause>().is_none() {
-            // Without the extension, the first upstream has answered.
-            let used = response.extensions().get::<UsedUpstream>().map_or(0, |used| used.0);
-            if let Some(instance) = instances.get(used)
-                && !sticky_cookies.contains(&instance.cookie)
-            {
-                sticky::remember(&route.app, &instance.cookie, response.headers_mut());
-            }
+        if is_sticky
+            && response.extensions().get::<FailureCause>().is_none()
+            && let Some(instance) = instances.get(used)
+            && !sticky_cookies.contains(&instance.cookie)
+        {
+            sticky::remember(&route.app, &instance.cookie, response.headers_mut());
         }
         response
     }
@@ -300,6 +311,12 @@ fn unauthorized(realm: &str) -> Response<Body> {
 fn unavailable(message: &str) -> Response<Body> {
     let mut response = text(StatusCode::SERVICE_UNAVAILABLE, message);
     response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static(RETRY_SECONDS));
+    response
+}
+
+/// Marks a response as a failure of the ingress.
+fn with_cause(mut response: Response<Body>, cause: Cause) -> Response<Body> {
+    response.extensions_mut().insert(cause);
     response
 }
 

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use discovery::TaskKey;
 
 use super::load::UpstreamLoad;
+use super::outcomes::InstanceFailures;
 
 /// Maximum number of instances that a request is tried on.
 const MAX_ATTEMPTS: usize = 3;
@@ -18,6 +19,7 @@ pub(super) struct Instance {
     /// Value of the sticky-session cookie for this instance.
     pub(super) cookie: String,
     pub(super) load: Arc<UpstreamLoad>,
+    pub(super) failures: InstanceFailures,
 }
 
 impl Instance {
@@ -25,7 +27,7 @@ impl Instance {
         let id = format!("{} {} {address}", task.0.as_str(), task.1.as_str());
         let hash = ring::digest::digest(&ring::digest::SHA256, id.as_bytes());
         let cookie = hex::encode(&hash.as_ref()[..8]);
-        Instance { address, cookie, load: Arc::default() }
+        Instance { address, cookie, load: Arc::default(), failures: InstanceFailures::default() }
     }
 }
 
@@ -46,9 +48,13 @@ impl Instances {
         self.all.iter().map(|instance| instance.cookie.as_str())
     }
 
+    pub(super) fn at(&self, address: SocketAddr) -> Option<&Arc<Instance>> {
+        self.all.iter().find(|instance| instance.address == address)
+    }
+
     /// The cookie of the instance at an address.
     pub(super) fn cookie_at(&self, address: SocketAddr) -> Option<&str> {
-        self.all.iter().find(|instance| instance.address == address).map(|instance| instance.cookie.as_str())
+        self.at(address).map(|instance| instance.cookie.as_str())
     }
 
     /// Picks the instances for a request, in the order in which to try them: the one in a sticky cookie, then

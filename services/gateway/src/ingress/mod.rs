@@ -19,6 +19,7 @@ mod handler;
 mod instances;
 mod load;
 mod login;
+pub(crate) mod outcomes;
 mod problems;
 mod routes;
 mod servers;
@@ -53,6 +54,7 @@ use acme::{AcmeClient, AcmeSettings, Challenges};
 use certificates::{CertificateStore, ConsoleCertificates, DirError, Issuer, server_config};
 use handler::{Counters, Handler};
 use login::BasicAuthChecker;
+use outcomes::Outcomes;
 use routes::{RoutingTable, TableBuilder};
 use servers::{Generation, Servers};
 use stopped::StoppedHosts;
@@ -130,6 +132,7 @@ pub(crate) struct Ingress {
 pub(crate) struct IngressMetrics {
     routes: watch::Receiver<Arc<RoutingTable>>,
     counters: Arc<Counters>,
+    pub(crate) outcomes: Outcomes,
 }
 
 impl IngressMetrics {
@@ -167,6 +170,7 @@ impl Ingress {
         let console_certificates = tls.as_ref().map(|tls| tls.console.clone());
         parts.spawn(problems::report_unreachable_apps(routes.clone()));
         let mut builder = TableBuilder::new(settings.group);
+        let outcomes = builder.outcomes.clone();
         builder.allowed_ports = settings.tcp_ports;
         let local_addresses = serving::address::own_addresses();
         let ports = settings.http_port.into_iter().chain(settings.https_port);
@@ -215,7 +219,7 @@ impl Ingress {
         for (listener, tls) in ports.into_iter().filter_map(|(port, tls)| Some((port?.0, tls))) {
             servers.spawn(shared.clone().serve(Arc::new(listener), tls, None, stopped.clone()));
         }
-        let metrics = IngressMetrics { routes, counters };
+        let metrics = IngressMetrics { routes, counters, outcomes };
         Ok(Ingress {
             addresses,
             listeners,

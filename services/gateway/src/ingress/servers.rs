@@ -14,6 +14,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use super::handler::Handler;
+use super::outcomes::Recording;
 
 /// Maximum connections per port.
 const MAX_CONNECTIONS: usize = 16_384;
@@ -88,11 +89,12 @@ impl Servers {
             let handler = handler.clone();
             let finish = crate::omit_body_for_head(&request);
             Box::pin(async move {
-                let response = handler.answer(request, &connection, app_port).await;
+                let mut recording = Recording::start();
+                let response = handler.answer(request, &connection, app_port, &mut recording).await;
                 if response.status().is_server_error() {
                     handler.counters.server_errors.fetch_add(1, Ordering::Relaxed);
                 }
-                finish(response)
+                recording.finish(finish(response))
             })
         };
         let stopped = async move {

@@ -19,6 +19,7 @@ use super::claims::{AppClaims, Claim, Claims, Place};
 use super::{RoutingTable, Workload};
 use crate::ingress::instances::Instance;
 use crate::ingress::labels::{self, EntryPoints, Exposure, Exposures, PortChoice, RouteOptions, TaskPort};
+use crate::ingress::outcomes::Outcomes;
 
 /// How long an app without tasks keeps its routes, which answer 503, in case it starts again.
 const ABSENCE: Duration = Duration::from_secs(600);
@@ -87,6 +88,7 @@ pub(in crate::ingress) struct TableBuilder {
     pub(in crate::ingress) allowed_ports: Ranges,
     /// The gateway's own addresses. A route to one of them would be a loop.
     pub(in crate::ingress) own_listeners: BTreeSet<SocketAddr>,
+    pub(in crate::ingress) outcomes: Outcomes,
     apps: BTreeMap<AppId, App>,
     next_number: u64,
     instances: BTreeMap<(TaskKey, SocketAddr), Arc<Instance>>,
@@ -175,7 +177,8 @@ impl TableBuilder {
         }
         problems.append(&mut claims.conflicts);
         self.problems = ProblemList::from_iter(problems).problems;
-        RoutingTable { upstreams, ..claims.into_table() }
+        self.outcomes.remove_expired();
+        RoutingTable { upstreams, ..claims.into_table(&self.outcomes) }
     }
 
     /// Records the labels of an app's tasks, and reads new ones. Returns the host names that it has gained.

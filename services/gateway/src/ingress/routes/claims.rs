@@ -11,6 +11,7 @@ use serving::problems::{Problem, ProblemKind};
 use super::{Route, RoutingTable, Workload};
 use crate::ingress::instances::{Instance, Instances};
 use crate::ingress::labels::{HostPattern, PathPattern, RouteOptions};
+use crate::ingress::outcomes::Outcomes;
 
 /// The target of a claim.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -116,16 +117,18 @@ impl Claims {
     }
 
     /// Makes the table of all apps that got what they claimed.
-    pub(super) fn into_table(self) -> RoutingTable {
+    pub(super) fn into_table(self, outcomes: &Outcomes) -> RoutingTable {
         let mut table = RoutingTable { is_known: true, ..RoutingTable::default() };
         for (place, Owner { app, claim, .. }) in self.owners {
             let instances = Instances::new(claim.instances);
+            let counters = if claim.options.is_tcp { Arc::default() } else { outcomes.counters(&app) };
             let route = Arc::new(Route {
                 app: app.name.clone(),
                 workload: app,
                 has_tasks: claim.has_tasks,
                 options: claim.options,
                 instances,
+                counters,
             });
             match place {
                 Place::Path(false, host, path) => table.http.add(host, path, route),

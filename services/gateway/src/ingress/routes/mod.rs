@@ -13,6 +13,7 @@ use serving::problems::{Problem, ProblemKind, Subject};
 
 use super::instances::{Instance, Instances};
 use super::labels::{HostPattern, PathPattern, RouteOptions};
+use super::outcomes::AppCounters;
 
 pub(super) use builder::TableBuilder;
 
@@ -31,9 +32,9 @@ pub(super) struct RoutingTable {
 /// An app as the subject of problems.
 #[derive(Clone, Debug)]
 pub(super) struct Workload {
-    name: String,
+    pub(super) name: String,
     /// None for tasks of other schedulers than Marathon and Chronos.
-    path: Option<String>,
+    pub(super) path: Option<String>,
 }
 
 impl Workload {
@@ -50,9 +51,10 @@ pub(super) struct Route {
     /// Name of the app, for the log.
     pub(super) app: String,
     pub(super) workload: Workload,
-    has_tasks: bool,
+    pub(super) has_tasks: bool,
     pub(super) options: Arc<RouteOptions>,
     pub(super) instances: Instances,
+    pub(super) counters: Arc<AppCounters>,
 }
 
 /// The routes of a host, in the order in which they are tried.

@@ -1,0 +1,76 @@
+//! The causes of the ingress' own errors.
+
+use crate::proxy::FailureKind;
+
+/// Why the ingress has failed a request. Responses of the app, answers by a rule of its route and a client's mistakes
+/// are not failures.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Cause {
+    Unreachable,
+    Broken,
+    InvalidResponse,
+    TimedOut,
+    BrokenBody,
+    TooManyUpgrades,
+    NoHealthyInstance,
+    Stopped,
+    RouteClosed,
+}
+
+impl Cause {
+    /// All causes, in the order of their declaration.
+    pub(crate) const ALL: [Cause; 9] = [
+        Cause::Unreachable,
+        Cause::Broken,
+        Cause::InvalidResponse,
+        Cause::TimedOut,
+        Cause::BrokenBody,
+        Cause::TooManyUpgrades,
+        Cause::NoHealthyInstance,
+        Cause::Stopped,
+        Cause::RouteClosed,
+    ];
+
+    /// The cause of a proxy error; none if the client is at fault.
+    pub(super) fn from_proxy(kind: FailureKind) -> Option<Cause> {
+        match kind {
+            FailureKind::Unreachable => Some(Cause::Unreachable),
+            FailureKind::Broken => Some(Cause::Broken),
+            FailureKind::InvalidResponse => Some(Cause::InvalidResponse),
+            FailureKind::TimedOut => Some(Cause::TimedOut),
+            FailureKind::NoUpstream => Some(Cause::NoHealthyInstance),
+            FailureKind::TooManyUpgrades => Some(Cause::TooManyUpgrades),
+            FailureKind::BadRequest => None,
+        }
+    }
+
+    /// The stable name in metrics, logs and APIs.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Cause::Unreachable => "unreachable",
+            Cause::Broken => "connection_broken",
+            Cause::InvalidResponse => "invalid_response",
+            Cause::TimedOut => "timed_out",
+            Cause::BrokenBody => "body_broken",
+            Cause::TooManyUpgrades => "too_many_websockets",
+            Cause::NoHealthyInstance => "no_healthy_instance",
+            Cause::Stopped => "app_stopped",
+            Cause::RouteClosed => "route_closed",
+        }
+    }
+
+    /// A clause for people.
+    pub(crate) fn description(self) -> &'static str {
+        match self {
+            Cause::Unreachable => "the ingress couldn't connect to the app",
+            Cause::Broken => "the app closed the connection without a response",
+            Cause::InvalidResponse => "the app's response was not valid HTTP",
+            Cause::TimedOut => "the app didn't respond in time",
+            Cause::BrokenBody => "the app broke off its response",
+            Cause::TooManyUpgrades => "the ingress had too many open WebSockets",
+            Cause::NoHealthyInstance => "the app had no healthy instance",
+            Cause::Stopped => "the app had no running instance",
+            Cause::RouteClosed => "the app's route was closed",
+        }
+    }
+}

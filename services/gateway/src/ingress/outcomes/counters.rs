@@ -1,0 +1,145 @@
+//! The counters that requests update. Only failures take a lock.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use locking::lock;
+use model::Timestamp;
+
+use super::Cause;
+
+/// Inclusive upper bounds of the latency buckets. A last bucket has all slower requests.
+pub(crate) const LATENCY_BOUNDS: [Duration; 12] = [
+    Duration::from_millis(5),
+    Duration::from_millis(10),
+    Duration::from_millis(25),
+    Duration::from_millis(50),
+    Duration::from_millis(100),
+    Duration::from_millis(250),
+    Duration::from_millis(500),
+    Duration::from_secs(1),
+    Duration::from_millis(2500),
+    Duration::from_secs(5),
+    Duration::from_secs(10),
+    Duration::from_secs(30),
+];
+const BUCKETS: usize = LATENCY_BOUNDS.len() + 1;
+const CLASSES: usize = 5;
+
+/// Cumulative counts of an app's requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Counts {
+    /// Requests by status class, from 1xx at index 0 to 5xx at index 4. A client that leaves before the response counts
+    /// as 4xx, like nginx's 499.
+    pub by_class: [u64; CLASSES],
+    /// Requests by the time until the response head, one count for each of [`LATENCY_BOUNDS`] and one for slower
+    /// requests. Each request is in exactly one bucket.
+    pub latency_buckets: [u64; BUCKETS],
+    pub latency_sum: Duration,
+    /// The requests that the ingress has failed, without causes that never occurred. They also count in `by_class`.
+    pub failures: BTreeMap<Cause, u64>,
+}
+
+impl Counts {
+    pub(crate) fn requests(&self) -> u64 {
+        self.by_class.iter().sum()
+    }
+}
+
+/// The most recent failure of an app or an instance.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LastFailure {
+    pub time: Timestamp,
+    pub cause: Cause,
+    /// Details, such as the address of the instance. They contain nothing that a client has sent.
+    pub text: String,
+}
+
+/// The counters that all routes of an app share.
+#[derive(Debug, Default)]
+pub(in crate::ingress) struct AppCounters {
+    pub(super) path: Option<String>,
+    by_class: [AtomicU64; CLASSES],
+    latency_buckets: [AtomicU64; BUCKETS],
+    latency_micros: AtomicU64,
+    /// Responses of the app itself that didn't break, since the last [`AppCounters::take_successes`].
+    successes: AtomicU64,
+    failures: Mutex<AppFailures>,
+}
+
+#[derive(Debug, Default)]
+struct AppFailures {
+    by_cause: BTreeMap<Cause, u64>,
+    last: Option<LastFailure>,
+}
+
+impl AppCounters {
+    pub(super) fn new(path: Option<String>) -> AppCounters {
+        AppCounters { path, ..AppCounters::default() }
+    }
+
+    /// Counts a request. Status codes above 599 count as 5xx.
+    pub(super) fn add_request(&self, status: u16, latency: Duration) {
+        let class = usize::from(status / 100).clamp(1, CLASSES) - 1;
+        self.by_class[class].fetch_add(1, Ordering::Relaxed);
+        let bucket = LATENCY_BOUNDS.iter().take_while(|bound| latency > **bound).count();
+        self.latency_buckets[bucket].fetch_add(1, Ordering::Relaxed);
+        self.latency_micros.fetch_add(u64::try_from(latency.as_micros()).unwrap_or(0), Ordering::Relaxed);
+    }
+
+    pub(super) fn add_success(&self) {
+        self.successes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn take_successes(&self) -> u64 {
+        self.successes.swap(0, Ordering::Relaxed)
+    }
+
+    pub(super) fn add_failure(&self, failure: LastFailure) {
+        let mut failures = lock(&self.failures);
+        *failures.by_cause.entry(failure.cause).or_default() += 1;
+        failures.last = Some(failure);
+    }
+
+    pub(super) fn counts(&self) -> Counts {
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        // A request is counted before its failure, so this order never yields more failures than requests.
+        let failures = lock(&self.failures).by_cause.clone();
+        Counts {
+            by_class: self.by_class.each_ref().map(load),
+            latency_buckets: self.latency_buckets.each_ref().map(load),
+            latency_sum: Duration::from_micros(load(&self.latency_micros)),
+            failures,
+        }
+    }
+
+    pub(super) fn last_failure(&self) -> Option<LastFailure> {
+        lock(&self.failures).last.clone()
+    }
+}
+
+/// Some failed requests of one instance.
+#[derive(Clone, Debug)]
+pub(super) struct Failures {
+    pub(super) count: u64,
+    pub(super) last: LastFailure,
+}
+
+/// The failures of an instance since the last check. Those of an instance that has left the rotation are never read, so
+/// the streams that a deploy cuts raise no problem.
+#[derive(Debug, Default)]
+pub(in crate::ingress) struct InstanceFailures(Mutex<Option<Failures>>);
+
+impl InstanceFailures {
+    pub(super) fn add(&self, last: LastFailure) {
+        let mut failures = lock(&self.0);
+        let count = failures.as_ref().map_or(0, |failures| failures.count) + 1;
+        *failures = Some(Failures { count, last });
+    }
+
+    pub(super) fn take(&self) -> Option<Failures> {
+        lock(&self.0).take()
+    }
+}

@@ -1,0 +1,81 @@
+//! Records the outcome of each ingress request under its app.
+//!
+//! Routes hold the counters of their app, so a request needs no lookup and no lock, and nothing that a client sends can
+//! create a series. The counters last as long as the app has a route, which is some minutes longer than its last task.
+
+mod cause;
+mod counters;
+mod recording;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+
+use locking::lock;
+
+use super::routes::Workload;
+
+pub(crate) use cause::Cause;
+pub(super) use counters::{AppCounters, InstanceFailures};
+pub(crate) use counters::{Counts, LATENCY_BOUNDS, LastFailure};
+pub(super) use recording::Recording;
+
+/// Maximum number of apps whose requests are reported.
+const MAX_APPS: usize = 2000;
+/// Maximum length of the name of a workload without a path, in characters.
+const MAX_NAME: usize = 200;
+
+/// The counters of all apps with an HTTP route, by their names in the metrics. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Outcomes(Arc<Mutex<BTreeMap<String, Weak<AppCounters>>>>);
+
+/// The requests of an app since this gateway first routed it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct AppTotals {
+    /// The name in the metrics: the app's path, or else the name of its tasks.
+    pub app: String,
+    /// None for tasks of other schedulers than Marathon and Chronos.
+    pub path: Option<String>,
+    pub counts: Counts,
+    pub last_failure: Option<LastFailure>,
+}
+
+impl Outcomes {
+    /// The totals of all apps, sorted by name. They start at zero again if an app returns after its routes have expired.
+    pub(crate) fn totals(&self) -> Vec<AppTotals> {
+        let totals = |(app, counters): (&String, &Weak<AppCounters>)| {
+            let counters = counters.upgrade()?;
+            Some(AppTotals {
+                app: app.clone(),
+                path: counters.path.clone(),
+                counts: counters.counts(),
+                last_failure: counters.last_failure(),
+            })
+        };
+        lock(&self.0).iter().filter_map(totals).collect()
+    }
+
+    /// The counters for a route of this app. Beyond [`MAX_APPS`], they are not reported.
+    pub(super) fn counters(&self, workload: &Workload) -> Arc<AppCounters> {
+        let name = app_name(workload);
+        let mut apps = lock(&self.0);
+        if let Some(counters) = apps.get(&name).and_then(Weak::upgrade) {
+            return counters;
+        }
+        let counters = Arc::new(AppCounters::new(workload.path.clone()));
+        if apps.len() < MAX_APPS {
+            apps.insert(name, Arc::downgrade(&counters));
+        }
+        counters
+    }
+
+    /// Removes the apps whose last route is gone.
+    pub(super) fn remove_expired(&self) {
+        lock(&self.0).retain(|_, counters| counters.strong_count() > 0);
+    }
+}
+
+/// An app's name in metrics and logs. Only paths start with a slash, so other workloads can't pose as a team's app.
+fn app_name(workload: &Workload) -> String {
+    let name = || workload.name.trim_start_matches('/').chars().take(MAX_NAME).collect();
+    workload.path.clone().unwrap_or_else(name)
+}

@@ -1,0 +1,154 @@
+//! Follows one request from its arrival to the end of its response body, without allocating.
+
+use std::error::Error;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Instant;
+
+use bytes::Bytes;
+use http::Response;
+use http_body::{Frame, SizeHint};
+use model::error_chain;
+use serving::body::{Body, BodyError};
+
+use super::{Cause, LastFailure};
+use crate::ingress::routes::Route;
+use crate::proxy::FailureCause;
+
+/// The status of a request whose client has left before the response, as in nginx and Traefik.
+const CLIENT_CLOSED: u16 = 499;
+
+/// What is known about a request. The handler fills in the public fields, and dropping it completes the record.
+#[derive(Debug)]
+pub(in crate::ingress) struct Recording {
+    /// None if no route matches. Such requests count under no app.
+    pub(in crate::ingress) route: Option<Arc<Route>>,
+    /// The instance that the request was sent to.
+    pub(in crate::ingress) instance: Option<SocketAddr>,
+    started: Instant,
+    /// None until there is a response.
+    status: Option<u16>,
+    cause: Option<Cause>,
+    /// Whether the app has sent the response, and its body hasn't failed.
+    is_success: bool,
+}
+
+impl Recording {
+    pub(in crate::ingress) fn start() -> Recording {
+        Recording {
+            route: None,
+            instance: None,
+            started: Instant::now(),
+            status: None,
+            cause: None,
+            is_success: false,
+        }
+    }
+
+    /// Counts the response, and watches its body. A response is a failure if it has a [`Cause`] or a [`FailureCause`]
+    /// in its extensions.
+    pub(in crate::ingress) fn finish(mut self, response: Response<Body>) -> Response<RecordedBody> {
+        let status = response.status().as_u16();
+        self.count(status);
+        self.is_success = self.instance.is_some();
+        if status >= 400 {
+            if let Some(failure) = response.extensions().get::<FailureCause>() {
+                self.is_success = false;
+                if let Some(cause) = Cause::from_proxy(failure.kind) {
+                    self.fail(cause, failure.text.clone());
+                }
+            } else if let Some(cause) = response.extensions().get::<Cause>() {
+                self.fail(*cause, cause.description().to_owned());
+            }
+        }
+        response.map(|body| RecordedBody { body, recording: self })
+    }
+
+    fn count(&mut self, status: u16) {
+        self.status = Some(status);
+        if let Some(route) = &self.route {
+            route.counters.add_request(status, self.started.elapsed());
+        }
+    }
+
+    #[cold]
+    fn fail(&mut self, cause: Cause, text: String) {
+        self.cause = Some(cause);
+        let Some(route) = &self.route else { return };
+        let failure = LastFailure { time: serving::clock::now().wall, cause, text };
+        if let Some(instance) = self.instance.and_then(|address| route.instances.at(address)) {
+            instance.failures.add(failure.clone());
+        }
+        route.counters.add_failure(failure);
+    }
+
+    #[cold]
+    fn fail_body(&mut self, error: &(dyn Error + 'static)) {
+        if std::mem::take(&mut self.is_success)
+            && is_caused_by_upstream(error)
+            && let Some(instance) = self.instance
+        {
+            self.fail(
+                Cause::BrokenBody,
+                format!("incomplete response from {instance}: {}", error_chain(error)),
+            );
+        }
+    }
+}
+
+impl Drop for Recording {
+    fn drop(&mut self) {
+        if self.status.is_none() {
+            self.count(CLIENT_CLOSED);
+        }
+        if self.is_success
+            && let Some(route) = &self.route
+        {
+            route.counters.add_success();
+        }
+    }
+}
+
+/// Whether a response body has failed on the app's side. It also fails if the client breaks off its upload.
+fn is_caused_by_upstream(error: &(dyn Error + 'static)) -> bool {
+    std::iter::successors(Some(error), |error| (*error).source()).any(|error| {
+        let http2 = error.downcast_ref::<h2::Error>();
+        error.is::<io::Error>()
+            || http2.is_some_and(|error| error.is_io() || error.is_remote() || error.is_library())
+    })
+}
+
+/// The body of a response, which completes the record of its request when it is dropped.
+#[derive(Debug)]
+pub(in crate::ingress) struct RecordedBody {
+    body: Body,
+    recording: Recording,
+}
+
+impl http_body::Body for RecordedBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let this = self.get_mut();
+        let frame = Pin::new(&mut this.body).poll_frame(cx);
+        if let Poll::Ready(Some(Err(error))) = &frame {
+            this.recording.fail_body(&**error);
+        }
+        frame
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
