@@ -1,6 +1,7 @@
 //! Runs `tepui gateway` as a process.
 
 use std::net::SocketAddr;
+use std::path::Path;
 
 use crate::client::Request;
 use crate::cluster::binary;
@@ -33,13 +34,26 @@ impl Gateway {
     /// same IP.
     #[track_caller]
     pub fn start_at(
+        addresses: [SocketAddr; 3],
+        env: TestEnv,
+        cluster: &Cluster,
+        marathon: &Marathon,
+        flags: &[String],
+    ) -> Gateway {
+        Gateway::start_program(&binary(), addresses, env, cluster, marathon, flags)
+    }
+
+    /// Like [`Gateway::start_at`], with another binary, such as a release's.
+    #[track_caller]
+    pub fn start_program(
+        program: &Path,
         [address, http, https]: [SocketAddr; 3],
         env: TestEnv,
         cluster: &Cluster,
         marathon: &Marathon,
         flags: &[String],
     ) -> Gateway {
-        let mut command = pdeathsig_command(binary());
+        let mut command = pdeathsig_command(program);
         command.arg("gateway").arg(format!("--master={}", cluster.master()));
         command.arg(format!("--marathon=http://{}", marathon.address()));
         command.arg(format!("--ip={}", address.ip())).arg(format!("--http_port={}", address.port()));

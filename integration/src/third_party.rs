@@ -32,10 +32,20 @@ pub fn caddy() -> PathBuf {
     installed_proxy("caddy")
 }
 
-/// The path of the `traefik` binary. A test that uses it is marked `needs root, Traefik`.
+/// A command that runs Traefik with this static and dynamic configuration, written to `dir`. It checks for no updates and
+/// sends no statistics. A test that uses it is marked `needs root, Traefik`.
 #[track_caller]
-pub fn traefik() -> PathBuf {
-    installed_proxy("traefik")
+pub fn traefik_command(dir: &Path, mut settings: Value, routes: &Value) -> Command {
+    // Traefik doesn't accept the extension `.json` for routes, but JSON is valid YAML.
+    let routes_file = dir.join("traefik-routes.yml");
+    fs::write(&routes_file, routes.to_string()).or_fail(routes_file.display());
+    settings["global"] = json!({"checkNewVersion": false, "sendAnonymousUsage": false});
+    settings["providers"] = json!({"file": {"filename": routes_file, "watch": false}});
+    let settings_file = dir.join("traefik.yml");
+    fs::write(&settings_file, settings.to_string()).or_fail(settings_file.display());
+    let mut command = pdeathsig_command(installed_proxy("traefik"));
+    command.arg(format!("--configFile={}", settings_file.display()));
+    command
 }
 
 /// The directory into which `tools/scripts/deps.sh` installs `caddy` and `traefik`, if it has micromamba.

@@ -26,6 +26,7 @@ mod peers;
 mod pull;
 mod push;
 mod reads;
+mod release;
 mod rollout;
 mod run;
 mod scale;

@@ -3,10 +3,9 @@
 //!
 //! `TEST_RELEASED_BIN` and `TEPUI_BIN` replace the release's binary and the one under test. Both must be optimised.
 
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::fs;
+use std::path::Path;
 use std::time::{Duration, Instant};
-use std::{env, fs};
 
 use anyhow::{Context as _, Result, ensure};
 use integration::FreshHost;
@@ -16,6 +15,7 @@ use integration::network::Network;
 
 use crate::cluster::wait_until;
 use crate::figures::{Figures, millis, percentile};
+use crate::release::released_binary;
 
 const RELEASE: &str = "644b0bac";
 const DEPLOY_TIMEOUT: Duration = Duration::from_secs(300);
@@ -44,7 +44,7 @@ const LINKS: [Link; 2] = [
 ];
 
 pub fn run(figures: &mut Figures) -> Result<()> {
-    let programs = [fs::canonicalize(binary()).context("finding tepui")?, released_binary()?];
+    let programs = [fs::canonicalize(binary()).context("finding tepui")?, released_binary(RELEASE)?];
     let storage = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/var/tmp")?;
     build_base(storage.path());
     for link in &LINKS {
@@ -65,16 +65,6 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         );
     }
     Ok(())
-}
-
-fn released_binary() -> Result<PathBuf> {
-    if let Some(path) = env::var_os("TEST_RELEASED_BIN") {
-        return fs::canonicalize(path).context("finding TEST_RELEASED_BIN");
-    }
-    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/released_binary.sh");
-    let output = Command::new(script).arg(RELEASE).stderr(Stdio::inherit()).output().context(script)?;
-    ensure!(output.status.success(), "{script} failed with {}", output.status);
-    Ok(PathBuf::from(String::from_utf8(output.stdout)?.trim()))
 }
 
 /// Boots the user's machine, whose buildah keeps its images in `storage`.
