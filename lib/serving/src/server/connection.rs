@@ -4,10 +4,10 @@ use std::convert::Infallible;
 use std::error::Error;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use background::Executor;
 use bytes::Bytes;
@@ -20,17 +20,22 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::Watcher;
+use locking::lock;
 use security::TlsPeer;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 
-use super::one_way::ClientSocket;
+use super::client_socket::ClientSocket;
+use super::public_client::PublicClient;
 use super::request_body::{RequestBody, UnreadBody, track};
 use super::table::{OpenConnection, Shared};
 use super::{Clients, ServerLimits};
 
 /// Largest head of a request in bytes.
 const MAX_HEAD: usize = 64 << 10;
+/// Maximum number of headers in an HTTP/1.1 request of a public client; others have hyper's 100. For each request hyper
+/// allocates two uninitialized arrays of 32 bytes per header, which at this size still come from the allocator's free lists.
+const MAX_PUBLIC_HEADERS: usize = 1000;
 /// An HTTP/2 client that sends nothing for [`KEEP_ALIVE_INTERVAL`] gets a ping, and is disconnected without a response
 /// within [`KEEP_ALIVE_TIMEOUT`].
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
@@ -46,8 +51,9 @@ const WINDOW_SIZE: u32 = 64 << 10;
 const CONNECTION_WINDOW_SIZE: u32 = MAX_STREAMS * WINDOW_SIZE;
 /// Flow-control window of a browser's stream: 40 MB/s with a round trip of 50 ms.
 const BROWSER_WINDOW_SIZE: u32 = 2 << 20;
-/// Interval at which a connection that may be half-closed is checked for a reset.
-const RESET_CHECK_INTERVAL: Duration = Duration::from_secs(15);
+/// Time without reading after which a public client's connection counts as idle, even during a request. Otherwise paused
+/// downloads could occupy all connections.
+const PAUSE_UNTIL_IDLE: Duration = Duration::from_secs(10);
 
 /// The part of a server's limits that each connection keeps.
 #[derive(Clone, Copy)]
@@ -81,9 +87,16 @@ struct ConnectionInner {
     is_one_way: AtomicBool,
     /// Reader of a one-way connection, which waits for the end of a request.
     reader: AtomicWaker,
-    is_reset_check_due: AtomicBool,
+    /// Since when a write has been waiting for a public client to read.
+    paused_since: Mutex<Option<Instant>>,
     has_ended: AtomicBool,
     shared: Arc<Shared>,
+}
+
+impl ConnectionInner {
+    fn note_use(&self) {
+        self.last_use.store(self.shared.uses.fetch_add(1, Ordering::Relaxed), Ordering::Relaxed);
+    }
 }
 
 impl ConnectionHandle {
@@ -99,7 +112,7 @@ impl ConnectionHandle {
             is_kept: AtomicBool::default(),
             is_one_way: AtomicBool::default(),
             reader: AtomicWaker::new(),
-            is_reset_check_due: AtomicBool::default(),
+            paused_since: Mutex::default(),
             has_ended: AtomicBool::default(),
             shared,
         }))
@@ -150,16 +163,20 @@ impl ConnectionHandle {
         self.0.is_one_way.load(Ordering::Relaxed)
     }
 
-    /// Whether the socket should be checked for a reset now. Clears the flag.
-    pub(super) fn take_reset_check(&self) -> bool {
-        let is_due = &self.0.is_reset_check_due;
-        is_due.load(Ordering::Relaxed) && is_due.swap(false, Ordering::Relaxed)
+    pub(super) fn has_request(&self) -> bool {
+        self.0.requests.load(Ordering::Relaxed) != 0
+    }
+
+    /// Records that the client has stopped reading, or has resumed.
+    pub(super) fn set_paused(&self, is_paused: bool) {
+        *lock(&self.0.paused_since) = is_paused.then(Instant::now);
+        self.0.note_use();
     }
 
     /// Ready while no request is running.
     pub(super) fn poll_requests_handled(&self, cx: &Context<'_>) -> Poll<()> {
         self.0.reader.register(cx.waker());
-        if self.0.requests.load(Ordering::Relaxed) == 0 { Poll::Ready(()) } else { Poll::Pending }
+        if self.has_request() { Poll::Pending } else { Poll::Ready(()) }
     }
 
     /// Whether the connection is closed, so that no further request comes on it.
@@ -177,9 +194,10 @@ impl ConnectionHandle {
         let _ = self.0.shared.ending.subscribe().wait_for(|ending| *ending).await;
     }
 
-    /// Sort key by which idle connections are closed, lowest first; none while it has a request.
-    pub(super) fn idle_order(&self) -> Option<(bool, u64)> {
-        let is_idle = self.0.requests.load(Ordering::Relaxed) == 0;
+    /// Sort key by which idle connections are closed, lowest first; none while it has a request that isn't paused.
+    pub(super) fn idle_order(&self, now: Instant) -> Option<(bool, u64)> {
+        let is_paused = lock(&self.0.paused_since).is_some_and(|since| since + PAUSE_UNTIL_IDLE <= now);
+        let is_idle = is_paused || !self.has_request();
         is_idle.then(|| (self.0.is_kept.load(Ordering::Relaxed), self.0.last_use.load(Ordering::Relaxed)))
     }
 
@@ -198,7 +216,7 @@ struct RequestGuard(ConnectionHandle);
 impl Drop for RequestGuard {
     fn drop(&mut self) {
         let connection = &*self.0.0;
-        connection.last_use.store(connection.shared.uses.fetch_add(1, Ordering::Relaxed), Ordering::Relaxed);
+        connection.note_use();
         connection.requests.fetch_sub(1, Ordering::Relaxed);
         connection.reader.wake();
     }
@@ -284,7 +302,11 @@ pub(super) async fn serve_connection<S, H, F, B>(
         let connection_handle = connection.clone();
         answered.then(|response| after(unread, connection_handle, Ok::<_, Infallible>(answer(response))))
     });
-    let stream = ClientSocket { stream, connection: open.handle.clone() };
+    let stream = ClientSocket {
+        stream,
+        connection: open.handle.clone(),
+        public: (settings.clients == Clients::Public).then(PublicClient::default),
+    };
     let serving =
         builder(settings.clients).serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned();
     let mut serving = Box::pin(end.watch(serving));
@@ -305,23 +327,10 @@ pub(super) async fn serve_connection<S, H, F, B>(
         None => tokio::select! {
             done = serving => done,
             () = closed => return,
-            never = schedule_reset_checks(connection, settings.clients) => match never {},
         },
     };
     if let Err(error) = done {
         tracing::debug!(peer = %connection.peer, %error, "a connection failed");
-    }
-}
-
-/// Periodically makes the socket of a public client check for a reset; never returns. With half-close allowed, hyper
-/// doesn't read during a response, so a silent stream would otherwise outlive its client for ever.
-async fn schedule_reset_checks(connection: &ConnectionInner, clients: Clients) -> Infallible {
-    if clients != Clients::Public {
-        return std::future::pending().await;
-    }
-    loop {
-        Box::pin(tokio::time::sleep(RESET_CHECK_INTERVAL)).await;
-        connection.is_reset_check_due.store(true, Ordering::Relaxed);
     }
 }
 
@@ -334,7 +343,6 @@ fn builder(clients: Clients) -> Builder<Executor> {
         .header_read_timeout(None)
         // `Content-Type`, as Mesos writes it: some clients compare header names case-sensitively.
         .title_case_headers(true)
-        .half_close(clients == Clients::Public)
         .max_buf_size(MAX_HEAD);
     builder
         .http2()
@@ -346,6 +354,9 @@ fn builder(clients: Clients) -> Builder<Executor> {
         .max_send_buf_size(WINDOW_SIZE as usize)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+    if clients == Clients::Public {
+        builder.http1().half_close(true).max_headers(MAX_PUBLIC_HEADERS);
+    }
     if clients != Clients::Cluster {
         builder
             .http2()
@@ -360,6 +371,7 @@ fn builder(clients: Clients) -> Builder<Executor> {
 #[cfg(test)]
 mod tests {
     use security::Stream;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
     use super::*;
 
@@ -367,6 +379,24 @@ mod tests {
 
     fn size<A, B, C, D, E, F>(_: impl Fn(A, B, C, D, E) -> F) -> usize {
         size_of::<F>()
+    }
+
+    #[tokio::test]
+    async fn a_paused_download_counts_as_idle_until_it_resumes() {
+        let connection = ConnectionHandle::outgoing(([127, 0, 0, 1], 1).into());
+        let _request = connection.begin_request();
+        let (stream, mut client) = tokio::io::duplex(1);
+        let public = Some(PublicClient::default());
+        let mut socket = ClientSocket { stream, connection: connection.clone(), public };
+        let start = Instant::now();
+        let is_idle_later = || connection.idle_order(Instant::now() + PAUSE_UNTIL_IDLE).is_some();
+        socket.write_all(b"a").await.unwrap();
+        assert!(!is_idle_later());
+        assert!(socket.write_all(b"b").now_or_never().is_none());
+        assert!(connection.idle_order(start).is_none() && is_idle_later());
+        client.read_u8().await.unwrap();
+        socket.write_all(b"b").await.unwrap();
+        assert!(!is_idle_later());
     }
 
     #[test]

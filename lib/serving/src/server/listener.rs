@@ -8,6 +8,7 @@ use std::time::Duration;
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
+use super::Clients;
 use super::proxy_protocol::ProxyProtocol;
 use super::table::ConnectionTable;
 
@@ -23,6 +24,8 @@ const USER_TIMEOUT: Duration = Duration::from_secs(75);
 /// An unacknowledged probe counts as sent data, so that a lost client is noticed like any other.
 const KEEP_ALIVE_IDLE: Duration = Duration::from_secs(30);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
+/// Unanswered probes after which a client without [`USER_TIMEOUT`] is disconnected, which takes the same time.
+const KEEP_ALIVE_PROBES: u32 = 3;
 /// Pause after `accept` has failed for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -77,16 +80,29 @@ pub fn notice_lost_peer(stream: &TcpStream) {
     let _ = sockopt::set_tcp_keepintvl(stream, KEEP_ALIVE_INTERVAL);
 }
 
+/// Sets how long a client may leave packets unanswered.
+fn limit_silence(stream: &TcpStream, clients: Clients) -> rustix::io::Result<()> {
+    if clients == Clients::Public {
+        // TCP_USER_TIMEOUT would also disconnect a client that answers but doesn't read. Without it the kernel gives up
+        // on unacknowledged data after net.ipv4.tcp_retries2, about 15 minutes.
+        return sockopt::set_tcp_keepcnt(stream, KEEP_ALIVE_PROBES);
+    }
+    sockopt::set_tcp_user_timeout(stream, u32::try_from(USER_TIMEOUT.as_millis()).unwrap_or(u32::MAX))
+}
+
 /// Accepts the next connection.
-pub(super) async fn accept(listener: &TcpListener, table: &ConnectionTable) -> (TcpStream, SocketAddr) {
+pub(super) async fn accept(
+    listener: &TcpListener,
+    table: &ConnectionTable,
+    clients: Clients,
+) -> (TcpStream, SocketAddr) {
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
                 // Failures don't matter: without the first option the connection is slower, and without the second lost
                 // clients are noticed later.
                 let _ = stream.set_nodelay(true);
-                let user_timeout = u32::try_from(USER_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
-                let _ = sockopt::set_tcp_user_timeout(&stream, user_timeout);
+                let _ = limit_silence(&stream, clients);
                 return (stream, peer);
             }
             Err(error) => {
@@ -99,6 +115,30 @@ pub(super) async fn accept(listener: &TcpListener, table: &ConnectionTable) -> (
                 table.close_idle();
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn accepted(clients: Clients) -> TcpStream {
+        let listener = listen_for_browsers([127, 0, 0, 1].into(), 0).unwrap();
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        accept(&listener, &ConnectionTable::new(1), clients).await.0
+    }
+
+    /// The timers are the kernel's, and too long to wait for.
+    #[tokio::test]
+    async fn public_clients_may_pause_but_must_answer_probes() {
+        let public = accepted(Clients::Public).await;
+        assert_eq!(sockopt::tcp_user_timeout(&public).unwrap(), 0);
+        assert!(sockopt::socket_keepalive(&public).unwrap());
+        let probing = sockopt::tcp_keepintvl(&public).unwrap() * sockopt::tcp_keepcnt(&public).unwrap();
+        assert_eq!(sockopt::tcp_keepidle(&public).unwrap() + probing, USER_TIMEOUT);
+        for clients in [Clients::Cluster, Clients::Browsers] {
+            assert_eq!(sockopt::tcp_user_timeout(accepted(clients).await).unwrap(), 75_000);
         }
     }
 }

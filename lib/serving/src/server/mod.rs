@@ -1,9 +1,10 @@
 //! Accepts connections on a server's port, with or without TLS, and serves HTTP/1.1 and HTTP/2.
 
+mod client_socket;
 mod connection;
 mod listener;
-mod one_way;
 mod proxy_protocol;
+mod public_client;
 mod request_body;
 mod table;
 mod workers;
@@ -61,8 +62,8 @@ pub enum Clients {
     Cluster,
     /// Browsers, with long round trips and large cookies.
     Browsers,
-    /// Any client of an app. Unlike the others it gets its response after it has closed its sending side, so a running
-    /// HTTP/1.1 request isn't cancelled at once when the client leaves.
+    /// Any client of an app. Unlike the others it may pause a download for any time, and gets a prompt response even
+    /// after it has closed its sending side.
     Public,
 }
 
@@ -143,7 +144,7 @@ pub async fn serve_on<H, F, B>(
             biased;
             () = &mut end => break,
             Some(_) = connections.join_next() => continue,
-            accepted = listener::accept(&listener, &table) => accepted,
+            accepted = listener::accept(&listener, &table, limits.clients) => accepted,
         };
         let permit = tokio::select! {
             biased;

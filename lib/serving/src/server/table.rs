@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use security::TlsPeer;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -96,7 +96,8 @@ impl ConnectionTable {
     /// idle.
     pub(super) fn close_idle(&self) {
         let rows = self.rows();
-        let mut idle: Vec<_> = rows.values().filter_map(|row| Some((row.idle_order()?, row))).collect();
+        let now = Instant::now();
+        let mut idle: Vec<_> = rows.values().filter_map(|row| Some((row.idle_order(now)?, row))).collect();
         if idle.iter().any(|((is_kept, _), _)| !is_kept) {
             idle.retain(|((is_kept, _), _)| !is_kept);
         }
