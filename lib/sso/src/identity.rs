@@ -6,6 +6,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value};
 
+use crate::groups::{self, GroupsError};
+
 /// Tolerated clock skew in seconds.
 const LEEWAY: f64 = 60.0;
 /// Maximum length of a user name in bytes.
@@ -112,6 +114,8 @@ pub(crate) struct ClaimNames {
 pub(crate) struct Person {
     pub name: String,
     pub groups: Vec<String>,
+    /// Why `groups` is empty, unless the provider has sent an empty list.
+    pub groups_error: Option<GroupsError>,
     /// Google: the domain of the organization that manages the account (`hd`), or empty for a private account, which can have
     /// an address in any domain. None with other providers.
     pub organization: Option<String>,
@@ -120,7 +124,7 @@ pub(crate) struct Person {
 impl ClaimNames {
     /// Whether the claims have both the user's name and groups.
     pub(crate) fn are_in(&self, claims: &Claims) -> bool {
-        claims.contains_key(&self.name) && claims.contains_key(&self.groups)
+        claims.contains_key(&self.name) && groups::read(claims, &self.groups).is_ok()
     }
 
     /// Whether the provider has replaced the groups by a reference, as Entra ID does beyond 200.
@@ -132,11 +136,12 @@ impl ClaimNames {
     /// Extracts the user from these claims. The error is a message for that user.
     pub(crate) fn person(&self, claims: &Claims) -> Result<Person, String> {
         let name = self.checked_name(claims)?;
-        // Keycloak names groups by their paths.
-        let groups = texts(claims.get(&self.groups));
-        let groups = groups.iter().map(|group| group.trim_start_matches('/').to_owned()).collect();
+        let (groups, groups_error) = match groups::read(claims, &self.groups) {
+            Ok(groups) => (groups, None),
+            Err(error) => (Vec::new(), Some(error)),
+        };
         let organization = organization_of(&name, claims);
-        Ok(Person { name, groups, organization })
+        Ok(Person { name, groups, groups_error, organization })
     }
 
     /// The user's name as a principal. The error is a message for that user.
@@ -212,6 +217,18 @@ impl Admission {
         })
     }
 
+    /// The message for a user who isn't admitted. It includes the cause if groups could have admitted them.
+    pub(crate) fn refusal(&self, person: &Person) -> String {
+        let refusal =
+            format!("{} may not sign in to this cluster; see --oidc_allow of the master", person.name);
+        match &person.groups_error {
+            Some(error) if self.0.iter().any(|entry| entry.starts_with("group:")) => {
+                format!("{refusal}. No groups were found: {error}")
+            }
+            _ => refusal,
+        }
+    }
+
     /// Whether `--oidc_allow` lists a user by domain, by name or by group.
     pub(crate) fn admits(&self, person: &Person) -> bool {
         self.has_domain_of(person)
@@ -276,6 +293,7 @@ mod tests {
         let anna = Person {
             name: "anna@shop.example".to_owned(),
             groups: vec!["Site Ops".to_owned()],
+            groups_error: None,
             organization: None,
         };
         for list in ["*", "bob, Anna@shop.example", "@SHOP.example", "group:Site Ops", "x\r\ngroup:/Site Ops"]
@@ -285,6 +303,16 @@ mod tests {
         for list in ["", ",", "anna", "@example", "@hop.example", "group:Site", "Site Ops", "group:"] {
             assert!(!Admission::new(list).admits(&anna), "{list}");
         }
+    }
+
+    #[test]
+    fn a_refusal_explains_unusable_groups() {
+        let names = ClaimNames { name: "email".to_owned(), groups: "groups".to_owned() };
+        let claims = json!({"email": "anna@shop.example", "groups": [{"name": "ops"}]});
+        let anna = names.person(claims.as_object().unwrap()).unwrap();
+        assert!(Admission::new("@shop.example").admits(&anna) && !Admission::new("group:ops").admits(&anna));
+        assert!(Admission::new("group:ops").refusal(&anna).contains("--oidc_groups_claim=groups.FIELD"));
+        assert!(!Admission::new("ben").refusal(&anna).contains("groups"));
     }
 
     #[test]

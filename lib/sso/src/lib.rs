@@ -11,6 +11,7 @@
 #![forbid(unsafe_code)]
 
 mod browser;
+mod groups;
 mod identity;
 mod provider;
 mod routes;

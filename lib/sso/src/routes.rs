@@ -25,6 +25,7 @@ use serving::server::ConnectionHandle;
 use serving::{ErrorResponse, Json, Pages};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
+use crate::groups::GroupsError;
 use crate::identity::{Derived, ExpectedClaims, Person};
 use crate::provider::{Provider, ProviderError, Refusal, Tokens};
 use crate::settings::{Settings, protected_url};
@@ -112,10 +113,13 @@ async fn token(
     let person = sign_on.identify(&proof, &tokens).await?;
     serving::audit::set_sign_in(Some(&person.name), sign_on.settings.admission.admits(&person));
     let from = client.peer().ip();
+    // A missing claim is normal: some providers leave it out for users without groups.
+    if let Some(error @ GroupsError::Objects { .. }) = &person.groups_error {
+        tracing::warn!(name = person.name, error = error.to_string(), "ignored a user's groups");
+    }
     if !sign_on.settings.admission.admits(&person) {
         tracing::warn!(name = person.name, groups = ?person.groups, organization = person.organization, %from, "refused a sign-in: see --oidc_allow");
-        let why = format!("{} may not sign in to this cluster; see --oidc_allow of the master", person.name);
-        return Err(forbidden(&why));
+        return Err(forbidden(&sign_on.settings.admission.refusal(&person)));
     }
     tracing::info!(name = person.name, groups = ?person.groups, %from, "signed in");
     Ok(([(CACHE_CONTROL, "no-store")], Json(sign_on.issue(person, &grants)?)).into_response())
@@ -158,7 +162,10 @@ impl SignOn {
         let mut person = self.settings.claims.person(&claims).map_err(|why| forbidden(&why))?;
         if self.settings.claims.has_group_overage(&claims) {
             match self.provider.member_groups(tokens).await {
-                Ok(groups) => person.groups = groups,
+                Ok(groups) => {
+                    person.groups = groups;
+                    person.groups_error = None;
+                }
                 Err(why) if self.settings.admission.admits(&person) => {
                     tracing::warn!(
                         ?why,

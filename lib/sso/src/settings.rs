@@ -28,7 +28,7 @@ model::flags! {
         oidc_allow: Option<String>,
         /// Claim that becomes a user's principal.
         oidc_name_claim: String = "email",
-        /// Claim with a user's groups, which count as teams.
+        /// Claim with a user's groups, which count as teams. Dots select a nested one: realm_access.roles.
         oidc_groups_claim: String = "groups",
         /// Scopes to request in addition to openid. Default: whichever of email, profile and groups the
         /// provider supports.
