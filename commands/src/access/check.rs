@@ -12,7 +12,7 @@ use sdk::http::HttpRequest;
 use security::access::Who;
 use wire::query::encode;
 
-use super::{parsed, path_argument, path_of, send, who_argument};
+use super::{parsed, path_argument, path_of, send, sso_groups, who_argument};
 
 model::flags! {
     pub struct CheckFlags {
@@ -41,6 +41,7 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let check_flags: CheckFlags = flags.typed();
     let who: Who = parsed(matches, "who")?;
+    sso_groups::refuse_holder(&who.to_string())?;
     let path = path_of(matches)?;
     let as_json = flags.json()?;
     let action = matches.get_one::<String>("action").map_or("", |text| text.trim());

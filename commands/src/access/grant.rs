@@ -10,7 +10,9 @@ use sdk::http::HttpRequest;
 use security::access::{AccessChange, AccessRecord, Change, Grant, Who};
 use serde_json::json;
 
-use super::{ForceFlag, apply, parsed, path_argument, path_of, role_argument, send, who_argument};
+use super::{
+    ForceFlag, apply, parsed, path_argument, path_of, role_argument, send, sso_groups, who_argument,
+};
 
 model::flags! {
     pub struct GrantFlags {
@@ -41,12 +43,16 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let grant_flags: GrantFlags = flags.typed();
     let grant =
         Grant { who: parsed(matches, "who")?, role: parsed(matches, "role")?, path: path_of(matches)? };
+    sso_groups::refuse_holder(&grant.who.to_string())?;
     if let Some(members) = grant_flags.members.non_empty() {
         let Who::Team(name) = grant.who.clone() else {
             return Err(usage(format!("--members is for teams; write team:{}", grant.who)));
         };
-        let add =
+        let add: BTreeSet<String> =
             members.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
+        for member in &add {
+            sso_groups::refuse_member(member, &grant.role.to_string(), grant.path.as_str())?;
+        }
         send(
             flags,
             &client::json_request("/access", &json!(Change::Team { name, add, remove: BTreeSet::new() })),

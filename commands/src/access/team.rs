@@ -8,7 +8,7 @@ use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::CommandResult;
 use security::access::Change;
 
-use super::{ForceFlag, apply};
+use super::{ForceFlag, apply, sso_groups};
 
 model::flags! {
     pub struct TeamFlags {
@@ -41,6 +41,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (verb, add, remove) = if team_flags.remove.get()? {
         ("removed", BTreeSet::new(), members)
     } else {
+        for member in &members {
+            sso_groups::refuse_member(member, "ROLE", "PATH")?;
+        }
         ("added", members, BTreeSet::new())
     };
     let success_text = format!("team:{name}: {verb} {listed}");

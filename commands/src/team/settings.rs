@@ -10,6 +10,7 @@ use model::Role;
 use model::flags::Setting;
 use security::access::{AccessRecord, TeamChange, TeamSettings, Who};
 
+use crate::access::sso_groups;
 use crate::policy::items;
 use crate::policy::rules::{self, RuleChanges};
 use crate::quota::LimitChanges;
@@ -27,6 +28,14 @@ pub(super) fn members(
     matches: &ArgMatches,
     argument: &str,
 ) -> Result<Option<BTreeSet<String>>, CommandError> {
+    // Earlier versions stored `group:NAME` as a member, so it can still be removed.
+    if argument != "remove" {
+        let role = if argument == "admins" { "admin" } else { "edit" };
+        let path = format!("/{}", super::name_of(matches)?);
+        for name in items(matches, argument).iter().flatten() {
+            sso_groups::refuse_member(name, role, &path)?;
+        }
+    }
     let member = |name: String| match name.parse().map_err(usage)? {
         Who::Name(name) if argument != "remove" && name.contains([' ', ';']) => {
             Err(usage(format!("--{argument}: separate the names in '{name}' with commas")))

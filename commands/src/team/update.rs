@@ -14,6 +14,7 @@ use wire::query::encode;
 
 use super::settings::{self, Settings};
 use super::{fetch_team, image_quota, name_argument};
+use crate::access::sso_groups;
 use crate::policy::workloads::Workloads;
 use crate::policy::{fetch_grants, rules};
 use crate::token::api::TokenApi;
@@ -70,7 +71,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let team = with_master(flags, async |master| {
         let old_grants = fetch_grants(&master).await?;
         let users = old_grants.team_users(name);
-        refuse_removals_in_wrong_case(&settings.team, &users)?;
+        refuse_mistaken_removals(&settings.team, &users)?;
         let administered = Box::pin(api.administered_paths()).await;
         if !force {
             let caller: Value = Box::pin(api.send(&HttpRequest::get("/access/may"))).await?;
@@ -112,10 +113,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     finish(print::result(as_json, &json!(team), &text))
 }
 
-/// Fails if a user to remove is not among the team's `users`, but one whose name differs only in case is.
-fn refuse_removals_in_wrong_case(change: &TeamSettings, users: &BTreeSet<String>) -> anyhow::Result<()> {
+/// Fails if a user to remove is not among the team's `users`, and is an SSO group or differs from one of them only in case.
+fn refuse_mistaken_removals(change: &TeamSettings, users: &BTreeSet<String>) -> anyhow::Result<()> {
     let TeamSettings { name, remove, .. } = change;
     for user in remove.difference(users) {
+        sso_groups::refuse_removal(user, Path::of(name).as_str())?;
         if let Some(similar) = users.difference(remove).find(|member| member.eq_ignore_ascii_case(user)) {
             anyhow::bail!(visible(&format!("{user} is not a member of {name}; did you mean {similar}?")));
         }
