@@ -4,6 +4,7 @@ pub mod acme;
 mod clients;
 mod ingress;
 mod operators;
+mod traefik;
 
 use std::fs;
 use std::net::SocketAddr;
