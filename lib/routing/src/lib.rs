@@ -5,5 +5,6 @@
 #![forbid(unsafe_code)]
 
 pub mod claims;
+pub mod default_route;
 pub mod dns_labels;
 pub mod labels;

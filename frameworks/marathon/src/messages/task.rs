@@ -61,7 +61,9 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
 /// The labels of an app's task: the user's, and those that Marathon adds for the gateway, the agent and the master.
 fn app_labels(launch: &Launch) -> Vec<(String, String)> {
     let mut labels = task_labels(&launch.spec.labels_with_service_ports(), launch.id.app.as_str());
-    if routing::labels::has_any(&launch.spec.labels) {
+    if routing::labels::has_any(&launch.spec.labels)
+        || routing::default_route::is_requested(&launch.spec.labels)
+    {
         labels.retain(|(key, _)| key != CREATED_LABEL);
         labels.push((CREATED_LABEL.to_owned(), launch.first_version.to_string()));
     }

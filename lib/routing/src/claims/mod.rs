@@ -87,6 +87,11 @@ impl Claim {
         Claim { kind: Kind::Host, name: host.to_string() }
     }
 
+    /// `host:*`, which routes without a host name and default routes need.
+    pub fn catch_all() -> Claim {
+        Claim::host(&HostPattern::Any)
+    }
+
     /// Routes may ignore the letter case, so claims always do.
     pub fn path(host: &HostPattern, path: &PathPattern) -> Claim {
         Claim { kind: Kind::Path, name: format!("{host}{}", prefix(path.text()).to_ascii_lowercase()) }

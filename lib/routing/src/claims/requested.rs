@@ -8,7 +8,7 @@ use wire::v1;
 
 use super::{Claim, Kind};
 use crate::dns_labels::{LabelRule, alias_names};
-use crate::labels;
+use crate::{default_route, labels};
 
 /// Maximum claims per app.
 pub const MAX_PER_APP: usize = 2500;
@@ -32,6 +32,10 @@ impl TaskClaims {
     pub fn at_gateway(labels: &BTreeMap<String, String>) -> TaskClaims {
         let mut claims = TaskClaims::default();
         claims.explicit.extend(service_name(labels).and_then(Claim::service));
+        // Implied, so that an app still starts and serves its own ports after the claim has moved to another one.
+        if default_route::is_requested(labels) {
+            claims.implied.insert(Claim::catch_all());
+        }
         if !labels::has_any(labels) {
             return claims;
         }

@@ -21,6 +21,10 @@ pub struct Standing {
     /// Claims that it doesn't own. They are strings, since a newer master may know more kinds.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unowned: BTreeSet<String>,
+    /// Whether the task of a team owns `host:*`. An older master doesn't know that a default route needs this claim, and
+    /// leaves it out of `unowned`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_catch_all: bool,
 }
 
 impl Standing {
@@ -36,6 +40,11 @@ impl Standing {
 
     pub fn owns(&self, claim: &Claim) -> bool {
         self.unowned.is_empty() || !self.unowned.contains(&claim.to_string())
+    }
+
+    /// Whether the task may have a default route.
+    pub fn allows_default_route(&self) -> bool {
+        self.owns(&Claim::catch_all()) && (self.team.is_none() || self.has_catch_all)
     }
 
     /// Whether the task or framework owns all of its claims of this kind.

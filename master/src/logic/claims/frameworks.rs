@@ -30,7 +30,7 @@ impl ClaimTable {
             missing_names.remove(&row.name);
         }
         let unowned: BTreeSet<String> = missing_names.into_iter().map(String::from).collect();
-        (!unowned.is_empty()).then_some(Standing { team: None, unowned })
+        (!unowned.is_empty()).then_some(Standing { unowned, ..Standing::default() })
     }
 }
 

@@ -82,7 +82,10 @@ impl ClaimTable {
         let owner = task.object(&framework.info).path.top_level();
         let names = self.wanted_by(framework, &task.info);
         let unowned = names.iter().filter(|name| !self.owns(&owner, name)).map(Claim::to_string).collect();
-        Some(Standing { team: self.teams.get(&owner).map(Path::to_string), unowned })
+        let team = self.teams.get(&owner).map(Path::to_string);
+        let catch_all = Claim::catch_all();
+        let has_catch_all = team.is_some() && names.contains(&catch_all) && self.owns(&owner, &catch_all);
+        Some(Standing { team, unowned, has_catch_all })
     }
 
     /// Whether a task may use a name.
