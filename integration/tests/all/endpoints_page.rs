@@ -123,6 +123,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/system/stats.json", "load and memory of the host"),
     ("/tasks", "tasks of all frameworks"),
     ("/teardown", "removes a framework"),
+    ("/traffic", "[requests of apps](ingress.md#traffic-of-an-app) at the ingress"),
     (
         "/trash",
         "[destroyed volumes](../workloads/volumes.md#delete-and-restore) that can be restored, and orphaned directories",
@@ -221,6 +222,7 @@ const REQUESTS: &[(&str, &str)] = &[
         "GET: `name` and `number` return the definitions. Without `number`: the image digests and file copies of each",
     ),
     ("/tasks", "those of Mesos, and `state=live`"),
+    ("/traffic", "GET: `path`. Gateways POST their reports"),
     (
         "/volumes",
         "At the master, GET: `path`. POST: `{forget: {path, id, agent_id}}`, or a step of `tepui volume`",

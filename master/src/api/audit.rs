@@ -45,6 +45,7 @@ fn default_path(route: Route, uri: &Uri) -> Option<Path> {
         | Route::Networks
         | Route::Offers
         | Route::Problems
+        | Route::Traffic
         | Route::Process(ProcessPage::Logging) => Some(Path::root()),
         _ => None,
     }

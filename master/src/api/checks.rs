@@ -70,6 +70,9 @@ impl Route {
             // `ChangeNetworks` is borrowed here because it needs the same role: edit for the whole cluster.
             Route::AcmeChallenges => Check::Gate(&[Action::ChangeNetworks]),
             Route::Ingress => Check::Gate(&[Action::ViewServers]),
+            Route::Traffic => {
+                by_method(Check::Objects(&[Action::ViewApp]), Check::Gate(&[Action::ViewServers]))
+            }
             Route::Volumes => {
                 by_method(Check::Filter(&[Action::ViewRole]), Check::Objects(&[Action::DestroyVolume]))
             }

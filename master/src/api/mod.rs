@@ -34,11 +34,12 @@ mod state_writer;
 mod stream;
 mod teams;
 mod tokens;
+mod traffic;
 mod transfers;
 mod vips;
 mod volumes;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use api::ErrorCode;
 use coordination::Leader;
@@ -119,6 +120,7 @@ pub struct Api {
     pub operations: crate::service::OperationBoard,
     challenges: watch::Sender<acme::Challenges>,
     pub gateways: crate::service::Gateways,
+    traffic: Mutex<traffic::TrafficHistory>,
 }
 
 impl Api {
@@ -159,6 +161,7 @@ impl Api {
             operations: Default::default(),
             challenges: watch::Sender::default(),
             gateways: Default::default(),
+            traffic: Mutex::default(),
         })
     }
 
@@ -254,6 +257,7 @@ impl Api {
             Route::Offers => overview::explain(self, request.uri(), caller).await,
             Route::AcmeChallenges => Box::pin(acme::handle(self, request, &connection)).await,
             Route::Ingress => Box::pin(ingress::handle(self, request, &caller, &connection)).await,
+            Route::Traffic => Box::pin(traffic::handle(self, request, &caller)).await,
             Route::Stacks => stacks::handle(self, request, caller).await,
             Route::Releases => stacks::releases(self, request, caller).await,
             Route::Claims => claims::handle(self, request, caller).await,
@@ -304,6 +308,7 @@ impl Api {
                 | Route::Stacks
                 | Route::Volumes
                 | Route::Networks
+                | Route::Traffic
                 | Route::Access(_),
             ) if !is_read(request.method()) => Some(READWRITE),
             route => route.and_then(Route::realm),

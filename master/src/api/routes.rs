@@ -41,6 +41,7 @@ pub enum Route {
     PullImage,
     AcmeChallenges,
     Ingress,
+    Traffic,
     Vips,
     Volumes,
     Access(AccessPage),
@@ -98,7 +99,7 @@ impl Route {
             Route::AcmeChallenges | Route::Ingress | Route::PullImage => Some(READWRITE),
             // Only those who may change a stack read its releases.
             Route::Releases => Some(READWRITE),
-            Route::Offers | Route::Problems => Some(READONLY),
+            Route::Offers | Route::Problems | Route::Traffic => Some(READONLY),
             Route::Scheduler => Some(SCHEDULER),
             Route::Legacy(_)
             | Route::Process(_)
@@ -171,6 +172,7 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("system/stats.json", Route::Process(ProcessPage::System)),
     ("tasks", Route::Legacy(LegacyEndpoint::Tasks)),
     ("teardown", Route::Teardown),
+    ("traffic", Route::Traffic),
     ("unreserve", Route::Operation(operation::Type::Unreserve)),
     ("version", Route::Process(ProcessPage::Version)),
     ("virtual_addresses", Route::Vips),

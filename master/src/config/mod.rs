@@ -130,6 +130,8 @@ pub struct Config {
     pub console: Option<Pages>,
     /// The image registry of `tepui dev`, whose commands know no other address than the master's.
     pub image_registry: Option<Pages>,
+    /// The addresses of all servers, whose gateways report traffic; none outside of `tepui server`.
+    pub servers: Option<tokio::sync::watch::Receiver<Vec<std::net::IpAddr>>>,
     /// Set if this process can read the schedulers' stores.
     pub secret_history: Option<Arc<dyn SecretHistory>>,
     /// Gets the backup target while this master leads.
@@ -156,6 +158,7 @@ impl Config {
             raise_loop_priority: None,
             console: None,
             image_registry: None,
+            servers: None,
             secret_history: None,
             backup_target: tokio::sync::watch::Sender::default(),
             ip,

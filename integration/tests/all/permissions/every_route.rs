@@ -119,6 +119,8 @@ fn refused_changes(shop: &Shop) -> Vec<(&'static str, &'static str, String)> {
         ("POST", "/machine/down", machines.clone()),
         ("POST", "/machine/up", machines),
         ("GET", "/stacks/releases?name=shop&number=1", String::new()),
+        ("GET", "/traffic?path=/other/web", String::new()),
+        ("POST", "/traffic", json!({"gateway": "127.0.0.1:8000", "number": 0, "apps": []}).to_string()),
         ("GET", "/audit", String::new()),
         ("GET", "/ui/audit", String::new()),
         ("PUT", "/secrets/shop/password", "x".to_owned()),
@@ -278,6 +280,7 @@ fn a_viewer_of_one_path_sees_nothing_of_others_and_changes_nothing() {
         assert!(shop.get("vera", path).expect(200).text().contains("/shop/web"), "{path}");
     }
     assert!(shop.get("vera", &format!("{tunnel}/containers")).text().contains(&shop.containers[0]));
+    shop.get("vera", "/traffic?path=/shop/web").expect(200);
     let has_shell = |name| shop.get(name, &task_page("web")).text().contains("Open a shell");
     assert!(has_shell("ed") && !has_shell("vera"));
 

@@ -162,6 +162,7 @@ impl<'a> Components<'a> {
         config.settings.cluster_id = Some(self.handle.view().borrow().id.clone());
         config.settings.is_rehearsal = self.is_rehearsal();
         config.backup_target = self.backup_target.clone();
+        config.servers = Some(join::server_addresses(self.handle.view()));
         config.secret_history = Some(self.history.clone());
         config.open_registry = records.file(Component::Master);
         config.raise_loop_priority = Some(runtime::set_realtime_priority);

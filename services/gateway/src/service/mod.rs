@@ -1,5 +1,7 @@
 //! Starts and stops the gateway: its ports, its view of the cluster, and its proxies.
 
+mod traffic;
+
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -120,7 +122,7 @@ impl Gateway {
                     group,
                 ));
             }
-            if let Some(ChallengeRelay { client, leader }) = relay {
+            if let Some(ChallengeRelay { client, leader }) = relay.clone() {
                 watched_files.spawn(started.listeners.clone().announce(client, leader, grants.clone()));
             }
             if let Some(certificates) = started.console_certificates.clone() {
@@ -129,6 +131,7 @@ impl Gateway {
             watched_files.spawn(report_lost_master(directory.clone()));
             ingress = Some(started);
         }
+        watched_files.spawn(report_traffic(&config, address, ingress.as_ref(), relay));
         let metrics = Metrics {
             started: Instant::now(),
             directory: directory.clone(),
@@ -204,6 +207,23 @@ impl Gateway {
             ingress.stop().await;
         }
         while self.server.join_next().await.is_some() {}
+    }
+}
+
+/// The task that reports the requests of apps. The master also expects reports from servers without an ingress.
+fn report_traffic(
+    config: &Config,
+    address: SocketAddr,
+    ingress: Option<&Ingress>,
+    relay: Option<ChallengeRelay>,
+) -> impl Future<Output = ()> + use<> {
+    let is_expected = ingress.is_some() || config.cluster_server.is_some();
+    let gateway = SocketAddr::new(advertised_ip(address.ip()), address.port());
+    let outcomes = ingress.map(|ingress| ingress.metrics.outcomes.clone()).unwrap_or_default();
+    async move {
+        if is_expected && let Some(ChallengeRelay { client, leader }) = relay {
+            traffic::report(gateway, outcomes, client, leader).await;
+        }
     }
 }
 

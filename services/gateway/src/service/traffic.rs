@@ -1,0 +1,160 @@
+//! Reports the requests of each app to the leading master, which sums them up for `tepui app explain` and the console.
+//!
+//! A report is never repeated, so that no request counts twice or in the wrong minute. The master notices lost ones.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use coordination::Leader;
+use http::StatusCode;
+use model::traffic::{AppReport, Failure, REPORT_INTERVAL, TRAFFIC_PATH, TrafficReport};
+use sdk::http::{HttpClient, HttpRequest};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use crate::ingress::outcomes::{AppTotals, Cause, Counts, Outcomes};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+/// Pause after a refusal, which the master writes to its audit log.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(300);
+
+/// Sends the reports of the gateway at this address; never returns.
+pub(super) async fn report(
+    gateway: SocketAddr,
+    outcomes: Outcomes,
+    client: HttpClient,
+    leader: watch::Receiver<Option<Leader>>,
+) {
+    let mut baseline = Baseline::default();
+    let mut master = None;
+    for number in 0.. {
+        sleep(REPORT_INTERVAL).await;
+        let report = TrafficReport { gateway, number, apps: baseline.advance(outcomes.totals()) };
+        // While ZooKeeper is unreachable, keep using the last known leader.
+        master = leader.borrow().as_ref().map(|leader| leader.address.clone()).or(master);
+        let Some(master) = &master else { continue };
+        let body = serde_json::json!(report).to_string();
+        let request = HttpRequest {
+            timeout: REQUEST_TIMEOUT,
+            ..HttpRequest::post(TRAFFIC_PATH, wire::media::JSON, body.into())
+        };
+        if let Ok(answer) = client.send_request(master, &request).await
+            && [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&answer.status)
+        {
+            tracing::warn!(
+                cause = answer.message(),
+                "the master refused this gateway's traffic report, so `tepui app explain` and the console lack its requests"
+            );
+            sleep(REFUSAL_PAUSE).await;
+            // The requests of the pause would show as a spike.
+            baseline.advance(outcomes.totals());
+        }
+    }
+}
+
+/// The counts of each app at the previous report.
+#[derive(Debug, Default)]
+struct Baseline(BTreeMap<String, Counts>);
+
+impl Baseline {
+    /// Returns what has been added to the totals since the previous call.
+    fn advance(&mut self, totals: Vec<AppTotals>) -> Vec<AppReport> {
+        let mut previous = std::mem::take(&mut self.0);
+        let mut reports = Vec::new();
+        for AppTotals { path, counts, last_failure, .. } in totals {
+            let Some(path) = path else { continue };
+            let before =
+                previous.remove(&path).filter(|before| !is_reset(before, &counts)).unwrap_or_default();
+            if counts.by_class != before.by_class
+                || counts.failures != before.failures
+                || counts.latency_buckets != before.latency_buckets
+            {
+                let mut report = AppReport { path: path.clone(), ..difference(&before, &counts) };
+                if let Some(last) = last_failure
+                    && !report.failures.is_empty()
+                {
+                    report.last_failure = last.text;
+                }
+                reports.push(report);
+            }
+            self.0.insert(path, counts);
+        }
+        reports
+    }
+}
+
+/// Whether the counters have started again, as they do if an app returns after its routes have expired.
+fn is_reset(before: &Counts, after: &Counts) -> bool {
+    before.by_class.iter().zip(&after.by_class).any(|(before, after)| after < before)
+}
+
+fn difference(before: &Counts, after: &Counts) -> AppReport {
+    let added = |before: u64, after: u64| u32::try_from(after.saturating_sub(before)).unwrap_or(u32::MAX);
+    let [informational, ok, redirects, client_errors, server_errors]: [u32; 5] =
+        std::array::from_fn(|class| added(before.by_class[class], after.by_class[class]));
+    let failures = after.failures.iter().map(|(cause, count)| Failure {
+        cause: cause.name().to_owned(),
+        status: status(*cause).map(|status| status.as_u16()),
+        description: cause.description().to_owned(),
+        requests: added(before.failures.get(cause).copied().unwrap_or(0), *count),
+    });
+    let failures: Vec<Failure> = failures.filter(|failure| failure.requests > 0).collect();
+    let answered = failures.iter().filter(|failure| failure.status.is_some());
+    AppReport {
+        successes: informational.saturating_add(ok).saturating_add(redirects),
+        client_errors,
+        app_errors: answered.fold(server_errors, |rest, failure| rest.saturating_sub(failure.requests)),
+        latencies: std::array::from_fn(|bucket| {
+            added(before.latency_buckets[bucket], after.latency_buckets[bucket])
+        }),
+        failures,
+        ..AppReport::default()
+    }
+}
+
+/// The status of the ingress' own response; none if the client has got the app's.
+fn status(cause: Cause) -> Option<StatusCode> {
+    match cause {
+        Cause::Unreachable | Cause::Broken | Cause::InvalidResponse => Some(StatusCode::BAD_GATEWAY),
+        Cause::TimedOut => Some(StatusCode::GATEWAY_TIMEOUT),
+        Cause::TooManyUpgrades | Cause::NoHealthyInstance | Cause::Stopped | Cause::RouteClosed => {
+            Some(StatusCode::SERVICE_UNAVAILABLE)
+        }
+        Cause::BrokenBody => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ingress::outcomes::LATENCY_BOUNDS;
+
+    fn totals(by_class: [u64; 5], failures: &[(Cause, u64)]) -> Vec<AppTotals> {
+        let counts = Counts { by_class, failures: failures.iter().copied().collect(), ..Counts::default() };
+        vec![AppTotals { app: "/web".to_owned(), path: Some("/web".to_owned()), counts, last_failure: None }]
+    }
+
+    #[test]
+    fn each_request_is_reported_once_and_in_one_class() {
+        let mut baseline = Baseline::default();
+        assert!(baseline.advance(totals([0; 5], &[])).is_empty());
+        baseline.advance(totals([0, 100, 0, 0, 10], &[(Cause::Broken, 10)]));
+        let later = totals([1, 102, 3, 4, 17], &[(Cause::Broken, 15), (Cause::BrokenBody, 1)]);
+        let report = baseline.advance(later.clone()).remove(0);
+        assert_eq!([report.successes, report.client_errors, report.app_errors], [6, 4, 2]);
+        let failures: Vec<_> =
+            report.failures.iter().map(|failure| (failure.status, failure.requests)).collect();
+        assert_eq!(failures, [(Some(502), 5), (None, 1)]);
+        assert!(baseline.advance(later).is_empty());
+
+        let restarted = baseline.advance(totals([0, 7, 0, 0, 0], &[]));
+        assert_eq!(restarted, [AppReport { path: "/web".to_owned(), successes: 7, ..AppReport::default() }]);
+    }
+
+    #[test]
+    fn reports_have_the_buckets_of_the_counters() {
+        let bounds = model::traffic::LATENCY_BOUNDS.map(|millis| Duration::from_millis(millis.into()));
+        assert_eq!(bounds, LATENCY_BOUNDS);
+    }
+}
