@@ -10,14 +10,14 @@ use command_line::print::{self, TextTable, visible};
 use sdk::explanation::Explanation;
 use serde_json::{Value, json};
 
-use super::{app_argument, app_or_service, listeners, offers, reported, status};
+use super::{app_argument, app_or_service, listeners, offers, reported, status, traffic};
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
         .about("Explain why an app's instances are not running or serving, and suggest a fix")
-        .after_help("--json prints the app's entry in Marathon's /v2/queue.")
+        .after_help("--json prints the app's entry in Marathon's /v2/queue, and its requests at the ingress.")
         .arg(app_argument())
 }
 
@@ -32,7 +32,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let queued = offers::queued(&queue, &id);
         if as_json {
             let queue: Vec<&Value> = queued.iter().map(|entry| &entry.json).collect();
-            return Ok(print::json(&json!({"queue": queue}))?);
+            let mut answer = json!({"queue": queue});
+            if let Some(requests) = traffic::fetch(&marathon, &id).await
+                && requests.latest().is_some()
+            {
+                answer["traffic"] = json!(requests);
+            }
+            return Ok(print::json(&answer)?);
         }
         let Details { apps, explanation, expected_ports, .. } = marathon.details(&id).await;
         let mut explained = explanation.unwrap_or_else(|| summary(&app, queued.map(|entry| &entry.typed)));
@@ -44,7 +50,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 !is_running,
             );
         }
-        explained.remedies.extend(reported::by_hosts(flags, &id).await);
+        let (problems, requests) =
+            tokio::join!(Box::pin(reported::by_hosts(flags, &id)), traffic::fetch(&marathon, &id));
+        explained.remedies.extend(problems);
+        explained.remedies.extend(traffic::describe(&app, requests.as_ref()));
         Ok(print_explanation(&id, &explained)?)
     })
 }

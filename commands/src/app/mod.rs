@@ -26,6 +26,7 @@ mod secrets;
 mod show;
 pub(super) mod status;
 pub(super) mod stuck;
+mod traffic;
 mod update;
 mod volumes;
 mod wipe;

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 
 use integration::certificates::{Authority, Certificate};
-use integration::client::Request;
+use integration::client::{Request, get};
 use integration::process::pdeathsig_command;
 use integration::{Cluster, Gateway, Marathon, OrFail, eventually, needs};
 use serde_json::{Value, json};
@@ -68,6 +68,27 @@ fn apps_are_found_by_the_host_names_and_paths_in_their_labels() {
 
     marathon.send("PUT", "/v2/apps/old", &json!({"instances": 0})).expect(200);
     eventually("an app without an instance", || (visit(at, "old.example", "/") == Err(503)).then_some(()));
+    assert_requests_are_shown(&cluster, &marathon, &gateway);
+}
+
+/// Checks what `tepui app explain` and the console say about the requests of `old`, of which the last got 503.
+fn assert_requests_are_shown(cluster: &Cluster, marathon: &Marathon, gateway: &Gateway) {
+    let flag = format!("--marathon={}", marathon.address());
+    let explain = |arguments: &[&str]| {
+        cluster.tepui(&[&["app", "explain", flag.as_str()][..], arguments].concat()).wait().expect(0).stdout
+    };
+    let text = eventually("explain names the status", || {
+        Some(explain(&["old"])).filter(|text| text.contains("with 503: the app had no"))
+    });
+    assert!(text.contains(" succeeded") && text.contains("Latency: median"), "{text}");
+    let answer: Value = serde_json::from_str(&explain(&["--json", "old"])).or_fail("JSON");
+    assert!(
+        answer["queue"].is_array() && answer["traffic"]["hour"]["successes"].as_u64() >= Some(1),
+        "{answer}"
+    );
+    assert!(!explain(&["inner"]).to_lowercase().contains("requests"));
+    let page = get(gateway.address(), "/ui/app/old").expect(200).text();
+    assert!(page.contains("Succeeded: ") && page.contains("with 503"), "{page}");
 }
 
 /// A connection over which several requests are sent.

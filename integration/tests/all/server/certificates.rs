@@ -38,6 +38,8 @@ fn certificates_are_ordered_once_and_survive_a_restore() {
     assert_trusted(&first);
     assert_trusted(&second);
     assert_eq!(pebble.count_issued(), 2);
+    // Each server has served one request.
+    site.wait_for("tepui app explain shop", |output| output.stdout.contains(": 2 succeeded"));
 
     for command in ["tepui status", "tepui app explain blocked"] {
         site.wait_for(command, |output| {

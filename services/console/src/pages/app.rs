@@ -1,5 +1,5 @@
-//! `/ui/app/{id}`: an app with its deployment, instances, usage, log and versions, and the reason why instances wait
-//! or fail.
+//! `/ui/app/{id}`: an app with its deployment, instances, requests, usage, log and versions, and the reason why
+//! instances wait or fail.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,6 +21,7 @@ use wire::query::encode;
 
 use super::app_log::{self, MergedLog};
 use super::app_state::{self, ticks};
+use super::app_traffic::{self, Requests};
 use super::app_usage::{self, Usage};
 use super::{
     agent_link, edit_link, is_web_url, link, review, short_digest, short_id, shortened, stack_link, task_link,
@@ -60,6 +61,7 @@ pub struct AppPage {
     ended: Vec<EndedInstance>,
     log: MergedLog,
     usage: Usage,
+    requests: Requests,
     /// The passwords to mask; none if the user may see them.
     passwords: Option<Passwords>,
     now: f64,
@@ -103,12 +105,13 @@ pub async fn show(request: PageRequest, Path(path): Path<String>) -> Response {
             };
             let framework = data.overview.framework_id.as_deref().unwrap_or_default();
             let details = data.overview.details.clone().unwrap_or_default();
-            let (frame, log, usage) = tokio::join!(
+            let (frame, log, usage, requests) = tokio::join!(
                 Frame::load(&request, NavItem::Apps, id, as_data),
                 Box::pin(app_log::read(&request, framework, &data.app, &details)),
                 Box::pin(app_usage::read(&request, framework, &data.app)),
+                Box::pin(app_traffic::read(&request, &data.app.id)),
             );
-            page(StatusCode::OK, &AppPage { log, usage, ..AppPage::new(frame, data, time::now()) })
+            page(StatusCode::OK, &AppPage { log, usage, requests, ..AppPage::new(frame, data, time::now()) })
         }
         Err(why) => error_page(&request, NavItem::Apps, "app", &why),
     }
@@ -158,6 +161,7 @@ impl AppPage {
             ended: details.ended,
             log: MergedLog::default(),
             usage: Usage::default(),
+            requests: Requests::default(),
             passwords,
             now,
         }
@@ -166,6 +170,12 @@ impl AppPage {
     /// URL of the edit form, filled in with this version.
     fn version_link(&self, version: &str) -> String {
         link(&edit_link(&self.app.id), &[("version", version)])
+    }
+
+    /// Whether the page has a section about requests: the app has had some, or has a URL.
+    fn shows_requests(&self) -> bool {
+        self.requests.charts.is_some()
+            || self.addresses.addresses.iter().any(|address| is_web_url(&address.url))
     }
 
     fn is_current(&self, instance: &Instance) -> bool {
@@ -339,8 +349,12 @@ mod tests {
             ]}))
             .unwrap(),
         };
-        let html = AppPage::new(frame(), data, 0.0).render().unwrap();
-        assert!(!html.contains("<script>"), "{html}");
+        let hour =
+            json!({"requests": 1, "failures": [{"status": 502, "description": evil}], "missing": [evil]});
+        let traffic = serde_json::from_value(json!({"hour": hour, "last_failure": evil})).unwrap();
+        let page = AppPage { requests: Requests::new(&traffic), ..AppPage::new(frame(), data, 0.0) };
+        let html = page.render().unwrap();
+        assert!(!html.contains("<script>") && html.contains("with 502"), "{html}");
         assert!(html.contains("<li>Ask for less.</li>") && html.contains("/ui/agent/S6"));
         assert!(
             html.contains("/ui/agent/S9")

@@ -10,6 +10,7 @@ pub mod app;
 pub mod app_actions;
 mod app_log;
 mod app_state;
+mod app_traffic;
 mod app_usage;
 pub mod apps;
 pub mod audit;
