@@ -61,7 +61,6 @@ model::flags! {
 
 /// Name of the file in `--work_dir`.
 pub const FILE_NAME: &str = "audit.log";
-const MIN_SIZE: u64 = 64 << 10;
 /// Maximum number of characters of one text in an entry.
 const MAX_TEXT: usize = 1000;
 /// Maximum number of names in the target of an entry.
@@ -96,9 +95,11 @@ impl AuditSettings {
     ) -> Result<AuditSettings, BadFlag> {
         let max_size = match flags.audit_log_max_size.non_empty().trim() {
             "0" => 0,
-            text => parse_bytes(text).filter(|size| *size == 0 || *size >= MIN_SIZE).ok_or_else(|| {
-                flags.audit_log_max_size.invalid("expected a size of at least 64KB, such as 100MB, or 0")
-            })?,
+            text => parse_bytes(text)
+                .filter(|size| *size == 0 || *size >= crate::log_file::MIN_SIZE)
+                .ok_or_else(|| {
+                    flags.audit_log_max_size.invalid("expected a size of at least 64KB, such as 100MB, or 0")
+                })?,
         };
         let refused_rate = parse_rate(flags.refused_rate_limit.name(), flags.refused_rate_limit.non_empty())?;
         let explicit_path = flags.audit_log.path();
@@ -186,7 +187,7 @@ impl AuditLog {
         if settings.is_named
             && let Some(path) = &settings.file
         {
-            storage::open(path).map_err(|source| AuditError { path: path.clone(), source })?;
+            crate::log_file::open(path).map_err(|source| AuditError { path: path.clone(), source })?;
         }
         let storage = Storage::new(settings.file.clone(), settings.max_size);
         let server = settings.server.as_str().into();

@@ -4,9 +4,9 @@
 //! a full one, since they may free space. Lines that are dropped are counted in the next one that is written.
 
 use std::collections::VecDeque;
-use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -19,6 +19,7 @@ use model::problems::{Problem, ProblemKind, Subject};
 use super::Reader;
 use super::shares::Shares;
 use crate::client_limits::Bucket;
+use crate::log_file;
 
 /// Maximum number of entries that wait for the disk.
 const MAX_QUEUED: usize = 10_000;
@@ -53,18 +54,6 @@ struct Queue {
     shares: Shares,
     omitted: u64,
     anonymous_refusals: Bucket,
-}
-
-/// Opens the file for appending. Only its owner may read a new one.
-pub(super) fn open(path: &Path) -> io::Result<File> {
-    let file = OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)?;
-    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is not a regular file")) }
-}
-
-fn predecessor(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".1");
-    name.into()
 }
 
 impl Storage {
@@ -175,46 +164,12 @@ impl Storage {
         problem
     }
 
-    /// Appends entries to the file, and removes those from the list that are written. The file is opened anew each time, so
-    /// other programs may move it away.
+    /// Appends entries to the file, and removes those from the list that are written.
     fn append(&self, path: &Path, entries: &mut VecDeque<AuditEntry>) -> io::Result<()> {
-        while !entries.is_empty() {
-            let mut file = match (open(path), path.parent()) {
-                // A server with its records in ZooKeeper may have no `--work_dir` yet.
-                (Err(why), Some(directory)) if why.kind() == io::ErrorKind::NotFound => {
-                    fs::create_dir_all(directory).and_then(|()| open(path))?
-                }
-                (file, _) => file?,
-            };
-            let size = file.metadata()?.len();
-            let mut last_byte = *b"\n";
-            if size > 0 {
-                file.read_exact_at(&mut last_byte, size - 1)?;
-            }
-            // A crash may have left a part of a line.
-            let mut lines = if last_byte == *b"\n" { Vec::new() } else { vec![b'\n'] };
-            let mut count = 0;
-            for entry in &*entries {
-                let line = serde_json::to_vec(entry)?;
-                if size + (lines.len() + line.len()) as u64 >= self.max_file_size {
-                    break;
-                }
-                lines.extend(line);
-                lines.push(b'\n');
-                count += 1;
-            }
-            if let Err(why) = file.write_all(&lines) {
-                // If truncating fails too, the next write terminates the partial line.
-                let _ = file.set_len(size);
-                return Err(why);
-            }
-            entries.drain(..count);
-            // The remaining entries don't fit, so the file is rotated.
-            if !entries.is_empty() {
-                fs::rename(path, predecessor(path))?;
-            }
-        }
-        Ok(())
+        let mut lines: VecDeque<_> = entries.iter().map(serde_json::to_vec).collect::<Result<_, _>>()?;
+        let result = log_file::append(path, self.max_file_size, &mut lines);
+        entries.drain(..entries.len() - lines.len());
+        result
     }
 
     /// Finds the newest entries that match a query. Blocks.
@@ -256,7 +211,7 @@ impl Storage {
     fn scan(&self, mut visit: &mut dyn FnMut(&[u8]) -> bool) -> io::Result<Option<String>> {
         let (problem, files) = {
             let problem = self.flush_all();
-            let paths = self.path.iter().flat_map(|path| [path.clone(), predecessor(path)]);
+            let paths = self.path.iter().flat_map(|path| [path.clone(), log_file::predecessor(path)]);
             (problem.clone(), paths.map(File::open).collect::<Vec<_>>())
         };
         if self.path.is_none() {
