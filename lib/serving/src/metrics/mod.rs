@@ -36,6 +36,16 @@ pub enum MetricKind {
     Gauge,
 }
 
+/// Durations in buckets, since the start.
+#[derive(Clone, Copy, Debug)]
+pub struct Histogram<'a> {
+    /// Inclusive upper bounds, in ascending order.
+    pub bounds: &'a [Duration],
+    /// A count for each bound and one for longer durations. Each duration is in one bucket.
+    pub counts: &'a [u64],
+    pub sum: Duration,
+}
+
 #[derive(Clone, Debug)]
 struct Metric {
     kind: MetricKind,
@@ -48,6 +58,24 @@ struct Metric {
 struct Family {
     key: String,
     labels: String,
+    /// Empty unless the metric is the sum of a histogram.
+    buckets: Vec<Bucket>,
+}
+
+/// The number of values up to a bound.
+#[derive(Clone, Debug)]
+struct Bucket {
+    /// In seconds; none for the last bucket.
+    bound: Option<f64>,
+    count: u64,
+}
+
+impl Family {
+    fn new(key: &str, labels: &[(&str, &str)]) -> Family {
+        let labels: Vec<String> =
+            labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escape(value))).collect();
+        Family { key: key.to_owned(), labels: labels.join(","), buckets: Vec::new() }
+    }
 }
 
 /// Metrics of one moment, sorted by key.
@@ -78,10 +106,30 @@ impl Snapshot {
         family: &str,
         labels: &[(&str, &str)],
     ) {
-        let labels: Vec<String> =
-            labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escape(value))).collect();
-        let family = Some(Family { key: family.to_owned(), labels: labels.join(",") });
-        self.put(key.into(), Metric { kind, value, family });
+        self.put(key.into(), Metric { kind, value, family: Some(Family::new(family, labels)) });
+    }
+
+    /// Adds a histogram, which Prometheus gets as `family` with `labels`. These must not be empty. The other formats have
+    /// only its sum in seconds, as `key`.
+    pub fn histogram(
+        &mut self,
+        key: String,
+        histogram: Histogram<'_>,
+        family: &str,
+        labels: &[(&str, &str)],
+    ) {
+        let mut family = Family::new(family, labels);
+        let mut count = 0;
+        for (index, added) in histogram.counts.iter().enumerate() {
+            count += added;
+            family
+                .buckets
+                .push(Bucket { bound: histogram.bounds.get(index).map(Duration::as_secs_f64), count });
+        }
+        self.put(
+            key,
+            Metric { kind: MetricKind::Counter, value: histogram.sum.as_secs_f64(), family: Some(family) },
+        );
     }
 
     /// Adds the statistics of a timer; nothing before its first measurement. Mesos: the unit ends the key (`…_ms`).

@@ -2,9 +2,9 @@
 //! rules, which `promtool check metrics` checks.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 
-use super::{Metric, MetricKind, Snapshot};
+use super::{Bucket, Metric, MetricKind, Snapshot};
 
 /// Content type of Prometheus' text format.
 pub const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -32,8 +32,31 @@ const SHARED: &Descriptions = &[
 struct Family<'a> {
     kind: MetricKind,
     key: &'a str,
-    /// Labels and values.
-    samples: Vec<(&'a str, f64)>,
+    samples: Vec<Sample<'a>>,
+}
+
+struct Sample<'a> {
+    labels: &'a str,
+    value: f64,
+    /// Empty unless the value is the sum of a histogram.
+    buckets: &'a [Bucket],
+}
+
+impl Sample<'_> {
+    fn write(&self, name: &str, text: &mut String) -> fmt::Result {
+        let Sample { labels, value, buckets } = self;
+        if let Some(last) = buckets.last() {
+            for Bucket { bound, count } in *buckets {
+                let bound = bound.map_or_else(|| "+Inf".to_owned(), |bound| bound.to_string());
+                writeln!(text, "{name}_bucket{{{labels},le=\"{bound}\"}} {count}")?;
+            }
+            writeln!(text, "{name}_sum{{{labels}}} {value}\n{name}_count{{{labels}}} {}", last.count)
+        } else if labels.is_empty() {
+            writeln!(text, "{name} {value}")
+        } else {
+            writeln!(text, "{name}{{{labels}}} {value}")
+        }
+    }
 }
 
 impl Snapshot {
@@ -44,9 +67,14 @@ impl Snapshot {
             let Metric { kind, value, family } = metric;
             let (key, labels) =
                 family.as_ref().map_or((key.as_str(), ""), |shared| (&*shared.key, &*shared.labels));
+            let buckets = family.as_ref().map(|shared| shared.buckets.as_slice()).unwrap_or_default();
             let (name, factor) = name_of(key);
             let family = Family { kind: *kind, key, samples: Vec::new() };
-            families.entry(name).or_insert(family).samples.push((labels, value * factor));
+            families.entry(name).or_insert(family).samples.push(Sample {
+                labels,
+                value: value * factor,
+                buckets,
+            });
         }
         let mut text = String::new();
         for (name, Family { kind, key, samples }) in families {
@@ -56,12 +84,11 @@ impl Snapshot {
                 Some((_, description)) => text.push_str(description),
                 None => _ = write!(text, "The value of {} in /metrics/snapshot.", escape(key)),
             }
-            let _ = writeln!(text, "\n# TYPE {name} {}", type_of(&name, kind));
-            for (labels, value) in samples {
-                let _ = match labels {
-                    "" => writeln!(text, "{name} {value}"),
-                    labels => writeln!(text, "{name}{{{labels}}} {value}"),
-                };
+            let is_histogram = samples.iter().any(|sample| !sample.buckets.is_empty());
+            let type_name = if is_histogram { "histogram" } else { type_of(&name, kind) };
+            let _ = writeln!(text, "\n# TYPE {name} {type_name}");
+            for sample in samples {
+                let _ = sample.write(&name, &mut text);
             }
         }
         text
@@ -113,8 +140,30 @@ pub(super) fn escape(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Timer;
+    use std::time::Duration;
+
+    use super::super::{Histogram, Timer};
     use super::*;
+
+    #[test]
+    fn histogram_buckets_are_cumulative() {
+        let bounds = [Duration::from_millis(250), Duration::from_secs(1)];
+        let histogram = Histogram { bounds: &bounds, counts: &[2, 0, 1], sum: Duration::from_millis(2500) };
+        let mut now = Snapshot::default();
+        now.histogram("a/wait_secs".to_owned(), histogram, "wait_seconds", &[("app", "a")]);
+        assert_eq!(now.json(), br#"{"a/wait_secs":2.5}"#);
+        assert_eq!(
+            now.prometheus(&[("wait_seconds", "Waits.")]),
+            r#"# HELP mesos_wait_seconds Waits.
+# TYPE mesos_wait_seconds histogram
+mesos_wait_seconds_bucket{app="a",le="0.25"} 2
+mesos_wait_seconds_bucket{app="a",le="1"} 2
+mesos_wait_seconds_bucket{app="a",le="+Inf"} 3
+mesos_wait_seconds_sum{app="a"} 2.5
+mesos_wait_seconds_count{app="a"} 3
+"#
+        );
+    }
 
     #[test]
     fn metric_families_have_help_type_and_second_units() {
@@ -128,8 +177,8 @@ mod tests {
             let family = "master/framework/calls_total";
             now.labelled(key, (MetricKind::Counter, calls), family, &[("framework_id", id)]);
         }
-        let mut timer = Timer::new(std::time::Duration::from_secs(60));
-        timer.add(model::Instant::ZERO, std::time::Duration::from_millis(1500));
+        let mut timer = Timer::new(Duration::from_secs(60));
+        timer.add(model::Instant::ZERO, Duration::from_millis(1500));
         now.timer("registrar/state_store_ms", &timer);
         let text = now.prometheus(&[("master/*_total", "All of it."), ("master/*", "Some.")]);
         for expected in [
