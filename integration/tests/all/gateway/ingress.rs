@@ -11,6 +11,7 @@ use integration::process::pdeathsig_command;
 use integration::{Cluster, Gateway, Marathon, OrFail, eventually, needs};
 use serde_json::{Value, json};
 
+use super::http2_streams::assert_open_streams_block_no_request;
 use super::{https_get, start_apps};
 
 /// An app's view of a request, or the status code of the gateway's own response.
@@ -69,6 +70,7 @@ fn apps_are_found_by_the_host_names_and_paths_in_their_labels() {
     marathon.send("PUT", "/v2/apps/old", &json!({"instances": 0})).expect(200);
     eventually("an app without an instance", || (visit(at, "old.example", "/") == Err(503)).then_some(()));
     assert_requests_are_shown(&cluster, &marathon, &gateway);
+    assert_open_streams_block_no_request(&marathon, at);
 }
 
 /// Checks what `tepui app explain` and the console say about the requests of `old`, of which the last got 503.

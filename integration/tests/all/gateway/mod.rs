@@ -2,6 +2,7 @@
 
 pub mod acme;
 mod clients;
+mod http2_streams;
 mod ingress;
 mod operators;
 mod traefik;
