@@ -26,7 +26,7 @@ impl ResolvesServerCert for ConsoleCertificates {
         }
         self.store
             .now()
-            .of_name(&name)
+            .for_client(&name, &client)
             .filter(|certificate| certificate.is_valid(now()))
             .map(|certificate| certificate.key.clone())
     }

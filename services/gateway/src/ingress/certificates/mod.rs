@@ -5,6 +5,7 @@ mod console;
 mod dir;
 mod issuer;
 mod resolver;
+mod support;
 
 use std::collections::HashMap;
 use std::io;
@@ -12,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use rustls::sign::CertifiedKey;
+use rustls::server::ClientHello;
 use security::HotReload;
 use serving::problems::{Problem, ProblemKind, Subject};
 
@@ -20,6 +21,7 @@ pub(super) use console::ConsoleCertificates;
 pub(super) use dir::Certificate;
 pub(super) use issuer::Issuer;
 pub(super) use resolver::server_config;
+use support::Support;
 
 /// A directory with certificates can't be read.
 #[derive(Debug, thiserror::Error)]
@@ -55,27 +57,41 @@ impl CertificateTable {
     /// Finds the certificate for a lower-case host name. Prefers one that is currently valid, then an exact
     /// match, then the latest expiry.
     pub(super) fn of_name(&self, name: &str) -> Option<&Arc<Certificate>> {
-        let now = now();
-        // A `*` stands for one label.
-        let domain = name.find('.').and_then(|dot| name.get(dot..));
-        // `max_by_key` returns the last of equals, so reversing makes the first one loaded win.
-        let best = |name: &str| {
-            self.by_name
-                .get(name)?
-                .iter()
-                .rev()
-                .max_by_key(|certificate| (certificate.is_valid(now), certificate.validity.until))
-        };
-        match (best(name), domain.and_then(best)) {
-            (Some(exact), Some(wildcard)) if !exact.is_valid(now) && wildcard.is_valid(now) => Some(wildcard),
-            (exact, wildcard) => exact.or(wildcard),
-        }
+        self.choose(name, &|_| Support::FULL)
     }
 
-    /// The key for a host name, or else that of the first certificate.
-    fn key(&self, name: Option<&str>) -> Option<Arc<CertifiedKey>> {
-        let chosen = name.and_then(|name| self.of_name(name)).or(self.first.as_ref());
-        chosen.map(|certificate| certificate.key.clone())
+    /// As [`Self::of_name`], but prefers certificates that this client can use.
+    fn for_client(&self, name: &str, client: &ClientHello<'_>) -> Option<&Arc<Certificate>> {
+        self.choose(name, &|certificate| Support::new(client, &*certificate.key.key))
+    }
+
+    /// The first certificate, or another one for its name if the client can't use it.
+    fn default_for(&self, client: &ClientHello<'_>) -> Option<&Arc<Certificate>> {
+        let first = self.first.as_ref()?;
+        let name = first.names.first().map(|name| name.strip_prefix('*').unwrap_or(name));
+        let others = name.and_then(|name| self.by_name.get(name)).into_iter().flatten();
+        // `max_by_key` returns the last of equals.
+        others.chain([first]).max_by_key(|certificate| Support::new(client, &*certificate.key.key))
+    }
+
+    fn choose(&self, name: &str, support_of: &dyn Fn(&Certificate) -> Support) -> Option<&Arc<Certificate>> {
+        let now = now();
+        let exact = self.by_name.get(name).into_iter().flatten();
+        // A `*` stands for one label.
+        let domain = name.find('.').and_then(|dot| name.get(dot..));
+        let wildcards = domain.and_then(|domain| self.by_name.get(domain)).into_iter().flatten();
+        // `max_by_key` returns the last of equals, so reversing makes the first one loaded win.
+        exact.chain(wildcards).rev().max_by_key(|certificate| {
+            let support = support_of(certificate);
+            let is_exact = certificate.names.iter().any(|listed| listed == name);
+            (
+                support != Support::NONE,
+                certificate.is_valid(now),
+                support,
+                is_exact,
+                certificate.validity.until,
+            )
+        })
     }
 }
 

@@ -28,9 +28,18 @@ impl ResolvesServerCert for CertificateResolver {
             return self.challenges.certificate(name.as_deref()?);
         }
         let table = self.store.now();
-        let uncertified = name.as_deref().filter(|name| table.of_name(name).is_none());
-        let issued = uncertified.and_then(|name| self.issuer.as_ref()?.certificate(name, now()));
-        issued.or_else(|| table.key(name.as_deref())).or_else(|| self.self_signed.clone())
+        if let Some(name) = &name {
+            if let Some(certificate) = table.for_client(name, &client) {
+                return Some(certificate.key.clone());
+            }
+            if let Some(issued) = self.issuer.as_ref().and_then(|issuer| issuer.certificate(name, now())) {
+                return Some(issued);
+            }
+        }
+        table
+            .default_for(&client)
+            .map(|certificate| certificate.key.clone())
+            .or_else(|| self.self_signed.clone())
     }
 }
 

@@ -114,7 +114,7 @@ fn a_missing_directory_is_an_error() {
     let error = CertificateStore::load(vec![("certificates", missing)]).unwrap_err();
     assert!(error.to_string().starts_with("--certificates=/"));
     let store = CertificateStore::load(vec![("certificates", dir.0.path().to_owned())]).unwrap();
-    assert!(store.now().key(Some("shop.example")).is_none());
+    assert!(store.now().of_name("shop.example").is_none());
 }
 
 #[test]
