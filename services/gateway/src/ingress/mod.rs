@@ -21,6 +21,8 @@ mod load;
 mod login;
 pub(crate) mod outcomes;
 mod problems;
+#[cfg(test)]
+mod protocol_tests;
 mod routes;
 mod servers;
 mod settings;

@@ -12,21 +12,21 @@ use super::*;
 use crate::proxy::{ProxySettings, TrustedProxies};
 use crate::test_servers::{read_until, send, start_mirror, start_raw_server};
 
-struct Cluster {
+pub(super) struct Cluster {
     state: State,
     directory: watch::Sender<Directory>,
-    ingress: Ingress,
+    pub(super) ingress: Ingress,
 }
 
 /// An instance of an app, which answers with its name and the path of the request.
-struct App {
+pub(super) struct App {
     port: u16,
     server: JoinHandle<()>,
 }
 
 impl App {
     /// An instance that another server of the test plays.
-    fn at(address: SocketAddr) -> App {
+    pub(super) fn at(address: SocketAddr) -> App {
         App { port: address.port(), server: background::spawn(async {}) }
     }
 
@@ -71,7 +71,7 @@ async fn get(mut stream: impl AsyncRead + AsyncWrite + Unpin, host: &str, path: 
 }
 
 impl Cluster {
-    fn start() -> Cluster {
+    pub(super) fn start() -> Cluster {
         Cluster::start_with(|_| {})
     }
 
@@ -111,7 +111,7 @@ impl Cluster {
     }
 
     /// Adds a task, and waits until its route has this number of instances.
-    async fn add(&mut self, id: &str, app: &App, labels: &[(&str, &str)], instances: usize) {
+    pub(super) async fn add(&mut self, id: &str, app: &App, labels: &[(&str, &str)], instances: usize) {
         let port = DiscoveryPort { number: app.port, is_on_host: true, ..DiscoveryPort::default() };
         let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         let task = Task {
@@ -152,7 +152,7 @@ impl Cluster {
     }
 }
 
-const SHOP: (&str, &str) = ("HAPROXY_0_VHOST", "shop.example");
+pub(super) const SHOP: (&str, &str) = ("HAPROXY_0_VHOST", "shop.example");
 
 #[tokio::test]
 async fn clients_reach_apps_by_host_name() {
@@ -282,7 +282,7 @@ async fn proxy_protocol_gives_the_client_address_on_all_ports() {
 }
 
 #[tokio::test]
-async fn a_drain_serves_new_clients_until_a_half_closed_one_has_its_response() {
+async fn a_drain_serves_new_clients_until_an_earlier_one_has_its_response() {
     let (sender, mut requests) = tokio::sync::mpsc::unbounded_channel();
     let server = start_raw_server(move |_, stream| {
         sender.send(stream).unwrap();
@@ -294,7 +294,6 @@ async fn a_drain_serves_new_clients_until_a_half_closed_one_has_its_response() {
     let address = cluster.ingress.addresses()[0].unwrap();
     let mut client = TcpStream::connect(address).await.unwrap();
     client.write_all(b"OPTIONS * HTTP/1.1\r\nHost: shop.example\r\n\r\n").await.unwrap();
-    client.shutdown().await.unwrap();
     let mut app = requests.recv().await.unwrap();
     assert!(read_until(&mut app, "\r\n\r\n").await.starts_with("OPTIONS * "));
     let mut idle = TcpStream::connect(address).await.unwrap();

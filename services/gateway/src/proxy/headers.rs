@@ -1,15 +1,23 @@
 //! Rewrites the headers of proxied requests and responses.
 
+use std::cell::Cell;
+use std::convert::Infallible;
 use std::net::IpAddr;
+use std::sync::LazyLock;
 
+use futures_util::FutureExt as _;
 use http::header::{
     CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, Entry, HOST, HeaderName, HeaderValue, TE, TRANSFER_ENCODING,
     UPGRADE,
 };
 use http::request::Parts;
 use http::uri::{Authority, PathAndQuery};
-use http::{HeaderMap, Method, Response, Uri, Version};
+use http::{Extensions, HeaderMap, Method, Request, Response, Uri, Version};
 use http_body::Body;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
 
 use super::{ClientInfo, Upstream};
 
@@ -61,6 +69,7 @@ pub(super) fn prepare_request(head: &mut Parts, body: &impl Body, client: &Clien
     head.version = Version::HTTP_11;
     let headers = &mut head.headers;
     remove_per_connection(headers);
+    merge_lengths(headers);
     if body.is_end_stream() {
         if matches!(head.method, Method::POST | Method::PUT | Method::PATCH) {
             headers.entry(CONTENT_LENGTH).or_insert(HeaderValue::from_static("0"));
@@ -181,14 +190,58 @@ pub(super) fn set_host(headers: &mut HeaderMap, upstream: &Upstream) {
 pub(super) fn prepare_response<B>(response: &mut Response<B>) {
     *response.version_mut() = Version::default();
     let is_upgrade = super::upgrade::is_accepted(response);
-    let headers = response.headers_mut();
     if is_upgrade {
-        return;
+        return spell_websocket_names(response.extensions_mut());
     }
+    let headers = response.headers_mut();
     if headers.contains_key(TRANSFER_ENCODING) {
         headers.remove(CONTENT_LENGTH);
     }
     remove_per_connection(headers);
+    merge_lengths(headers);
+}
+
+/// Reduces a repeated `Content-Length` to one value (RFC 9110, 8.6), since many peers refuse it. hyper has already refused
+/// a body with differing lengths; without a body, they are dropped.
+fn merge_lengths(headers: &mut HeaderMap) {
+    let values = headers.get_all(CONTENT_LENGTH);
+    if values.iter().nth(1).is_none() && !values.iter().any(|value| value.as_bytes().contains(&b',')) {
+        return;
+    }
+    let texts = values.iter().flat_map(|value| value.to_str().unwrap_or_default().split(','));
+    let lengths: Vec<Option<u64>> = texts.map(|text| text.trim().parse().ok()).collect();
+    if let Some(&Some(length)) = lengths.first()
+        && lengths.iter().all(|other| *other == Some(length))
+    {
+        headers.insert(CONTENT_LENGTH, length.into());
+    } else {
+        headers.remove(CONTENT_LENGTH);
+    }
+}
+
+/// Makes the message with these extensions spell `Sec-WebSocket-*` as RFC 6455 does, instead of in title case. Some
+/// WebSocket servers and clients compare these names case-sensitively.
+pub(super) fn spell_websocket_names(extensions: &mut Extensions) {
+    static SPELLING: LazyLock<Extensions> = LazyLock::new(|| {
+        spelling_of(
+            b"GET / HTTP/1.1\r\nSec-WebSocket-Accept: -\r\nSec-WebSocket-Extensions: -\r\nSec-WebSocket-Key: -\r\n\
+              Sec-WebSocket-Protocol: -\r\nSec-WebSocket-Version: -\r\n\r\n",
+        )
+    });
+    extensions.extend(SPELLING.clone());
+}
+
+/// The extension in which hyper records the case of a request's header names. Its type is private, so only parsing creates it.
+fn spelling_of(head: &'static [u8]) -> Extensions {
+    let spelling = Cell::new(Extensions::new());
+    let service = service_fn(|request: Request<Incoming>| {
+        spelling.set(request.into_parts().0.extensions);
+        std::future::pending::<Result<Response<String>, Infallible>>()
+    });
+    let stream = TokioIo::new(tokio::io::join(head, tokio::io::sink()));
+    // The first poll reads the whole head.
+    drop(http1::Builder::new().preserve_header_case(true).serve_connection(stream, service).now_or_never());
+    spelling.take()
 }
 
 #[cfg(test)]
@@ -198,7 +251,6 @@ mod tests {
     use std::task::{Context, Poll};
 
     use bytes::Bytes;
-    use http::Request;
     use http_body::Frame;
     use http_body_util::{Empty, Full};
 
@@ -309,6 +361,29 @@ mod tests {
             .unwrap();
         prepare_response(&mut response);
         assert_eq!(response.headers().keys().collect::<Vec<_>>(), ["server"]);
+    }
+
+    #[test]
+    fn repeated_lengths_are_merged() {
+        for (values, expected) in [
+            (&["3", "3"][..], &["3"][..]),
+            (&["3, 3", "03"][..], &["3"][..]),
+            (&["3"][..], &["3"][..]),
+            (&["3", "4"][..], &[][..]),
+            (&["3,x"][..], &[][..]),
+        ] {
+            let request = values
+                .iter()
+                .fold(Request::post("/"), |request, value| request.header(CONTENT_LENGTH, *value));
+            let mut response = Response::new(());
+            *response.headers_mut() = request.headers_ref().unwrap().clone();
+            prepare_response(&mut response);
+            let head = prepared(request, &Full::new(Bytes::from("abc")));
+            for headers in [&head.headers, response.headers()] {
+                let lengths = headers.get_all(CONTENT_LENGTH).iter().map(|value| value.to_str().unwrap());
+                assert_eq!(lengths.collect::<Vec<_>>(), expected, "{values:?}");
+            }
+        }
     }
 
     #[test]
