@@ -6,7 +6,7 @@ use std::time::Instant;
 use discovery::DirectoryWatch;
 use serving::metrics::{Descriptions, Snapshot, add_process};
 
-use crate::ingress::{self, IngressMetrics};
+use crate::ingress::{self, IngressMetrics, outcomes};
 use crate::proxy::ReverseProxy;
 
 const OWN: &Descriptions = &[
@@ -29,7 +29,8 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    pub(crate) fn snapshot(&self) -> Snapshot {
+    /// The current values. Those of single apps name the apps of all teams, so they need `shows_apps`.
+    pub(crate) fn snapshot(&self, shows_apps: bool) -> Snapshot {
         let mut metrics = Snapshot::default();
         add_process(&mut metrics, None);
         if let Some(is_connected) = coordination::is_zookeeper_connected() {
@@ -46,13 +47,17 @@ impl Metrics {
         }
         if let Some(ingress) = &self.ingress {
             ingress.add_to(&mut metrics);
+            if shows_apps {
+                outcomes::add_apps(&ingress.outcomes.totals(), &mut metrics);
+            }
         }
         metrics
     }
 
     /// The metrics in Prometheus' text format.
-    pub(crate) fn prometheus(&self) -> String {
-        let descriptions: Vec<_> = ingress::METRICS.iter().chain(OWN).copied().collect();
-        self.snapshot().prometheus(&descriptions)
+    pub(crate) fn prometheus(&self, shows_apps: bool) -> String {
+        let descriptions: Vec<_> =
+            ingress::METRICS.iter().chain(outcomes::METRICS).chain(OWN).copied().collect();
+        self.snapshot(shows_apps).prometheus(&descriptions)
     }
 }

@@ -31,6 +31,7 @@ macro_rules! kinds {
 }
 
 kinds! {
+    AccessLogFailed = "access_log_failed",
     AddressConflict = "address_conflict",
     AdminLoginExpiring = "admin_login_expiring",
     AgentDown = "agent_down",
@@ -106,6 +107,7 @@ kinds! {
     PortNotPublished = "port_not_published",
     Rehearsal = "rehearsal",
     RemovedHostMayWrite = "removed_host_may_write",
+    RequestsFailing = "requests_failing",
     RestoredTokens = "restored_tokens",
     RouteClosed = "route_closed",
     RouteConflict = "route_conflict",

@@ -24,6 +24,11 @@ model::flags! {
         /// Time for in-flight requests and connections on the ingress ports to finish after SIGTERM. New clients are
         /// served meanwhile.
         ingress_drain_timeout | visitors_drain_timeout: Duration = "30secs",
+        /// File that gets a line of JSON for each ingress request, without its query and credentials, such as
+        /// /var/log/tepui/access.log. [default: none]
+        ingress_access_log: Option<PathBuf>,
+        /// Combined size limit of the access log and its rotated file (.1), at least 64KB.
+        ingress_access_log_max_size: String = "100MB",
         /// Directory with PEM certificates and keys, selected by host name (SNI). Files may have any name and
         /// are reloaded when they change. /etc/letsencrypt/live works as is.
         certificates: Option<PathBuf>,

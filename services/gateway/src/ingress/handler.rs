@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use super::acme::Challenges;
 use super::labels::HeaderEdit;
 use super::login::BasicAuthChecker;
-use super::outcomes::{Cause, Recording};
+use super::outcomes::{AccessLog, Cause, Recording};
 use super::routes::{Route, RoutingTable, without_port};
 use super::sticky;
 use super::stopped::StoppedHosts;
@@ -47,6 +47,7 @@ pub(super) struct Handler {
     /// The HTTPS port, if there is one.
     pub(super) https_port: Option<u16>,
     pub(super) counters: Arc<Counters>,
+    pub(super) access_log: Option<Arc<AccessLog>>,
 }
 
 impl Handler {
@@ -59,6 +60,9 @@ impl Handler {
         recording: &mut Recording,
     ) -> Response<Body> {
         let client = self.proxy.client(connection, request.headers());
+        if let Some(log) = &self.access_log {
+            recording.log_to(log, &request, client.address);
+        }
         if let Some(response) = self.challenges.response(request.uri().path()) {
             return text(StatusCode::OK, &response);
         }

@@ -56,7 +56,7 @@ use acme::{AcmeClient, AcmeSettings, Challenges};
 use certificates::{CertificateStore, ConsoleCertificates, DirError, Issuer, server_config};
 use handler::{Counters, Handler};
 use login::BasicAuthChecker;
-use outcomes::Outcomes;
+use outcomes::{AccessLog, Monitor, Outcomes};
 use routes::{RoutingTable, TableBuilder};
 use servers::{Generation, Servers};
 use stopped::StoppedHosts;
@@ -78,6 +78,7 @@ pub(crate) const METRICS: &Descriptions = &[
     ("gateway/visitors/unknown_hosts", "Ingress requests for which there is no route."),
     ("gateway/visitors/unavailable", "Ingress requests whose app had no healthy instance."),
     ("gateway/visitors/server_errors", "Ingress responses with a 5xx status, from apps or from the gateway."),
+    ("gateway/ingress/access_log_dropped_total", "Lines of the access log that were lost."),
 ];
 
 /// Interval at which a drain checks for open connections.
@@ -135,6 +136,7 @@ pub(crate) struct IngressMetrics {
     routes: watch::Receiver<Arc<RoutingTable>>,
     counters: Arc<Counters>,
     pub(crate) outcomes: Outcomes,
+    access_log: Option<Arc<AccessLog>>,
 }
 
 impl IngressMetrics {
@@ -144,6 +146,9 @@ impl IngressMetrics {
         metrics.counter("gateway/visitors/unavailable", self.counters.unavailable.load(Ordering::Relaxed));
         metrics
             .counter("gateway/visitors/server_errors", self.counters.server_errors.load(Ordering::Relaxed));
+        if let Some(log) = &self.access_log {
+            metrics.counter("gateway/ingress/access_log_dropped_total", log.dropped());
+        }
     }
 }
 
@@ -170,9 +175,13 @@ impl Ingress {
         let mut parts = JoinSet::new();
         let tls = https.is_some().then(|| start_tls(&settings, relay, &routes, &mut parts)).transpose()?;
         let console_certificates = tls.as_ref().map(|tls| tls.console.clone());
-        parts.spawn(problems::report_unreachable_apps(routes.clone()));
         let mut builder = TableBuilder::new(settings.group);
         let outcomes = builder.outcomes.clone();
+        parts.spawn(problems::report_failing_apps(routes.clone(), Monitor::new(outcomes.clone())));
+        let access_log = settings.access_log.map(AccessLog::new);
+        if let Some(log) = &access_log {
+            parts.spawn(log.clone().run());
+        }
         builder.allowed_ports = settings.tcp_ports;
         let local_addresses = serving::address::own_addresses();
         let ports = settings.http_port.into_iter().chain(settings.https_port);
@@ -191,6 +200,7 @@ impl Ingress {
             logins: BasicAuthChecker::new(),
             https_port: addresses[1].map(|address| address.port()),
             counters: counters.clone(),
+            access_log: access_log.clone(),
         });
         let trusted = proxy.settings().trusted_proxies.clone();
         let proxy_protocol = if settings.has_proxy_protocol {
@@ -221,7 +231,7 @@ impl Ingress {
         for (listener, tls) in ports.into_iter().filter_map(|(port, tls)| Some((port?.0, tls))) {
             servers.spawn(shared.clone().serve(Arc::new(listener), tls, None, stopped.clone()));
         }
-        let metrics = IngressMetrics { routes, counters, outcomes };
+        let metrics = IngressMetrics { routes, counters, outcomes, access_log };
         Ok(Ingress {
             addresses,
             listeners,
@@ -277,6 +287,9 @@ impl Ingress {
         let drained = async { while self.servers.join_next().await.is_some() {} };
         if tokio::time::timeout(LAST_REQUESTS_TIMEOUT.min(self.drain_timeout), drained).await.is_err() {
             tracing::warn!("closing the connections that did not finish within --ingress_drain_timeout");
+        }
+        if let Some(log) = self.metrics.access_log {
+            log.flush().await;
         }
     }
 }

@@ -13,6 +13,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::certificates::{CertificateStore, now};
+use super::outcomes::Monitor;
 use super::routes::RoutingTable;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,9 +40,9 @@ pub(crate) async fn report_lost_master(directory: Arc<DirectoryWatch>) {
     }
 }
 
-/// Reports instances that are in rotation but accept no connection. An instance is probed only from a client's failed
-/// request until its first success, so working apps get no extra connections.
-pub(super) async fn report_unreachable_apps(routes: watch::Receiver<Arc<RoutingTable>>) {
+/// Reports instances that are in rotation but accept no connection, and other apps whose requests keep failing. An instance
+/// is probed only from a client's failed request until its first success, so working apps get no extra connections.
+pub(super) async fn report_failing_apps(routes: watch::Receiver<Arc<RoutingTable>>, mut monitor: Monitor) {
     let mut failures = BTreeMap::<SocketAddr, String>::new();
     loop {
         sleep(CHECK_INTERVAL).await;
@@ -52,6 +53,8 @@ pub(super) async fn report_unreachable_apps(routes: watch::Receiver<Arc<RoutingT
         }
         failures = probes.join_all().await.into_iter().flatten().collect();
         problems::set("ingress upstreams", unreachable_apps(&table, &failures));
+        let failing = monitor.check(Instant::now(), &table, &|address| failures.contains_key(&address));
+        problems::set("ingress requests", failing);
     }
 }
 

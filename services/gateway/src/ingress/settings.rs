@@ -9,6 +9,7 @@ use model::resources::Ranges;
 
 use super::IngressFlags;
 use super::acme::{AcmeSettings, ExternalAccount};
+use super::outcomes::AccessLogSettings;
 
 /// Ingress ports, and their certificates.
 #[derive(Clone, Debug, PartialEq)]
@@ -24,6 +25,7 @@ pub struct IngressSettings {
     /// Whether trusted proxies use the PROXY protocol.
     pub(super) has_proxy_protocol: bool,
     pub(super) drain_timeout: Duration,
+    pub(super) access_log: Option<AccessLogSettings>,
     /// Apps of this group can be reached.
     pub(crate) group: String,
     /// Directory with certificates.
@@ -54,6 +56,7 @@ impl IngressSettings {
             tcp_ports: tcp_ports(flags)?,
             has_proxy_protocol: flags.ingress_proxy_protocol.get()?,
             drain_timeout: flags.ingress_drain_timeout.get()?,
+            access_log: AccessLogSettings::from_flags(flags)?,
             group: flags.ingress_group.non_empty().trim().to_owned(),
             certificates: flags.certificates.path(),
             acme: acme(flags)?,
@@ -175,6 +178,7 @@ mod tests {
             ("ingress_http_port", "http"),
             ("ingress_tcp_ports", "7-6"),
             ("ingress_tcp_ports", "0"),
+            ("ingress_access_log_max_size", "1KB"),
             ("ingress_proxy_protocol", "true"),
             ("certificates", "/x"),
             ("acme_directory", "http://shop.example/dir"),

@@ -76,7 +76,7 @@ impl Cluster {
     }
 
     /// Starts a gateway that trusts proxies on this host.
-    fn start_with(change: impl FnOnce(&mut IngressSettings)) -> Cluster {
+    pub(super) fn start_with(change: impl FnOnce(&mut IngressSettings)) -> Cluster {
         let agent = ("A".into(), Agent { address: "127.0.0.1:5051".parse().unwrap() });
         let snapshot = Snapshot { agents: vec![agent], ..Snapshot::default() };
         let mut state = State::default();
@@ -91,6 +91,7 @@ impl Cluster {
             tcp_ports: Ranges::default(),
             has_proxy_protocol: false,
             drain_timeout: testkit::timeout_secs(30),
+            access_log: None,
             group: "external".to_owned(),
             certificates: None,
             acme: None,
@@ -130,7 +131,7 @@ impl Cluster {
         self.step(Event::TaskAdded(("F".into(), id.into()), task), instances).await;
     }
 
-    async fn step(&mut self, event: Event, instances: usize) {
+    pub(super) async fn step(&mut self, event: Event, instances: usize) {
         self.state.step(model::Instant::ZERO, event);
         self.directory.send_replace(self.state.directory().clone());
         let has_all = |table: &Arc<RoutingTable>| {

@@ -38,8 +38,14 @@ impl Operators {
             Route::BuildInfo => json(json!({})),
             Route::Authorities => self.authorities().await,
             Route::Health => Ok(empty(StatusCode::OK)),
-            Route::Metrics => Ok(with_type(StatusCode::OK, JSON, self.metrics.snapshot().json().into())),
-            Route::Prometheus => Ok(with_type(StatusCode::OK, PROMETHEUS, self.metrics.prometheus().into())),
+            Route::Metrics => {
+                let metrics = self.metrics.snapshot(self.can_check_roles());
+                Ok(with_type(StatusCode::OK, JSON, metrics.json().into()))
+            }
+            Route::Prometheus => {
+                let text = self.metrics.prometheus(self.can_check_roles());
+                Ok(with_type(StatusCode::OK, PROMETHEUS, text.into()))
+            }
             Route::Unavailable(why) => Err(unavailable(why)),
             _ => {
                 let why = "There is nothing at this path. Servers are at /mesos/, /marathon/, /service/NAME/ and /agent/ID/";

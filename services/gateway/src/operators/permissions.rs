@@ -64,6 +64,11 @@ impl Operators {
         policy.admit(&exchange.user.subject, check, None).map_err(|denied| refusal(denied, exchange))
     }
 
+    /// Whether the grants are known. Without them, [`Operators::admit`] lets any user read the metrics.
+    pub(super) fn can_check_roles(&self) -> bool {
+        self.or_open(self.grants.current_access_policy()).is_ok()
+    }
+
     /// Checks the permission for each app behind a service.
     pub(super) fn admit_to(&self, service: &Service, exchange: &Exchange<'_>) -> Result<(), ErrorResponse> {
         let policy = self.or_open(self.grants.current_access_policy())?;

@@ -18,19 +18,6 @@ pub(crate) enum Cause {
 }
 
 impl Cause {
-    /// All causes, in the order of their declaration.
-    pub(crate) const ALL: [Cause; 9] = [
-        Cause::Unreachable,
-        Cause::Broken,
-        Cause::InvalidResponse,
-        Cause::TimedOut,
-        Cause::BrokenBody,
-        Cause::TooManyUpgrades,
-        Cause::NoHealthyInstance,
-        Cause::Stopped,
-        Cause::RouteClosed,
-    ];
-
     /// The cause of a proxy error; none if the client is at fault.
     pub(super) fn from_proxy(kind: FailureKind) -> Option<Cause> {
         match kind {

@@ -48,7 +48,7 @@ impl Counts {
     }
 }
 
-/// The most recent failure of an app or an instance.
+/// The most recent failure of an app.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LastFailure {
     pub time: Timestamp,
@@ -115,6 +115,10 @@ impl AppCounters {
         }
     }
 
+    pub(super) fn failure_count(&self) -> u64 {
+        lock(&self.failures).by_cause.values().sum()
+    }
+
     pub(super) fn last_failure(&self) -> Option<LastFailure> {
         lock(&self.failures).last.clone()
     }
@@ -124,7 +128,7 @@ impl AppCounters {
 #[derive(Clone, Debug)]
 pub(super) struct Failures {
     pub(super) count: u64,
-    pub(super) last: LastFailure,
+    pub(super) last_cause: Cause,
 }
 
 /// The failures of an instance since the last check. Those of an instance that has left the rotation are never read, so
@@ -133,10 +137,10 @@ pub(super) struct Failures {
 pub(in crate::ingress) struct InstanceFailures(Mutex<Option<Failures>>);
 
 impl InstanceFailures {
-    pub(super) fn add(&self, last: LastFailure) {
+    pub(super) fn add(&self, last_cause: Cause) {
         let mut failures = lock(&self.0);
         let count = failures.as_ref().map_or(0, |failures| failures.count) + 1;
-        *failures = Some(Failures { count, last });
+        *failures = Some(Failures { count, last_cause });
     }
 
     pub(super) fn take(&self) -> Option<Failures> {

@@ -2,10 +2,20 @@
 //!
 //! Routes hold the counters of their app, so a request needs no lookup and no lock, and nothing that a client sends can
 //! create a series. The counters last as long as the app has a route, which is some minutes longer than its last task.
+//!
+//! `recording` follows a request, and updates `counters` and `access_log`. `metrics` exports the counters, and `monitor`
+//! logs failures and reports the apps that `failing` finds.
 
+mod access_log;
 mod cause;
 mod counters;
+mod failing;
+mod log_entry;
+mod metrics;
+mod monitor;
 mod recording;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -14,9 +24,12 @@ use locking::lock;
 
 use super::routes::Workload;
 
+pub(super) use access_log::{AccessLog, AccessLogSettings};
 pub(crate) use cause::Cause;
 pub(super) use counters::{AppCounters, InstanceFailures};
 pub(crate) use counters::{Counts, LATENCY_BOUNDS, LastFailure};
+pub(crate) use metrics::{METRICS, add_apps};
+pub(super) use monitor::Monitor;
 pub(super) use recording::Recording;
 
 /// Maximum number of apps whose requests are reported.
@@ -66,6 +79,10 @@ impl Outcomes {
             apps.insert(name, Arc::downgrade(&counters));
         }
         counters
+    }
+
+    fn find(&self, name: &str) -> Option<Arc<AppCounters>> {
+        lock(&self.0).get(name)?.upgrade()
     }
 
     /// Removes the apps whose last route is gone.

@@ -1,20 +1,21 @@
-//! Follows one request from its arrival to the end of its response body, without allocating.
+//! Follows one request from its arrival to the end of its response body. Only failures and the access log allocate.
 
 use std::error::Error;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
 use bytes::Bytes;
-use http::Response;
+use http::{Request, Response};
 use http_body::{Frame, SizeHint};
 use model::error_chain;
 use serving::body::{Body, BodyError};
 
-use super::{Cause, LastFailure};
+use super::log_entry::LogEntry;
+use super::{AccessLog, Cause, LastFailure, app_name};
 use crate::ingress::routes::Route;
 use crate::proxy::FailureCause;
 
@@ -34,6 +35,13 @@ pub(in crate::ingress) struct Recording {
     cause: Option<Cause>,
     /// Whether the app has sent the response, and its body hasn't failed.
     is_success: bool,
+    line: Option<Box<PendingLine>>,
+}
+
+#[derive(Debug)]
+struct PendingLine {
+    log: Arc<AccessLog>,
+    entry: LogEntry,
 }
 
 impl Recording {
@@ -45,7 +53,18 @@ impl Recording {
             status: None,
             cause: None,
             is_success: false,
+            line: None,
         }
+    }
+
+    /// Adds the request to the access log once it is complete. Call this before its path is rewritten.
+    pub(in crate::ingress) fn log_to<B>(
+        &mut self,
+        log: &Arc<AccessLog>,
+        request: &Request<B>,
+        client: IpAddr,
+    ) {
+        self.line = Some(Box::new(PendingLine { log: log.clone(), entry: LogEntry::new(request, client) }));
     }
 
     /// Counts the response, and watches its body. A response is a failure if it has a [`Cause`] or a [`FailureCause`]
@@ -78,11 +97,10 @@ impl Recording {
     fn fail(&mut self, cause: Cause, text: String) {
         self.cause = Some(cause);
         let Some(route) = &self.route else { return };
-        let failure = LastFailure { time: serving::clock::now().wall, cause, text };
         if let Some(instance) = self.instance.and_then(|address| route.instances.at(address)) {
-            instance.failures.add(failure.clone());
+            instance.failures.add(cause);
         }
-        route.counters.add_failure(failure);
+        route.counters.add_failure(LastFailure { time: serving::clock::now().wall, cause, text });
     }
 
     #[cold]
@@ -108,6 +126,15 @@ impl Drop for Recording {
             && let Some(route) = &self.route
         {
             route.counters.add_success();
+        }
+        if let Some(line) = self.line.as_deref_mut() {
+            let entry = &mut line.entry;
+            entry.status = self.status.unwrap_or(CLIENT_CLOSED);
+            entry.duration_ms = (self.started.elapsed().as_secs_f64() * 1e6).round() / 1e3;
+            entry.app = self.route.as_ref().map(|route| app_name(&route.workload));
+            entry.instance = self.instance;
+            entry.cause = self.cause.map(Cause::name);
+            line.log.add(entry);
         }
     }
 }
@@ -138,8 +165,14 @@ impl http_body::Body for RecordedBody {
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = self.get_mut();
         let frame = Pin::new(&mut this.body).poll_frame(cx);
-        if let Poll::Ready(Some(Err(error))) = &frame {
-            this.recording.fail_body(&**error);
+        match &frame {
+            Poll::Ready(Some(Ok(frame))) => {
+                if let Some(line) = &mut this.recording.line {
+                    line.entry.bytes += frame.data_ref().map_or(0, |data| data.len() as u64);
+                }
+            }
+            Poll::Ready(Some(Err(error))) => this.recording.fail_body(&**error),
+            _ => {}
         }
         frame
     }

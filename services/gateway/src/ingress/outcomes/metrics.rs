@@ -1,0 +1,43 @@
+//! Exports the apps' totals as metrics.
+
+use serving::metrics::{Descriptions, Histogram, MetricKind, Snapshot};
+
+use super::{AppTotals, LATENCY_BOUNDS};
+
+/// Descriptions of the families in [`add_apps`].
+pub(crate) const METRICS: &Descriptions = &[
+    ("gateway/ingress/requests_total", "Ingress requests by app and status class."),
+    ("gateway/ingress/failures_total", "Requests that the ingress failed, by app and cause."),
+    ("gateway/ingress/response_seconds", "Time until the head of the response, by app."),
+];
+
+/// Adds the metrics of the apps that have had a request.
+#[allow(clippy::cast_precision_loss)]
+pub(crate) fn add_apps(apps: &[AppTotals], metrics: &mut Snapshot) {
+    for AppTotals { app, counts, .. } in apps.iter().filter(|totals| totals.counts.requests() > 0) {
+        let app = app.as_str();
+        let prefix = format!("gateway/ingress/{}", wire::query::encode(app));
+        for (class, count) in ["1xx", "2xx", "3xx", "4xx", "5xx"].into_iter().zip(counts.by_class) {
+            metrics.labelled(
+                format!("{prefix}/requests/{class}"),
+                (MetricKind::Counter, count as f64),
+                "gateway/ingress/requests_total",
+                &[("app", app), ("status", class)],
+            );
+        }
+        for (cause, count) in &counts.failures {
+            metrics.labelled(
+                format!("{prefix}/failures/{}", cause.name()),
+                (MetricKind::Counter, *count as f64),
+                "gateway/ingress/failures_total",
+                &[("app", app), ("cause", cause.name())],
+            );
+        }
+        metrics.histogram(
+            format!("{prefix}/response_seconds_sum"),
+            Histogram { bounds: &LATENCY_BOUNDS, counts: &counts.latency_buckets, sum: counts.latency_sum },
+            "gateway/ingress/response_seconds",
+            &[("app", app)],
+        );
+    }
+}

@@ -1,0 +1,142 @@
+//! Turns the counters into problems for `tepui status`, and into lines of the gateway's log.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use model::limits::Usage;
+use serving::problems::{Problem, ProblemKind, Subject};
+
+use super::failing::{Burst, Sample, Tracker};
+use super::{AppCounters, Cause, MAX_APPS, Outcomes, app_name};
+use crate::ingress::instances::Instance;
+use crate::ingress::routes::{RoutingTable, Workload};
+
+/// An app's failures are logged at most once in this time.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum number of lines per check. Further apps are logged by the next checks.
+const MAX_LINES: usize = 10;
+
+/// The only reader of the counters that are reset by reading.
+#[derive(Debug)]
+pub(in crate::ingress) struct Monitor {
+    outcomes: Outcomes,
+    apps: BTreeMap<String, AppState>,
+}
+
+#[derive(Debug, Default)]
+struct AppState {
+    tracker: Tracker,
+    /// The number of failures that the log has covered.
+    logged_failures: u64,
+    logged_at: Option<Instant>,
+}
+
+/// The workloads of a table that share their counters, such as the containers of a pod.
+struct RoutedApp<'a> {
+    workload: &'a Workload,
+    instances: Vec<&'a Arc<Instance>>,
+}
+
+impl Monitor {
+    pub(in crate::ingress) fn new(outcomes: Outcomes) -> Monitor {
+        Monitor { outcomes, apps: BTreeMap::new() }
+    }
+
+    /// Logs new failures, and returns the current problems. It should be called every second. `is_unreachable` tells
+    /// the instances for which `app_unreachable` is reported.
+    pub(in crate::ingress) fn check(
+        &mut self,
+        now: Instant,
+        table: &RoutingTable,
+        is_unreachable: &dyn Fn(SocketAddr) -> bool,
+    ) -> Vec<Problem> {
+        let mut former = std::mem::take(&mut self.apps);
+        let mut problems = Vec::new();
+        let mut lines = 0;
+        for (name, app) in routed_apps(table) {
+            let Some(counters) = self.outcomes.find(&name) else { continue };
+            let mut state = former.remove(&name).unwrap_or_default();
+            let sample = Sample {
+                successes: counters.take_successes(),
+                instances: app.instances.iter().map(|instance| instance.cookie.as_str()).collect(),
+                failures: app.instances.iter().filter_map(|instance| take_failures(instance)).collect(),
+                is_unreachable: app.instances.iter().any(|instance| is_unreachable(instance.address)),
+            };
+            if let Some(cause) = state.tracker.observe(now, sample) {
+                problems.push(failing_requests(app.workload, cause));
+            }
+            if lines < MAX_LINES && state.log_failures(now, &name, &counters) {
+                lines += 1;
+            }
+            self.apps.insert(name, state);
+        }
+        let usage = Usage::count("apps whose requests the ingress records", self.apps.len(), MAX_APPS);
+        let remedy =
+            "further apps are served without metrics; divide them among gateways with --ingress_group";
+        problems.extend(usage.problem(Subject::this_host(), remedy));
+        problems
+    }
+}
+
+impl AppState {
+    /// Logs the failures since the last line, unless that is recent. Returns whether it has written a line.
+    fn log_failures(&mut self, now: Instant, app: &str, counters: &AppCounters) -> bool {
+        if self.logged_at.is_some_and(|at| now - at < LOG_INTERVAL) {
+            return false;
+        }
+        let total = counters.failure_count();
+        let count = total.saturating_sub(std::mem::replace(&mut self.logged_failures, total));
+        if count > 0
+            && let Some(last) = counters.last_failure()
+            && last.cause != Cause::Stopped
+        {
+            let cause = last.cause.name();
+            tracing::warn!(
+                app,
+                count,
+                cause,
+                "ingress requests failed, the last at {}: {}",
+                last.time,
+                last.text
+            );
+            self.logged_at = Some(now);
+            return true;
+        }
+        false
+    }
+}
+
+fn routed_apps(table: &RoutingTable) -> BTreeMap<String, RoutedApp<'_>> {
+    let mut apps = BTreeMap::new();
+    for (workload, instances) in &table.upstreams {
+        let app = apps.entry(app_name(workload)).or_insert(RoutedApp { workload, instances: Vec::new() });
+        app.instances.extend(instances);
+    }
+    apps
+}
+
+fn take_failures(instance: &Instance) -> Option<Burst> {
+    let failures = instance.failures.take()?;
+    Some(Burst { instance: instance.cookie.clone(), cause: failures.last_cause, count: failures.count })
+}
+
+/// The problem has no counts or addresses, so that the reports of several gateways are merged.
+fn failing_requests(workload: &Workload, cause: Cause) -> Problem {
+    let advice = match cause {
+        Cause::Unreachable => {
+            "check that it accepts connections under load, and that its labels match its use of TLS"
+        }
+        Cause::InvalidResponse => "check that its labels name the right port and protocol",
+        Cause::TimedOut => "make it respond sooner, or raise its label TEPUI_RESPONSE_TIMEOUT",
+        Cause::TooManyUpgrades => "spread the clients over more servers",
+        _ => "check its output for crashes, and that its labels name the right port and protocol",
+    };
+    let remedy = match &workload.path {
+        Some(path) => format!("{advice}; see `tepui app explain {path}`"),
+        None => format!("{advice}; see the gateway's log"),
+    };
+    let cause = format!("its requests keep failing at the ingress: {}", cause.description());
+    workload.problem(ProblemKind::RequestsFailing, cause, &remedy)
+}
