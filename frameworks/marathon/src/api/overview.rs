@@ -8,6 +8,7 @@ use axum::response::Response;
 use model::overview::{Agents, Explanation, ListQuery, UNKNOWN_STATE, VirtualAddresses};
 use model::problems::Problem;
 use model::volumes::VolumeList;
+use routing::default_route::IngressInfo;
 use security::access::Path;
 use serde_json::json;
 
@@ -37,10 +38,20 @@ impl Api {
     }
 
     /// `GET /overview/addresses?id=/web`, of apps and pods. With `stopped=GROUP`, gateways get the host names of the apps
-    /// without instances.
+    /// without instances. With `default_route=PATH`, commands get an [`IngressInfo`].
     pub(super) async fn addresses(&self, request: &ApiRequest) -> Result<Response, Refusal> {
         if let Some(group) = request.parameters.get("stopped") {
             return Ok(ok(&json!(stopped_hosts(&request.view(), group))));
+        }
+        if let Some(path) = request.parameters.get("default_route") {
+            let owner = Path::of(path).top_level();
+            let teams = request.grants.team_paths();
+            let info = IngressInfo {
+                ports: self.config.ingress_ports.clone(),
+                has_teams: !teams.is_empty(),
+                is_team: request.rights.shows(&owner) && teams.contains(&owner),
+            };
+            return Ok(ok(&json!(info)));
         }
         let id = PathId::new(request.parameters.get("id").unwrap_or_default().trim());
         let view = request.view();

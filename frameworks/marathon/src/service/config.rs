@@ -31,6 +31,8 @@ pub struct Config {
     pub console: Option<Pages>,
     /// The gateway's ingress address, once it is known. Only set if ingress host names aren't in DNS.
     pub gateway: Arc<OnceLock<SocketAddr>>,
+    /// The HTTP and HTTPS ports of the ingress, if this is a server that has one.
+    pub ingress_ports: Vec<u16>,
     /// Set if this process has the servers' image registry.
     pub image_registry: Option<Arc<dyn ImageRegistry>>,
 }
@@ -89,6 +91,7 @@ impl Config {
             max_health_checks: flags.max_concurrent_marathon_health_checks.get()?.max(1),
             console: None,
             gateway: Arc::default(),
+            ingress_ports: Vec::new(),
             image_registry: None,
         })
     }

@@ -185,6 +185,9 @@ impl<'a> Components<'a> {
         config.service.open_store = records.file(Component::Marathon);
         config.settings.is_rehearsal = self.is_rehearsal();
         config.image_registry = Some(self.history.clone());
+        let ingress = self.flags_of::<gateway::Flags>(&GATEWAY).ingress;
+        let ports = [ingress.ingress_http_port.get()?, ingress.ingress_https_port.get()?];
+        config.ingress_ports = ports.into_iter().flatten().filter(|port| *port > 0).collect();
         Ok(MarathonPart { config, has_console: false })
     }
 
