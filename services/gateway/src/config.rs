@@ -41,6 +41,8 @@ pub struct Config {
     pub token_lifetime: Duration,
     /// File that keeps the routes across restarts.
     pub state_file: Option<PathBuf>,
+    /// The servers' own host names, which never reach a default route.
+    pub server_names: Vec<String>,
     /// Name of the cluster, if the master doesn't know one.
     pub cluster: String,
     pub marathon: Option<ServerAddress>,
@@ -66,6 +68,12 @@ pub struct ServerAddress {
     pub address: HostPort,
     /// Whether it uses TLS.
     pub is_encrypted: bool,
+}
+
+/// Splits a list of host names at its commas, and normalizes them.
+fn split_names(names: &str) -> Vec<String> {
+    let names = names.split(',').map(|name| name.trim().trim_end_matches('.').to_ascii_lowercase());
+    names.filter(|name| !name.is_empty()).collect()
 }
 
 impl Config {
@@ -100,9 +108,13 @@ impl Config {
     /// Gives the operators' port the certificates of the ingress for these host names, which commas separate.
     pub fn certify_console_for(&mut self, names: &str) {
         if let Some(ingress) = &mut self.ingress {
-            let names = names.split(',').map(|name| name.trim().trim_end_matches('.').to_ascii_lowercase());
-            ingress.console_names = names.filter(|name| !name.is_empty()).collect();
+            ingress.console_names = split_names(names);
         }
+    }
+
+    /// Keeps the servers' host names, which commas separate, from reaching a default route.
+    pub fn reserve_server_names(&mut self, names: &str) {
+        self.server_names = split_names(names);
     }
 
     /// Reads the flags. `client` connects to the masters.
@@ -135,6 +147,7 @@ impl Config {
             audit: serving::audit::AuditSettings::from_flags(&flags.audit, None, "gateway")?,
             token_key: flags.token_key.path(),
             state_file: flags.state_file.path(),
+            server_names: Vec::new(),
             token_lifetime: flags.token_lifetime.get()?,
             cluster: flags.cluster.non_empty().unwrap_or("tepui").to_owned(),
             marathon: server(&flags.marathon, tls.is_some())?,

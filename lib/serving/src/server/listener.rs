@@ -9,6 +9,7 @@ use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::Clients;
+use super::diversion::Diversion;
 use super::proxy_protocol::ProxyProtocol;
 use super::table::ConnectionTable;
 
@@ -34,11 +35,16 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub struct Listener {
     pub socket: Arc<TcpListener>,
     pub proxy_protocol: ProxyProtocol,
+    pub diversion: Diversion,
 }
 
 impl From<TcpListener> for Listener {
     fn from(socket: TcpListener) -> Listener {
-        Listener { socket: Arc::new(socket), proxy_protocol: ProxyProtocol::default() }
+        Listener {
+            socket: Arc::new(socket),
+            proxy_protocol: ProxyProtocol::default(),
+            diversion: Diversion::default(),
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod client_socket;
 mod connection;
+mod diversion;
 mod listener;
 mod proxy_protocol;
 mod public_client;
@@ -32,6 +33,7 @@ use table::ConnectionTable;
 use workers::{Accepted, spawn};
 
 pub use connection::ConnectionHandle;
+pub use diversion::Diversion;
 pub use listener::{Listener, listen, listen_for_browsers, notice_lost_peer};
 pub use proxy_protocol::ProxyProtocol;
 pub use request_body::RequestBody;
@@ -132,7 +134,7 @@ pub async fn serve_on<H, F, B>(
     B: Body<Data = Bytes> + Send + Unpin + 'static,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
-    let Listener { socket: listener, proxy_protocol } = listener.into();
+    let Listener { socket: listener, proxy_protocol, diversion } = listener.into();
     let table = ConnectionTable::new(limits.connections);
     let handler = Arc::new(handler);
     let graceful = GracefulShutdown::new();
@@ -162,7 +164,7 @@ pub async fn serve_on<H, F, B>(
         let proxy_protocol = proxy_protocol.clone();
         let handshake_runtime = runtime.map(|_| Handle::current());
         // Plain and TLS connections have separate futures, so that plain ones take as little memory as possible.
-        match tls.clone() {
+        match tls.clone().map(|tls| (tls, diversion.clone())) {
             None => spawn(&mut connections, runtime, async move {
                 let _place = place;
                 let Ok(mut stream) = accepted.attach() else { return };
@@ -170,10 +172,11 @@ pub async fn serve_on<H, F, B>(
                 let connection = table.open(permit, peer, TlsPeer::Unknown);
                 serve_connection(Stream::Plain(stream), connection, handler, watcher, settings).await;
             }),
-            Some(tls) => spawn(&mut connections, runtime, async move {
+            Some((tls, diversion)) => spawn(&mut connections, runtime, async move {
                 let _place = place;
                 let Ok(mut stream) = accepted.attach() else { return };
                 let Some(peer) = proxy_protocol.read_client(&mut stream, peer).await else { return };
+                let Some(stream) = diversion.offer(stream).await else { return };
                 if let Some((stream, tls_peer)) = accept_tls(tls, stream, peer, handshake_runtime).await {
                     let connection = table.open(permit, peer, tls_peer);
                     serve_connection(stream, connection, handler, watcher, settings).await;

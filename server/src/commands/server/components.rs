@@ -262,6 +262,7 @@ impl<'a> Components<'a> {
         if self.is_rehearsal() {
             config.order_no_certificates();
         }
+        config.reserve_server_names(self.flags.tls_names.trimmed().unwrap_or_default());
         // Not with the legacy defaults: scripts that trust only the cluster's CA for `--tls_names` would break.
         if self.defaults == Defaults::Production {
             config.certify_console_for(self.flags.tls_names.trimmed().unwrap_or_default());

@@ -15,6 +15,7 @@ use serving::server::{ConnectionHandle, RequestBody};
 use tokio::sync::watch;
 
 use super::acme::Challenges;
+use super::default_route::{DefaultRouter, Fallback};
 use super::labels::HeaderEdit;
 use super::login::BasicAuthChecker;
 use super::outcomes::{AccessLog, Cause, Recording};
@@ -41,6 +42,7 @@ pub(super) struct Counters {
 pub(super) struct Handler {
     pub(super) routes: watch::Receiver<Arc<RoutingTable>>,
     pub(super) stopped_hosts: StoppedHosts,
+    pub(super) default_router: Arc<DefaultRouter>,
     pub(super) proxy: ReverseProxy,
     pub(super) challenges: Challenges,
     pub(super) logins: BasicAuthChecker,
@@ -67,7 +69,16 @@ impl Handler {
             return text(StatusCode::OK, &response);
         }
         paths::resolve(request.uri_mut());
-        let route: &Arc<Route> = match self.find_route(&request, &client, app_port) {
+        let matched = self.find_route(&request, &client, app_port).transpose();
+        let is_routed_by_path = matched.is_some() && app_port.is_none();
+        let found = match matched {
+            Some(found) => found,
+            None => {
+                let host = host(&request).unwrap_or_default();
+                Box::pin(self.find_default_route(host, connection, app_port)).await
+            }
+        };
+        let route: &Arc<Route> = match found {
             Ok(route) => recording.route.insert(route),
             Err(refusal) => return *refusal,
         };
@@ -109,7 +120,7 @@ impl Handler {
             return redirect(request.method(), target);
         }
         let stripped = paths::strip_prefix(request.uri_mut(), &options.stripped);
-        if app_port.is_none() && self.may_leave_route(route, stripped, &request, &client) {
+        if is_routed_by_path && self.may_leave_route(route, stripped, &request, &client) {
             let why = "This path is ambiguous: the app may interpret it as a different route. Write it \
                        without encoded or doubled slashes, backslashes and semicolons";
             return text(StatusCode::BAD_REQUEST, why);
@@ -151,7 +162,7 @@ impl Handler {
         request: &Request<B>,
         client: &ClientInfo,
         app_port: Option<u16>,
-    ) -> Result<Arc<Route>, Box<Response<Body>>> {
+    ) -> Result<Option<Arc<Route>>, Box<Response<Body>>> {
         let Some(host) = host(request) else {
             return Err(text(StatusCode::BAD_REQUEST, "The request needs exactly one Host header").into());
         };
@@ -163,7 +174,7 @@ impl Handler {
             None => find_by_path(&table, client, host, &path),
         };
         if let Some(route) = matched {
-            return Ok(route.clone());
+            return Ok(Some(route.clone()));
         }
         if !table.is_known {
             self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
@@ -173,8 +184,39 @@ impl Handler {
             self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
             return Err(with_cause(unavailable("No instance of this app is running"), Cause::Stopped).into());
         }
-        self.counters.unknown.fetch_add(1, Ordering::Relaxed);
-        Err(text(StatusCode::NOT_FOUND, "No route matches this address").into())
+        Ok(None)
+    }
+
+    /// The default route for a request that no route matches. The error is the response to send.
+    async fn find_default_route(
+        &self,
+        host: &str,
+        connection: &ConnectionHandle,
+        app_port: Option<u16>,
+    ) -> Result<Arc<Route>, Box<Response<Body>>> {
+        // The port decides, not the protocol that a trusted proxy reports.
+        let is_tls = ClientInfo::from(connection).is_encrypted;
+        let fallback = match app_port {
+            Some(_) => Fallback::Refused,
+            None => self.default_router.find(is_tls, host).await,
+        };
+        match fallback {
+            // The app expects TLS. HTTP/2 clients reuse a connection for all names of its certificate, and 421 makes
+            // them open a new one, which is passed through.
+            Fallback::Route(route) if is_tls && !route.instances.is_empty() => {
+                let why = "This host name needs its own connection, with the name in its SNI";
+                Err(text(StatusCode::MISDIRECTED_REQUEST, why).into())
+            }
+            Fallback::Route(route) => Ok(route),
+            Fallback::Unknown => {
+                self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
+                Err(unavailable("The gateway has just started; try again in a few seconds").into())
+            }
+            Fallback::Refused => {
+                self.counters.unknown.fetch_add(1, Ordering::Relaxed);
+                Err(text(StatusCode::NOT_FOUND, "No route matches this address").into())
+            }
+        }
     }
 
     /// Picks instances, preferring pinned and sticky ones, and proxies the request with the route's header edits.

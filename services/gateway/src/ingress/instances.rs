@@ -44,6 +44,10 @@ impl Instances {
         Instances { all, turn: AtomicUsize::default() }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
     pub(super) fn cookies(&self) -> impl Iterator<Item = &str> {
         self.all.iter().map(|instance| instance.cookie.as_str())
     }

@@ -14,6 +14,7 @@
 mod acme;
 mod announce;
 mod certificates;
+mod default_route;
 mod flags;
 mod handler;
 mod instances;
@@ -54,6 +55,7 @@ use tokio::sync::watch;
 use crate::proxy::ReverseProxy;
 use acme::{AcmeClient, AcmeSettings, Challenges};
 use certificates::{CertificateStore, ConsoleCertificates, DirError, Issuer, server_config};
+use default_route::DefaultRouter;
 use handler::{Counters, Handler};
 use login::BasicAuthChecker;
 use outcomes::{AccessLog, Monitor, Outcomes};
@@ -65,6 +67,7 @@ use tcp::TcpPorts;
 pub(crate) use acme::ChallengeRelay;
 pub use acme::ClusterStore;
 pub(crate) use announce::Listeners;
+pub(crate) use default_route::NameSources;
 pub use flags::IngressFlags;
 pub(crate) use labels::AllowedNetwork;
 pub(crate) use load::{OpenRequest, UpstreamLoad};
@@ -119,6 +122,7 @@ pub(crate) struct Ingress {
     pub(crate) listeners: Listeners,
     pub(crate) metrics: IngressMetrics,
     pub(crate) stopped_hosts: StoppedHosts,
+    pub(crate) default_router: Arc<DefaultRouter>,
     /// For the operators' port; none without HTTPS.
     pub(crate) console_certificates: Option<Arc<dyn ResolvesServerCert>>,
     /// Dropping it makes all servers stop accepting.
@@ -192,9 +196,11 @@ impl Ingress {
         let addresses = [&http, &https].map(|port| port.as_ref().map(|(_, address)| *address));
         let counters = Arc::new(Counters::default());
         let stopped_hosts = StoppedHosts::default();
+        let default_router = Arc::new(DefaultRouter::new(routes.clone(), addresses));
         let handler = Arc::new(Handler {
             routes: routes.clone(),
             stopped_hosts: stopped_hosts.clone(),
+            default_router: default_router.clone(),
             proxy: proxy.clone(),
             challenges: tls.as_ref().map(|tls| tls.challenges.clone()).unwrap_or_default(),
             logins: BasicAuthChecker::new(),
@@ -237,6 +243,7 @@ impl Ingress {
             listeners,
             metrics,
             stopped_hosts,
+            default_router,
             console_certificates,
             stop,
             generation,

@@ -8,7 +8,7 @@ use background::JoinSet;
 use http::Request;
 use security::ServerTls;
 use serving::server::{
-    Clients, ConnectionHandle, Listener, ProxyProtocol, RequestBody, ServerLimits, serve_on,
+    Clients, ConnectionHandle, Diversion, Listener, ProxyProtocol, RequestBody, ServerLimits, serve_on,
 };
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -17,7 +17,7 @@ use super::handler::Handler;
 use super::outcomes::Recording;
 
 /// Maximum connections per port.
-const MAX_CONNECTIONS: usize = 16_384;
+pub(super) const MAX_CONNECTIONS: usize = 16_384;
 /// Maximum time for which clients that connected during a restart wait for the first routing table.
 const ROUTES_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -83,6 +83,8 @@ impl Servers {
             clients: Clients::Public,
             ..ServerLimits::default()
         };
+        let router = handler.default_router.clone();
+        let diversion = Diversion::new(move |stream| router.clone().divert(stream));
         let workers = handler.proxy.settings().workers.clone();
         // Boxed: otherwise idle connections would reserve memory for the future of a request.
         let answer = move |request: Request<RequestBody>, connection: ConnectionHandle| {
@@ -103,6 +105,6 @@ impl Servers {
                 _ = generation.changed() => {}
             }
         };
-        serve_on(workers, Listener { socket, proxy_protocol }, tls, limits, answer, stopped).await;
+        serve_on(workers, Listener { socket, proxy_protocol, diversion }, tls, limits, answer, stopped).await;
     }
 }

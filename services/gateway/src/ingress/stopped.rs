@@ -31,7 +31,7 @@ pub(crate) enum MarathonAddress {
 }
 
 impl MarathonAddress {
-    fn current(&self) -> Option<HostPort> {
+    pub(super) fn current(&self) -> Option<HostPort> {
         match self {
             MarathonAddress::Fixed(address) => Some(address.clone()),
             MarathonAddress::WithMaster { leader, port } => {

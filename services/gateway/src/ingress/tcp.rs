@@ -176,11 +176,15 @@ async fn accept(port: u16, listener: Arc<TcpListener>, accepted: mpsc::Sender<Ac
     }
 }
 
-/// Proxies a connection to an instance until both sides have closed it.
+/// Reads the PROXY header of a connection, if it needs one, and relays the rest.
 async fn pass_on(mut client: TcpStream, peer: SocketAddr, proxy_protocol: ProxyProtocol, route: Arc<Route>) {
-    if proxy_protocol.read_client(&mut client, peer).await.is_none() {
-        return;
+    if proxy_protocol.read_client(&mut client, peer).await.is_some() {
+        relay(client, &route).await;
     }
+}
+
+/// Proxies a connection to an instance until both sides have closed it.
+pub(super) async fn relay(mut client: TcpStream, route: &Route) {
     for instance in route.instances.choose(std::iter::empty()) {
         let _open = instance.load.begin();
         match connect(instance.address).await {
@@ -203,5 +207,6 @@ async fn pass_on(mut client: TcpStream, peer: SocketAddr, proxy_protocol: ProxyP
 async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let stream = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await??;
     stream.set_nodelay(true)?;
+    serving::server::notice_lost_peer(&stream);
     Ok(stream)
 }

@@ -9,6 +9,7 @@ use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
 use background::JoinSet;
+use coordination::Leader;
 use discovery::{DirectoryWatch, Masters};
 use http::Request;
 use sdk::grants::GrantsCopy;
@@ -19,10 +20,12 @@ use serving::address::advertised_ip;
 use serving::server::{
     Clients, ConnectionHandle, RequestBody, ServerLimits, Workers, listen_for_browsers, serve_on,
 };
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::config::Config;
-use crate::ingress::{ChallengeRelay, Ingress, IngressError, MarathonAddress, report_lost_master};
+use crate::ingress::{
+    ChallengeRelay, Ingress, IngressError, MarathonAddress, NameSources, report_lost_master,
+};
 use crate::metrics::Metrics;
 use crate::operators::{Operators, Parts};
 use crate::proxy::{ProxySettings, ReverseProxy};
@@ -225,6 +228,11 @@ fn report_traffic(
             traffic::report(gateway, outcomes, client, leader).await;
         }
     }
+}
+
+fn name_sources(config: &Config, leader: watch::Receiver<Option<Leader>>) -> NameSources {
+    let marathon = marathon_address(config);
+    NameSources { client: config.client.clone(), leader, marathon, server_names: config.server_names.clone() }
 }
 
 fn marathon_address(config: &Config) -> Option<MarathonAddress> {

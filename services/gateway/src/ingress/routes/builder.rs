@@ -12,6 +12,7 @@ use model::endpoints::{EndpointStatus, serving_status};
 use model::limits::Usage;
 use model::resources::Ranges;
 use routing::claims::{CREATED_LABEL, Claim as Name, Kind, Standing, TaskClaims};
+use routing::default_route::{self, DefaultRoutes};
 use security::access::PATH_LABEL;
 use serving::problems::{Problem, ProblemKind, ProblemList};
 
@@ -50,6 +51,8 @@ struct App {
 struct Version {
     labels: BTreeMap<String, String>,
     exposures: Exposures,
+    /// The index of the port of each default route, by the port of the ingress.
+    defaults: BTreeMap<u16, usize>,
     /// The claims that the master has granted to the app. Only these get routes.
     owned: BTreeSet<Name>,
     problems: Vec<Problem>,
@@ -72,7 +75,15 @@ impl Version {
             let cause = format!("it doesn't own the name {name}");
             problems.push(workload.problem(ProblemKind::RouteClosed, cause, "see `tepui claim list`"));
         }
-        Version { labels: task.labels.clone(), exposures, owned, problems }
+        let DefaultRoutes { indexes: mut defaults, problem } = DefaultRoutes::read(&task.labels);
+        if let Some(problem) = problem {
+            let cause = format!("a label has no effect: {problem}");
+            problems.push(workload.problem(ProblemKind::RouteClosed, cause, "correct the label"));
+        }
+        if !standing.allows_default_route() {
+            defaults.clear();
+        }
+        Version { labels: task.labels.clone(), exposures, defaults, owned, problems }
     }
 }
 
@@ -230,7 +241,8 @@ fn remove_forbidden_ports(exposures: &mut Exposures, allowed: &Ranges, app: &Wor
 fn exposed_tasks(directory: &Directory) -> (BTreeMap<AppId, Tasks<'_>>, u64) {
     let mut apps = BTreeMap::<AppId, Tasks<'_>>::new();
     let mut hasher = DefaultHasher::new();
-    for (key, task) in directory.tasks().filter(|(_, task)| labels::has_any(&task.labels)) {
+    let is_exposed = |task: &Task| labels::has_any(&task.labels) || default_route::is_requested(&task.labels);
+    for (key, task) in directory.tasks().filter(|(_, task)| is_exposed(task)) {
         let standing = Standing::read(&task.labels);
         (key, directory.endpoint(task), task.addresses.first(), &standing).hash(&mut hasher);
         let id = AppId { framework: key.0.clone(), name: app_name(task), team: standing.team };
@@ -338,6 +350,12 @@ impl App {
             for exposure in &version.exposures.tcp {
                 let claim = claim(&exposure.options, exposure.is_named.into(), instances_of(&exposure.port));
                 claims.add(Place::Port(exposure.listen), version_index, &claim);
+            }
+            for (port, index) in &version.defaults {
+                let mut instances = instances_of(&PortChoice::Index(*index));
+                instances.retain(|instance| !own_listeners.contains(&instance.address));
+                let claim = claim(&RouteOptions::default(), 0, instances);
+                claims.add(Place::DefaultRoute(*port), version_index, &claim);
             }
         }
         claims

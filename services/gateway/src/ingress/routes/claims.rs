@@ -19,6 +19,8 @@ pub(super) enum Place {
     /// On the HTTP port, or with `true` on the HTTPS port.
     Path(bool, HostPattern, PathPattern),
     Port(u16),
+    /// What no route matches on this port of the ingress.
+    DefaultRoute(u16),
 }
 
 impl fmt::Display for Place {
@@ -26,6 +28,7 @@ impl fmt::Display for Place {
         match self {
             Place::Path(_, host, path) => write!(f, "{host}{}", path.text()),
             Place::Port(port) => write!(f, "port {port}"),
+            Place::DefaultRoute(port) => write!(f, "the default route of port {port}"),
         }
     }
 }
@@ -134,6 +137,7 @@ impl Claims {
                 Place::Path(false, host, path) => table.http.add(host, path, route),
                 Place::Path(true, host, path) => table.https.add(host, path, route),
                 Place::Port(port) => _ = table.tcp.insert(port, route),
+                Place::DefaultRoute(port) => _ = table.defaults.insert(port, route),
             }
         }
         table

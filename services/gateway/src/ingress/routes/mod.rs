@@ -25,6 +25,8 @@ pub(super) struct RoutingTable {
     https: HostTable,
     /// Apps by the ports that they have for themselves.
     pub(super) tcp: BTreeMap<u16, Arc<Route>>,
+    /// The default routes, by the port of the ingress.
+    pub(super) defaults: BTreeMap<u16, Arc<Route>>,
     /// The instances of each app that are in rotation.
     pub(super) upstreams: Vec<(Workload, Vec<Arc<Instance>>)>,
 }
@@ -78,8 +80,17 @@ impl RoutingTable {
 
     /// Whether an HTTPS route names this lower-case host, exactly or by a pattern for its domain.
     pub(super) fn has_host(&self, host: &str) -> bool {
-        let mut domains = std::iter::successors(parent(host), |domain| parent(domain));
-        self.https.exact.contains_key(host) || domains.any(|domain| self.https.below.contains_key(domain))
+        self.https.has_host(host)
+    }
+
+    /// Whether any route names this lower-case host, on either port and with any path. Closed routes count too.
+    pub(super) fn has_routes_for(&self, host: &str) -> bool {
+        self.http.has_host(host) || self.https.has_host(host)
+    }
+
+    /// Whether the HTTPS port has a route for all hosts. Those that deleted apps leave behind don't count.
+    pub(super) fn has_https_catch_all(&self) -> bool {
+        self.https.any.iter().any(|(_, route)| route.has_tasks)
     }
 
     /// All host names that clients can use with HTTPS, without patterns.
@@ -116,6 +127,11 @@ impl RoutingTable {
 }
 
 impl HostTable {
+    fn has_host(&self, host: &str) -> bool {
+        let mut domains = std::iter::successors(parent(host), |domain| parent(domain));
+        self.exact.contains_key(host) || domains.any(|domain| self.below.contains_key(domain))
+    }
+
     /// The longest path wins, exact hosts come before patterns, and longer patterns before shorter ones.
     fn find(&self, host: &str, path: &str) -> Option<&Arc<Route>> {
         let exact = self.exact.get(host).and_then(|routes| of_path(routes, path));

@@ -1,0 +1,137 @@
+//! Default routes: what no route matches goes to the app that publishes the port of the ingress.
+//!
+//! On the HTTP port that is decided for each request. On the HTTPS port it is decided for each connection, by its SNI,
+//! and the connection is passed through at layer 4, so that the app uses its own certificates.
+//!
+//! The decision is about whole host names. An app that got any path of a name, on either port, could read its cookies or
+//! get a certificate for it. So a name falls through only if it has no route at all and isn't [`reserved`].
+
+mod client_hello;
+mod reserved;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serving::problems::{Problem, ProblemKind};
+use tokio::net::TcpStream;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::timeout;
+
+use super::routes::{Route, RoutingTable, without_port};
+use super::tcp;
+use client_hello::{Destination, peek_destination};
+use reserved::ReservedNames;
+
+pub(crate) use reserved::NameSources;
+
+/// How long clients wait for the first list of reserved names, as after a restart.
+const NAMES_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum connections that are passed through. Idle ones can't be closed to make room, so they get half of the port's.
+const MAX_CONNECTIONS: usize = super::servers::MAX_CONNECTIONS / 2;
+
+/// What happens to a request or connection without a route.
+pub(super) enum Fallback {
+    /// The ingress answers: there is no default route, or the name belongs to something else.
+    Refused,
+    /// The reserved names aren't known yet.
+    Unknown,
+    Route(Arc<Route>),
+}
+
+/// Decides what falls through to the default routes.
+#[derive(Debug)]
+pub(crate) struct DefaultRouter {
+    routes: watch::Receiver<Arc<RoutingTable>>,
+    http_port: Option<u16>,
+    https_port: Option<u16>,
+    /// `None` while they are unknown.
+    reserved: watch::Sender<Option<ReservedNames>>,
+    connections: Semaphore,
+}
+
+impl DefaultRouter {
+    /// `addresses` are those of the ingress for HTTP and HTTPS.
+    pub(super) fn new(
+        routes: watch::Receiver<Arc<RoutingTable>>,
+        addresses: [Option<SocketAddr>; 2],
+    ) -> DefaultRouter {
+        let [http_port, https_port] = addresses.map(|address| address.as_ref().map(SocketAddr::port));
+        let connections = Semaphore::new(MAX_CONNECTIONS);
+        DefaultRouter { routes, http_port, https_port, reserved: watch::Sender::new(None), connections }
+    }
+
+    /// Decides about a host on the HTTP port, or with `is_tls` on the HTTPS port. `host` may be empty or have a port.
+    pub(super) async fn find(&self, is_tls: bool, host: &str) -> Fallback {
+        let fallback = self.decide(is_tls, host);
+        if !matches!(fallback, Fallback::Unknown) {
+            return fallback;
+        }
+        let mut reserved = self.reserved.subscribe();
+        let _ = timeout(NAMES_TIMEOUT, async { _ = reserved.wait_for(Option::is_some).await }).await;
+        self.decide(is_tls, host)
+    }
+
+    fn decide(&self, is_tls: bool, host: &str) -> Fallback {
+        let table = self.routes.borrow().clone();
+        let Some(route) = self.route_in(&table, is_tls) else { return Fallback::Refused };
+        let name = without_port(host).trim_end_matches('.').to_ascii_lowercase();
+        if table.has_routes_for(&name) {
+            return Fallback::Refused;
+        }
+        match self.reserved.borrow().as_ref() {
+            None => Fallback::Unknown,
+            Some(reserved) if reserved.contains(&name) => Fallback::Refused,
+            Some(_) => Fallback::Route(route.clone()),
+        }
+    }
+
+    fn route_in<'a>(&self, table: &'a RoutingTable, is_tls: bool) -> Option<&'a Arc<Route>> {
+        // A route for all hosts may match any name, which shows only after TLS is terminated.
+        if is_tls && table.has_https_catch_all() {
+            return None;
+        }
+        let port = if is_tls { self.https_port } else { self.http_port };
+        table.defaults.get(&port?)
+    }
+
+    /// The problem of a default route on the HTTPS port that a route for all hosts keeps from getting connections.
+    fn conflict(&self) -> Option<Problem> {
+        let table = self.routes.borrow().clone();
+        let port = self.https_port?;
+        let route = table.defaults.get(&port)?;
+        if !route.has_tasks || !table.has_https_catch_all() {
+            return None;
+        }
+        let cause =
+            format!("it gets no connections on port {port}, because an HTTPS route matches all host names");
+        Some(route.workload.problem(ProblemKind::RouteConflict, cause, "give that route a host name"))
+    }
+
+    /// Passes a new connection of the HTTPS port through to the default route, or else returns it unread.
+    pub(super) async fn divert(self: Arc<Self>, client: TcpStream) -> Option<TcpStream> {
+        let has_route = self.route_in(&self.routes.borrow(), true).is_some();
+        if !has_route {
+            return Some(client);
+        }
+        let name = match peek_destination(&client).await.ok()? {
+            Destination::Name(name) => name,
+            Destination::Unnamed => String::new(),
+            Destination::Unreadable => return Some(client),
+        };
+        let Fallback::Route(route) = self.find(true, &name).await else { return Some(client) };
+        // Without an instance, the ingress terminates TLS and answers 503.
+        if route.instances.is_empty() {
+            return Some(client);
+        }
+        let _permit = self.connections.try_acquire().ok()?;
+        tcp::relay(client, &route).await;
+        None
+    }
+
+    /// Sets the reserved names, in place of [`NameSources`].
+    #[cfg(test)]
+    pub(super) fn reserve(&self, server_names: &[String], stopped: Vec<String>, claims: &[String]) {
+        self.reserved.send_replace(Some(ReservedNames::new(server_names, stopped, claims)));
+    }
+}
