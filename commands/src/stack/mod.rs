@@ -13,6 +13,7 @@ mod build;
 pub(crate) mod build_only;
 mod builder;
 pub(crate) mod capacity;
+mod default_route;
 pub mod delete;
 pub mod diff;
 mod dry_run;

@@ -14,6 +14,7 @@ use model::volumes::VolumeRecord;
 use serde_json::Value;
 
 use super::Findings;
+use super::default_route::NewClaim;
 use super::placement::PlacedVolume;
 use super::project_files::FileChanges;
 use super::removal::{Removal, Stop};
@@ -64,6 +65,7 @@ pub(super) struct Plan {
     pub files: Vec<FileChanges>,
     pub schedules: Vec<ScheduleChange>,
     pub secrets: Vec<NewSecret>,
+    pub new_claim: Option<NewClaim>,
     /// Whether a deployment of the stack is running already. It is awaited, or replaced if its definitions change.
     pub is_resumed: bool,
     /// Apps and pods to be pruned that are part of that deployment. They are stopped first, so that they can't block it.
@@ -120,6 +122,7 @@ impl Plan {
         lines.extend(self.files.iter().flat_map(FileChanges::describe).collect::<BTreeSet<String>>());
         lines.extend(self.schedules.iter().map(ScheduleChange::describe));
         lines.extend(self.secrets.iter().map(|secret| format!("+ secret {}", secret.path)));
+        lines.extend(self.new_claim.iter().map(NewClaim::describe));
         lines.extend(self.former_kinds.iter().map(|key| format!("- {key}")));
         for (object, action) in self.steps() {
             let key = Key::of(object);

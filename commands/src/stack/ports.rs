@@ -17,9 +17,10 @@ use model::services::{MAX_CHECKED_PORTS, PortReport, is_reserved_port};
 use security::access::Rule;
 
 use super::agents::AgentState;
+use super::default_route::{self, NewClaim};
 use super::prepare::Options;
 use super::snapshot::{Deployed, Key, Snapshot};
-use super::{Findings, MAX_PARALLEL};
+use super::{Clients, Findings, MAX_PARALLEL};
 
 /// 8080 becomes 18080.
 const SUBSTITUTE_OFFSET: u16 = 10_000;
@@ -237,20 +238,28 @@ async fn ask_one(master: &Master, state: &AgentState, path: &str) -> Option<(Str
     Some((state.agent.hostname.clone(), client.get(path).await.ok()?))
 }
 
-/// Replaces the published ports that are taken, and pins services to their addresses. A rollback has no `project`.
+/// Replaces the published ports that are taken, shares those of the ingress, and pins services to their addresses. Returns
+/// the claim that the plan must take. A rollback has no `project`.
 pub(super) async fn assign(
-    master: &Master,
+    clients: &Clients,
     stack: &mut Stack,
     snapshot: &Snapshot,
     agents: &[AgentState],
     project: Option<&Project>,
     options: &Options,
     findings: &mut Findings,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Option<NewClaim>> {
+    let master = &clients.master;
     let mut wishes = wishes(stack, snapshot);
     if wishes.is_empty() {
-        return Ok(());
+        return Ok(None);
     }
+    let new_claim = match project {
+        Some(project) => {
+            Box::pin(default_route::assign(clients, stack, snapshot, project, options, findings)).await?
+        }
+        None => None,
+    };
     let Permissions { policy, .. } =
         master.get(&format!("/access/may?path=/{}", escape(&stack.name))).await?;
     let is_restricted = policy.is_some_and(|policy| !policy.restrictions().allows(Rule::HostNetwork));
@@ -282,7 +291,10 @@ pub(super) async fn assign(
         store(stack, wish, &service_of(&wish.id), findings);
         pin_to_address(stack, wish, snapshot, &reports, findings);
     }
-    Ok(())
+    if let Some(claim) = &new_claim {
+        claim.withhold_labels(stack);
+    }
+    Ok(new_claim)
 }
 
 /// Gives the services of a release the ports that they have now, so that it can be compared with what runs.
@@ -290,6 +302,7 @@ pub(super) fn keep_deployed(stack: &mut Stack, snapshot: &Snapshot) {
     for wish in wishes(stack, snapshot) {
         store(stack, &wish, "", &mut Findings::default());
     }
+    default_route::keep_deployed(stack, snapshot);
 }
 
 /// Pins a service to the one host that has the address of its port.
@@ -364,6 +377,14 @@ fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings)
         return findings.errors.push(
             app.location.problem(format!("{headline}, and no substitute is free; choose another port")),
         );
+    }
+    let has_tcp = wish.ports.iter().any(|published| !published.is_udp);
+    if has_tcp && chosen.address.is_none() && default_route::has_label(&app.definition, requested) {
+        let has_udp = wish.ports.iter().any(|published| published.is_udp);
+        let udp = if has_udp { ", and only that is open for UDP" } else { "" };
+        let text =
+            format!("{}: port {requested} belongs to the ingress; its substitute is {port}{udp}", app.id);
+        return findings.notes.push(app.location.problem(text));
     }
     let ingress = match requested {
         80 | 443 => {

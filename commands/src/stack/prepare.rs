@@ -437,10 +437,12 @@ async fn draft(
     }
     let addresses =
         Box::pin(choose_addresses(clients, &mut stack, snapshot, source, options, &mut findings)).await?;
+    let mut new_claim = None;
     if source.is_compose() {
         let project = source.project();
-        super::ports::assign(&clients.master, &mut stack, snapshot, agents, project, options, &mut findings)
-            .await?;
+        let assigning =
+            super::ports::assign(clients, &mut stack, snapshot, agents, project, options, &mut findings);
+        new_claim = Box::pin(assigning).await?;
         super::firewall::check(&clients.master, &stack, agents, &mut findings).await;
         super::requirements::check_agents(&stack, agents, !clients.is_joined, &mut findings);
     }
@@ -473,6 +475,9 @@ async fn draft(
     add_actions(&mut plan, changes, snapshot);
     if let Some(project) = source.project() {
         options.selection.adapt(&mut plan, project, snapshot)?;
+    }
+    if let Some(claim) = new_claim {
+        claim.add_to(&mut plan);
     }
 
     add_removals(&mut plan, &files, &disabled, snapshot, agents, options, &mut findings);

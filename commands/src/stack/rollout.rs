@@ -26,9 +26,12 @@ use crate::git::with_commit;
 use crate::job::run::run_once;
 use crate::volume;
 
-/// Creates the networks, volumes and secrets.
+/// Takes the claim of default routes, and creates the networks, volumes and secrets.
 pub(super) async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::Result<()> {
     let master = &clients.master;
+    if let Some(claim) = &plan.new_claim {
+        Box::pin(claim.take(master)).await?;
+    }
     for (network, _) in
         plan.steps().filter(|(object, action)| object.kind == Kind::Network && action.is_change())
     {

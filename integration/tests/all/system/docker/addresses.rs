@@ -87,12 +87,11 @@ impl Comparison {
         let refused = user.try_run("tepui apply -f other.yaml -p bank/other --strict");
         assert!(refused.code != 0 && refused.stderr.contains("port 3000 is taken"), "{}", refused.stderr);
         let warnings = user.try_run("tepui apply -f other.yaml -p bank/other").expect(0).stderr;
-        for expected in
-            ["substitute is 13000", "substitute is 10080", "traefik.http.routers", "not published"]
-        {
+        for expected in ["substitute is 13000", "substitute is 10080", "no route matches", "not published"] {
             assert!(warnings.contains(expected), "{warnings}");
         }
         self.site.wait_for(&self.request(1, 13_000), |output| output.stdout == "other\n");
+        self.site.wait_for(&self.request(0, 80), |output| output.stdout == "other\n");
         self.wait_on_all_hosts(3000, "2");
         for (port, reason) in
             [("3000", "port:3000 is taken"), ("22", "reserved port"), ("127.0.0.1:4000", "own host")]

@@ -1,0 +1,355 @@
+//! Gives a Compose service that publishes a port of the ingress the traffic that no route matches there.
+//!
+//! That is a [label](routing::default_route), which needs the claim `host:*`. A deployed service gets it only with
+//! `--force_recreate`, since a firewall may hide its substitute port today. It keeps the label while it publishes the port.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Context as _;
+use api::definition::Definition;
+use api::published::{self, PUBLISH_LABEL};
+use client::{ClaimList, Error, Master, Permissions, escape, json_request};
+use compose::Project;
+use compose::stack::{Kind, Object, Stack};
+use compose::translate::ids;
+use routing::claims::{Claim, TaskClaims};
+use routing::default_route::{IngressInfo, label_key};
+use security::access::Path;
+use serde_json::json;
+
+use super::plan::Plan;
+use super::prepare::Options;
+use super::snapshot::{Deployed, Snapshot};
+use super::{Clients, Findings};
+
+/// A TCP port that an app publishes.
+#[derive(Clone, Copy)]
+struct TcpPort {
+    /// The port in the files, regardless of a substitute.
+    number: u16,
+    /// The index of its mapping.
+    index: usize,
+    /// Whether only the instance's own host opens it.
+    has_address: bool,
+}
+
+/// The TCP ports that an app publishes, once for each number. Mappings without a host address are preferred.
+fn tcp_ports(app: &Definition) -> Vec<TcpPort> {
+    let mut ports = Vec::new();
+    for (index, mapping) in app.port_mappings().iter().enumerate() {
+        if mapping.label(PUBLISH_LABEL).is_some()
+            && let Some(port) = published::of_mapping(mapping).iter().find(|port| !port.is_udp)
+        {
+            ports.push(TcpPort { number: port.requested, index, has_address: port.address.is_some() });
+        }
+    }
+    ports.sort_by_key(|port| (port.number, port.has_address));
+    ports.dedup_by_key(|port| port.number);
+    ports
+}
+
+/// Whether an app has the label for a port of the ingress.
+pub(super) fn has_label(app: &Definition, port: u16) -> bool {
+    app.label(&label_key(port)).is_some()
+}
+
+/// Gives the services of a release the default routes that they have now, like their substitute ports.
+pub(super) fn keep_deployed(stack: &mut Stack, snapshot: &Snapshot) {
+    for app in stack.objects.iter_mut().filter(|app| snapshot.find(app).is_some()) {
+        for port in tcp_ports(&app.definition) {
+            if has_label(&app.definition, port.number) {
+                app.definition.labels_mut().remove(&label_key(port.number));
+            }
+        }
+    }
+    copy_deployed_labels(stack, snapshot);
+}
+
+/// Keeps the default routes of deployed services, for the ports that they still publish.
+fn copy_deployed_labels(stack: &mut Stack, snapshot: &Snapshot) {
+    for app in &mut stack.objects {
+        let Some(deployed) = snapshot.find(app) else { continue };
+        for port in tcp_ports(&app.definition).into_iter().filter(|port| !port.has_address) {
+            if has_label(&deployed.definition, port.number) && !has_label(&app.definition, port.number) {
+                app.definition.set_label(&label_key(port.number), &port.index.to_string());
+            }
+        }
+    }
+}
+
+/// The claim `host:*` that a plan takes.
+#[derive(Debug)]
+pub(super) struct NewClaim {
+    /// The top-level path of the stack.
+    owner: Path,
+    /// A team needs it shared first. Other paths get it with the label.
+    is_team: bool,
+    /// The labels that Marathon would refuse until then.
+    withheld: Vec<Label>,
+}
+
+#[derive(Debug)]
+struct Label {
+    object: usize,
+    key: String,
+    value: String,
+}
+
+impl NewClaim {
+    /// Removes the new labels of a team until [`NewClaim::add_to`], so that dry runs pass without the claim.
+    pub fn withhold_labels(&self, stack: &mut Stack) {
+        for label in &self.withheld {
+            stack.objects[label.object].definition.labels_mut().remove(&label.key);
+        }
+    }
+
+    /// Restores the labels. Their services are created or replaced anyway, so no action changes.
+    pub fn add_to(self, plan: &mut Plan) {
+        for label in &self.withheld {
+            plan.stack.objects[label.object].definition.set_label(&label.key, &label.value);
+        }
+        plan.new_claim = Some(self);
+    }
+
+    /// Its line in the plan.
+    pub fn describe(&self) -> String {
+        format!("+ claim {} for {}", Claim::catch_all(), self.owner)
+    }
+
+    /// Shares the claim with a team.
+    pub async fn take(&self, master: &Master) -> anyhow::Result<()> {
+        if self.is_team {
+            let body = json!({"share": {"name": Claim::catch_all(), "path": self.owner}});
+            let request = json_request("/claims", &body);
+            master.send(&request, "claims").await.context("failed to take the claim host:*")?;
+        }
+        Ok(())
+    }
+}
+
+/// What the cluster says about the ingress, the claim and the user.
+#[derive(Default)]
+struct Facts {
+    ingress: IngressInfo,
+    /// The visible paths that have the claim: apps, and top-level paths with which it is shared.
+    holders: BTreeSet<Path>,
+    is_admin: bool,
+    may_edit_owner: bool,
+}
+
+impl Facts {
+    /// Asks the cluster; `None` if the stack publishes no port of the ingress.
+    async fn fetch(clients: &Clients, stack: &Stack, snapshot: &Snapshot) -> anyhow::Result<Option<Facts>> {
+        let ports: Vec<TcpPort> = stack.objects.iter().flat_map(|app| tcp_ports(&app.definition)).collect();
+        if ports.is_empty() {
+            return Ok(None);
+        }
+        let owner = escape(owner_of(stack).as_str());
+        let ingress: IngressInfo =
+            match clients.marathon.get(&format!("/overview/addresses?default_route={owner}")).await {
+                // An older Marathon looks for an app.
+                Err(Error::Refused { status, .. }) if status.is_client_error() => return Ok(None),
+                answer => answer?,
+            };
+        if !ports.iter().any(|port| ingress.ports.contains(&port.number)) {
+            return Ok(None);
+        }
+        let master = &clients.master;
+        let holders =
+            if ingress.has_teams { recorded_holders(master).await? } else { labelled_holders(snapshot) };
+        let is_admin = may_edit(master, "/").await?;
+        let may_edit_owner = is_admin || may_edit(master, &owner).await?;
+        Ok(Some(Facts { ingress, holders, is_admin, may_edit_owner }))
+    }
+}
+
+async fn may_edit(master: &Master, escaped_path: &str) -> anyhow::Result<bool> {
+    let answer: Permissions =
+        master.get(&format!("/access/may?action=edit_apps&path={escaped_path}")).await?;
+    Ok(answer.allowed)
+}
+
+/// The holders in a cluster with teams. A stack that is down keeps its names only within its team, so it isn't one.
+async fn recorded_holders(master: &Master) -> anyhow::Result<BTreeSet<Path>> {
+    let list: ClaimList = master.get("/claims").await?;
+    let name = Claim::catch_all().to_string();
+    let rows = list.claims.iter().filter(|row| row.name == name && row.source != "stack");
+    Ok(rows.map(|row| Path::of(&row.path)).collect())
+}
+
+/// The holders in a cluster without teams: the apps with a default route, or a route without a host name.
+fn labelled_holders(snapshot: &Snapshot) -> BTreeSet<Path> {
+    let mut holders = BTreeSet::new();
+    for (key, app) in snapshot.objects.iter().filter(|(key, _)| key.kind == Kind::App) {
+        let labels = app.definition.to_json()["labels"].take();
+        let labels: BTreeMap<String, String> = serde_json::from_value(labels).unwrap_or_default();
+        if TaskClaims::at_gateway(&labels).into_all().contains(&Claim::catch_all()) {
+            holders.insert(Path::of(&key.id));
+        }
+    }
+    holders
+}
+
+fn owner_of(stack: &Stack) -> Path {
+    Path::of(&format!("/{}", stack.name)).top_level()
+}
+
+/// Adds the labels of default routes, and says for each published port of the ingress whether it reaches its service.
+pub(super) async fn assign(
+    clients: &Clients,
+    stack: &mut Stack,
+    snapshot: &Snapshot,
+    project: &Project,
+    options: &Options,
+    findings: &mut Findings,
+) -> anyhow::Result<Option<NewClaim>> {
+    copy_deployed_labels(stack, snapshot);
+    let Some(facts) = Facts::fetch(clients, stack, snapshot).await? else { return Ok(None) };
+    let mut services = BTreeMap::new();
+    for name in options.selection.resolve(project)? {
+        let [id, _] = ids(&stack.name, name);
+        services.insert(id, name);
+    }
+    Ok(Chooser { facts, snapshot, options, services }.choose(stack, findings))
+}
+
+/// Why a service doesn't get a default route.
+enum Obstacle {
+    HostAddress,
+    /// Another path has the claim, or the default route of the port.
+    Holder(Path),
+    NotAdmin,
+    Deployed,
+}
+
+/// Decides about the default routes of a stack. No I/O.
+struct Chooser<'a> {
+    facts: Facts,
+    snapshot: &'a Snapshot,
+    options: &'a Options,
+    /// The names of the selected services, by the ids of their apps.
+    services: BTreeMap<String, &'a str>,
+}
+
+impl Chooser<'_> {
+    fn choose(&self, stack: &mut Stack, findings: &mut Findings) -> Option<NewClaim> {
+        let owner = owner_of(stack);
+        let has_claim = self.has_claim(&owner);
+        let is_team = self.facts.ingress.is_team;
+        let mut claim = None;
+        for object in 0..stack.objects.len() {
+            let Some(service) = self.services.get(&stack.objects[object].id) else { continue };
+            let mut ports = tcp_ports(&stack.objects[object].definition);
+            ports.retain(|port| self.facts.ingress.ports.contains(&port.number));
+            for port in ports {
+                let obstacle = self.obstacle(stack, &stack.objects[object], service, port);
+                let app = &mut stack.objects[object];
+                let remark = self.describe(obstacle.as_ref(), &owner, service, port.number);
+                findings.notes.push(app.location.problem(format!("{}: {remark}", app.id)));
+                if obstacle.is_some() {
+                    continue;
+                }
+                let key = label_key(port.number);
+                let value = app.definition.label(&key).map_or_else(|| port.index.to_string(), str::to_owned);
+                app.definition.set_label(&key, &value);
+                if !has_claim {
+                    let claim = claim.get_or_insert_with(|| NewClaim {
+                        owner: owner.clone(),
+                        is_team,
+                        withheld: Vec::new(),
+                    });
+                    if is_team && !self.is_deployed_with(app, port.number) {
+                        claim.withheld.push(Label { object, key, value });
+                    }
+                }
+            }
+        }
+        claim
+    }
+
+    fn has_claim(&self, owner: &Path) -> bool {
+        self.facts.holders.iter().any(|holder| owner.covers(holder))
+    }
+
+    fn is_deployed_with(&self, app: &Object, port: u16) -> bool {
+        self.snapshot.find(app).is_some_and(|deployed| has_label(&deployed.definition, port))
+    }
+
+    fn obstacle(&self, stack: &Stack, app: &Object, service: &str, port: TcpPort) -> Option<Obstacle> {
+        if port.has_address {
+            return Some(Obstacle::HostAddress);
+        }
+        let owner = owner_of(stack);
+        let has_claim = self.has_claim(&owner);
+        if has_claim && self.is_deployed_with(app, port.number) {
+            return None;
+        }
+        if let Some(rival) = self.rival(stack, app, port.number) {
+            return Some(Obstacle::Holder(rival));
+        }
+        // An app says more than the top-level path above it, which sorts first.
+        if !has_claim && let Some(holder) = self.facts.holders.last() {
+            return Some(Obstacle::Holder(holder.clone()));
+        }
+        let is_allowed = if has_claim { self.facts.may_edit_owner } else { self.facts.is_admin };
+        if !is_allowed {
+            return Some(Obstacle::NotAdmin);
+        }
+        let is_exposure_wanted = self.snapshot.find(app).is_none_or(|deployed| {
+            self.options.selection.recreates(service) || (has_claim && adds_port(deployed, port.number))
+        });
+        (!is_exposure_wanted).then_some(Obstacle::Deployed)
+    }
+
+    /// Another app that has the default route of a port, and keeps it.
+    fn rival(&self, stack: &Stack, app: &Object, port: u16) -> Option<Path> {
+        if let Some(sibling) =
+            stack.objects.iter().find(|other| other.id != app.id && has_label(&other.definition, port))
+        {
+            return Some(Path::of(&sibling.id));
+        }
+        let mut others = self.snapshot.objects.iter().filter(|(key, deployed)| {
+            let is_pruned = self.options.prune && deployed.owner() == Some(stack.name.as_str());
+            has_label(&deployed.definition, port)
+                && !is_pruned
+                && stack.objects.iter().all(|object| object.id != key.id)
+        });
+        others.find_map(|(key, _)| self.facts.holders.get(&Path::of(&key.id)).cloned())
+    }
+
+    fn describe(&self, obstacle: Option<&Obstacle>, owner: &Path, service: &str, port: u16) -> String {
+        let Some(obstacle) = obstacle else {
+            return format!("it gets the traffic on port {port} of the ingress that no route matches");
+        };
+        let recreate = format!("`tepui compose up -d --force_recreate {service}`");
+        let why = match obstacle {
+            Obstacle::HostAddress => "the port has a host address or `mode: host`".to_owned(),
+            Obstacle::Holder(holder) => {
+                let team = holder.top_level();
+                let remedy = if team != *owner && self.facts.holders.contains(&team) {
+                    format!("run `tepui claim release 'host:*' {team}`")
+                } else {
+                    "delete that app, or remove its port or its route without a host name".to_owned()
+                };
+                format!("{holder} has the claim host:*; to move it, {remedy}, and then run {recreate}")
+            }
+            Obstacle::NotAdmin => format!(
+                "that needs the claim host:* and the role edit at {owner}; ask a cluster admin to run {recreate}"
+            ),
+            Obstacle::Deployed => {
+                format!("it was deployed without that; to give it what no route matches, run {recreate}")
+            }
+        };
+        format!("traffic on port {port} of the ingress doesn't reach it, because {why}")
+    }
+}
+
+/// Whether a port is new for a service that has a default route already. No firewall can be hiding it.
+fn adds_port(deployed: &Deployed, number: u16) -> bool {
+    let ports = tcp_ports(&deployed.definition);
+    ports.iter().any(|port| has_label(&deployed.definition, port.number))
+        && ports.iter().all(|port| port.number != number)
+}

@@ -1,0 +1,161 @@
+//! Tests of the decision about default routes.
+
+use serde_json::Value;
+
+use super::*;
+use crate::stack::fixtures::{snapshot, stack};
+
+/// An app of the stack `shop`. A port is written as `PUBLICATION[/PROTOCOL]`.
+fn app(name: &str, ports: &[&str]) -> Value {
+    let mapping = |port: &&str| {
+        let (publication, protocol) = port.split_once('/').unwrap_or((*port, "tcp"));
+        json!({"containerPort": 8080, "protocol": protocol, "labels": {PUBLISH_LABEL: publication}})
+    };
+    let mappings: Vec<Value> = ports.iter().map(mapping).collect();
+    json!({"id": format!("/shop/{name}"), "container": {"portMappings": mappings}})
+}
+
+/// An app that has the default route of port 80.
+fn sharing(id: &str) -> Value {
+    let mut definition = app("web", &["80"]);
+    definition["id"] = json!(id);
+    definition["labels"] = json!({"tepui.default_route.80": "0"});
+    definition
+}
+
+/// An admin's cluster without teams.
+fn plain(deployed: &Value) -> Facts {
+    let ingress = IngressInfo { ports: vec![80, 443], ..IngressInfo::default() };
+    let holders = labelled_holders(&snapshot(deployed.clone()));
+    Facts { ingress, holders, is_admin: true, may_edit_owner: true }
+}
+
+/// A cluster in which `/shop` is a team.
+fn team(holders: &[&str], is_admin: bool) -> Facts {
+    let ingress = IngressInfo { ports: vec![80, 443], has_teams: true, is_team: true };
+    let holders = holders.iter().map(|path| Path::of(path)).collect();
+    Facts { ingress, holders, is_admin, may_edit_owner: true }
+}
+
+struct Chosen {
+    stack: Stack,
+    claim: Option<NewClaim>,
+    notes: String,
+}
+
+/// The labels of a stack, as `ID:PORT=INDEX`.
+fn routes(stack: &Stack) -> String {
+    let mut routes = Vec::new();
+    for app in &stack.objects {
+        for port in [80, 443, 8080] {
+            if let Some(index) = app.definition.label(&label_key(port)) {
+                routes.push(format!("{}:{port}={index}", app.id));
+            }
+        }
+    }
+    routes.join(" ")
+}
+
+fn choose(files: Value, deployed: Value, facts: Facts, recreate: bool) -> Chosen {
+    let mut stack = stack(files);
+    let snapshot = snapshot(deployed);
+    let mut options = Options::default();
+    options.selection.recreate = recreate;
+    let services = ["web", "other"].map(|name| (format!("/shop/{name}"), name)).into();
+    let mut findings = Findings::default();
+    copy_deployed_labels(&mut stack, &snapshot);
+    let claim =
+        Chooser { facts, snapshot: &snapshot, options: &options, services }.choose(&mut stack, &mut findings);
+    let notes: Vec<&str> = findings.notes.iter().map(|note| note.message.as_str()).collect();
+    Chosen { stack, claim, notes: notes.join("\n") }
+}
+
+fn choose_plain(files: Value, deployed: Value, recreate: bool) -> Chosen {
+    let facts = plain(&deployed);
+    choose(files, deployed, facts, recreate)
+}
+
+#[test]
+fn new_service_gets_the_tcp_ports_of_the_ingress_that_have_no_host_address() {
+    for (ports, expected) in [
+        (&["8080", "80", "443/udp,tcp"][..], "/shop/web:80=1 /shop/web:443=2"),
+        (&["443/udp", "443"][..], "/shop/web:443=1"),
+        (&["127.0.0.1:80", "80"][..], "/shop/web:80=1"),
+        (&["8080", "443/udp", "127.0.0.1:80", "0.0.0.0:443"][..], ""),
+    ] {
+        let chosen = choose_plain(json!([app("web", ports)]), json!([]), false);
+        assert_eq!(routes(&chosen.stack), expected, "{ports:?}");
+        assert_eq!(chosen.claim.is_some(), !expected.is_empty(), "{ports:?}");
+    }
+    let both = choose_plain(json!([app("web", &["80"]), app("other", &["80", "443"])]), json!([]), false);
+    assert_eq!(routes(&both.stack), "/shop/web:80=0 /shop/other:443=1");
+}
+
+#[test]
+fn deployed_service_takes_part_only_on_request_and_then_for_good() {
+    let old = json!([app("web", &["80"])]);
+    let unchanged = choose_plain(old.clone(), old.clone(), false);
+    assert_eq!(routes(&unchanged.stack), "");
+    assert!(unchanged.claim.is_none() && unchanged.notes.contains("--force_recreate web"));
+    assert_eq!(routes(&choose_plain(json!([app("web", &["80", "443"])]), old.clone(), false).stack), "");
+    assert_eq!(routes(&choose_plain(old.clone(), old.clone(), true).stack), "/shop/web:80=0");
+
+    let shared = json!([sharing("/shop/web")]);
+    let extended = choose_plain(json!([app("web", &["443", "80"])]), shared.clone(), false);
+    assert_eq!(routes(&extended.stack), "/shop/web:80=1 /shop/web:443=0");
+    assert!(extended.claim.is_none());
+    assert_eq!(routes(&choose_plain(json!([app("web", &["8080"])]), shared.clone(), false).stack), "");
+
+    // A rollback neither adds nor removes a default route.
+    for (release, deployed, expected) in [(&old, &shared, "/shop/web:80=0"), (&shared, &old, "")] {
+        let mut release = stack(release.clone());
+        keep_deployed(&mut release, &snapshot(deployed.clone()));
+        assert_eq!(routes(&release), expected);
+    }
+}
+
+#[test]
+fn second_project_is_told_who_has_the_claim() {
+    let files = json!([app("web", &["80", "443"])]);
+    let catch_all =
+        json!({"id": "/blog/web", "labels": {"traefik.http.routers.all.rule": "PathPrefix(`/`)"}});
+    for holder in [sharing("/blog/web"), catch_all] {
+        let chosen = choose_plain(files.clone(), json!([holder]), true);
+        assert_eq!(routes(&chosen.stack), "");
+        assert!(
+            chosen.notes.contains("/blog/web has the claim host:*; to move it, delete"),
+            "{}",
+            chosen.notes
+        );
+    }
+    let deployed = json!([sharing("/blog/web")]);
+    let taken = choose(files.clone(), deployed.clone(), team(&["/blog", "/blog/web"], true), false);
+    assert!(
+        taken.claim.is_none() && taken.notes.contains("claim release 'host:*' /blog`"),
+        "{}",
+        taken.notes
+    );
+    let released = choose(files, deployed, team(&[], true), false);
+    assert_eq!(routes(&released.stack), "/shop/web:80=0 /shop/web:443=1");
+}
+
+#[test]
+fn team_gets_the_claim_only_from_an_admin() {
+    let files = json!([app("web", &["80"])]);
+    let member = choose(files.clone(), json!([]), team(&[], false), true);
+    assert!(routes(&member.stack).is_empty() && member.claim.is_none());
+    assert!(member.notes.contains("ask a cluster admin"), "{}", member.notes);
+    let granted = choose(files.clone(), json!([]), team(&["/shop"], false), false);
+    assert!(routes(&granted.stack) == "/shop/web:80=0" && granted.claim.is_none());
+    let lost = choose(files.clone(), json!([sharing("/shop/web")]), team(&[], false), false);
+    assert!(lost.notes.contains("doesn't reach it"), "{}", lost.notes);
+
+    let Chosen { mut stack, claim, .. } = choose(files, json!([]), team(&[], true), false);
+    let claim = claim.unwrap();
+    claim.withhold_labels(&mut stack);
+    assert_eq!(routes(&stack), "");
+    let mut plan = Plan { stack, ..Plan::default() };
+    claim.add_to(&mut plan);
+    assert_eq!(routes(&plan.stack), "/shop/web:80=0");
+    assert!(plan.describe().contains("+ claim host:* for /shop\n"));
+}
