@@ -104,7 +104,9 @@ tests:
         eval_time: 20m
         exp_alerts:
           - exp_labels: {severity: warning, instance: m1}
-            exp_annotations: {summary: 25% of the ingress requests at m1 get a 5xx status.}
+            exp_annotations:
+              summary: 25% of the ingress requests at m1 get a 5xx status.
+              description: "The dashboard's ingress panels name the apps, and `tepui app explain` gives the causes."
 
   - name: unreadable secrets
     interval: 1m

@@ -82,6 +82,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the ingress requests at {{ $labels.instance }} get a 5xx status."
+          description: "The dashboard's ingress panels name the apps, and `tepui app explain` gives the causes."
   # Clusters without `tepui server` don't export the list.
   - name: tepui-separate-daemons
     rules:
