@@ -141,10 +141,10 @@ impl Drop for Recording {
 
 /// Whether a response body has failed on the app's side. It also fails if the client breaks off its upload.
 fn is_caused_by_upstream(error: &(dyn Error + 'static)) -> bool {
+    let is_reset_by_proxy = |error: &h2::Error| error.is_reset() && !error.is_remote() && !error.is_library();
     std::iter::successors(Some(error), |error| (*error).source()).any(|error| {
-        let http2 = error.downcast_ref::<h2::Error>();
         error.is::<io::Error>()
-            || http2.is_some_and(|error| error.is_io() || error.is_remote() || error.is_library())
+            || error.downcast_ref::<h2::Error>().is_some_and(|error| !is_reset_by_proxy(error))
     })
 }
 
