@@ -210,6 +210,10 @@ pub(super) async fn assign(
     let Some(facts) = Facts::fetch(clients, stack, snapshot).await? else { return Ok(None) };
     let mut services = BTreeMap::new();
     for name in options.selection.resolve(project)? {
+        // `compose run` deploys only the dependencies of its service.
+        if options.is_one_off && options.selection.named.iter().any(|named| named == name) {
+            continue;
+        }
         let [id, _] = ids(&stack.name, name);
         services.insert(id, name);
     }

@@ -9,7 +9,6 @@ use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
 use background::JoinSet;
-use coordination::Leader;
 use discovery::{DirectoryWatch, Masters};
 use http::Request;
 use sdk::grants::GrantsCopy;
@@ -20,7 +19,7 @@ use serving::address::advertised_ip;
 use serving::server::{
     Clients, ConnectionHandle, RequestBody, ServerLimits, Workers, listen_for_browsers, serve_on,
 };
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
 use crate::config::Config;
 use crate::ingress::{
@@ -118,13 +117,7 @@ impl Gateway {
             proxies.push(("apps", apps.clone()));
             let group = settings.group.clone();
             let started = Ingress::start(settings, apps, relay.clone(), directory.directory())?;
-            if let Some(marathon) = marathon_address(&config) {
-                watched_files.spawn(started.stopped_hosts.clone().follow(
-                    config.client.clone(),
-                    marathon,
-                    group,
-                ));
-            }
+            follow_names(&config, &started, group, relay.as_ref(), &mut watched_files);
             if let Some(ChallengeRelay { client, leader }) = relay.clone() {
                 watched_files.spawn(started.listeners.clone().announce(client, leader, grants.clone()));
             }
@@ -230,9 +223,26 @@ fn report_traffic(
     }
 }
 
-fn name_sources(config: &Config, leader: watch::Receiver<Option<Leader>>) -> NameSources {
-    let marathon = marathon_address(config);
-    NameSources { client: config.client.clone(), leader, marathon, server_names: config.server_names.clone() }
+/// Starts the tasks that poll for host names without a route.
+fn follow_names(
+    config: &Config,
+    ingress: &Ingress,
+    group: String,
+    relay: Option<&ChallengeRelay>,
+    tasks: &mut JoinSet<()>,
+) {
+    if let Some(marathon) = marathon_address(config) {
+        tasks.spawn(ingress.stopped_hosts.clone().follow(config.client.clone(), marathon, group));
+    }
+    if let Some(relay) = relay {
+        let sources = NameSources {
+            client: config.client.clone(),
+            leader: relay.leader.clone(),
+            marathon: marathon_address(config),
+            server_names: config.server_names.clone(),
+        };
+        tasks.spawn(sources.follow(ingress.default_router.clone()));
+    }
 }
 
 fn marathon_address(config: &Config) -> Option<MarathonAddress> {

@@ -8,6 +8,8 @@
 
 mod client_hello;
 mod reserved;
+#[cfg(test)]
+mod tests;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

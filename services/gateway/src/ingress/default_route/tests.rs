@@ -1,0 +1,222 @@
+//! Tests of default routes, with small servers on this host.
+
+use discovery::logic::Event;
+use routing::claims::Standing;
+use routing::default_route::label_key;
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection, RootCertStore};
+use security::ClientTls;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::*;
+use crate::ingress::tests::{App, Cluster};
+use crate::test_servers::{send, start_mirror, start_raw_server};
+
+/// Names that never fall through, although no route matches their path `/`.
+const PROTECTED: [&str; 10] = [
+    "plain.example",
+    "PLAIN.example.",
+    "closed.example",
+    "a.b.wild.example",
+    "stopped.example",
+    "claimed.example",
+    "a.team.example",
+    "path.example",
+    "console.example",
+    "tepui.internal",
+];
+
+struct Fixture {
+    cluster: Cluster,
+    http: SocketAddr,
+    https: SocketAddr,
+}
+
+impl Fixture {
+    /// A gateway with a routed app.
+    async fn start(has_proxy_protocol: bool) -> Fixture {
+        let mut cluster = Cluster::start_with(|settings| settings.has_proxy_protocol = has_proxy_protocol);
+        let labels = [
+            ("traefik.http.routers.shop.rule", "Host(`shop.example`)"),
+            ("traefik.http.routers.plain.rule", "Host(`plain.example`) && PathPrefix(`/api`)"),
+            ("traefik.http.routers.plain.entrypoints", "web"),
+            ("traefik.http.routers.closed.rule", "Host(`closed.example`)"),
+            ("traefik.http.routers.closed.middlewares", "undefined"),
+        ];
+        let app = App::at(start_mirror());
+        cluster.add("shop", &app, &labels, 1).await;
+        let wildcard = [
+            ("HAPROXY_DEPLOYMENT_GROUP", "wild"),
+            ("HAPROXY_0_VHOST", "*.wild.example"),
+            ("HAPROXY_0_PATH", "/api"),
+        ];
+        cluster.add("wild", &app, &wildcard, 1).await;
+        let [http, https] = cluster.ingress.addresses().map(Option::unwrap);
+        Fixture { cluster, http, https }
+    }
+
+    /// Adds an app that asks for the default route of a port, and waits until the table has the app.
+    async fn add(&mut self, name: &str, port: SocketAddr, server: SocketAddr, standing: &Standing) {
+        let key = label_key(port.port());
+        let claims = standing.to_label();
+        let labels =
+            [("HAPROXY_DEPLOYMENT_GROUP", name), (key.as_str(), "0"), (claims.key.as_str(), claims.value())];
+        self.cluster.add(name, &App::at(server), &labels, 1).await;
+        self.wait_for(|table| table.upstreams.iter().any(|(app, _)| app.name == name)).await;
+    }
+
+    async fn wait_for(&self, condition: impl Fn(&RoutingTable) -> bool) {
+        self.router().routes.clone().wait_for(|table| condition(table)).await.unwrap();
+    }
+
+    fn router(&self) -> &DefaultRouter {
+        &self.cluster.ingress.default_router
+    }
+
+    fn reserve(&self) {
+        let servers = ["console.example", "127.0.0.1"].map(str::to_owned);
+        let claims = [
+            "host:*",
+            "host:claimed.example",
+            "host:*.team.example",
+            "path:path.example/api",
+            "dns:free.example",
+        ];
+        self.router().reserve(&servers, vec!["stopped.example".to_owned()], &claims.map(str::to_owned));
+    }
+
+    /// The status of a request on the HTTP port.
+    async fn status(&self, host: &str, path: &str) -> String {
+        let response =
+            send(self.http, &[&format!("GET {path} HTTP/1.1"), &format!("Host: {host}")], "").await;
+        response.split(' ').nth(1).unwrap().to_owned()
+    }
+
+    /// The status of a request on a connection that the ingress terminates.
+    async fn encrypted_status(&self, server_name: &str, host: &str) -> String {
+        let stream = TcpStream::connect(self.https).await.unwrap();
+        let mut stream = ClientTls::unverified().unwrap().connect(server_name, stream).await.unwrap();
+        stream.write_all(format!("GET / HTTP/1.1\r\nHost: {host}\r\n\r\n").as_bytes()).await.unwrap();
+        let mut start = [0; 12];
+        stream.read_exact(&mut start).await.unwrap();
+        String::from_utf8_lossy(&start[9..]).into_owned()
+    }
+
+    /// Whether these bytes reach the echo server unchanged. They are sent in small pieces after `header`.
+    async fn is_passed_through(&self, header: &str, bytes: &[u8]) -> bool {
+        let mut stream = TcpStream::connect(self.https).await.unwrap();
+        stream.set_nodelay(true).unwrap();
+        for piece in [header.as_bytes()].into_iter().chain(bytes.chunks(7)) {
+            // The ingress may have refused the connection already.
+            let _ = stream.write_all(piece).await;
+            tokio::task::yield_now().await;
+        }
+        let _ = stream.shutdown().await;
+        let mut answer = Vec::new();
+        let _ = stream.read_to_end(&mut answer).await;
+        answer == bytes
+    }
+}
+
+async fn start_echo() -> SocketAddr {
+    start_raw_server(|_, mut stream| async move {
+        let (mut reader, mut writer) = stream.split();
+        let _ = tokio::io::copy(&mut reader, &mut writer).await;
+    })
+    .await
+}
+
+/// A ClientHello with a number of ALPN protocols of 200 bytes, in records of at most 100 bytes. An address gives no SNI.
+fn client_hello(name: &str, protocols: u8) -> Vec<u8> {
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().unwrap();
+    let mut config = builder.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
+    config.alpn_protocols = (0..protocols).map(|number| vec![number; 200]).collect();
+    config.max_fragment_size = Some(100);
+    let name = ServerName::try_from(name.to_owned()).unwrap();
+    let mut connection = ClientConnection::new(Arc::new(config), name).unwrap();
+    let mut bytes = Vec::new();
+    while connection.wants_write() {
+        connection.write_tls(&mut bytes).unwrap();
+    }
+    bytes
+}
+
+#[tokio::test]
+async fn only_requests_for_unused_names_reach_the_default_route() {
+    let mut fixture = Fixture::start(false).await;
+    assert_eq!(fixture.status("free.example", "/").await, "404");
+    fixture.add("proxy", fixture.http, start_mirror(), &Standing::default()).await;
+    assert!(matches!(fixture.router().decide(false, "free.example"), Fallback::Unknown));
+    fixture.reserve();
+    for host in ["free.example", "127.0.0.1:80", "[::1]", "wild.example", "www.claimed.example"] {
+        for path in ["/", "/.well-known/acme-challenge/token", "/a/..%2fb"] {
+            assert_eq!(fixture.status(host, path).await, "200", "{host}{path}");
+        }
+    }
+    for host in PROTECTED {
+        let expected = if host == "closed.example" { "503" } else { "404" };
+        assert_eq!(fixture.status(host, "/.well-known/acme-challenge/token").await, expected, "{host}");
+    }
+    // The app publishes only the HTTP port.
+    assert_eq!(fixture.encrypted_status("free.example", "free.example").await, "404");
+}
+
+#[tokio::test]
+async fn only_connections_for_unused_names_are_passed_through() {
+    let mut fixture = Fixture::start(false).await;
+    fixture.add("proxy", fixture.https, start_echo().await, &Standing::default()).await;
+    fixture.reserve();
+    let large = client_hello("free.example", 100);
+    for bytes in
+        [client_hello("free.example", 0), client_hello("127.0.0.1", 0), large, b"SSH-2.0-test\r\n".to_vec()]
+    {
+        assert!(fixture.is_passed_through("", &bytes).await);
+    }
+    for name in PROTECTED.into_iter().chain(["shop.example"]) {
+        assert!(!fixture.is_passed_through("", &client_hello(name, 0)).await, "{name}");
+    }
+    let oversized = client_hello("shop.example", 200);
+    for bytes in [oversized, b"\x16\x03\x01\x00\x04\x01\x00\x00\x00".to_vec()] {
+        assert!(!fixture.is_passed_through("", &bytes).await);
+    }
+    assert_eq!(fixture.encrypted_status("shop.example", "shop.example").await, "200");
+    assert_eq!(fixture.encrypted_status("shop.example", "free.example").await, "421");
+    assert_eq!(fixture.status("free.example", "/").await, "404");
+
+    let task = ("F".into(), "proxy".into());
+    let event = Event::TaskUpdated {
+        task,
+        state: model::TaskState::Running,
+        addresses: None,
+        is_healthy: Some(false),
+    };
+    fixture.cluster.step(event, 1).await;
+    fixture.wait_for(|table| table.defaults.values().all(|route| route.instances.is_empty())).await;
+    assert_eq!(fixture.encrypted_status("free.example", "free.example").await, "503");
+}
+
+#[tokio::test]
+async fn proxy_header_is_not_passed_through() {
+    let mut fixture = Fixture::start(true).await;
+    fixture.add("proxy", fixture.https, start_echo().await, &Standing::default()).await;
+    fixture.reserve();
+    let header = "PROXY TCP4 192.0.2.1 192.0.2.2 1234 443\r\n";
+    assert!(fixture.is_passed_through(header, &client_hello("free.example", 0)).await);
+    assert!(!fixture.is_passed_through(header, &client_hello("shop.example", 0)).await);
+}
+
+#[tokio::test]
+async fn default_route_of_a_team_needs_the_confirmed_claim() {
+    let mut fixture = Fixture::start(false).await;
+    fixture.reserve();
+    let unconfirmed = Standing { team: Some("/shop".to_owned()), ..Standing::default() };
+    let unowned = Standing { unowned: ["host:*".to_owned()].into(), ..Standing::default() };
+    let confirmed = Standing { has_catch_all: true, ..unconfirmed.clone() };
+    for (name, standing, expected) in
+        [("a", unconfirmed, "404"), ("b", unowned, "404"), ("c", confirmed, "200")]
+    {
+        fixture.add(name, fixture.http, start_mirror(), &standing).await;
+        assert_eq!(fixture.status("free.example", "/").await, expected, "{standing:?}");
+    }
+}
