@@ -4,6 +4,7 @@
 mod addresses;
 mod images;
 mod one_host;
+mod shared_ports;
 mod shop;
 mod volumes;
 
