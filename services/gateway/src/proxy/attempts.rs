@@ -1,89 +1,97 @@
-//! Sends a request upstream, with retries and failover to other servers.
+//! The loop that sends a request upstream by either protocol, and repeats it as `retry` decides.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use bytes::Bytes;
-use http::{Request, Response, request};
-use http_body::Body as _;
-use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
-use serving::body::Body;
+use http::{Request, Response};
+use tokio::time::sleep;
 
-use super::body::{OutgoingBody, UpstreamBody};
-use super::connection::{Connection, SendError};
-use super::error::{ProxyError, UpstreamError};
+use super::answer::{Answer, Received};
+use super::body::{OutgoingBody, Progress};
+use super::connection::Connection;
+use super::error::{ProxyError, SendError, UpstreamError};
+use super::http2::{Http2Pool, Lease};
+use super::pool::Shard;
 use super::private::PrivatePool;
+use super::retry::{Attempts, Decision, Outcome, Situation, decide};
 use super::{ReverseProxy, Upstream, lost_host};
-use crate::ingress::OpenRequest;
 
-/// After this time no further upstream server is tried.
-const MAX_SEARCH: Duration = Duration::from_secs(10);
-/// Maximum size of an error response that is buffered because it arrived before the request was fully sent.
-const MAX_EARLY_ERROR: u64 = 64 << 10;
-
-/// The head of a response, and the connection that has its body.
-pub(super) struct Answer {
-    pub response: Response<Incoming>,
-    pub connection: Box<Connection>,
-    /// Index of the upstream server.
-    pub upstream: usize,
-    /// Counts the request as open.
-    pub open: Option<OpenRequest>,
-}
-
-impl Answer {
-    /// The response to the client, whose body is received while it is sent.
-    pub(super) fn into_response(self) -> Response<Body> {
-        let Answer { response, connection, open, .. } = self;
-        response.map(|incoming| {
-            if incoming.is_end_stream() {
-                // If the connection isn't idle now, it can't be used again.
-                drop(connection.keep_if_idle());
-                Body::from(Bytes::new())
-            } else {
-                Body::new(UpstreamBody::new(incoming, connection, open))
-            }
-        })
-    }
-
-    /// Whether this is a short error that came before the end of the request, such as 413 for a large body.
-    pub(super) fn is_early_error(&self) -> bool {
-        let (status, body) = (self.response.status(), self.response.body());
-        let is_error = status.is_client_error() || status.is_server_error();
-        is_error
-            && !self.connection.is_idle()
-            && body.size_hint().exact().is_some_and(|size| size <= MAX_EARLY_ERROR)
-    }
-
-    /// Buffers the whole response and releases the request body. The gateway's server then drains that body
-    /// before it responds, because many clients don't read a response while they are still sending.
-    pub(super) async fn into_whole_response(self) -> Result<Response<Body>, ProxyError> {
-        let Answer { response, connection, open, .. } = self;
-        let address = connection.address();
-        let (head, incoming) = response.into_parts();
-        let body = UpstreamBody::new(incoming, connection, open).collect().await;
-        let broken = |error| ProxyError::Upstream(address, UpstreamError::Broken(error));
-        Ok(Response::from_parts(head, Body::from(body.map_err(broken)?.to_bytes())))
-    }
+/// What all attempts of a request have in common.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Delivery<'a> {
+    pub is_http2: bool,
+    pub repeatable: Option<&'a Repeatable>,
+    pub private: Option<&'a PrivatePool>,
 }
 
 /// An upstream server has not answered.
 pub(super) struct Failure {
     pub error: ProxyError,
-    /// The request, if it may be sent to another server.
+    outcome: Outcome,
+    /// The request, if it may be sent again.
     pub request: Option<Box<Request<OutgoingBody>>>,
 }
 
 /// The head of a request that may be retried. Only idempotent requests without a body qualify, because the server
 /// may have handled the first attempt.
-pub(super) struct Repeatable(pub request::Parts);
+pub(super) struct Repeatable(Request<()>);
 
 impl Repeatable {
+    /// Copies the head of a request without a body, if its method allows a retry.
+    pub(super) fn copy_if(request: &Request<OutgoingBody>, method_allows: bool) -> Option<Repeatable> {
+        if !method_allows || !request.body().is_empty() {
+            return None;
+        }
+        let mut head = Request::new(());
+        *head.method_mut() = request.method().clone();
+        *head.uri_mut() = request.uri().clone();
+        *head.headers_mut() = request.headers().clone();
+        *head.extensions_mut() = request.extensions().clone();
+        Some(Repeatable(head))
+    }
+
     pub(super) fn request(&self) -> Request<OutgoingBody> {
-        Request::from_parts(self.0.clone(), OutgoingBody::default())
+        self.0.clone().map(|()| OutgoingBody::default())
+    }
+}
+
+/// A connection with room for a request.
+enum Link {
+    Http1 { connection: Box<Connection>, was_reused: bool },
+    Http2(Lease),
+}
+
+impl Link {
+    fn was_reused(&self) -> bool {
+        match self {
+            Link::Http1 { was_reused, .. } => *was_reused,
+            Link::Http2(lease) => lease.was_reused,
+        }
+    }
+}
+
+impl Failure {
+    fn new(error: SendError, upstream: &Upstream, was_reused: bool, progress: Option<&Progress>) -> Failure {
+        let failed = |error, outcome, request| Failure { error, outcome, request };
+        let blamed = |error| ProxyError::Upstream(upstream.address, error);
+        if progress.is_some_and(|progress| progress.has_failed()) {
+            return failed(ProxyError::BrokenRequest, Outcome::Final, None);
+        }
+        match error {
+            // The server closes connections as soon as it has accepted them.
+            SendError::Unsent(request, error) if !was_reused => {
+                failed(blamed(error), Outcome::Unreachable, Some(request))
+            }
+            SendError::Unsent(request, error) => failed(blamed(error), Outcome::Unprocessed, Some(request)),
+            SendError::Refused(request, error) => failed(blamed(error), Outcome::Unprocessed, request),
+            SendError::Broken(error) => failed(blamed(error), Outcome::Broken { was_reused }, None),
+            SendError::Late(_) if progress.is_some_and(|progress| progress.waits_for_client()) => {
+                failed(ProxyError::StalledRequest, Outcome::Final, None)
+            }
+            SendError::Late(limit) => failed(blamed(UpstreamError::Late(limit)), Outcome::Final, None),
+        }
     }
 }
 
@@ -91,107 +99,159 @@ fn has_failed(upstream: &Upstream) -> bool {
     upstream.load.as_ref().is_some_and(|load| load.has_failed())
 }
 
+/// Removes and returns the index of the next server to try. Servers with a recent connection failure come last.
+fn take_next(untried: &mut Vec<usize>, upstreams: &[Upstream]) -> usize {
+    let position = untried.iter().position(|index| !has_failed(&upstreams[*index]));
+    untried.remove(position.unwrap_or(0))
+}
+
 impl ReverseProxy {
-    /// Sends a request to the first upstream server that accepts it. Servers with a recent connection failure
-    /// come last.
+    /// Sends a request to the first upstream server that accepts it. There must be at least one.
     pub(super) async fn send_to_any(
         &self,
-        request: Request<OutgoingBody>,
+        mut request: Request<OutgoingBody>,
         upstreams: &[Upstream],
-        private_pool: Option<&PrivatePool>,
-    ) -> Result<Answer, ProxyError> {
+        delivery: Delivery<'_>,
+    ) -> Result<Answer, Failure> {
         let started = Instant::now();
-        let (head, body) = request.into_parts();
-        let repeatable = (head.method.is_idempotent() && body.is_empty()).then(|| Repeatable(head.clone()));
-        let request = Request::from_parts(head, body);
-        let indexed = || upstreams.iter().enumerate();
-        let first = indexed().find(|(_, upstream)| !has_failed(upstream)).or_else(|| indexed().next());
-        let (first, upstream) = first.ok_or(ProxyError::NoUpstream)?;
+        let mut index = upstreams.iter().position(|upstream| !has_failed(upstream)).unwrap_or(0);
+        let mut attempts = Attempts::default();
+        // Listed only after a failure, to save an allocation.
+        let mut untried: Option<Vec<usize>> = None;
         // Giving up on a lost host only helps if another server can take the request.
-        let spare = if upstreams.len() > 1 { repeatable.as_ref() } else { None };
-        let sending = self.send(first, upstream, request, repeatable.as_ref(), private_pool);
-        let sent = self.unless_host_is_lost(pin!(sending), upstream, spare).await;
-        let mut failure = match sent {
-            Ok(answer) => return Ok(answer),
-            Err(failure) => failure,
-        };
-        let mut fallbacks: Vec<_> = indexed().filter(|(index, _)| *index != first).collect();
-        fallbacks.sort_by_key(|(_, upstream)| has_failed(upstream));
-        for (index, upstream) in fallbacks {
-            let Some(request) = failure.request else { break };
-            if started.elapsed() >= MAX_SEARCH {
-                break;
-            }
-            let sending = pin!(self.send(index, upstream, *request, repeatable.as_ref(), private_pool));
-            failure = match self.unless_host_is_lost(sending, upstream, spare).await {
-                Ok(answer) => return Ok(answer),
-                Err(failure) => failure,
+        let watches_host = upstreams.len() > 1 && delivery.repeatable.is_some();
+        loop {
+            let upstream = &upstreams[index];
+            let mut failure = {
+                let sending = pin!(self.attempt(upstream, request, delivery, attempts.is_empty()));
+                match self.unless_host_is_lost(sending, upstream, delivery, watches_host).await {
+                    Ok(response) => return Ok(Answer { response, upstream: index }),
+                    Err(failure) => failure,
+                }
             };
+            attempts.record(failure.outcome);
+            let others =
+                untried.get_or_insert_with(|| (0..upstreams.len()).filter(|other| *other != index).collect());
+            let decision = decide(&Situation {
+                outcome: failure.outcome,
+                is_repeatable: delivery.repeatable.is_some(),
+                has_request: failure.request.is_some(),
+                attempts,
+                has_untried_server: !others.is_empty(),
+                elapsed: started.elapsed(),
+            });
+            if matches!(failure.outcome, Outcome::Unreachable | Outcome::Unprocessed)
+                && matches!(decision, Decision::NextServer | Decision::Exhausted)
+                && let Some(load) = &upstream.load
+            {
+                load.connection_failed();
+            }
+            let spare = || delivery.repeatable.map(|repeatable| Box::new(repeatable.request()));
+            let Some(again) = failure.request.take().or_else(spare) else { return Err(failure) };
+            match decision {
+                Decision::Stop => return Err(failure),
+                Decision::Exhausted => return Err(Failure { request: Some(again), ..failure }),
+                Decision::SameServer { pause } if pause.is_zero() => {}
+                Decision::SameServer { pause } => Box::pin(sleep(pause)).await,
+                Decision::NextServer => {
+                    index = take_next(others, upstreams);
+                    attempts = Attempts::default();
+                }
+            }
+            request = *again;
         }
-        Err(failure.error)
     }
 
-    /// Waits for a response. With a `spare` copy of the request, it gives up when the upstream's host is gone.
+    /// Waits for a response. With `watches_host`, it gives up when the upstream's host is gone.
     async fn unless_host_is_lost(
         &self,
-        sending: impl Future<Output = Result<Answer, Failure>>,
+        sending: impl Future<Output = Result<Response<Received>, Failure>>,
         upstream: &Upstream,
-        spare: Option<&Repeatable>,
-    ) -> Result<Answer, Failure> {
-        let Some(spare) = spare else { return sending.await };
+        delivery: Delivery<'_>,
+        watches_host: bool,
+    ) -> Result<Response<Received>, Failure> {
+        if !watches_host {
+            return sending.await;
+        }
         tokio::select! {
             biased;
             sent = sending => sent,
             () = lost_host::detect(upstream, self.settings.connect_timeout) => {
-                let error = UpstreamError::Unreachable(ErrorKind::HostUnreachable.into());
-                let request = Some(spare.request().into());
-                Err(Failure { error: ProxyError::Upstream(upstream.address, error), request })
+                self.http2_pool(delivery).retire(upstream);
+                let error = UpstreamError::from(io::Error::from(ErrorKind::HostUnreachable));
+                let error = ProxyError::Upstream(upstream.address, error);
+                Err(Failure { error, outcome: Outcome::HostLost, request: None })
             }
         }
     }
 
-    /// Sends a request to one upstream server, first over idle connections. `index` is its position, for the answer.
-    pub(super) async fn send(
+    /// Sends a request once, over one connection.
+    async fn attempt(
         &self,
-        index: usize,
         upstream: &Upstream,
-        mut request: Request<OutgoingBody>,
-        repeatable: Option<&Repeatable>,
-        private: Option<&PrivatePool>,
-    ) -> Result<Answer, Failure> {
+        request: Request<OutgoingBody>,
+        delivery: Delivery<'_>,
+        is_first: bool,
+    ) -> Result<Response<Received>, Failure> {
         let open = upstream.load.as_ref().map(|load| load.begin());
-        let shard = private.map_or_else(|| self.pool.own_shard(), |private| &private.http1);
-        let timeout = self.response_timeout(upstream);
-        // A long-idle connection will do if the request can be retried, or if a new one would lack the client's authentication.
-        let takes_any = repeatable.is_some() || private.is_some();
-        let answer = |(response, connection)| Answer { response, connection, upstream: index, open };
-        let failed = |error| ProxyError::Upstream(upstream.address, error);
-        // The server may close an idle connection at any time.
-        while let Some(connection) = shard.take(upstream, takes_any) {
-            match (connection.send(request, timeout).await, repeatable) {
-                (Ok(answered), _) => return Ok(answer(answered)),
-                (Err(SendError::Unsent(unsent, _)), _) => request = *unsent,
-                (Err(SendError::Broken(_)), Some(repeatable)) => request = repeatable.request(),
-                (Err(error), _) => return Err(Failure { error: failed(error.into()), request: None }),
-            }
-        }
-        // Boxed: otherwise the future of each request would have room for a TLS handshake, and be copied with it.
-        let opening = Box::pin(Connection::open(upstream, &self.settings, Arc::downgrade(shard)));
-        let connection = match opening.await {
-            Ok(connection) => connection,
-            Err(error) => {
-                if let Some(load) = &upstream.load {
-                    load.connection_failed();
+        let link = match self.take_idle(upstream, delivery, is_first) {
+            Some(connection) => Link::Http1 { connection, was_reused: true },
+            // Boxed: otherwise the future of each request would have room for a TLS handshake, and be copied with it.
+            None => match Box::pin(self.obtain_link(upstream, delivery)).await {
+                Ok(link) => link,
+                Err(error) => {
+                    let error = ProxyError::Upstream(upstream.address, error);
+                    return Err(Failure {
+                        error,
+                        outcome: Outcome::Unreachable,
+                        request: Some(request.into()),
+                    });
                 }
-                return Err(Failure { error: failed(error), request: Some(request.into()) });
-            }
+            },
         };
-        let (error, request) = match connection.send(request, timeout).await {
-            Ok(answered) => return Ok(answer(answered)),
-            Err(SendError::Unsent(unsent, error)) => (SendError::Broken(error), Some(unsent)),
-            Err(SendError::Late(limit)) => (SendError::Late(limit), None),
-            Err(broken) => (broken, repeatable.map(|repeatable| repeatable.request().into())),
+        let was_reused = link.was_reused();
+        let progress = request.body().progress();
+        let limit = self.response_timeout(upstream);
+        let sent = match link {
+            Link::Http1 { connection, .. } => connection.send(request, limit, open).await,
+            Link::Http2(lease) => Box::pin(lease.send(request, limit, open)).await,
         };
-        Err(Failure { error: failed(error.into()), request })
+        sent.map_err(|error| Failure::new(error, upstream, was_reused, progress.as_ref()))
+    }
+
+    /// An idle HTTP/1.1 connection that suits the attempt.
+    fn take_idle(
+        &self,
+        upstream: &Upstream,
+        delivery: Delivery<'_>,
+        is_first: bool,
+    ) -> Option<Box<Connection>> {
+        // If the server has closed one idle connection, it has probably closed the others too. But a new connection would
+        // lack the authentication of a private one.
+        let is_private = delivery.private.is_some();
+        if delivery.is_http2 || !(is_first || is_private) {
+            return None;
+        }
+        // A long-idle connection will do if the request can be retried.
+        self.shard(delivery).take(upstream, is_private || delivery.repeatable.is_some())
+    }
+
+    /// Opens an HTTP/1.1 connection, or waits for an HTTP/2 connection with a free stream.
+    async fn obtain_link(&self, upstream: &Upstream, delivery: Delivery<'_>) -> Result<Link, UpstreamError> {
+        if delivery.is_http2 {
+            let limit = self.response_timeout(upstream);
+            return self.http2_pool(delivery).take(upstream, &self.settings, limit).await.map(Link::Http2);
+        }
+        let home = Arc::downgrade(self.shard(delivery));
+        let connection = Connection::open(upstream, &self.settings, home).await?;
+        Ok(Link::Http1 { connection, was_reused: false })
+    }
+
+    fn shard<'a>(&'a self, delivery: Delivery<'a>) -> &'a Arc<Shard> {
+        delivery.private.map_or_else(|| self.pool.own_shard(), |private| &private.http1)
+    }
+
+    fn http2_pool<'a>(&'a self, delivery: Delivery<'a>) -> &'a Http2Pool {
+        delivery.private.map_or(&self.pool.http2, |private| &private.http2)
     }
 }

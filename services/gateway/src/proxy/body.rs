@@ -1,26 +1,93 @@
 //! Streaming request and response bodies. Nothing is buffered.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, StatusCode};
 use http_body::{Body, Frame, SizeHint};
+use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
+use locking::lock;
 use serving::server::RequestBody;
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep, timeout};
 
 use super::connection::Connection;
 use crate::ingress::OpenRequest;
 
 /// How long a body waits for `100 Continue`. Some servers never send it, and most clients wait no longer either.
 const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the rest of a body is read after the upstream server has stopped reading it.
+const DISCARD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Whether a part of a request's body was sent since the last check.
-pub(super) type Progress = Arc<AtomicBool>;
+/// The state of a request's body, which stays visible while a connection owns the body.
+pub(super) type Progress = Arc<BodyState>;
+
+#[derive(Debug, Default)]
+pub(super) struct BodyState {
+    /// Whether a part was sent since the last check.
+    has_advanced: AtomicBool,
+    is_held: AtomicBool,
+    waits_for_client: AtomicBool,
+    has_failed: AtomicBool,
+    wants_rest: AtomicBool,
+    rest: Mutex<RequestBody>,
+}
+
+impl BodyState {
+    /// Whether the client still waits for `100 Continue`.
+    pub(super) fn is_held(&self) -> bool {
+        self.is_held.load(Ordering::Relaxed)
+    }
+
+    /// Whether the body is unfinished, and all that has arrived of it was passed on.
+    pub(super) fn waits_for_client(&self) -> bool {
+        self.waits_for_client.load(Ordering::Relaxed)
+    }
+
+    /// Whether the client has broken off the body, or sent a malformed one.
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_failed(&self) {
+        self.has_failed.store(true, Ordering::Relaxed);
+    }
+
+    /// Keeps the unread rest for [`Self::take_rest`] when the connection drops the body.
+    pub(super) fn keep_rest(&self) {
+        self.wants_rest.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn take_rest(&self) -> RequestBody {
+        std::mem::take(&mut *lock(&self.rest))
+    }
+}
+
+/// Ready when the timer has expired and the body has made no progress since it was set. Otherwise it restarts.
+pub(super) fn poll_timeout(
+    mut timer: Pin<&mut Sleep>,
+    cx: &mut Context<'_>,
+    limit: Duration,
+    progress: Option<&Progress>,
+) -> Poll<()> {
+    while timer.as_mut().poll(cx).is_ready() {
+        if !progress.is_some_and(|progress| progress.has_advanced.swap(false, Ordering::Relaxed)) {
+            return Poll::Ready(());
+        }
+        timer.as_mut().reset(Instant::now() + limit);
+    }
+    Poll::Pending
+}
+
+/// Reads the rest of an answered request for a while, because many clients don't read a response while they are sending.
+pub(super) async fn discard(mut rest: RequestBody) {
+    let reading = async { while let Some(Ok(_)) = rest.frame().await {} };
+    let _ = timeout(DISCARD_TIMEOUT, reading).await;
+}
 
 /// Body of a request to an upstream server; empty by default.
 #[derive(Debug, Default)]
@@ -29,6 +96,14 @@ pub(super) struct OutgoingBody {
     /// None for empty bodies.
     progress: Option<Progress>,
     held: Option<Box<HeldBody>>,
+    returned: Option<Box<ReturnedFrame>>,
+}
+
+/// A frame that was read and is to be sent again, before those of `next`.
+#[derive(Debug)]
+struct ReturnedFrame {
+    frame: Frame<Bytes>,
+    next: Option<Box<ReturnedFrame>>,
 }
 
 /// A body that waits for the upstream server's `100 Continue`.
@@ -44,6 +119,9 @@ struct HeldBody {
 pub(super) fn hold_until_continue(request: &mut Request<OutgoingBody>) {
     let is_accepted = Arc::<AtomicBool>::default();
     request.body_mut().held = Some(Box::new(HeldBody { is_accepted: is_accepted.clone(), timer: None }));
+    if let Some(progress) = &request.body().progress {
+        progress.is_held.store(true, Ordering::Relaxed);
+    }
     // No waker is needed: the connection polls the body after each read.
     hyper::ext::on_informational(request, move |response| {
         is_accepted.fetch_or(response.status() == StatusCode::CONTINUE, Ordering::Relaxed);
@@ -53,7 +131,7 @@ pub(super) fn hold_until_continue(request: &mut Request<OutgoingBody>) {
 impl OutgoingBody {
     pub(super) fn new(body: RequestBody) -> OutgoingBody {
         let progress = (!body.is_end_stream()).then(Progress::default);
-        OutgoingBody { body, progress, held: None }
+        OutgoingBody { body, progress, held: None, returned: None }
     }
 
     /// Whether there is no body at all.
@@ -63,6 +141,26 @@ impl OutgoingBody {
 
     pub(super) fn progress(&self) -> Option<Progress> {
         self.progress.clone()
+    }
+
+    /// Makes a frame the next one again. The size hint, which HTTP/2 doesn't use, leaves it out.
+    pub(super) fn put_back(&mut self, frame: Frame<Bytes>) {
+        self.returned = Some(Box::new(ReturnedFrame { frame, next: self.returned.take() }));
+    }
+
+    /// What hasn't been read from the client yet.
+    pub(super) fn into_rest(mut self) -> RequestBody {
+        std::mem::take(&mut self.body)
+    }
+}
+
+impl Drop for OutgoingBody {
+    fn drop(&mut self) {
+        if let Some(progress) = &self.progress
+            && progress.wants_rest.load(Ordering::Relaxed)
+        {
+            *lock(&progress.rest) = std::mem::take(&mut self.body);
+        }
     }
 }
 
@@ -80,17 +178,28 @@ impl Body for OutgoingBody {
             }
             self.held = None;
         }
-        let frame = Pin::new(&mut self.body).poll_frame(cx);
-        if frame.is_ready()
-            && let Some(progress) = &self.progress
-        {
-            progress.store(true, Ordering::Relaxed);
+        let frame = match self.returned.take() {
+            Some(returned) => {
+                let ReturnedFrame { frame, next } = *returned;
+                self.returned = next;
+                Poll::Ready(Some(Ok(frame)))
+            }
+            None => Pin::new(&mut self.body).poll_frame(cx),
+        };
+        if let Some(progress) = &self.progress {
+            progress.is_held.store(false, Ordering::Relaxed);
+            progress.waits_for_client.store(frame.is_pending(), Ordering::Relaxed);
+            match &frame {
+                Poll::Ready(Some(Err(_))) => progress.set_failed(),
+                Poll::Ready(_) => progress.has_advanced.store(true, Ordering::Relaxed),
+                Poll::Pending => {}
+            }
         }
         frame
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.returned.is_none() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -116,11 +225,12 @@ impl UpstreamBody {
         UpstreamBody { incoming, connection: connection.keep_if_idle(), open }
     }
 
-    /// Returns the connection to the pool if possible, and stops counting the request as open.
+    /// Releases the connection, and stops counting the request as open.
     fn finish(&mut self) {
-        // A connection that isn't idle now can't be used again.
-        drop(self.connection.take().and_then(Connection::keep_if_idle));
-        self.open = None;
+        let open = self.open.take();
+        if let Some(connection) = self.connection.take() {
+            connection.release(open);
+        }
     }
 }
 

@@ -4,7 +4,6 @@ use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
@@ -12,7 +11,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use http::{Request, Response};
-use hyper::body::Incoming;
 use hyper::client::conn::TrySendError;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
@@ -22,13 +20,18 @@ use tokio::net::TcpStream;
 use tokio::task::unconstrained;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 
-use super::body::{OutgoingBody, Progress};
-use super::error::UpstreamError;
+use super::answer::Received;
+use super::body::{OutgoingBody, Progress, discard, poll_timeout};
+use super::error::{SendError, UpstreamError};
 use super::pool::Shard;
 use super::{ProxySettings, Upstream};
+use crate::ingress::OpenRequest;
 
 /// Largest head of a response in bytes, and largest part of a body that is read at a time.
-const MAX_BUFFER: usize = 64 << 10;
+pub(super) const MAX_HEAD: usize = 64 << 10;
+/// Most headers of a response. For each response hyper allocates 64 bytes per possible header, but doesn't initialize
+/// them.
+pub(super) const MAX_HEADERS: usize = 1_000;
 
 /// Reads and writes HTTP/1.1.
 type Driver = http1::Connection<TokioIo<Stream>, OutgoingBody>;
@@ -48,6 +51,10 @@ pub(super) struct Connection {
     /// The response timeout. It is reused across requests, because resetting a timer is cheaper than creating
     /// one.
     timer: Pin<Box<Sleep>>,
+    /// The state of the current request's body, if it has one.
+    progress: Option<Progress>,
+    /// Set if the current request's body may outlast the response: the timeout for its progress.
+    upload_timeout: Option<Duration>,
     idle_since: Instant,
     home: Weak<Shard>,
 }
@@ -67,30 +74,11 @@ impl Wake for CurrentTask {
     }
 }
 
-/// Why a request got no response.
-pub(super) enum SendError {
-    /// The connection was closed before it. Nothing of the request was sent.
-    Unsent(Box<Request<OutgoingBody>>, hyper::Error),
-    /// The connection broke.
-    Broken(hyper::Error),
-    /// The timeout expired.
-    Late(Duration),
-}
-
-impl From<SendError> for UpstreamError {
-    fn from(error: SendError) -> UpstreamError {
-        match error {
-            SendError::Unsent(_, error) | SendError::Broken(error) => UpstreamError::Broken(error),
-            SendError::Late(limit) => UpstreamError::Late(limit),
-        }
-    }
-}
-
 impl From<TrySendError<Request<OutgoingBody>>> for SendError {
     fn from(mut error: TrySendError<Request<OutgoingBody>>) -> SendError {
         match error.take_message() {
-            Some(request) => SendError::Unsent(request.into(), error.into_error()),
-            None => SendError::Broken(error.into_error()),
+            Some(request) => SendError::Unsent(request.into(), error.into_error().into()),
+            None => SendError::Broken(error.into_error().into()),
         }
     }
 }
@@ -108,7 +96,7 @@ pub(super) async fn connect(upstream: &Upstream, settings: &ProxySettings) -> Re
         }
     };
     let connected = timeout(settings.connect_timeout, connecting).await;
-    connected.unwrap_or_else(|late| Err(late.into())).map_err(UpstreamError::Unreachable)
+    connected.unwrap_or_else(|late| Err(late.into())).map_err(UpstreamError::from)
 }
 
 impl Connection {
@@ -119,9 +107,10 @@ impl Connection {
         home: Weak<Shard>,
     ) -> Result<Box<Connection>, UpstreamError> {
         let stream = connect(upstream, settings).await?;
-        let builder = http1::Builder::new().max_buf_size(MAX_BUFFER).clone();
-        let (sender, driver) =
-            builder.handshake(TokioIo::new(stream)).await.map_err(UpstreamError::Broken)?;
+        let mut builder = http1::Builder::new();
+        // `Content-Type`, as Caddy and Traefik write it: some apps compare header names case-sensitively.
+        builder.max_buf_size(MAX_HEAD).max_headers(MAX_HEADERS).title_case_headers(true);
+        let (sender, driver) = builder.handshake(TokioIo::new(stream)).await?;
         let task = Arc::new(CurrentTask::default());
         Ok(Box::new(Connection {
             address: upstream.address,
@@ -131,6 +120,8 @@ impl Connection {
             waker: task.clone().into(),
             task,
             timer: Box::pin(sleep(settings.response_timeout)),
+            progress: None,
+            upload_timeout: None,
             idle_since: Instant::now(),
             home,
         }))
@@ -142,8 +133,9 @@ impl Connection {
         mut self: Box<Self>,
         request: Request<OutgoingBody>,
         limit: Duration,
-    ) -> Result<(Response<Incoming>, Box<Connection>), SendError> {
-        let progress = request.body().progress();
+        open: Option<OpenRequest>,
+    ) -> Result<Response<Received>, SendError> {
+        self.progress = request.body().progress();
         // Only the driver completes the response, and wakes this task for it. So the response needs no waker, and must not
         // wait for tokio's budget.
         let mut response = pin!(unconstrained(self.sender.try_send_request(request)));
@@ -152,6 +144,11 @@ impl Connection {
         let answered = poll_fn(|cx| {
             let has_ended = self.poll_driver(cx).is_ready();
             if let Poll::Ready(answer) = response.as_mut().poll(&mut Context::from_waker(quiet)) {
+                // A server that has answered with success may still be reading the body.
+                let may_read_on = !has_ended
+                    && self.progress.as_ref().is_some_and(|progress| !progress.is_held())
+                    && answer.as_ref().is_ok_and(|response| response.status().is_success());
+                self.upload_timeout = may_read_on.then_some(limit);
                 return Poll::Ready(Some(answer));
             }
             if has_ended {
@@ -159,10 +156,12 @@ impl Connection {
                 self.driver = None;
                 return response.as_mut().poll(cx).map(Some);
             }
-            self.poll_timer(cx, limit, progress.as_ref()).map(|()| None)
+            poll_timeout(self.timer.as_mut(), cx, limit, self.progress.as_ref()).map(|()| None)
         });
         match answered.await {
-            Some(Ok(response)) => Ok((response, self)),
+            Some(Ok(response)) => {
+                Ok(response.map(|incoming| Received::Http1 { incoming, connection: self, open }))
+            }
             Some(Err(error)) => Err(error.into()),
             None => Err(SendError::Late(limit)),
         }
@@ -174,17 +173,6 @@ impl Connection {
         self.task.0.register(cx.waker());
         // The driver's errors surface in the response or its body.
         driver.poll_without_shutdown(&mut Context::from_waker(&self.waker)).map(drop)
-    }
-
-    /// Ready when nothing was sent for the time `limit`.
-    fn poll_timer(&mut self, cx: &mut Context<'_>, limit: Duration, progress: Option<&Progress>) -> Poll<()> {
-        while self.timer.as_mut().poll(cx).is_ready() {
-            if !progress.is_some_and(|progress| progress.swap(false, Ordering::Relaxed)) {
-                return Poll::Ready(());
-            }
-            self.timer.as_mut().reset(Instant::now() + limit);
-        }
-        Poll::Pending
     }
 
     /// Reads the next part of a response's body, and writes the rest of the request's.
@@ -200,11 +188,47 @@ impl Connection {
             return Some(self);
         }
         self.idle_since = Instant::now();
+        self.progress = None;
+        self.upload_timeout = None;
         self.task.0.take();
         if let Some(home) = self.home.upgrade() {
             home.put(self);
         }
         None
+    }
+
+    /// Ends the connection's use after the whole response: it becomes idle, finishes the upload, or is closed.
+    pub(super) fn release(self: Box<Self>, open: Option<OpenRequest>) {
+        if let Some(connection) = self.keep_if_idle()
+            && connection.driver.is_some()
+            && let Some(limit) = connection.upload_timeout
+            && let Some(progress) = connection.progress()
+        {
+            progress.keep_rest();
+            background::spawn(async move {
+                connection.finish_upload(limit).await;
+                drop(open);
+                discard(progress.take_rest()).await;
+            });
+        }
+    }
+
+    /// Sends the rest of the request's body, as long as it makes progress within each `limit`.
+    async fn finish_upload(mut self: Box<Self>, limit: Duration) {
+        self.timer.as_mut().reset(Instant::now() + limit);
+        poll_fn(|cx| {
+            self.drive(cx);
+            if self.driver.is_none() || self.is_idle() {
+                return Poll::Ready(());
+            }
+            poll_timeout(self.timer.as_mut(), cx, limit, self.progress.as_ref())
+        })
+        .await;
+        drop(self.keep_if_idle());
+    }
+
+    pub(super) fn progress(&self) -> Option<Progress> {
+        self.progress.clone()
     }
 
     /// Whether the last request has been sent and its response received.

@@ -1,6 +1,7 @@
 //! Holds a request for the leader's host through a failover, instead of answering it with an error.
 
 use std::net::IpAddr;
+use std::slice;
 use std::time::Duration;
 
 use coordination::Leader;
@@ -8,7 +9,8 @@ use http::{Request, StatusCode};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::attempts::{Answer, Failure, Repeatable};
+use super::answer::Answer;
+use super::attempts::{Delivery, Failure, Repeatable};
 use super::body::OutgoingBody;
 use super::error::ProxyError;
 use super::{ReverseProxy, Upstream, headers};
@@ -49,14 +51,13 @@ impl ReverseProxy {
     /// Sends a request to the current leader's host. It is retried if nothing was sent, or if it is a read.
     pub(super) async fn send_to_leader(
         &self,
-        request: Request<OutgoingBody>,
+        mut request: Request<OutgoingBody>,
         mut upstream: Upstream,
         mut failover: Failover,
     ) -> Result<Answer, ProxyError> {
         let deadline = Instant::now() + RETRY_TIMEOUT;
-        let (head, body) = request.into_parts();
-        let repeatable = (head.method.is_safe() && body.is_empty()).then(|| Repeatable(head.clone()));
-        let mut request = Request::from_parts(head, body);
+        let repeatable = Repeatable::copy_if(&request, request.method().is_safe());
+        let delivery = Delivery { repeatable: repeatable.as_ref(), ..Delivery::default() };
         loop {
             if let Some(host) = host_of(failover.leader.borrow().as_ref()) {
                 upstream.address.set_ip(host);
@@ -65,7 +66,7 @@ impl ReverseProxy {
             headers::set_host(request.headers_mut(), &upstream);
             // A lost host never answers on a connection that is already open.
             let sent = tokio::select! {
-                sent = self.send(0, &upstream, request, repeatable.as_ref(), None) => Some(sent),
+                sent = self.send_to_any(request, slice::from_ref(&upstream), delivery) => Some(sent),
                 () = failover.moved_from(upstream.address.ip()), if repeatable.is_some() => None,
             };
             let has_time = Instant::now() < deadline;

@@ -1,10 +1,12 @@
 //! The reverse proxy: streams requests to upstream servers over HTTP/1.1 (or `http2`), and their responses
 //! back.
 //!
-//! `connection` is one upstream connection, `pool` keeps idle ones (`private` those of a single client),
-//! `headers` rewrites headers in both directions, and `upgrade` passes WebSockets through. A request costs no
-//! task switch: the task that serves the client also drives the upstream connection.
+//! `attempts` is the loop for both protocols, and `retry` decides what it repeats. `connection` is one HTTP/1.1
+//! connection, `pool` keeps idle ones (`private` those of a single client), `headers` rewrites headers in both directions,
+//! and `upgrade` passes WebSockets through. An HTTP/1.1 request costs no task switch: the task that serves the client also
+//! drives the upstream connection.
 
+mod answer;
 mod attempts;
 mod body;
 mod client;
@@ -16,6 +18,7 @@ mod http2;
 mod lost_host;
 mod pool;
 mod private;
+mod retry;
 #[cfg(test)]
 mod tests;
 mod upgrade;
@@ -32,6 +35,7 @@ use serving::body::Body;
 use serving::server::{ConnectionHandle, RequestBody, Workers};
 
 use crate::ingress::UpstreamLoad;
+use attempts::{Delivery, Repeatable};
 use body::OutgoingBody;
 use error::ProxyError;
 use pool::Pool;
@@ -133,10 +137,10 @@ impl ReverseProxy {
     }
 
     /// Proxies a request to the first upstream server that accepts it, including streams and WebSockets. Path
-    /// and headers are sent unchanged, except for hop-by-hop headers. The request fails over to the next
-    /// server if the connection fails before anything was sent, or if it is safe to retry.
+    /// and headers are sent unchanged, except for hop-by-hop headers. The request is repeated, also on the next
+    /// server, if it wasn't processed or is safe to retry.
     ///
-    /// Failures are answered with 502, 503 or 504, and have a [`FailureCause`] in their extensions.
+    /// Failures are answered with an error status, and have a [`FailureCause`] in their extensions.
     pub async fn forward(
         &self,
         request: Request<RequestBody>,
@@ -156,7 +160,7 @@ impl ReverseProxy {
         }
     }
 
-    /// Rewrites the request's head, sends it by HTTP/2, to the leader or to any upstream, and converts the response.
+    /// Rewrites the request's head, sends it to the leader or to any upstream, and converts the response.
     async fn exchange(
         &self,
         mut request: Request<RequestBody>,
@@ -183,9 +187,11 @@ impl ReverseProxy {
         let mut request = Request::new(OutgoingBody::new(body));
         (*request.method_mut(), *request.uri_mut(), *request.headers_mut()) =
             (head.method, head.uri, head.headers);
+        if upgrade.is_some() {
+            headers::spell_websocket_names(request.extensions_mut());
+        }
         if is_http2 {
-            let pool = private.map_or(&self.pool.http2, |private| &private.http2);
-            return Box::pin(self.exchange_http2(request, upstreams, pool)).await;
+            http2::convert(&mut request, first.tls.is_some())?;
         }
         if expects_continue {
             request.headers_mut().insert(EXPECT, HeaderValue::from_static("100-continue"));
@@ -193,7 +199,11 @@ impl ReverseProxy {
         }
         let mut answer = match head.extensions.remove::<Failover>() {
             Some(failover) => Box::pin(self.send_to_leader(request, first.clone(), failover)).await?,
-            None => self.send_to_any(request, upstreams, private).await?,
+            None => {
+                let repeatable = Repeatable::copy_if(&request, request.method().is_idempotent());
+                let delivery = Delivery { is_http2, repeatable: repeatable.as_ref(), private };
+                self.send_to_any(request, upstreams, delivery).await.map_err(|failure| failure.error)?
+            }
         };
         headers::prepare_response(&mut answer.response);
         if upstreams.len() > 1 {

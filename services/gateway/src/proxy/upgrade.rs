@@ -9,7 +9,7 @@ use serving::Revocation;
 use serving::body::Body;
 use tokio::io::{AsyncWriteExt as _, copy_bidirectional};
 
-use super::attempts::Answer;
+use super::answer::{Answer, Received};
 use super::error::ProxyError;
 use super::pool::Pool;
 
@@ -51,7 +51,9 @@ impl Upgrade {
     /// Passes bytes in both directions after the client has received the response.
     pub(super) fn connect(self, answer: Answer, pool: &Pool) -> Result<Response<Body>, ProxyError> {
         let permit = pool.upgrade_permit().ok_or(ProxyError::TooManyUpgrades)?;
-        let Answer { response, connection, open, .. } = answer;
+        let (head, received) = answer.response.into_parts();
+        // Requests for an upgrade are always sent by HTTP/1.1.
+        let Received::Http1 { connection, open, .. } = received else { return Err(ProxyError::NoUpstream) };
         background::spawn(async move {
             let _counted = (permit, open);
             let Some((mut upstream, received)) = connection.into_stream().await else { return };
@@ -70,6 +72,6 @@ impl Upgrade {
                 () = self.revocation.revoked() => {}
             }
         });
-        Ok(response.map(|_| Body::from(Bytes::new())))
+        Ok(Response::from_parts(head, Body::from(Bytes::new())))
     }
 }

@@ -1,5 +1,8 @@
 //! Tests of the proxy between real servers and clients.
 
+mod backend;
+mod protocols;
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
@@ -13,7 +16,8 @@ use crate::test_servers::{
     read_until, refusing_address, send, start_mirror, start_raw_server, start_server, upstream,
 };
 
-/// Starts a server that passes all requests on. The response's header `used` has the index of the upstream server.
+/// Starts a server that passes all requests on. The response's header `used` has the index of the upstream server,
+/// and `failure` the kind of the proxy's error.
 fn start_proxy(proxy: &ReverseProxy, upstreams: Vec<Upstream>) -> SocketAddr {
     let (proxy, upstreams) = (proxy.clone(), Arc::new(upstreams));
     start_server(move |request, connection| {
@@ -23,6 +27,9 @@ fn start_proxy(proxy: &ReverseProxy, upstreams: Vec<Upstream>) -> SocketAddr {
                 proxy.forward(request, &upstreams, &connection, &ClientInfo::from(&connection)).await;
             if let Some(UsedUpstream(index)) = response.extensions().get().copied() {
                 response.headers_mut().insert("used", HeaderValue::from(index));
+            }
+            if let Some(kind) = response.extensions().get::<FailureCause>().map(|cause| cause.kind) {
+                response.headers_mut().insert("failure", format!("{kind:?}").parse().unwrap());
             }
             response
         }
@@ -156,35 +163,19 @@ async fn servers_that_refuse_connections_are_skipped() {
 }
 
 #[tokio::test]
-async fn only_safe_requests_are_retried() {
-    let asked = Arc::new(AtomicUsize::new(0));
-    let count = asked.clone();
-    let breaking = start_raw_server(move |_, mut stream| {
-        let count = count.clone();
-        async move {
-            read_until(&mut stream, "\r\n\r\n").await;
-            count.fetch_add(1, Ordering::Relaxed);
-        }
-    });
-    let upstreams = vec![upstream(breaking.await), upstream(start_mirror())];
-    let front = start_proxy(&proxy(), upstreams);
-    let response = send(front, &["GET / HTTP/1.1"], "").await;
-    assert!(response.contains("\nused: 1\n"), "{response}");
-    let response = send(front, &["POST / HTTP/1.1"], "").await;
-    assert!(response.starts_with("HTTP/1.1 502 "), "{response}");
-    assert_eq!(asked.load(Ordering::Relaxed), 2);
-}
-
-#[tokio::test]
 async fn requests_fail_over_when_the_host_stops_responding() {
-    // The request's connection fills the accept queue, so the kernel drops further handshakes, like a host that is gone.
-    let (socket, silent) = refusing_address();
-    let _listener = socket.listen(0).unwrap();
-    let connect_timeout = testkit::timeout_secs(1);
-    let proxy = ReverseProxy::new(ProxySettings { connect_timeout, ..ProxySettings::default() });
-    let front = start_proxy(&proxy, vec![upstream(silent), upstream(start_mirror())]);
-    let response = send(front, &["DELETE /item HTTP/1.1"], "").await;
-    assert!(response.contains("\nused: 1\n"), "{response}");
+    let check = async |is_http2: bool| {
+        // The request's connection fills the accept queue, so the kernel drops further handshakes, like a host that is gone.
+        let (socket, silent) = refusing_address();
+        let _listener = socket.listen(0).unwrap();
+        let connect_timeout = testkit::timeout_secs(1);
+        let proxy = ReverseProxy::new(ProxySettings { connect_timeout, ..ProxySettings::default() });
+        let options = UpstreamOptions { is_http2, ..UpstreamOptions::default() };
+        let upstreams = [silent, start_mirror()].map(|address| Upstream { options, ..upstream(address) });
+        let response = send(start_proxy(&proxy, upstreams.to_vec()), &["DELETE /item HTTP/1.1"], "").await;
+        assert!(response.contains("\nused: 1\n"), "{response}");
+    };
+    tokio::join!(check(false), check(true));
 }
 
 #[tokio::test]
@@ -257,7 +248,7 @@ async fn timeout_starts_after_the_request_is_sent() {
 async fn expect_continue_is_decided_by_the_upstream() {
     let server = start_raw_server(|number, mut stream| async move {
         let head = read_until(&mut stream, "\r\n\r\n").await;
-        assert!(head.contains("\r\nexpect: 100-continue\r\n"), "{head}");
+        assert!(head.contains("\r\nExpect: 100-continue\r\n"), "{head}");
         // The last connection is that of a server that ignores the header.
         if number == 1 {
             stream.write_all(b"HTTP/1.1 100 Continue\r\n\r\n").await.unwrap();
@@ -328,10 +319,16 @@ async fn an_upstream_has_its_own_timeout() {
 
 #[tokio::test]
 async fn an_authenticated_connection_stays_with_its_client() {
+    for is_http2 in [false, true] {
+        check_private_connections(UpstreamOptions { is_http2, ..UpstreamOptions::default() }).await;
+    }
+}
+
+async fn check_private_connections(options: UpstreamOptions) {
     let app = start_server(|_, connection| async move {
         Response::new(Body::from(Bytes::from(format!("port {}!", connection.peer().port()))))
     });
-    let front = start_proxy(&proxy(), vec![upstream(app)]);
+    let front = start_proxy(&proxy(), vec![Upstream { options, ..upstream(app) }]);
     let used_by = async |client: &mut TcpStream, header: &str| {
         client.write_all(format!("GET / HTTP/1.1\r\nHost: a\r\n{header}\r\n").as_bytes()).await.unwrap();
         read_until(client, "!").await.split_once("port ").unwrap().1.to_owned()
