@@ -30,11 +30,14 @@ pub(super) fn is_managed(name: &str) -> bool {
     MANAGED.contains(&name.as_str()) || name.starts_with("x-forwarded-")
 }
 
+/// Whether a text is a valid header name.
+pub(super) fn is_name(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+}
+
 /// Validates an edit and adds it to a list. An empty value removes the header. Edits of managed headers are ignored.
 pub(super) fn add(edits: &mut Vec<HeaderEdit>, name: &str, value: &str) -> Result<(), String> {
-    let is_name =
-        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
-    if !is_name || value.contains(char::is_control) {
+    if !is_name(name) || value.contains(char::is_control) {
         return Err(format!("'{}' is not a valid header", name.escape_default()));
     }
     if !is_managed(name) {

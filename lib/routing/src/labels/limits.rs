@@ -67,6 +67,10 @@ impl RouteOptions {
     fn bytes(&self) -> usize {
         let edits = self.request_headers.iter().chain(&self.response_headers);
         let texts = edits.flat_map(|edit| [&edit.name, &edit.value]).chain(&self.stripped);
-        texts.map(|text| text.len() + ITEM_BYTES).sum::<usize>() + self.allowed.len() * ITEM_BYTES
+        let types =
+            self.compression.iter().flat_map(|options| options.excluded.iter().chain(&options.included));
+        // Routes share the content of their middlewares.
+        let items = self.allowed.len() + self.middlewares.len();
+        texts.chain(types).map(|text| text.len() + ITEM_BYTES).sum::<usize>() + items * ITEM_BYTES
     }
 }

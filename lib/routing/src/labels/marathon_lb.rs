@@ -1,20 +1,19 @@
 //! Labels of marathon-lb: `HAPROXY_0_VHOST` and others with the index of a port.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::haproxy_template::{self, asks_for_certificate, is_any_address};
 use super::{
-    AllowedNetwork, BasicAuth, EntryPoints, Exposure, HostPattern, MAX_ROUTES, PathPattern, PortChoice,
-    Problem, Reader, RouteOptions, TcpExposure, UpstreamOptions, is_true, parts, with_prefix,
+    AllowedNetwork, BasicAuth, EntryPoints, Exposure, HostPattern, MAX_ROUTES, Middleware, PathPattern,
+    PortChoice, Problem, Reader, RouteOptions, TcpExposure, UpstreamOptions, basic_auth, is_true, parts,
+    with_prefix,
 };
 
 pub(super) const PREFIX: &str = "HAPROXY_";
 
 /// Label in which Marathon lists the service ports of a task's app; 0 for a port without TCP.
 pub const SERVICE_PORTS: &str = "TEPUI_SERVICE_PORTS";
-
-/// Maximum rounds of a password hash. More would take too long for each new client.
-const MAX_ROUNDS: u32 = 100_000;
 
 /// The labels of one port.
 struct PortLabels<'a> {
@@ -183,6 +182,7 @@ fn options(port: &PortLabels<'_>) -> Result<RouteOptions, Problem> {
     let networks = port.get("BACKEND_NETWORK_ALLOWED_ACL").unwrap_or_default();
     let allowed: Result<Vec<AllowedNetwork>, _> = networks.split_whitespace().map(str::parse).collect();
     let redirect = port.get("HTTP_BACKEND_REDIR").map(redirect_target).transpose();
+    let login = port.get("AUTH").map(login).transpose();
     // HAProxy: `server … ssl verify none alpn h2`, or `server … proto h2`.
     let server_options: Vec<&str> =
         port.get("BACKEND_SERVER_OPTIONS").unwrap_or_default().split_whitespace().collect();
@@ -190,7 +190,7 @@ fn options(port: &PortLabels<'_>) -> Result<RouteOptions, Problem> {
     let mut options = RouteOptions {
         redirects_to_https: port.is_on("REDIRECT_TO_HTTPS"),
         is_sticky: port.is_on("STICKY"),
-        login: port.get("AUTH").map(login).transpose().map_err(|why| port.problem("AUTH", why))?,
+        middlewares: Vec::from_iter(login.map_err(|why| port.problem("AUTH", why))?),
         allowed: allowed.map_err(|why| port.problem("BACKEND_NETWORK_ALLOWED_ACL", why))?,
         stripped: port.get("HTTP_BACKEND_PROXYPASS_PATH").map(str::to_owned).into_iter().collect(),
         root_redirect: redirect.map_err(|why| port.problem("HTTP_BACKEND_REDIR", why))?,
@@ -228,7 +228,7 @@ fn redirect_target(text: &str) -> Result<String, String> {
 }
 
 /// Reads `realm:user:hash`. The hash is a secret, and not in the error.
-fn login(text: &str) -> Result<BasicAuth, String> {
+fn login(text: &str) -> Result<Middleware, String> {
     let mut fields = text.split(':');
     let (Some(realm), Some(user), Some(hash), None) =
         (fields.next(), fields.next(), fields.next(), fields.next())
@@ -239,15 +239,12 @@ fn login(text: &str) -> Result<BasicAuth, String> {
     if !["$5$", "$6$"].iter().any(|prefix| hash.starts_with(prefix)) {
         return Err("this hash can't be checked; make one with `mkpasswd --method=sha-512`".to_owned());
     }
-    let rounds = hash.split('$').find_map(|field| field.strip_prefix("rounds="));
-    if rounds.is_some_and(|rounds| !rounds.parse::<u32>().is_ok_and(|rounds| rounds <= MAX_ROUNDS)) {
-        return Err(format!("the hash has more than {MAX_ROUNDS} rounds"));
-    }
+    basic_auth::check_rounds(hash)?;
     if !realm.chars().all(|c| c.is_ascii_graphic() || c == ' ') || realm.contains(['"', '\\']) {
         return Err(
             "the realm may contain only printable ASCII characters, except quotes and backslashes".to_owned()
         );
     }
-    let password_hash = hash.to_owned();
-    Ok(BasicAuth { realm: realm.to_owned(), user: user.to_owned(), password_hash })
+    let users = BTreeMap::from([(user.to_owned(), hash.to_owned())]);
+    Ok(Middleware::Login(Arc::new(BasicAuth { realm: realm.to_owned(), users, ..BasicAuth::default() })))
 }

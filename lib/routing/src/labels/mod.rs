@@ -6,24 +6,33 @@
 //! route with a shorter path.
 
 mod allowed_network;
+mod basic_auth;
+mod compression;
+mod go_pattern;
 mod haproxy_template;
 mod header_edit;
 mod limits;
 mod marathon_lb;
 mod patterns;
+mod redirect;
 mod routes;
 mod traefik;
+mod traefik_middlewares;
 mod traefik_rule;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use allowed_network::AllowedNetwork;
+pub use basic_auth::{BasicAuth, HashKind};
+pub use compression::{Compression, Encoding};
 pub use header_edit::HeaderEdit;
 pub use limits::MAX_ROUTES;
 pub use marathon_lb::SERVICE_PORTS;
 pub use patterns::{HostPattern, PathPattern, PortChoice};
+pub use redirect::{Redirect, TooExpensive};
 pub use routes::{RouteAddress, TaskPort, TaskPorts};
 
 /// Longest timeout for a response, as in HAProxy.
@@ -40,6 +49,8 @@ pub struct Exposures {
     pub tcp: Vec<TcpExposure>,
     /// Why some labels have no effect, for the log.
     pub problems: Vec<String>,
+    /// A message for each middleware that has no effect, although its route is open.
+    pub ignored: BTreeSet<String>,
     /// The limit that the labels exceed. Then the app has no routes.
     pub excess: Option<String>,
 }
@@ -72,7 +83,15 @@ pub struct RouteOptions {
     pub redirects_to_https: bool,
     /// Whether sessions are sticky: a client stays with one instance while that is healthy.
     pub is_sticky: bool,
-    pub login: Option<BasicAuth>,
+    /// Logins and redirects, in the order in which they apply.
+    pub middlewares: Vec<Middleware>,
+    /// How many of `middlewares` apply before `allowed` is checked.
+    pub allowed_position: usize,
+    /// How many of `middlewares` apply before the redirect to HTTPS. None of those is a login.
+    pub https_position: usize,
+    pub compression: Option<Arc<Compression>>,
+    /// Whether requests never reach the app, as with Traefik's service `noop@internal`.
+    pub is_noop: bool,
     /// Clients that may send requests; empty for all.
     pub allowed: Vec<AllowedNetwork>,
     /// Path prefixes that are stripped before the request is forwarded.
@@ -90,16 +109,30 @@ pub struct RouteOptions {
     pub closed_by: Option<String>,
 }
 
+/// A step that may answer a request in place of the app.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Middleware {
+    Login(Arc<BasicAuth>),
+    Redirect {
+        redirect: Arc<Redirect>,
+        /// How many of the route's prefixes are stripped before the URL is matched.
+        stripped: usize,
+    },
+}
+
 impl RouteOptions {
     /// Whether bypassing this route would evade a restriction.
     pub fn is_restricted(&self, is_encrypted: bool) -> bool {
         self.controls_access()
             || (self.redirects_to_https && !is_encrypted)
             || !self.request_headers.is_empty()
+            || !self.middlewares.is_empty()
+            || self.is_noop
     }
 
     fn controls_access(&self) -> bool {
-        self.login.is_some() || !self.allowed.is_empty() || self.closed_by.is_some()
+        let has_login = self.middlewares.iter().any(|middleware| matches!(middleware, Middleware::Login(_)));
+        has_login || !self.allowed.is_empty() || self.closed_by.is_some()
     }
 }
 
@@ -150,21 +183,6 @@ pub struct UpstreamOptions {
     pub response_timeout: Option<Duration>,
     /// Whether requests are sent over HTTP/2, except those for WebSockets.
     pub is_http2: bool,
-}
-
-/// The basic-auth credentials of a route.
-#[derive(Clone, PartialEq, Eq)]
-pub struct BasicAuth {
-    pub realm: String,
-    pub user: String,
-    /// In the format of crypt(3).
-    pub password_hash: String,
-}
-
-impl std::fmt::Debug for BasicAuth {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "BasicAuth({} in {})", self.user, self.realm)
-    }
 }
 
 /// A port of the gateway whose connections are passed on to a port of an app.
@@ -251,5 +269,7 @@ fn parts(text: &str) -> impl Iterator<Item = &str> + Clone {
     text.split(',').map(str::trim).filter(|part| !part.is_empty())
 }
 
+#[cfg(test)]
+mod middleware_tests;
 #[cfg(test)]
 mod tests;

@@ -133,6 +133,8 @@ pub enum PortChoice {
     Index(usize),
     Number(u16),
     Name(String),
+    /// For a route whose requests never reach the app.
+    None,
 }
 
 impl PortChoice {

@@ -22,6 +22,7 @@ impl PortChoice {
         match self {
             PortChoice::Index(index) => (*index < ports.len()).then_some(*index),
             PortChoice::Name(name) => ports.iter().position(|port| port.name == name.as_str()),
+            PortChoice::None => None,
             // Only Marathon names the container's ports. For other tasks the only port must be the one.
             PortChoice::Number(number) => ports
                 .iter()
@@ -38,6 +39,7 @@ impl fmt::Display for PortChoice {
             PortChoice::Index(index) => write!(f, "the port with the index {index}"),
             PortChoice::Name(name) => write!(f, "the port named '{}'", name.escape_default()),
             PortChoice::Number(number) => write!(f, "port {number}"),
+            PortChoice::None => f.write_str("no port"),
         }
     }
 }
@@ -82,7 +84,8 @@ impl Exposures {
         };
         let mut http = std::mem::take(&mut self.http);
         for route in &mut http {
-            if route.options.closed_by.is_none() && ports.listening_port(&route.port).is_none() {
+            let needs_port = route.options.closed_by.is_none() && !route.options.is_noop;
+            if needs_port && ports.listening_port(&route.port).is_none() {
                 let host = route.hosts.first().map(ToString::to_string).unwrap_or_default();
                 route.options = self.close(problem(format!("the route for {host}"), &route.port));
             }

@@ -75,11 +75,11 @@ fn labels_of_marathon_lb_are_read() {
         options: RouteOptions {
             redirects_to_https: true,
             is_sticky: true,
-            login: Some(BasicAuth {
+            middlewares: vec![Middleware::Login(Arc::new(BasicAuth {
                 realm: "Shop".to_owned(),
-                user: "ann".to_owned(),
-                password_hash: "$6$salt$hash".to_owned(),
-            }),
+                users: [("ann".to_owned(), "$6$salt$hash".to_owned())].into(),
+                ..BasicAuth::default()
+            }))],
             allowed: vec!["10.1.40.0/24".parse().unwrap(), "10.1.55.43".parse().unwrap()],
             stripped: vec!["/api".to_owned()],
             root_redirect: Some("/start".to_owned()),
@@ -221,7 +221,7 @@ fn traefik_security_middlewares_are_never_ignored() {
         edit("x-frame-options", "DENY")
     );
     for key in [
-        "compress",
+        "retry.attempts",
         "ratelimit.average",
         "inflightreq.amount",
         "buffering.maxRequestBodyBytes",
@@ -230,11 +230,11 @@ fn traefik_security_middlewares_are_never_ignored() {
         assert_eq!(with(key, "1").http, [plain("shop.example")], "{key}");
     }
     for key in [
-        "basicauth.users",
+        "basicauth.usersfile",
         "forwardauth.address",
         "ipwhitelist.ipstrategy.depth",
         "ipallowlist.sourcerange",
-        "redirectregex.regex",
+        "replacepathregex.regex",
         "headers.allowedhosts",
         "plugin.any.key",
     ] {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::limits::MAX_ROUTERS;
+use super::traefik_middlewares::MiddlewareReader;
 use super::traefik_rule::{self, Alternative};
 use super::{
     EntryPoints, Exposure, HostPattern, PathPattern, PortChoice, Problem, Reader, RouteOptions, header_edit,
@@ -11,34 +12,21 @@ use super::{
 
 pub(super) const PREFIX: &str = "traefik.";
 
-/// Middlewares that don't decide who has access, and don't redirect. They have no effect here.
-const HARMLESS: &[&str] = &[
-    "compress",
-    "retry",
-    "buffering",
-    "ratelimit",
-    "inflightreq",
-    "errors",
-    "circuitbreaker",
-    "contenttype",
-];
 /// Prefixes of the Traefik 1 restrictions that the gateway can't enforce.
 const UNSUPPORTED: [&str; 3] = ["frontend.auth", "frontend.whitelist", "frontend.redirect.regex"];
 /// Words of the names of public entry points, such as `web_secure` and `http-external`.
 const PUBLIC_WORDS: &str = "http https web websecure secure insecure ssl tls public external 80 443";
-/// Providers whose definitions are in labels. Others, such as `@file`, are in Traefik's own configuration.
-const LABEL_PROVIDERS: [&str; 3] = ["marathon", "docker", "swarm"];
 
 /// Labels by their keys in lower case, since Traefik ignores the letter case, without `traefik.`.
-struct Labels<'a>(BTreeMap<String, &'a str>);
+pub(super) struct Labels<'a>(BTreeMap<String, &'a str>);
 
 impl<'a> Labels<'a> {
-    fn get(&self, key: &str) -> Option<&'a str> {
+    pub(super) fn get(&self, key: &str) -> Option<&'a str> {
         self.0.get(key).copied().filter(|value| !value.is_empty())
     }
 
     /// The labels with this prefix, with the prefix stripped from their keys.
-    fn below(&self, prefix: &str) -> impl Iterator<Item = (&str, &'a str)> {
+    pub(super) fn below(&self, prefix: &str) -> impl Iterator<Item = (&str, &'a str)> {
         let entries = self.0.range(prefix.to_owned()..);
         entries.map_while(move |(key, value)| Some((key.strip_prefix(prefix)?, *value)))
     }
@@ -67,7 +55,8 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
         return reader.found.exceed(MAX_ROUTERS, "routers");
     }
     let frontends = frontends.into_iter().map(|prefix| Router::first_version(&labels, prefix));
-    let routers = router_names.into_iter().map(|name| Router::named(&labels, name));
+    let mut middlewares = MiddlewareReader::new(&labels);
+    let routers = router_names.into_iter().map(|name| Router::named(&labels, name, &mut middlewares));
     let mut ranks = Vec::new();
     let first_index = reader.found.http.len();
     for router in frontends.chain(routers) {
@@ -81,6 +70,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
         // Each exposure that this router has added gets its rank.
         ranks.resize(reader.found.http.len() - first_index, rank);
     }
+    reader.found.ignored = middlewares.ignored;
     close_outranked(first_index, &ranks, reader);
 }
 
@@ -110,14 +100,14 @@ impl<'a> Router<'a> {
     }
 
     /// Reads the labels below `http.routers.NAME`.
-    fn named(labels: &Labels<'a>, name: &str) -> Router<'a> {
+    fn named(labels: &Labels<'a>, name: &str, middlewares: &mut MiddlewareReader<'a>) -> Router<'a> {
         Router {
             label: format!("{PREFIX}http.routers.{name}"),
             rule: labels.get(&format!("http.routers.{name}.rule")).unwrap_or_default(),
             parse: traefik_rule::parse,
             priority: labels.get(&format!("http.routers.{name}.priority")),
             entry_points: labels.get(&format!("http.routers.{name}.entrypoints")),
-            target: router(labels, name),
+            target: router(labels, name, middlewares),
         }
     }
 }
@@ -263,7 +253,11 @@ fn frontend(labels: &Labels<'_>, prefix: &str) -> Result<Target, String> {
 }
 
 /// Reads a router of Traefik 2 or 3.
-fn router(labels: &Labels<'_>, name: &str) -> Result<Target, String> {
+fn router<'a>(
+    labels: &Labels<'a>,
+    name: &str,
+    middlewares: &mut MiddlewareReader<'a>,
+) -> Result<Target, String> {
     let get = |field: &str| labels.get(&format!("http.routers.{name}.{field}"));
     if get("tls.options").is_some_and(|options| own_name(options) != "default") {
         return Err(
@@ -275,15 +269,13 @@ fn router(labels: &Labels<'_>, name: &str) -> Result<Target, String> {
     let service = get("service").map(own_name).or(only_service).unwrap_or(name).to_ascii_lowercase();
     let balancer_prefix = format!("http.services.{service}.loadbalancer.");
     let mut options = protocol_options(labels.get(&format!("{balancer_prefix}server.scheme")))?;
-    let mut seen = BTreeSet::new();
-    let middlewares = parts(get("middlewares").unwrap_or_default());
-    for middleware in middlewares.filter(|name| seen.insert(name.to_ascii_lowercase())) {
-        add_middleware(labels, middleware, &mut options)
-            .map_err(|why| format!("middleware {}: {why}", middleware.escape_default()))?;
-    }
-    let port = labels
-        .get(&format!("{balancer_prefix}server.port"))
-        .map_or(Ok(PortChoice::Index(0)), PortChoice::parse)?;
+    middlewares.apply(get("middlewares").unwrap_or_default(), &mut options)?;
+    options.is_noop = get("service").is_some_and(|service| service.eq_ignore_ascii_case("noop@internal"));
+    let port = match labels.get(&format!("{balancer_prefix}server.port")) {
+        _ if options.is_noop => PortChoice::None,
+        Some(port) => PortChoice::parse(port)?,
+        None => PortChoice::Index(0),
+    };
     options.is_sticky = labels
         .below(&format!("{balancer_prefix}sticky"))
         .any(|(_, value)| !value.eq_ignore_ascii_case("false"));
@@ -309,58 +301,8 @@ fn protocol_options(protocol: Option<&str>) -> Result<RouteOptions, String> {
 }
 
 /// The name without `@marathon` or another provider.
-fn own_name(name: &str) -> &str {
+pub(super) fn own_name(name: &str) -> &str {
     name.split('@').next().unwrap_or(name)
-}
-
-/// Applies the middleware of this name, as the labels define it, to `options`. Fails if it is undefined or unsupported.
-fn add_middleware(labels: &Labels<'_>, name: &str, options: &mut RouteOptions) -> Result<(), String> {
-    let prefix = format!("http.middlewares.{}.", own_name(name).to_ascii_lowercase());
-    let get = |field: &str| labels.get(&format!("{prefix}{field}"));
-    let kinds: BTreeSet<&str> =
-        labels.below(&prefix).filter_map(|(rest, _)| rest.split('.').next()).collect();
-    if kinds.is_empty()
-        || name.split_once('@').is_some_and(|(_, provider)| !LABEL_PROVIDERS.contains(&provider))
-    {
-        return Err("the labels don't define it".to_owned());
-    }
-    for kind in kinds {
-        match kind {
-            "redirectscheme" if get("redirectscheme.scheme").is_some_and(|scheme| scheme == "https") => {
-                options.redirects_to_https = true;
-            }
-            "stripprefix" => {
-                options
-                    .stripped
-                    .extend(parts(get("stripprefix.prefixes").unwrap_or_default()).map(str::to_owned));
-            }
-            "ipwhitelist" | "ipallowlist" => {
-                // A client must be in each list, and the route has only one.
-                if !options.allowed.is_empty() {
-                    return Err("a router may have only one list of networks".to_owned());
-                }
-                if labels.below(&format!("{prefix}{kind}.ipstrategy")).next().is_some() {
-                    return Err(
-                        "ipstrategy is not supported; start the gateway with --trusted_proxies".to_owned()
-                    );
-                }
-                let networks = parts(get(&format!("{kind}.sourcerange")).unwrap_or_default());
-                options.allowed = networks.map(str::parse).collect::<Result<_, _>>()?;
-                if options.allowed.is_empty() {
-                    return Err(format!("{kind} needs a sourcerange"));
-                }
-            }
-            "headers" => {
-                header_edit::read_traefik(
-                    &Vec::from_iter(labels.below(&format!("{prefix}headers."))),
-                    options,
-                )?;
-            }
-            kind if HARMLESS.contains(&kind) => {}
-            kind => return Err(format!("{} is not supported; remove it", kind.escape_default())),
-        }
-    }
-    Ok(())
 }
 
 /// Maps a router's list of entry point names to the gateway's ports. Fails if all of them may be internal.

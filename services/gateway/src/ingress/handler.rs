@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use http::header::{CONNECTION, HOST, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
+use http::header::{CONNECTION, HOST, HeaderName, HeaderValue, RETRY_AFTER};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version};
 use security::cookies;
 use serving::body::Body;
@@ -15,9 +15,10 @@ use serving::server::{ConnectionHandle, RequestBody};
 use tokio::sync::watch;
 
 use super::acme::Challenges;
+use super::compression::{Compressor, negotiate};
 use super::default_route::{DefaultRouter, Fallback};
-use super::labels::HeaderEdit;
-use super::login::BasicAuthChecker;
+use super::labels::{HeaderEdit, RouteOptions};
+use super::middlewares::Middlewares;
 use super::outcomes::{AccessLog, Cause, Recording};
 use super::routes::{Route, RoutingTable, without_port};
 use super::sticky;
@@ -45,7 +46,8 @@ pub(super) struct Handler {
     pub(super) default_router: Arc<DefaultRouter>,
     pub(super) proxy: ReverseProxy,
     pub(super) challenges: Challenges,
-    pub(super) logins: BasicAuthChecker,
+    pub(super) middlewares: Middlewares,
+    pub(super) compressor: Compressor,
     /// The HTTPS port, if there is one.
     pub(super) https_port: Option<u16>,
     pub(super) counters: Arc<Counters>,
@@ -89,30 +91,23 @@ impl Handler {
             );
             return with_cause(text(StatusCode::SERVICE_UNAVAILABLE, &why), Cause::RouteClosed);
         }
-        if !options.allowed.is_empty()
-            && !options.allowed.iter().any(|network| network.contains(client.address))
-        {
-            return text(StatusCode::FORBIDDEN, "Access from your network is not allowed");
-        }
-        // Without an HTTPS port, a proxy in front of the gateway terminates TLS. Only a trusted one may
-        // report the protocol.
-        let https_port = || {
-            if client.proxy.is_some() && request.headers().contains_key("x-forwarded-proto") {
-                Some(443)
-            } else {
-                self.https_port
+        for position in 0..=options.middlewares.len() {
+            if let Some(refusal) = self.check_client(options, position, &request, &client) {
+                return refusal;
             }
-        };
-        if options.redirects_to_https
-            && !client.is_encrypted
-            && let Some(port) = https_port()
-        {
-            return redirect(request.method(), &https_location(&request, port));
+            let Some(middleware) = options.middlewares.get(position) else { break };
+            let applied =
+                Box::pin(self.middlewares.apply(middleware, route, &mut request, connection, &client));
+            if let Some(response) = applied.await {
+                return response;
+            }
         }
-        if let Some(login) = &options.login
-            && !self.logins.is_accepted(login, request.headers()).await
-        {
-            return unauthorized(&login.realm);
+        if options.is_noop {
+            // Traefik: `noop@internal` has this status.
+            return text(
+                StatusCode::IM_A_TEAPOT,
+                "This route only redirects, and has no redirect for this address",
+            );
         }
         if let Some(target) = &options.root_redirect
             && request.uri().path() == "/"
@@ -125,7 +120,36 @@ impl Handler {
                        without encoded or doubled slashes, backslashes and semicolons";
             return text(StatusCode::BAD_REQUEST, why);
         }
-        self.forward(route, request, connection, &client, &mut recording.instance).await
+        let encoding = options.compression.as_ref().and_then(|compression| negotiate(compression, &request));
+        let mut response = self.forward(route, request, connection, &client, &mut recording.instance).await;
+        if let Some(compression) = &options.compression {
+            self.compressor.apply(compression, encoding, &mut response);
+        }
+        response
+    }
+
+    /// Checks the client's network and protocol, if the route does so after `position` of its middlewares.
+    fn check_client<B>(
+        &self,
+        options: &RouteOptions,
+        position: usize,
+        request: &Request<B>,
+        client: &ClientInfo,
+    ) -> Option<Response<Body>> {
+        if position == options.allowed_position
+            && !options.allowed.is_empty()
+            && !options.allowed.iter().any(|network| network.contains(client.address))
+        {
+            return Some(text(StatusCode::FORBIDDEN, "Access from your network is not allowed"));
+        }
+        if position != options.https_position || !options.redirects_to_https || client.is_encrypted {
+            return None;
+        }
+        // Without an HTTPS port, a proxy in front of the gateway terminates TLS. Only a trusted one may
+        // report the protocol.
+        let is_behind_proxy = client.proxy.is_some() && request.headers().contains_key("x-forwarded-proto");
+        let port = if is_behind_proxy { 443 } else { self.https_port? };
+        Some(redirect(request.method(), &https_location(request, port)))
     }
 
     /// Whether the app might interpret the path as one that belongs to a different route. `stripped` is the
@@ -271,7 +295,7 @@ impl Handler {
 }
 
 /// Applies a route's edits to a request, after removing everything with which the client could undo them.
-fn edit_request(headers: &mut HeaderMap, edits: &[HeaderEdit]) {
+pub(super) fn edit_request(headers: &mut HeaderMap, edits: &[HeaderEdit]) {
     if edits.is_empty() {
         return;
     }
@@ -345,13 +369,6 @@ fn redirect(method: &Method, target: &str) -> Response<Body> {
     let is_plain = [Method::GET, Method::HEAD].contains(method);
     let status = if is_plain { StatusCode::MOVED_PERMANENTLY } else { StatusCode::PERMANENT_REDIRECT };
     crate::redirect(status, target)
-}
-
-fn unauthorized(realm: &str) -> Response<Body> {
-    let mut response = text(StatusCode::UNAUTHORIZED, "Please log in");
-    let challenge = HeaderValue::try_from(format!("Basic realm=\"{realm}\", charset=\"UTF-8\""));
-    response.headers_mut().extend(challenge.map(|challenge| (WWW_AUTHENTICATE, challenge)));
-    response
 }
 
 fn unavailable(message: &str) -> Response<Body> {

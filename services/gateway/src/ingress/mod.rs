@@ -14,12 +14,17 @@
 mod acme;
 mod announce;
 mod certificates;
+mod compression;
 mod default_route;
+mod fair_queue;
 mod flags;
 mod handler;
 mod instances;
 mod load;
 mod login;
+#[cfg(test)]
+mod middleware_tests;
+mod middlewares;
 pub(crate) mod outcomes;
 mod problems;
 #[cfg(test)]
@@ -55,9 +60,10 @@ use tokio::sync::watch;
 use crate::proxy::ReverseProxy;
 use acme::{AcmeClient, AcmeSettings, Challenges};
 use certificates::{CertificateStore, ConsoleCertificates, DirError, Issuer, server_config};
+use compression::Compressor;
 use default_route::DefaultRouter;
 use handler::{Counters, Handler};
-use login::BasicAuthChecker;
+use middlewares::Middlewares;
 use outcomes::{AccessLog, Monitor, Outcomes};
 use routes::{RoutingTable, TableBuilder};
 use servers::{Generation, Servers};
@@ -71,6 +77,7 @@ pub(crate) use default_route::NameSources;
 pub use flags::IngressFlags;
 pub(crate) use labels::AllowedNetwork;
 pub(crate) use load::{OpenRequest, UpstreamLoad};
+pub(crate) use middlewares::UserHeaders;
 pub(crate) use problems::report_lost_master;
 pub use settings::IngressSettings;
 pub(crate) use stopped::MarathonAddress;
@@ -203,7 +210,8 @@ impl Ingress {
             default_router: default_router.clone(),
             proxy: proxy.clone(),
             challenges: tls.as_ref().map(|tls| tls.challenges.clone()).unwrap_or_default(),
-            logins: BasicAuthChecker::new(),
+            middlewares: Middlewares::new(),
+            compressor: Compressor::new(),
             https_port: addresses[1].map(|address| address.port()),
             counters: counters.clone(),
             access_log: access_log.clone(),

@@ -20,6 +20,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 
 use super::{ClientInfo, Upstream};
+use crate::ingress::UserHeaders;
 
 /// Hop-by-hop headers (RFC 9110, 7.6.1), in addition to those that `Connection` names.
 static PER_CONNECTION: [HeaderName; 6] = [
@@ -79,6 +80,9 @@ pub(super) fn prepare_request(head: &mut Parts, body: &impl Body, client: &Clien
         headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     }
     add_client(headers, client);
+    if let Some(UserHeaders(user)) = head.extensions.remove::<UserHeaders>() {
+        headers.extend(user);
+    }
 }
 
 /// The host and port of an authority, without any `user:password@`.

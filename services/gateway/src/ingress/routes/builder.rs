@@ -343,7 +343,11 @@ impl App {
                 // During a rolling update, instances of a closed route would get the requests of the newer,
                 // open one, perhaps on another port.
                 let is_closed = exposure.options.closed_by.is_some();
-                let instances = if is_closed { Vec::new() } else { instances_of(&exposure.port) };
+                let instances = if is_closed || exposure.options.is_noop {
+                    Vec::new()
+                } else {
+                    instances_of(&exposure.port)
+                };
                 let claim = claim(&exposure.options, exposure.weight, instances);
                 add_paths(&mut claims, version_index, exposure, &version.owned, claim);
             }
@@ -406,7 +410,7 @@ fn port_index(task: &Task, port: &PortChoice) -> Option<usize> {
         return match port {
             PortChoice::Index(index) => Some(*index),
             PortChoice::Number(number) => numbers.position(|other| other == u64::from(*number)).or(Some(0)),
-            PortChoice::Name(_) => None,
+            PortChoice::Name(_) | PortChoice::None => None,
         };
     }
     let positions = first_protocols(ports);
