@@ -11,7 +11,8 @@ use super::Findings;
 use super::plan::Plan;
 use super::snapshot::{Key, Snapshot};
 
-/// Adds an error for each selected object with a mistake that would cost the stack a working route.
+/// Adds an error for each selected object with a mistake that would cost the stack a working route, and a note for each
+/// middleware that has no effect.
 pub(super) fn check(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
     let keys: BTreeSet<Key> = plan.stack.objects.iter().map(Key::of).collect();
     let deployed = snapshot
@@ -30,6 +31,9 @@ pub(super) fn check(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
     let mistakes = find_mistakes(&before, &after);
     for object in selected() {
         let key = Key::of(object);
+        for ignored in after.get(&key).into_iter().flatten().flat_map(|task| &task.ignored) {
+            findings.notes.push(object.location.problem(format!("{key}: {ignored}")));
+        }
         if let Some(problem) = mistakes.get(&key) {
             let text = format!("{key}: this change would close a working route: {problem}");
             findings.errors.push(object.location.problem(text));
@@ -225,7 +229,7 @@ mod tests {
             json!({RULE: "Host(``)"}),
             json!({RULE: SITE, MIDDLEWARES: "undefined"}),
             json!({RULE: OTHER, MIDDLEWARES: "undefined"}),
-            json!({RULE: SITE, MIDDLEWARES: "www", "traefik.http.middlewares.www.redirectregex.regex": "x"}),
+            json!({RULE: SITE, MIDDLEWARES: "sso", "traefik.http.middlewares.sso.forwardauth.address": "x"}),
             json!({RULE: SITE, "traefik.http.routers.web.entrypoints": "admin"}),
             json!({RULE: SITE, PORT: 82}),
             json!({RULE: SITE, PORT: "name:http"}),
