@@ -435,6 +435,7 @@ mod tests {
         assert_eq!(shown("source", old, "/shop/stack-a.conf-fedcba9876543210"), "source: content changed");
         assert_eq!(shown("environment.PASSWORD", "a", "b"), "environment.PASSWORD: changed");
         assert_eq!(shown("cmd", "a", "b"), "cmd: a -> b");
+        assert!(!shown("labels.traefik.http.middlewares.a.basicAuth.users", "", "ann:hash").contains("ann:"));
         assert_eq!(shown("cmd", "redis -a hunter1", "redis -a hunter2"), "cmd: changed");
         assert_eq!(shown("env.DB", "", "host=a password=b"), "env.DB: (not shown) -> (not shown)");
     }

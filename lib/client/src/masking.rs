@@ -33,6 +33,12 @@ fn has_password_option(value: &Value) -> bool {
     value.to_string().to_ascii_lowercase().contains("password=")
 }
 
+/// Whether a change may have an ingress label with password hashes. For a pod, the label's key may be in the values.
+fn has_password_hashes(change: &FieldChange) -> bool {
+    let text = format!("{} {} {}", change.field, change.old, change.new).to_ascii_lowercase();
+    text.contains(".basicauth.users") || (text.contains("haproxy_") && text.contains("_auth"))
+}
+
 /// Whether the field or one of the values of a change calls for masking both values.
 pub fn is_secret_change(change: &FieldChange) -> bool {
     // For a job, the field doesn't include the variable's name, so all of its variables count as secret.
@@ -40,6 +46,7 @@ pub fn is_secret_change(change: &FieldChange) -> bool {
         || change.field.starts_with("environmentVariables")
         || has_password_option(&change.old)
         || has_password_option(&change.new)
+        || has_password_hashes(change)
 }
 
 /// Calls `visit` with the name and the plain value of each variable of an app, a pod or a job.
