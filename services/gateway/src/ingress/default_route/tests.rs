@@ -106,7 +106,7 @@ impl Fixture {
     async fn is_passed_through(&self, header: &str, bytes: &[u8]) -> bool {
         let mut stream = TcpStream::connect(self.https).await.unwrap();
         stream.set_nodelay(true).unwrap();
-        for piece in [header.as_bytes()].into_iter().chain(bytes.chunks(7)) {
+        for piece in [header.as_bytes()].into_iter().chain(bytes.chunks(bytes.len().div_ceil(64))) {
             // The ingress may have refused the connection already.
             let _ = stream.write_all(piece).await;
             tokio::task::yield_now().await;
