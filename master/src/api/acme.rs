@@ -16,7 +16,7 @@ use super::{
     query_of,
 };
 
-/// Each gateway has one order at a time.
+/// A gateway starts at most four orders a second, and most are validated within seconds.
 const MAX_CHALLENGES: usize = 256;
 const LIFETIME: Duration = Duration::from_secs(120);
 /// A host name has only one answer to tls-alpn-01. Another gateway may replace it after this time.

@@ -9,6 +9,7 @@ const NOUNS: &[&str] = &[
     "DIR",
     "DIRS",
     "DOMAIN",
+    "DOMAINS",
     "EMAIL",
     "FORMAT",
     "ID",

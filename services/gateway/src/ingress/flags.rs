@@ -33,9 +33,9 @@ model::flags! {
         /// are reloaded when they change. /etc/letsencrypt/live works as is.
         certificates: Option<PathBuf>,
         /// Order certificates for the host names of apps from this ACME server, whose terms you accept. Names with a *
-        /// need --certificates. Let's Encrypt: https://acme-v02.api.letsencrypt.org/directory.
+        /// need --acme_dns_hook or --certificates. Let's Encrypt: https://acme-v02.api.letsencrypt.org/directory.
         acme_directory: Option<String>,
-        /// Email address to which the ACME server may send warnings.
+        /// Contact address of a new ACME account. Don't rely on mails about expiry: `tepui status` warns of it.
         acme_email: Option<String>,
         /// Key id for external account binding (EAB), if the ACME server requires that.
         acme_eab_key_id: Option<String>,
@@ -45,5 +45,11 @@ model::flags! {
         acme_dir: PathBuf = "/var/lib/tepui/acme",
         /// PEM file with the CA of the ACME server's own certificate, if this host doesn't trust it.
         acme_ca_file: Option<PathBuf>,
+        /// Domains, such as shop.example,lab.example, whose names and wildcards are validated by a TXT record (DNS-01)
+        /// instead of on port 80 or 443. Each includes all names below it.
+        acme_dns_domains: Option<String>,
+        /// Program that publishes the TXT records for --acme_dns_domains. It is called with the arguments present or cleanup,
+        /// the record's name and its value, and exits with 0 within five minutes, once the record is published.
+        acme_dns_hook: Option<PathBuf>,
     }
 }

@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::acme::wildcard_of;
 use super::certificates::{CertificateStore, now};
 use super::outcomes::Monitor;
 use super::routes::RoutingTable;
@@ -125,8 +126,15 @@ fn expiring_certificates(
     console_names: &[String],
 ) -> Vec<Problem> {
     let certificates = store.now();
-    let problems = table.host_names().chain(console_names.iter().map(String::as_str)).filter_map(|name| {
+    let wildcards: Vec<String> = table.wildcard_names().collect();
+    let names = table.host_names().chain(console_names.iter().chain(&wildcards).map(String::as_str));
+    let problems = names.filter_map(|name| {
         let cause = format!("it {}", certificates.of_name(name)?.validity.warning(now())?);
+        // A name's own certificate isn't renewed while a wildcard certificate is ready to take over.
+        let successor = wildcard_of(name).and_then(|wildcard| certificates.of_name(&wildcard));
+        if successor.is_some_and(|certificate| certificate.validity.warning(now()).is_none()) {
+            return None;
+        }
         let remedy = "renew its file in --certificates, or fix its ACME order";
         table.certificate_problem(ProblemKind::CertificateExpiring, name, &cause, remedy)
     });

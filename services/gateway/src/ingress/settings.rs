@@ -8,7 +8,7 @@ use model::flags::BadFlag;
 use model::resources::Ranges;
 
 use super::IngressFlags;
-use super::acme::{AcmeSettings, ExternalAccount};
+use super::acme::{AcmeSettings, DnsDomains, DnsHook, ExternalAccount};
 use super::outcomes::AccessLogSettings;
 
 /// Ingress ports, and their certificates.
@@ -105,6 +105,8 @@ fn acme(flags: &IngressFlags) -> Result<Option<AcmeSettings>, BadFlag> {
         flags.acme_ca_file.refuse(why)?;
         flags.acme_eab_key_id.refuse(why)?;
         flags.acme_eab_key_file.refuse(why)?;
+        flags.acme_dns_domains.refuse(why)?;
+        flags.acme_dns_hook.refuse(why)?;
         return Ok(None);
     };
     if !directory.starts_with("https://") || directory.parse::<http::Uri>().is_err() {
@@ -121,7 +123,26 @@ fn acme(flags: &IngressFlags) -> Result<Option<AcmeSettings>, BadFlag> {
         dir: flags.acme_dir.non_empty().into(),
         ca_file: flags.acme_ca_file.path(),
         external_account: external_account(flags)?,
+        dns_hook: dns_hook(flags)?,
     }))
+}
+
+/// A service makes this check in its own sandbox and as its own user, so `--install` fails if the hook can't run there.
+fn dns_hook(flags: &IngressFlags) -> Result<Option<DnsHook>, BadFlag> {
+    let Some(domains) = flags.acme_dns_domains.non_empty() else {
+        flags.acme_dns_hook.refuse("needs --acme_dns_domains, too")?;
+        return Ok(None);
+    };
+    let why =
+        "expected domains such as shop.example,lab.example, without a *: each includes all names below it";
+    let domains = DnsDomains::parse(domains).ok_or_else(|| flags.acme_dns_domains.invalid(why))?;
+    let Some(program) = flags.acme_dns_hook.non_empty() else {
+        return Err(flags.acme_dns_domains.invalid("needs --acme_dns_hook, too"));
+    };
+    let hook = DnsHook { program: program.into(), domains };
+    let remedy = "give a program that only root can change, in a place that a service's sandbox doesn't hide, such as /etc/tepui";
+    hook.check().map_err(|error| flags.acme_dns_hook.invalid(format!("{error}; {remedy}")))?;
+    Ok(Some(hook))
 }
 
 fn external_account(flags: &IngressFlags) -> Result<Option<ExternalAccount>, BadFlag> {
@@ -169,6 +190,23 @@ mod tests {
         let acme = settings.acme.unwrap();
         assert_eq!((acme.email.as_deref(), acme.ca_file), (Some("ops@shop.example"), None));
         assert_eq!(acme.dir, PathBuf::from("/var/lib/tepui/acme"));
+    }
+
+    #[test]
+    fn dns_hook_needs_domains_and_a_program_that_runs() {
+        let refused_flag = |domains, hook| {
+            let flags = [
+                ("ingress_https_port", "0"),
+                ("acme_directory", "https://127.0.0.1:14000/dir"),
+                ("acme_dns_domains", domains),
+                ("acme_dns_hook", hook),
+            ];
+            with(&flags).unwrap_err().flag
+        };
+        assert_eq!(refused_flag("shop.example", ""), "acme_dns_domains");
+        assert_eq!(refused_flag("*.shop.example", "/bin/true"), "acme_dns_domains");
+        assert_eq!(refused_flag("", "/bin/true"), "acme_dns_hook");
+        assert_eq!(refused_flag("shop.example", "/missing/hook"), "acme_dns_hook");
     }
 
     #[test]

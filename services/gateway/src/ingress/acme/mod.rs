@@ -2,11 +2,16 @@
 //! ordered when a name without one appears, and renewed when a third of its lifetime is left, or earlier if
 //! the server suggests it (ARI).
 //!
-//! `schedule` picks the next name, `order` talks to the server, and `storage` keeps the account and
+//! `schedule` picks the next names, and each gets an `attempt`, in which `order` talks to the server. The ingress answers its
+//! `challenges`, or the admin's `hook` publishes a TXT record. `storage` keeps the `account` and
 //! certificates, which are then loaded like any others. In a cluster, `shared` copies them between the servers.
 //! Nothing is sent without `--acme_directory`.
 
+mod account;
+mod attempt;
 mod challenges;
+mod hook;
+mod names;
 mod order;
 mod relay;
 mod schedule;
@@ -17,16 +22,12 @@ mod transport;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use instant_acme::{
-    Account, AccountCredentials, CertificateIdentifier, ChallengeType, ExternalAccountKey, NewAccount,
-};
+use background::JoinSet;
+use instant_acme::{CertificateIdentifier, ChallengeType};
 use model::Timestamp;
 use model::problems::ProblemKind;
 use security::tls::Validity;
@@ -34,22 +35,21 @@ use tokio::sync::watch;
 
 use super::certificates::{CertificateStore, now};
 use super::routes::RoutingTable;
-use order::{OrderError, Wanted, order_certificate};
-use schedule::{HostName, Schedule, Step};
+use attempt::{Effects, Orderer, Wanted};
+use names::{is_orderable, is_private};
+use order::OrderError;
+use schedule::{HeldCertificate, HostName, Outcome, Report, Schedule, Step};
 use shared::SharedFiles;
 use storage::Storage;
-use transport::{AcmeHttp, certificate_id};
+use transport::{RenewalWindow, certificate_id};
 
+pub(super) use account::ExternalAccount;
 pub(super) use challenges::{ALPN_CHALLENGE, Challenges};
+pub(super) use hook::DnsHook;
+pub(super) use names::{DnsDomains, wildcard_of};
 pub(crate) use relay::ChallengeRelay;
 pub use shared::ClusterStore;
 
-/// Timeout of a whole order.
-const ORDER_TIMEOUT: Duration = Duration::from_secs(300);
-/// Interval of attempts to lock a directory that gateways share.
-const LOCK_INTERVAL: Duration = Duration::from_secs(1);
-/// A certificate that is younger than this may not have been loaded yet.
-const LOAD_TIME: Duration = Duration::from_secs(20);
 /// Interval at which a failure is checked against the certificates from other sources.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -58,54 +58,56 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) struct AcmeSettings {
     /// URL of the server's directory.
     pub(super) directory: String,
-    /// Contact address for the server's warnings.
+    /// Contact address of the account.
     pub(super) email: Option<String>,
     /// Directory for the account and certificates.
     pub(super) dir: PathBuf,
     /// CA of the server's own certificate, if the host doesn't trust it.
     pub(super) ca_file: Option<PathBuf>,
     pub(super) external_account: Option<ExternalAccount>,
+    pub(super) dns_hook: Option<DnsHook>,
 }
 
-/// An account at the CA to which the ACME account is bound (EAB, RFC 8555, 7.3.4).
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct ExternalAccount {
-    pub(super) key_id: String,
-    /// Has the HMAC key in base64url.
-    pub(super) key_file: PathBuf,
-}
+impl AcmeSettings {
+    /// The hook, if this name or wildcard is validated by DNS-01.
+    fn hook_for(&self, name: &str) -> Option<&DnsHook> {
+        self.dns_hook.as_ref().filter(|hook| hook.domains.contains(name))
+    }
 
-impl ExternalAccount {
-    pub(super) fn read_key(&self) -> io::Result<ExternalAccountKey> {
-        let text = std::fs::read_to_string(&self.key_file)?;
-        // Some CAs show the key in standard base64.
-        let text = text.trim().trim_end_matches('=').replace('+', "-").replace('/', "_");
-        let key = URL_SAFE_NO_PAD.decode(text).ok().filter(|key| !key.is_empty());
-        let key = key.ok_or_else(|| io::Error::other("expected the HMAC key in base64url"))?;
-        Ok(ExternalAccountKey::new(self.key_id.clone(), &key))
+    fn unwritable(&self, error: &io::Error) -> OrderError {
+        OrderError::Unwritable(format!("--acme_dir={}: {error}", self.dir.display()))
     }
 }
 
-/// The last order for a host name has failed.
+/// The last attempt for a host name has failed.
 struct Failure {
     cause: String,
     remedy: String,
-    /// The validity of the name's certificate at the time of the failure.
+    /// The validity of the name's certificate at the time of the attempt.
     validity: Option<Validity>,
     /// The first instances that served the name afterwards. None if replacing them doesn't end the backoff.
     instances: Option<BTreeSet<String>>,
 }
 
-/// Orders certificates, one after the other.
+/// The result of a background task.
+enum Finished {
+    /// `former` is the certificate that the name had at the start.
+    Attempt {
+        name: String,
+        former: Option<HeldCertificate>,
+        result: Result<(), OrderError>,
+        effects: Effects,
+    },
+    Window {
+        name: String,
+        validity: Validity,
+        window: Option<RenewalWindow>,
+    },
+}
+
+/// Starts the attempts that the schedule chooses, and reports their failures.
 pub(super) struct AcmeClient {
-    settings: AcmeSettings,
-    storage: Storage,
-    http: Option<AcmeHttp>,
-    relay: Option<ChallengeRelay>,
-    account: Option<Account>,
-    /// The stored form of `account`, and of one that the server didn't know.
-    credentials: Vec<u8>,
-    rejected_credentials: Vec<u8>,
+    orderer: Arc<Orderer>,
     schedule: Schedule,
     failures: BTreeMap<String, Failure>,
     pub(super) shared: Option<Arc<SharedFiles>>,
@@ -120,28 +122,25 @@ impl AcmeClient {
         cluster: Option<ClusterStore>,
     ) -> io::Result<AcmeClient> {
         let storage = Storage::open(&settings.dir, &settings.directory)?;
+        let shared = cluster.map(|cluster| Arc::new(SharedFiles::new(cluster, storage.clone())));
+        let orderer = Arc::new(Orderer::new(settings, storage, shared.clone(), relay));
+        let challenges = orderer.challenges.clone();
         Ok(AcmeClient {
-            settings,
-            shared: cluster.map(|cluster| Arc::new(SharedFiles::new(cluster, storage.clone()))),
-            storage,
-            http: None,
-            relay,
-            account: None,
-            credentials: Vec::new(),
-            rejected_credentials: Vec::new(),
-            failures: BTreeMap::new(),
+            orderer,
             schedule: Schedule::default(),
-            challenges: Challenges::default(),
+            failures: BTreeMap::new(),
+            shared,
+            challenges,
         })
     }
 
     /// The directory in which new certificates appear.
     pub(super) fn certificates(&self) -> PathBuf {
-        self.storage.certificates()
+        self.orderer.storage.certificates()
     }
 
-    /// Orders certificates for the names of routes and console until the sender of `routes` is dropped. After a
-    /// failure, the next challenge type in `kinds` is tried.
+    /// Orders certificates for the names of routes and console until the sender of `routes` is dropped, or a task panics.
+    /// Names outside of the hook's domains try each challenge type in `kinds`.
     pub(super) async fn run(
         mut self,
         store: CertificateStore,
@@ -149,25 +148,26 @@ impl AcmeClient {
         console_names: Vec<String>,
         kinds: Vec<ChallengeType>,
     ) {
+        let _cleanups: JoinSet<()> = self.orderer.clean_up_leftovers().into_iter().collect();
+        let mut tasks = JoinSet::<Finished>::new();
         loop {
             let table = routes.borrow_and_update().clone();
-            let step = self.next_step(&store, &table, &console_names);
-            let id_of = |name: &str| certificate_id(store.now().of_name(name)?.key.cert.first()?);
-            match step {
-                Step::FetchWindow(name, validity) => self.fetch_window(&name, validity, id_of(&name)).await,
-                Step::Order(name, failures) => {
-                    let count = u32::try_from(kinds.len()).unwrap_or(1).max(1);
-                    let kind =
-                        kinds.get((failures % count) as usize).cloned().unwrap_or(ChallengeType::Http01);
-                    let validity = store.now().of_name(&name).map(|certificate| certificate.validity);
-                    let wanted = Wanted { name: &name, kind: &kind, replaces: id_of(&name) };
-                    match self.obtain(&wanted, validity).await {
-                        Some(failure) => self.failures.insert(name.clone(), failure),
-                        None => self.failures.remove(&name),
-                    };
+            match self.next_step(&store, &table, &console_names) {
+                Step::FetchWindow(name, validity) => {
+                    let id = id_of(&store, &name);
+                    tasks.spawn(fetch_window(self.orderer.clone(), name, validity, id));
+                }
+                Step::Order(name) => {
+                    let former = self.held(&store, &name);
+                    let wanted = Wanted { replaces: id_of(&store, &name), name, kinds: kinds.clone() };
+                    tasks.spawn(run_attempt(self.orderer.clone(), wanted, former));
                 }
                 Step::Wait(pause) => tokio::select! {
                     () = tokio::time::sleep(pause) => {}
+                    Some(finished) = tasks.join_next() => {
+                        let Ok(finished) = finished else { return };
+                        self.record(finished);
+                    }
                     changed = routes.changed() => {
                         if changed.is_err() {
                             return;
@@ -178,6 +178,14 @@ impl AcmeClient {
         }
     }
 
+    /// The certificate that clients get for a name.
+    fn held(&self, store: &CertificateStore, name: &str) -> Option<HeldCertificate> {
+        let certificates = store.now();
+        let certificate = certificates.of_name(name)?;
+        let is_own = certificate.file.starts_with(self.certificates());
+        Some(HeldCertificate { validity: certificate.validity, is_own })
+    }
+
     /// Asks the schedule for the next step, after dropping obsolete failures and reporting the others as problems.
     fn next_step(
         &mut self,
@@ -185,24 +193,27 @@ impl AcmeClient {
         table: &RoutingTable,
         console_names: &[String],
     ) -> Step {
-        let certificates = store.now();
-        let names = table.host_names().chain(console_names.iter().map(String::as_str));
-        let names: BTreeSet<&str> = names.filter(|name| is_public(name)).collect();
-        let validity_of = |name: &str| certificates.of_name(name).map(|certificate| certificate.validity);
-        self.failures
-            .retain(|name, failure| names.contains(name.as_str()) && failure.validity == validity_of(name));
+        // The table has only the names whose claims the master has granted, or all names in a cluster without teams.
+        let wildcards: Vec<String> =
+            table.wildcard_names().filter(|name| self.orderer.settings.hook_for(name).is_some()).collect();
+        let exact = table.host_names().chain(console_names.iter().map(String::as_str));
+        let names: BTreeSet<&str> =
+            exact.filter(|name| is_orderable(name)).chain(wildcards.iter().map(String::as_str)).collect();
+        let hosts = names.into_iter().map(|name| HostName {
+            name,
+            certificate: self.held(store, name),
+            wildcard: wildcard_of(name).and_then(|wildcard| self.held(store, &wildcard)),
+        });
+        let hosts = self.schedule.uncovered(now(), hosts.collect());
+        let validities: BTreeMap<&str, Option<Validity>> =
+            hosts.iter().map(|host| (host.name, host.validity())).collect();
+        self.failures.retain(|name, failure| validities.get(name.as_str()) == Some(&failure.validity));
         self.retry_restarted(table);
         let problems = self.failures.iter().filter_map(|(name, Failure { cause, remedy, .. })| {
             table.certificate_problem(ProblemKind::CertificateOrderFailed, name, cause, remedy)
         });
         serving::problems::set("ACME orders", problems);
-        let dir = self.certificates();
-        let names = names.into_iter().map(|name| HostName {
-            name,
-            validity: validity_of(name),
-            is_own: certificates.of_name(name).is_none_or(|certificate| certificate.file.starts_with(&dir)),
-        });
-        match self.schedule.next(now(), names) {
+        match self.schedule.next(now(), &hosts) {
             Step::Wait(pause) if !self.failures.is_empty() => Step::Wait(pause.min(RECHECK_INTERVAL)),
             step => step,
         }
@@ -222,169 +233,127 @@ impl AcmeClient {
         }
     }
 
-    /// The HTTP client. It is created on first use, so that a missing `--acme_ca_file` is tried again.
-    fn http(&mut self) -> Result<AcmeHttp, OrderError> {
-        let http = self.http.take().map_or_else(|| AcmeHttp::new(self.settings.ca_file.as_deref()), Ok);
-        let http = http.map_err(|error| OrderError::Server(model::error_chain(&*error)))?;
-        Ok(self.http.insert(http).clone())
-    }
-
-    /// Asks the server when to renew a certificate, and tells the schedule, also if there is no answer.
-    async fn fetch_window(
-        &mut self,
-        name: &str,
-        validity: Validity,
-        id: Option<CertificateIdentifier<'static>>,
-    ) {
-        let mut window = None;
-        if let (Ok(http), Some(id)) = (self.http(), id) {
-            match http.renewal_window(&self.settings.directory, &id).await {
-                Ok(fetched) => window = fetched,
-                Err(error) => {
-                    tracing::info!(name, %error, "failed to fetch the renewal window of a certificate");
+    /// Passes a task's result to the schedule, and keeps a failure for the list of problems.
+    fn record(&mut self, finished: Finished) {
+        match finished {
+            Finished::Window { name, validity, window } => {
+                self.schedule.set_window(now(), &name, validity, window)
+            }
+            Finished::Attempt { name, former, result, effects } => {
+                let outcome = outcome_of(&result, &name, former);
+                let report = Report { outcome, orders: effects.orders, retry_at: effects.retry_at };
+                let next_attempt = self.schedule.finish(now(), &name, report);
+                self.failures.remove(&name);
+                match result {
+                    Ok(()) => tracing::info!(name, "obtained a new certificate"),
+                    Err(OrderError::Locked) => {}
+                    Err(error) if outcome == Outcome::Unsupported => {
+                        tracing::info!(name, %error, "no ACME certificate for this private name");
+                    }
+                    Err(error) => {
+                        let failure = self.failure(&name, &error, former, report, next_attempt);
+                        self.failures.insert(name, failure);
+                    }
                 }
             }
         }
-        self.schedule.set_window(now(), name, validity, window);
     }
 
-    /// Orders a certificate, stores it, and records the result. Returns the failure, or `None` after a success or if another
-    /// gateway holds the name's lock. `validity` is that of the name's current certificate.
-    async fn obtain(&mut self, wanted: &Wanted<'_>, validity: Option<Validity>) -> Option<Failure> {
-        let name = wanted.name;
-        let loaded_until = SystemTime::now() - LOAD_TIME;
-        if let Some(shared) = &self.shared
-            && !shared.try_lock(name).await
-        {
-            self.schedule.defer(now(), name);
-            return None;
-        }
-        // The future is boxed, because it is large and rarely needed.
-        let ordering = Box::pin(tokio::time::timeout(ORDER_TIMEOUT, self.order(wanted, loaded_until)));
-        let result =
-            ordering.await.unwrap_or_else(|_| Err(OrderError::Server("the order timed out".to_owned())));
-        // 0 means that the server has sent no `Retry-After`.
-        let retry_at = self.http.as_ref().map_or(0, AcmeHttp::take_retry_time);
-        // The lock of a refused name is kept, or the other gateways would use up the server's limit of failures.
-        let is_refused = matches!(result, Err(OrderError::Refused(_) | OrderError::Limited(_)));
-        match &self.shared {
-            Some(shared) if !is_refused => shared.unlock(name).await,
-            Some(shared) => shared.mark_changed().await,
-            None => {}
-        }
-        let Err(error) = result else {
-            tracing::info!(name, "obtained a new certificate");
-            self.schedule.succeeded(now(), name);
-            return None;
-        };
-        let pause = self.pause_after(name, &error, retry_at);
-        if matches!(error, OrderError::UnknownAccount) {
-            // The next order creates a new account.
-            self.account = None;
-            self.rejected_credentials = std::mem::take(&mut self.credentials);
-        }
-        let advice = advice_for(&error);
-        let next_attempt = Timestamp::ZERO + Duration::from_secs(now()) + pause;
-        let may_skip = matches!(error, OrderError::Refused(_)) && retry_at == 0;
-        let or_app = if may_skip { " or, twice an hour, of the name's app" } else { "" };
-        Some(Failure {
-            cause: format!("no certificate from {}: {error}", self.settings.directory),
-            remedy: format!(
-                "{advice}. The next try is at {next_attempt}, or after a restart of that server{or_app}"
-            ),
-            validity,
-            instances: may_skip.then(BTreeSet::new),
-        })
-    }
-
-    /// Records a failed order, and returns the time until the next try. `retry_at` is the server's `Retry-After`, or 0.
-    fn pause_after(&mut self, name: &str, error: &OrderError, retry_at: u64) -> Duration {
-        let (pause, refused_name) = match error {
-            OrderError::Refused(_) => (self.schedule.name_failed(now(), name, false), Some(name)),
-            OrderError::Limited(_) => (self.schedule.name_failed(now(), name, true), Some(name)),
-            OrderError::UnknownAccount | OrderError::Server(_) => (self.schedule.server_failed(now()), None),
-        };
-        if retry_at > 0 { self.schedule.retry_at(now(), refused_name, retry_at) } else { pause }
-    }
-
-    /// Orders and stores a certificate under the directory's lock, unless its file was written after `loaded_until`.
-    async fn order(&mut self, wanted: &Wanted<'_>, loaded_until: SystemTime) -> Result<(), OrderError> {
-        let _lock = loop {
-            match self.storage.try_lock().map_err(|error| self.unwritable(&error))? {
-                Some(lock) => break lock,
-                None => tokio::time::sleep(LOCK_INTERVAL).await,
-            }
-        };
-        // Another gateway that shares the directory has just obtained the certificate.
-        if self.storage.is_newer(wanted.name, loaded_until) {
-            return Ok(());
-        }
-        tracing::info!(name = wanted.name, kind = ?wanted.kind, "ordering a certificate from {}", self.settings.directory);
-        let account = match self.account.clone() {
-            Some(account) => account,
-            None => self.open_account().await?,
-        };
-        self.account = Some(account.clone());
-        let pem = order_certificate(&account, wanted, &self.challenges, self.relay.as_ref()).await?;
-        let name = wanted.name.to_owned();
-        self.write(move |storage| storage.put_certificate(&name, pem.as_bytes())).await
-    }
-
-    /// Opens the stored account, or creates one.
-    async fn open_account(&mut self) -> Result<Account, OrderError> {
-        let builder = Account::builder_with_http(Box::new(self.http()?));
-        let stored = self.storage.account().map_err(|error| self.unwritable(&error))?;
-        if let Some(stored) = stored.filter(|stored| *stored != self.rejected_credentials) {
-            let credentials: AccountCredentials =
-                serde_json::from_slice(&stored).map_err(instant_acme::Error::from)?;
-            self.credentials = stored;
-            return Ok(builder.from_credentials(credentials).await?);
-        }
-        let contact = self.settings.email.as_ref().map(|email| format!("mailto:{email}"));
-        let contact: Vec<&str> = contact.as_deref().into_iter().collect();
-        let new_account =
-            NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
-        let key = self.settings.external_account.as_ref().map(ExternalAccount::read_key).transpose();
-        let key = key.map_err(|error| OrderError::Server(format!("--acme_eab_key_file: {error}")))?;
-        let (account, credentials) =
-            builder.create(&new_account, self.settings.directory.clone(), key.as_ref()).await?;
-        let credentials = serde_json::to_vec(&credentials).map_err(instant_acme::Error::from)?;
-        self.credentials.clone_from(&credentials);
-        self.write(move |storage| storage.put_account(&credentials)).await?;
-        Ok(account)
-    }
-
-    /// Writes to the disk on another thread.
-    async fn write(
+    fn failure(
         &self,
-        work: impl FnOnce(&Storage) -> io::Result<()> + Send + 'static,
-    ) -> Result<(), OrderError> {
-        self.storage.on_thread(work).await.map_err(|error| self.unwritable(&error))
-    }
-
-    fn unwritable(&self, error: &io::Error) -> OrderError {
-        OrderError::Server(format!("--acme_dir={}: {error}", self.settings.dir.display()))
+        name: &str,
+        error: &OrderError,
+        former: Option<HeldCertificate>,
+        report: Report,
+        next_attempt: u64,
+    ) -> Failure {
+        let settings = &self.orderer.settings;
+        let advice = advice_for(error, settings.hook_for(name).is_some());
+        let next_attempt = Timestamp::ZERO + Duration::from_secs(next_attempt);
+        let may_skip =
+            matches!(report.outcome, Outcome::Refused | Outcome::Unclear) && report.retry_at.is_none();
+        let or_app = if may_skip { " or, twice an hour, of the name's app" } else { "" };
+        Failure {
+            cause: format!("no certificate from {}: {error}", settings.directory),
+            remedy: format!(
+                "{advice}. The next try is due at {next_attempt}, or after a restart of that server{or_app}"
+            ),
+            validity: former.map(|certificate| certificate.validity),
+            instances: may_skip.then(BTreeSet::new),
+        }
     }
 }
 
-/// Whether a public CA could issue a certificate for this host name.
-fn is_public(name: &str) -> bool {
-    name.contains('.')
-        && !name.contains('*')
-        && name.parse::<IpAddr>().is_err()
-        && !name.ends_with(".localhost")
+async fn run_attempt(orderer: Arc<Orderer>, wanted: Wanted, former: Option<HeldCertificate>) -> Finished {
+    let mut effects = Effects::default();
+    // The future is boxed, because it is large.
+    let result = Box::pin(orderer.obtain(&wanted, &mut effects)).await;
+    Finished::Attempt { name: wanted.name, former, result, effects }
+}
+
+async fn fetch_window(
+    orderer: Arc<Orderer>,
+    name: String,
+    validity: Validity,
+    id: Option<CertificateIdentifier<'static>>,
+) -> Finished {
+    let window = match id {
+        Some(id) => orderer.fetch_window(&name, &id).await,
+        None => None,
+    };
+    Finished::Window { name, validity, window }
+}
+
+/// The id for ARI of the certificate that was issued for this name, as opposed to a wildcard that covers it.
+fn id_of(store: &CertificateStore, name: &str) -> Option<CertificateIdentifier<'static>> {
+    let certificates = store.now();
+    let certificate =
+        certificates.of_name(name).filter(|held| held.names.iter().any(|other| other == name))?;
+    certificate_id(certificate.key.cert.first()?)
+}
+
+/// What the result of an attempt means for the schedule. `former` is the certificate that the name had.
+fn outcome_of(result: &Result<(), OrderError>, name: &str, former: Option<HeldCertificate>) -> Outcome {
+    let Err(error) = result else { return Outcome::Issued };
+    // If the server has issued for a private name before, its rejection means that a certificate will expire.
+    let was_issued = former.is_some_and(|certificate| certificate.is_own);
+    match error {
+        OrderError::Locked => Outcome::Deferred,
+        OrderError::Rejected(_) if is_private(name) && !was_issued => Outcome::Unsupported,
+        OrderError::Rejected(_) | OrderError::Refused(_) | OrderError::Hook(_) => Outcome::Refused,
+        OrderError::Limited(_) => Outcome::Limited,
+        OrderError::Failed(_) => Outcome::Unclear,
+        OrderError::Busy(_) => Outcome::Busy,
+        OrderError::AccountBlocked(_) => Outcome::AccountBlocked,
+        OrderError::UnknownAccount | OrderError::Server(_) | OrderError::Unwritable(_) => {
+            Outcome::ServerFailed
+        }
+    }
 }
 
 /// What the operator can do about a failed order.
-fn advice_for(error: &OrderError) -> &'static str {
+fn advice_for(error: &OrderError, uses_hook: bool) -> &'static str {
     match error {
-        OrderError::Refused(_) => {
-            "check that the name resolves to the ingress, and that ports 80 and 443 are open"
+        OrderError::Rejected(_) => {
+            "choose a name that the CA accepts, or put its certificate into --certificates"
         }
-        OrderError::Limited(_) | OrderError::UnknownAccount => "wait",
+        OrderError::Refused(_) if uses_hook => {
+            "check that --acme_dns_hook exits only once all name servers of the domain have the TXT record"
+        }
+        OrderError::Refused(_) => {
+            "check that the name resolves to the ingress, and that port 80 or 443 is open"
+        }
+        OrderError::Hook(_) => "fix the program in --acme_dns_hook",
+        OrderError::Unwritable(_) => "make that directory writable",
         OrderError::Server(_) => {
             "check --acme_directory and the connection to it, which uses HTTPS_PROXY if set; a private CA needs --acme_ca_file"
         }
+        OrderError::Locked
+        | OrderError::Limited(_)
+        | OrderError::Failed(_)
+        | OrderError::Busy(_)
+        | OrderError::AccountBlocked(_)
+        | OrderError::UnknownAccount => "wait",
     }
 }
 
@@ -393,8 +362,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_public_names_get_certificates() {
-        assert!(is_public("shop.example") && is_public("a.b.shop.example"));
-        assert!(!is_public("localhost") && !is_public("shop.localhost") && !is_public("10.0.0.7"));
+    fn only_the_rejection_of_a_private_name_that_was_never_issued_is_quiet() {
+        let rejected = Err(OrderError::Rejected(String::new()));
+        let issued = Some(HeldCertificate { validity: Validity { from: 0, until: 1 }, is_own: true });
+        assert_eq!(outcome_of(&rejected, "admin.internal", None), Outcome::Unsupported);
+        assert_eq!(outcome_of(&rejected, "admin.internal", issued), Outcome::Refused);
+        assert_eq!(outcome_of(&rejected, "shop.example", None), Outcome::Refused);
+        let unvalidated = Err(OrderError::Refused(String::new()));
+        assert_eq!(outcome_of(&unvalidated, "admin.internal", None), Outcome::Refused);
     }
 }

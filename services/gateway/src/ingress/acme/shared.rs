@@ -88,7 +88,7 @@ fn not_shared(cause: &str, remedy: &str) -> Problem {
 pub(in crate::ingress) struct SharedFiles {
     cluster: ClusterStore,
     storage: Storage,
-    /// The stored versions at the last comparison; none if the directory has changed since.
+    /// The stored versions at the last comparison; none if that has failed.
     compared: Mutex<Option<Versions>>,
     last_success: std::sync::Mutex<Instant>,
 }
@@ -126,11 +126,6 @@ impl SharedFiles {
         if self.synchronize(true).await.is_ok() {
             let _ = self.send(AcmeAction::Unlock(host.to_owned())).await;
         }
-    }
-
-    /// Makes the next poll store new files.
-    pub(super) async fn mark_changed(&self) {
-        *self.compared.lock().await = None;
     }
 
     /// Whether no synchronization has succeeded for `OUTAGE_TIME`.

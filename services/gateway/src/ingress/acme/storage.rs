@@ -14,7 +14,16 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use security::tls::Validity;
 
+use super::hook::TxtRecord;
+use super::names::validated_name;
+
 const ACCOUNT: &str = "account.json";
+/// The directory with a lock file for each validated name.
+const LOCKS: &str = "locks";
+/// The directory with a file for each published TXT record: named by its value, and containing its domain.
+const RECORDS: &str = "records";
+/// Longest file name, less the extension `.pem`.
+const MAX_STEM: usize = 251;
 
 #[derive(Clone, Debug)]
 pub(super) struct Storage(PathBuf);
@@ -27,7 +36,7 @@ impl Storage {
             |c: char| if c.is_ascii_alphanumeric() || matches!(c, '-' | '.') { c } else { '_' };
         let dir = root.join(server.chars().map(to_file_name).collect::<String>());
         let storage = Storage(dir);
-        for dir in [&storage.0, &storage.certificates()] {
+        for dir in [&storage.0, &storage.certificates(), &storage.0.join(LOCKS), &storage.0.join(RECORDS)] {
             DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
             fs::set_permissions(dir, Permissions::from_mode(0o700))?;
         }
@@ -48,21 +57,19 @@ impl Storage {
         }
     }
 
-    /// Locks the directory for an order until the file is dropped. Returns `None` while another gateway holds
-    /// the lock.
-    pub(super) fn try_lock(&self) -> io::Result<Option<File>> {
-        let file = OpenOptions::new().append(true).create(true).mode(0o600).open(self.0.join(".lock"))?;
-        match file.try_lock() {
-            Err(TryLockError::WouldBlock) => Ok(None),
-            // On a file system without locks, each gateway may order a certificate.
-            Ok(()) | Err(TryLockError::Error(_)) => Ok(Some(file)),
-        }
+    /// Takes the lock for creating the account. Earlier versions hold the same one during each order.
+    pub(super) fn try_lock_account(&self) -> io::Result<Option<File>> {
+        try_lock(&self.0.join(".lock"))
+    }
+
+    /// Takes the lock for ordering a name's certificate. A wildcard and its domain share one.
+    pub(super) fn try_lock_name(&self, name: &str) -> io::Result<Option<File>> {
+        try_lock(&self.0.join(LOCKS).join(file_stem(validated_name(name))))
     }
 
     /// Whether the certificate for a host name was written after this time.
     pub(super) fn is_newer(&self, name: &str, time: SystemTime) -> bool {
-        let written =
-            fs::metadata(self.certificates().join(format!("{name}.pem"))).and_then(|file| file.modified());
+        let written = fs::metadata(self.certificate_file(name)).and_then(|file| file.modified());
         written.is_ok_and(|written| written > time)
     }
 
@@ -125,7 +132,48 @@ impl Storage {
 
     pub(super) fn put_certificate(&self, name: &str, pem: &[u8]) -> io::Result<()> {
         // The temporary file is hidden, so it isn't read as a certificate.
-        atomic_file::write(&self.certificates().join(format!("{name}.pem")), pem)
+        atomic_file::write(&self.certificate_file(name), pem)
+    }
+
+    fn certificate_file(&self, name: &str) -> PathBuf {
+        self.certificates().join(format!("{}.pem", file_stem(name)))
+    }
+
+    /// Notes a TXT record before it is published, so that it is removed even after a restart.
+    pub(super) fn note_record(&self, record: &TxtRecord) {
+        if let Err(error) = fs::write(self.0.join(RECORDS).join(&record.value), &record.domain) {
+            tracing::warn!(%error, "failed to note a TXT record in --acme_dir");
+        }
+    }
+
+    pub(super) fn forget_record(&self, record: &TxtRecord) {
+        // At worst the record is removed a second time.
+        let _ = fs::remove_file(self.0.join(RECORDS).join(&record.value));
+    }
+
+    pub(super) fn noted_records(&self) -> Vec<TxtRecord> {
+        let entries = fs::read_dir(self.0.join(RECORDS)).into_iter().flatten().flatten();
+        let records = entries.filter_map(|entry| {
+            let domain = fs::read_to_string(entry.path()).ok()?;
+            Some(TxtRecord { domain, value: entry.file_name().into_string().ok()? })
+        });
+        records.collect()
+    }
+}
+
+/// A file name for a host name. It has no `*`, which shells expand and some shared file systems refuse.
+fn file_stem(name: &str) -> String {
+    let stem = name.replace("*.", "wildcard@");
+    if stem.len() <= MAX_STEM { stem } else { hex::encode(digest(&SHA256, name.as_bytes())) }
+}
+
+/// Locks a file until it is dropped. Returns `None` while the lock is held elsewhere.
+fn try_lock(path: &Path) -> io::Result<Option<File>> {
+    let file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
+    match file.try_lock() {
+        Err(TryLockError::WouldBlock) => Ok(None),
+        // On a file system without locks, each gateway may order a certificate.
+        Ok(()) | Err(TryLockError::Error(_)) => Ok(Some(file)),
     }
 }
 
@@ -148,8 +196,9 @@ mod tests {
         assert_eq!(fs::read_dir(storage.certificates()).unwrap().count(), 1);
         let again = Storage::open(root.path(), "https://127.0.0.1:14000/dir").unwrap();
         assert_eq!(again.account().unwrap().as_deref(), Some(&b"two"[..]));
-        let lock = storage.try_lock().unwrap();
-        assert!(lock.is_some() && again.try_lock().unwrap().is_none());
+        let lock = storage.try_lock_name("shop.example").unwrap();
+        assert!(lock.is_some() && again.try_lock_name("*.shop.example").unwrap().is_none());
+        assert!(again.try_lock_name("a.b").unwrap().is_some() && again.try_lock_account().unwrap().is_some());
         assert!(
             again.is_newer("shop.example", SystemTime::UNIX_EPOCH)
                 && !again.is_newer("a.b", SystemTime::UNIX_EPOCH)
@@ -158,5 +207,16 @@ mod tests {
         again.adopt(ACCOUNT, b"{}", 1000).unwrap();
         assert_eq!(again.versions().unwrap()[ACCOUNT].issued, 1000);
         assert_eq!(Storage::open(root.path(), "https://other/dir").unwrap().account().unwrap(), None);
+    }
+
+    #[test]
+    fn wildcards_and_the_longest_names_get_their_own_files() {
+        let root = tempfile::tempdir().unwrap();
+        let storage = Storage::open(root.path(), "https://ca/dir").unwrap();
+        for name in ["*.shop.example", "_.shop.example", "shop.example", &format!("{}b", "a.".repeat(126))] {
+            assert!(!storage.is_newer(name, SystemTime::UNIX_EPOCH), "{name}");
+            storage.put_certificate(name, b"pem").unwrap();
+            assert!(storage.is_newer(name, SystemTime::UNIX_EPOCH), "{name}");
+        }
     }
 }

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -26,8 +26,15 @@ type BoxError = Box<dyn std::error::Error + Send + Sync>;
 #[derive(Clone)]
 pub(super) struct AcmeHttp {
     client: reqwest::Client,
-    /// `Retry-After` of the last error, in seconds since 1970.
-    retry_at: Arc<AtomicU64>,
+    last_response: Arc<LastResponse>,
+}
+
+/// What the library drops from a response.
+#[derive(Default)]
+struct LastResponse {
+    /// `Retry-After` of an error, in seconds since 1970; 0 for none.
+    retry_at: AtomicU64,
+    is_unavailable: AtomicBool,
 }
 
 /// When the server wants a certificate to be renewed. Times are seconds since 1970.
@@ -51,12 +58,22 @@ impl AcmeHttp {
             }
             None => builder,
         };
-        Ok(AcmeHttp { client: builder.build()?, retry_at: Arc::default() })
+        Ok(AcmeHttp { client: builder.build()?, last_response: Arc::default() })
     }
 
-    /// Takes the server's last `Retry-After`; 0 if it has sent none since the previous call.
-    pub(super) fn take_retry_time(&self) -> u64 {
-        self.retry_at.swap(0, Ordering::Relaxed)
+    /// A client with the same connections, whose last response is that of one attempt.
+    pub(super) fn for_attempt(&self) -> AcmeHttp {
+        AcmeHttp { client: self.client.clone(), last_response: Arc::default() }
+    }
+
+    /// The `Retry-After` of the last response, if that was an error.
+    pub(super) fn retry_time(&self) -> Option<u64> {
+        Some(self.last_response.retry_at.load(Ordering::Relaxed)).filter(|time| *time > 0)
+    }
+
+    /// Whether the last response had the status 503.
+    pub(super) fn is_unavailable(&self) -> bool {
+        self.last_response.is_unavailable.load(Ordering::Relaxed)
     }
 
     /// Fetches the renewal window of a certificate; none if the server has no such information.
@@ -82,9 +99,11 @@ impl AcmeHttp {
         let (head, body) = request.into_parts();
         let request = Request::from_parts(head, body.collect().await?.to_bytes());
         let response = Response::<reqwest::Body>::from(self.client.execute(request.try_into()?).await?);
-        if matches!(response.status(), StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
-            self.retry_at.store(retry_time(response.headers(), now()).unwrap_or(0), Ordering::Relaxed);
-        }
+        let is_unavailable = response.status() == StatusCode::SERVICE_UNAVAILABLE;
+        let is_throttled = is_unavailable || response.status() == StatusCode::TOO_MANY_REQUESTS;
+        let retry_at = if is_throttled { retry_time(response.headers(), now()) } else { None };
+        self.last_response.retry_at.store(retry_at.unwrap_or(0), Ordering::Relaxed);
+        self.last_response.is_unavailable.store(is_unavailable, Ordering::Relaxed);
         Ok(response.map(|body| Limited::new(body, MAX_RESPONSE)).into())
     }
 }

@@ -98,6 +98,19 @@ impl RoutingTable {
         self.https.exact.keys().map(String::as_str)
     }
 
+    /// The patterns for all names below a domain that clients can use with HTTPS, such as `*.shop.example`.
+    pub(super) fn wildcard_names(&self) -> impl Iterator<Item = String> {
+        self.https.below.keys().map(|domain| format!("*.{domain}"))
+    }
+
+    /// The HTTPS routes of a host name or wildcard.
+    fn routes_of(&self, name: &str) -> Option<&PathTable> {
+        match name.strip_prefix("*.") {
+            Some(domain) => self.https.below.get(domain),
+            None => self.https.exact.get(name),
+        }
+    }
+
     /// A problem with the certificate of a host name, which the owner of its widest route sees too. None if it has only
     /// the routes that deleted apps leave behind for a while.
     pub(super) fn certificate_problem(
@@ -108,14 +121,14 @@ impl RoutingTable {
         remedy: &str,
     ) -> Option<Problem> {
         let problem = Problem::warning(kind, Subject::new("certificate", host), cause, remedy);
-        let Some(routes) = self.https.exact.get(host) else { return Some(problem) };
+        let Some(routes) = self.routes_of(host) else { return Some(problem) };
         let (_, widest) = routes.iter().rfind(|(_, route)| route.has_tasks)?;
         Some(widest.workload.path.iter().fold(problem, Problem::owned_by))
     }
 
     /// Identifies the instances that serve a host name.
     pub(super) fn instances_of(&self, host: &str) -> BTreeSet<String> {
-        let routes = self.https.exact.get(host).into_iter().flatten();
+        let routes = self.routes_of(host).into_iter().flatten();
         routes.flat_map(|(_, route)| route.instances.cookies()).map(str::to_owned).collect()
     }
 

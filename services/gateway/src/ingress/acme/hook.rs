@@ -1,0 +1,265 @@
+//! Runs the admin's program that publishes TXT records for DNS-01, as `HOOK present|cleanup NAME VALUE`. That is also the
+//! convention of lego's `exec` provider.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, Read as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use rustix::fs::Access;
+use rustix::process::{Pid, Signal, geteuid, kill_process_group};
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::process::{Child, Command};
+use tokio::time::timeout;
+
+use super::names::{DnsDomains, record_name};
+
+/// Timeout of one call.
+pub(super) const HOOK_TIMEOUT: Duration = Duration::from_secs(300);
+/// Time to read the rest of the output after the exit. A process in the background may keep the pipes open.
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Bytes that are kept of each output.
+const MAX_OUTPUT: usize = 4096;
+/// Characters that are shown of the first line.
+const MAX_LINE: usize = 300;
+/// The only variables that the hook inherits, since others may hold secrets.
+const VARIABLES: [&str; 4] = ["PATH", "HOME", "LANG", "TZ"];
+const STICKY_BIT: u32 = 0o1000;
+
+/// The program for DNS-01, and the domains for which it is used.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::ingress) struct DnsHook {
+    pub(in crate::ingress) program: PathBuf,
+    pub(in crate::ingress) domains: DnsDomains,
+}
+
+/// The TXT record for one challenge.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct TxtRecord {
+    /// The name that the ACME server validates.
+    pub(super) domain: String,
+    /// In base64url.
+    pub(super) value: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HookError {
+    #[error("--acme_dns_hook can't be run: {0}")]
+    Unusable(#[from] io::Error),
+    #[error("--acme_dns_hook failed ({status}): {line}")]
+    Failed { status: ExitStatus, line: String },
+    #[error("--acme_dns_hook was killed after {} seconds: {line}", .limit.as_secs())]
+    TimedOut { limit: Duration, line: String },
+}
+
+impl DnsHook {
+    /// Checks that this process can run the program, and that no other user can replace it. Returns its real path.
+    pub(in crate::ingress) fn check(&self) -> io::Result<PathBuf> {
+        let given = std::path::absolute(&self.program)?;
+        let program = given.canonicalize()?;
+        given.ancestors().chain(program.ancestors()).try_for_each(check_writers)?;
+        if !program.is_file() || !is_executable(&program) {
+            return Err(io::Error::other("it is not an executable file"));
+        }
+        if let Some(interpreter) = interpreter_of(&program)
+            && !is_executable(&interpreter)
+        {
+            let shown = interpreter.to_string_lossy();
+            return Err(io::Error::other(format!("its interpreter {} can't be run", shown.escape_debug())));
+        }
+        Ok(program)
+    }
+
+    /// Publishes a record. It needs a [`DnsHook::clean_up`] even if this fails.
+    pub(super) async fn present(&self, record: &TxtRecord) -> Result<(), HookError> {
+        self.run("present", record, HOOK_TIMEOUT).await
+    }
+
+    /// Removes a record. A failure is only logged, since a leftover record does no harm.
+    pub(super) async fn clean_up(&self, record: &TxtRecord, limit: Duration) {
+        if let Err(error) = self.run("cleanup", record, limit).await {
+            tracing::warn!(%error, "failed to remove the TXT record {}", record_name(&record.domain));
+        }
+    }
+
+    async fn run(&self, action: &str, record: &TxtRecord, limit: Duration) -> Result<(), HookError> {
+        if !self.domains.contains(&record.domain) {
+            return Err(io::Error::other("the name is not in --acme_dns_domains").into());
+        }
+        let mut command = Command::new(self.check()?);
+        command.arg(action).arg(record_name(&record.domain)).arg(&record.value);
+        command.env_clear().envs(VARIABLES.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+        command.current_dir("/").process_group(0);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut group = ProcessGroup(command.spawn()?);
+        let mut output = Vec::new();
+        let mut errors = Vec::new();
+        let status = group.wait(limit, &mut output, &mut errors).await;
+        let line = first_line(&errors).or_else(|| first_line(&output));
+        let line = line.unwrap_or_else(|| "it printed nothing".to_owned());
+        match status.transpose()? {
+            Some(status) if status.success() => Ok(()),
+            Some(status) => Err(HookError::Failed { status, line }),
+            None => Err(HookError::TimedOut { limit, line }),
+        }
+    }
+}
+
+/// A child that leads a process group. Dropping it kills the group, unless the child has exited.
+struct ProcessGroup(Child);
+
+impl ProcessGroup {
+    /// Waits for the child's exit, and keeps the start of its outputs. `None` after the time limit.
+    async fn wait(
+        &mut self,
+        limit: Duration,
+        output: &mut Vec<u8>,
+        errors: &mut Vec<u8>,
+    ) -> Option<io::Result<ExitStatus>> {
+        let stdout = self.0.stdout.take();
+        let stderr = self.0.stderr.take();
+        let mut reading = pin!(async {
+            tokio::join!(keep_start(stdout, output), keep_start(stderr, errors));
+        });
+        let mut exit = pin!(timeout(limit, self.0.wait()));
+        tokio::select! {
+            status = &mut exit => {
+                let _ = timeout(OUTPUT_TIMEOUT, reading).await;
+                status.ok()
+            }
+            () = &mut reading => exit.await.ok(),
+        }
+    }
+}
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        // A child has an id only until it is reaped, so the id can't be another process'.
+        if let Some(group) = self.0.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)) {
+            let _ = kill_process_group(group, Signal::KILL);
+        }
+    }
+}
+
+/// Reads a pipe to its end, and keeps the first [`MAX_OUTPUT`] bytes.
+async fn keep_start(pipe: Option<impl AsyncRead + Unpin>, kept: &mut Vec<u8>) {
+    let Some(mut pipe) = pipe else { return };
+    let mut buffer = vec![0; MAX_OUTPUT];
+    while let Ok(count @ 1..) = pipe.read(&mut buffer).await {
+        let room = MAX_OUTPUT - kept.len();
+        kept.extend_from_slice(&buffer[..count.min(room)]);
+    }
+}
+
+/// The first line that isn't blank, shortened and without control characters.
+fn first_line(output: &[u8]) -> Option<String> {
+    let text = String::from_utf8_lossy(output);
+    let line = text.lines().map(str::trim).find(|line| !line.is_empty())?;
+    Some(line.chars().take(MAX_LINE).map(|c| if c.is_control() { ' ' } else { c }).collect())
+}
+
+/// Fails if a user other than root and this process' can replace a file, or the entries of a directory.
+fn check_writers(path: &Path) -> io::Result<()> {
+    let is_trusted = |owner: u32| owner == 0 || owner == geteuid().as_raw();
+    let metadata = fs::metadata(path)?;
+    // In a sticky directory only an entry's owner can replace it.
+    let is_sticky = metadata.is_dir() && metadata.mode() & STICKY_BIT != 0;
+    let is_writable = metadata.mode() & 0o022 != 0 && !is_sticky;
+    if is_writable || !is_trusted(metadata.uid()) || !is_trusted(fs::symlink_metadata(path)?.uid()) {
+        return Err(io::Error::other(format!("other users may write {}", path.display())));
+    }
+    Ok(())
+}
+
+/// Also false on a file system that is mounted with `noexec`.
+fn is_executable(path: &Path) -> bool {
+    rustix::fs::access(path, Access::EXEC_OK).is_ok()
+}
+
+/// The program in a script's `#!` line, as the kernel reads it: a carriage return belongs to the name.
+fn interpreter_of(script: &Path) -> Option<PathBuf> {
+    let mut start = Vec::new();
+    File::open(script).ok()?.take(256).read_to_end(&mut start).ok()?;
+    let line = start.strip_prefix(b"#!")?.split(|byte| *byte == b'\n').next()?;
+    let word = line.split(|byte| matches!(byte, b' ' | b'\t')).find(|word| !word.is_empty())?;
+    Some(OsStr::from_bytes(word).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    fn set_mode(path: &Path, mode: u32) {
+        fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+    }
+
+    fn hook_in(dir: &Path, script: &str) -> DnsHook {
+        let program = dir.join("hook");
+        fs::write(&program, script).unwrap();
+        set_mode(&program, 0o700);
+        set_mode(dir, 0o700);
+        DnsHook { program, domains: DnsDomains::parse("shop.example").unwrap() }
+    }
+
+    fn record(domain: &str) -> TxtRecord {
+        TxtRecord { domain: domain.to_owned(), value: "-value".to_owned() }
+    }
+
+    #[tokio::test]
+    async fn hook_gets_the_arguments_of_lego_and_its_first_line_is_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        let failure = async |body: &str, domain: &str| {
+            let hook = hook_in(dir.path(), &format!("#!/bin/sh\n{body}\n"));
+            hook.present(&record(domain)).await.err().map(|error| error.to_string())
+        };
+        assert!(std::env::var_os("CARGO_MANIFEST_DIR").is_some());
+        let body = "echo progress; printf '\\n%s\\r\\nmore\\n' \"$* [$CARGO_MANIFEST_DIR]\" >&2; exit 3";
+        assert_eq!(
+            failure(body, "shop.example").await.unwrap(),
+            "--acme_dns_hook failed (exit status: 3): present _acme-challenge.shop.example. -value []"
+        );
+        assert_eq!(failure("head -c 1000000 /dev/zero", "shop.example").await, None);
+        assert!(failure("head -c 1000000 /dev/zero; exit 1", "shop.example").await.unwrap().len() < 400);
+        assert!(failure("true", "evilshop.example").await.unwrap().contains("not in --acme_dns_domains"));
+    }
+
+    #[tokio::test]
+    async fn hanging_hook_is_killed_with_its_children() {
+        let mut command = Command::new("sh");
+        command.args(["-c", "sleep 1000 & echo started; wait"]).process_group(0).stdout(Stdio::piped());
+        let mut group = ProcessGroup(command.spawn().unwrap());
+        let mut stdout = group.0.stdout.take().unwrap();
+        stdout.read_u8().await.unwrap();
+        assert!(group.wait(Duration::from_millis(10), &mut Vec::new(), &mut Vec::new()).await.is_none());
+        drop(group);
+        // The pipe ends only when `sleep` has exited too.
+        timeout(testkit::timeout_secs(30), stdout.read_to_end(&mut Vec::new())).await.unwrap().unwrap();
+    }
+
+    #[test]
+    fn hook_that_others_may_write_or_that_cannot_run_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let hook = hook_in(dir.path(), "#!/bin/sh\r\n");
+        let refusal = || hook.check().unwrap_err().to_string();
+        assert_eq!(refusal(), "its interpreter /bin/sh\\r can't be run");
+        fs::write(&hook.program, "#! /bin/sh -e\n").unwrap();
+        hook.check().unwrap();
+        set_mode(&hook.program, 0o600);
+        assert_eq!(refusal(), "it is not an executable file");
+        for path in [hook.program.as_path(), dir.path()] {
+            set_mode(path, 0o770);
+            assert_eq!(refusal(), format!("other users may write {}", path.display()));
+            set_mode(path, 0o700);
+        }
+        fs::remove_file(&hook.program).unwrap();
+        assert_eq!(hook.check().unwrap_err().kind(), io::ErrorKind::NotFound);
+    }
+}
