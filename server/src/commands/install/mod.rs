@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use command_line::flags::{CommonFlags, FlagSet, FlagSources, Flags, clean};
@@ -230,9 +230,24 @@ fn settings(table: &FlagSet, flags: &Flags, matches: &ArgMatches) -> anyhow::Res
             std::fs::read(value.trim_start_matches("file://"))
                 .with_context(|| format!("--{}={value}", flag.name))?;
         }
+        if flag.name == "acme_dns_hook" {
+            ensure!(
+                !is_temporary(Path::new(&value)),
+                "--{}={value}: it may be gone after a reboot; move it to a place such as /etc/tepui",
+                flag.name
+            );
+        }
         settings.insert(flag.name, value);
     }
     Ok(settings)
+}
+
+/// Whether a path, or the file that it leads to, is in a directory for temporary files.
+fn is_temporary(path: &Path) -> bool {
+    let real_path = path.canonicalize().unwrap_or_default();
+    ["/tmp", "/var/tmp", "/run", "/dev/shm"]
+        .iter()
+        .any(|dir| path.starts_with(dir) || real_path.starts_with(dir))
 }
 
 fn absolute(path: &Path) -> anyhow::Result<String> {
@@ -257,6 +272,19 @@ mod tests {
         let flags = table.resolve(&matches, &sources).unwrap();
         let expected = Settings::from([("slack_url", reference), ("chronos.mesos_user", "jobs".to_owned())]);
         assert_eq!(settings(&table, &flags, &matches).unwrap(), expected);
+    }
+
+    #[test]
+    fn dns_hook_in_a_temporary_directory_is_refused() {
+        let is_accepted = |hook: &str| {
+            let table = crate::commands::server::TABLE;
+            let line = format!("x --acme_dns_hook={hook}");
+            let matches = table.add_to(clap::Command::new("x")).get_matches_from(line.split(' '));
+            let sources = FlagSources { variable: &|_| None, directories: &[], files: &[] };
+            let flags = table.resolve(&matches, &sources).unwrap();
+            settings(&table, &flags, &matches).is_ok()
+        };
+        assert_eq!(["/etc/tepui/dns-hook", "/tmp/dns-hook"].map(is_accepted), [true, false]);
     }
 
     #[test]
