@@ -62,6 +62,7 @@ files() {
     local page
     for page in docs/*.{md,png} docs/*/*.md; do install -D -m 644 "$page" "$root/share/doc/tepui/$page"; done
     install -D -m 644 -t "$root/share/doc/tepui/packaging/monitoring" packaging/monitoring/*
+    install -D -m 644 -t "$root/share/doc/tepui/packaging/acme" packaging/acme/*
 }
 
 changelog() {
