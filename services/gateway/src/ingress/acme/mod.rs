@@ -237,7 +237,7 @@ impl AcmeClient {
     fn record(&mut self, finished: Finished) {
         match finished {
             Finished::Window { name, validity, window } => {
-                self.schedule.set_window(now(), &name, validity, window)
+                self.schedule.set_window(now(), &name, validity, window);
             }
             Finished::Attempt { name, former, result, effects } => {
                 let outcome = outcome_of(&result, &name, former);
