@@ -53,6 +53,7 @@ fn has_curve(client: &ClientHello<'_>, scheme: SignatureScheme) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
     use std::sync::Arc;
 
     use rcgen::{CertificateParams, KeyPair};
@@ -70,6 +71,14 @@ mod tests {
     use crate::ingress::certificates::{CertificateStore, ConsoleCertificates, server_config};
 
     const NAME: &str = "shop.example";
+
+    /// A new key in PEM. ring can't generate RSA keys.
+    fn generate_rsa_key() -> String {
+        let arguments = ["genpkey", "-algorithm", "RSA", "-pkeyopt", "rsa_keygen_bits:2048"];
+        let output = Command::new("openssl").args(arguments).output().expect("this test needs openssl");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
 
     /// A provider whose suites of TLS 1.2 are only those for this kind of key.
     fn with_suites(algorithm: SignatureAlgorithm) -> CryptoProvider {
@@ -123,6 +132,7 @@ mod tests {
 
     #[test]
     fn each_client_gets_a_certificate_that_it_supports() {
+        let rsa_key = generate_rsa_key();
         // The first file wins among equals, so both orders are tried.
         for [rsa_file, ecdsa_file] in [["a.pem", "b.pem"], ["b.pem", "a.pem"]] {
             let dir = tempfile::tempdir().unwrap();
@@ -133,7 +143,7 @@ mod tests {
                     .unwrap();
                 certificate.der().clone()
             };
-            let rsa = write(rsa_file, KeyPair::from_pem(include_str!("rsa_test_key.pem")).unwrap());
+            let rsa = write(rsa_file, KeyPair::from_pem(&rsa_key).unwrap());
             let ecdsa = write(ecdsa_file, KeyPair::generate().unwrap());
             let store = CertificateStore::load(vec![("certificates", dir.path().to_owned())]).unwrap();
             let ingress = server_config(store.clone(), Challenges::default(), None).unwrap();
