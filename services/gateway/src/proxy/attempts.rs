@@ -123,7 +123,7 @@ impl ReverseProxy {
         loop {
             let upstream = &upstreams[index];
             let mut failure = {
-                let sending = pin!(self.attempt(upstream, request, delivery, attempts.is_empty()));
+                let sending = pin!(self.attempt(upstream, request, delivery, attempts));
                 match self.unless_host_is_lost(sending, upstream, delivery, watches_host).await {
                     Ok(response) => return Ok(Answer { response, upstream: index }),
                     Err(failure) => failure,
@@ -191,13 +191,13 @@ impl ReverseProxy {
         upstream: &Upstream,
         request: Request<OutgoingBody>,
         delivery: Delivery<'_>,
-        is_first: bool,
+        attempts: Attempts,
     ) -> Result<Response<Received>, Failure> {
         let open = upstream.load.as_ref().map(|load| load.begin());
-        let link = match self.take_idle(upstream, delivery, is_first) {
+        let link = match self.take_idle(upstream, delivery, attempts.is_empty()) {
             Some(connection) => Link::Http1 { connection, was_reused: true },
             // Boxed: otherwise the future of each request would have room for a TLS handshake, and be copied with it.
-            None => match Box::pin(self.obtain_link(upstream, delivery)).await {
+            None => match Box::pin(self.obtain_link(upstream, delivery, attempts)).await {
                 Ok(link) => link,
                 Err(error) => {
                     let error = ProxyError::Upstream(upstream.address, error);
@@ -237,10 +237,21 @@ impl ReverseProxy {
     }
 
     /// Opens an HTTP/1.1 connection, or waits for an HTTP/2 connection with a free stream.
-    async fn obtain_link(&self, upstream: &Upstream, delivery: Delivery<'_>) -> Result<Link, UpstreamError> {
+    async fn obtain_link(
+        &self,
+        upstream: &Upstream,
+        delivery: Delivery<'_>,
+        attempts: Attempts,
+    ) -> Result<Link, UpstreamError> {
         if delivery.is_http2 {
             let limit = self.response_timeout(upstream);
-            return self.http2_pool(delivery).take(upstream, &self.settings, limit).await.map(Link::Http2);
+            let lease = if attempts.may_share_connection() {
+                self.http2_pool(delivery).take(upstream, &self.settings, limit).await?
+            } else {
+                // Boxed, since few requests get here.
+                Box::pin(Lease::exclusive(upstream, &self.settings, limit)).await?
+            };
+            return Ok(Link::Http2(lease));
         }
         let home = Arc::downgrade(self.shard(delivery));
         let connection = Connection::open(upstream, &self.settings, home).await?;

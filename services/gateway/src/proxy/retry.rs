@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
-/// Attempts at one upstream server. Many are needed only in a burst to a server that ends each connection after a few
-/// requests.
+/// Attempts at one upstream server. Many are needed only if it refuses streams for a while.
 const MAX_ATTEMPTS: u32 = 20;
+/// Attempts at one server after which a request gets an HTTP/2 connection of its own. If a server ends each connection
+/// after a few requests, most requests of a burst would be refused on every shared one.
+const MAX_SHARED_ATTEMPTS: u32 = 2;
 /// The pause before another attempt at the same server grows by this, from zero.
 const PAUSE_STEP: Duration = Duration::from_millis(2);
 /// After this time no further upstream server is tried.
@@ -40,6 +42,10 @@ impl Attempts {
 
     pub(super) fn is_empty(self) -> bool {
         self.total == 0
+    }
+
+    pub(super) fn may_share_connection(self) -> bool {
+        self.total < MAX_SHARED_ATTEMPTS
     }
 }
 

@@ -95,6 +95,19 @@ pub(in crate::proxy) struct Lease {
     pub was_reused: bool,
 }
 
+impl Lease {
+    /// Opens a connection outside the pool, which closes after this stream.
+    pub(in crate::proxy) async fn exclusive(
+        upstream: &Upstream,
+        settings: &ProxySettings,
+        limit: Duration,
+    ) -> Result<Lease, UpstreamError> {
+        let sender = open(upstream, settings, limit).await?;
+        let usage = Arc::new(Usage { streams: AtomicUsize::new(1), ..Usage::default() });
+        Ok(Lease { sender, slot: Slot { server: Arc::default(), usage }, was_reused: false })
+    }
+}
+
 /// Counts a stream against its connection's limit until it is dropped.
 pub(super) struct Slot {
     server: Arc<Server>,

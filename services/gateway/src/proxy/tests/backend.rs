@@ -49,6 +49,8 @@ pub(super) enum Step {
     GoAwayEarly,
     /// Only HTTP/2: sends GOAWAY that includes the stream, and closes the connection.
     GoAwayAndClose,
+    /// Only HTTP/2: answers, sends GOAWAY, and ignores all later streams.
+    AnswerLast,
     /// Only HTTP/2: lowers the limit to one stream, and holds the response.
     HoldAndShrink,
 }
@@ -190,6 +192,10 @@ impl Backend {
             match step {
                 Step::GoAway => return leave(socket, stream.saturating_sub(2)).await,
                 Step::GoAwayAndClose => return go_away(&mut socket, stream).await,
+                Step::AnswerLast => {
+                    respond(&mut socket, stream, "200", END_STREAM).await?;
+                    return leave(socket, stream).await;
+                }
                 Step::Close => return Ok(()),
                 _ => end_stream(&mut socket, stream, step).await?,
             }

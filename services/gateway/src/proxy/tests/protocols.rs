@@ -3,8 +3,8 @@
 use futures_util::future::join_all;
 
 use super::backend::Step::{
-    Accept, Answer, AnswerAndLeave, Close, Garbage, GoAway, GoAwayAndClose, GoAwayEarly, Hold, HoldAndShrink,
-    ManyHeaders, Refuse, Reject, Reset, Silent,
+    Accept, Answer, AnswerAndLeave, AnswerLast, Close, Garbage, GoAway, GoAwayAndClose, GoAwayEarly, Hold,
+    HoldAndShrink, ManyHeaders, Refuse, Reject, Reset, Silent,
 };
 use super::backend::{Backend, MANY, Step};
 use super::*;
@@ -165,6 +165,17 @@ async fn a_burst_of_open_streams_gets_as_many_connections_as_it_needs() {
         let _clients = join_all((0..clients).map(|_| hold(front))).await;
         assert_eq!(backend.connections(), connections, "{max_streams}");
     }
+}
+
+#[tokio::test]
+async fn a_burst_is_served_by_an_app_that_takes_one_request_per_connection() {
+    let backend = Backend::new(&[AnswerLast], 100);
+    let front = start_front(&backend, true).await;
+    let head = ["POST / HTTP/1.1"];
+    for response in join_all((0..80).map(|_| send(front, &head, ""))).await {
+        assert_eq!(summary(&response), "200 0");
+    }
+    assert_eq!(backend.processed().len(), 80);
 }
 
 #[tokio::test]
