@@ -17,7 +17,7 @@ use http::header::{CONTENT_LENGTH, HOST, HeaderValue, TE, TRANSFER_ENCODING};
 use http::{Request, Response, Uri};
 use http_body::{Body, Frame, SizeHint};
 use tokio::sync::oneshot;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::answer::Received;
 use super::body::{OutgoingBody, poll_timeout};
@@ -121,20 +121,29 @@ fn receive(
     let length = response.headers().get(CONTENT_LENGTH);
     let remaining = length.and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
     response.map(|stream| {
-        let body = StreamBody { stream, remaining, is_success, upload: upload_sender, _open: open_stream };
+        let body = StreamBody {
+            stream: Some(stream),
+            remaining,
+            is_success,
+            upload: upload_sender,
+            limit,
+            open_stream,
+        };
         Received::Http2(Box::new(body))
     })
 }
 
 /// Body of a response on an HTTP/2 stream.
 pub(super) struct StreamBody {
-    stream: RecvStream,
+    /// Taken when the body is dropped.
+    stream: Option<RecvStream>,
     /// Bytes that `Content-Length` still announces.
     remaining: Option<u64>,
     is_success: bool,
     /// Tells an unfinished upload that it may outlast the response.
     upload: Option<oneshot::Sender<()>>,
-    _open: Arc<OpenStream>,
+    limit: Duration,
+    open_stream: Arc<OpenStream>,
 }
 
 /// hyper passes a reset's reason on to the client, who must not take a truncated response for complete or unprocessed.
@@ -152,21 +161,22 @@ impl Body for StreamBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
         let this = self.get_mut();
-        let frame = match ready!(this.stream.poll_data(cx)) {
+        let Some(stream) = &mut this.stream else { return Poll::Ready(None) };
+        let frame = match ready!(stream.poll_data(cx)) {
             Some(Ok(data)) => {
                 // This fails only for more than was received.
-                let _ = this.stream.flow_control().release_capacity(data.len());
+                let _ = stream.flow_control().release_capacity(data.len());
                 this.remaining = this.remaining.map(|remaining| remaining.saturating_sub(data.len() as u64));
                 Ok(Some(Frame::data(data)))
             }
             Some(Err(error)) => Err(error),
-            None => ready!(this.stream.poll_trailers(cx)).map(|trailers| trailers.map(Frame::trailers)),
+            None => ready!(stream.poll_trailers(cx)).map(|trailers| trailers.map(Frame::trailers)),
         };
         Poll::Ready(frame.map_err(error_for_client).transpose())
     }
 
     fn is_end_stream(&self) -> bool {
-        self.stream.is_end_stream()
+        self.stream.as_ref().is_none_or(RecvStream::is_end_stream)
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -176,13 +186,34 @@ impl Body for StreamBody {
 
 impl Drop for StreamBody {
     fn drop(&mut self) {
+        let Some(stream) = self.stream.take() else { return };
+        let has_ended = stream.is_end_stream();
         // An HTTP/1.1 client's response ends with the announced length, perhaps before the stream does.
-        if let Some(upload) = self.upload.take()
-            && self.is_success
-            && (self.remaining == Some(0) || self.stream.is_end_stream())
-        {
+        if !has_ended && self.remaining != Some(0) {
+            return;
+        }
+        if let Some(upload) = self.upload.take() {
+            if !self.is_success {
+                return;
+            }
             // The upload may have ended already.
             let _ = upload.send(());
+        }
+        if !has_ended {
+            background::spawn(wait_for_end(stream, self.limit, self.open_stream.clone()));
+        }
+    }
+}
+
+/// Keeps the stream of a delivered response until the server ends it. Otherwise h2 would reset it, which cancels the
+/// server's handler and discards the buffered end of the upload.
+async fn wait_for_end(mut stream: RecvStream, limit: Duration, open_stream: Arc<OpenStream>) {
+    let mut end = pin!(async { while let Some(Ok(_)) = stream.data().await {} });
+    loop {
+        // Only the upload's task has another reference.
+        let is_uploading = Arc::strong_count(&open_stream) > 1;
+        if timeout(limit, end.as_mut()).await.is_ok() || !is_uploading {
+            return;
         }
     }
 }

@@ -41,6 +41,8 @@ pub(super) enum Step {
     Reset,
     Garbage,
     Silent,
+    /// Only HTTP/2: answers 202 with a length before it reads the body, and ends the stream afterwards.
+    AcceptOpen,
     /// Only HTTP/2: reads the request, and refuses the stream without processing it.
     Refuse,
     /// Only HTTP/2: reads the request, and sends GOAWAY with an earlier stream.
@@ -169,6 +171,12 @@ impl Backend {
                     streams.insert(stream, OpenStream { step, body: Vec::new() });
                     match step {
                         Step::Accept => respond(&mut socket, stream, "202", END_STREAM).await?,
+                        Step::AcceptOpen => {
+                            // HPACK for the status 202, and a `Content-Length` of 2.
+                            let block = b"\x08\x03202\x0f\x0d\x012";
+                            write_frame(&mut socket, HEADERS, END_HEADERS, stream, block).await?;
+                            write_frame(&mut socket, DATA, 0, stream, b"ok").await?;
+                        }
                         Step::Reject => respond(&mut socket, stream, "413", END_STREAM).await?,
                         Step::GoAwayEarly => return leave(socket, stream.saturating_sub(2)).await,
                         _ => {}
@@ -216,6 +224,7 @@ async fn end_stream(socket: &mut TcpStream, stream: u32, step: Step) -> io::Resu
             let block = [&b"\x88\x40\x06x-many\x64"[..], &[b'a'; 100][..], &[0xbe; MANY - 1][..]].concat();
             write_frame(socket, HEADERS, END_HEADERS | END_STREAM, stream, &block).await
         }
+        Step::AcceptOpen => write_frame(socket, DATA, END_STREAM, stream, &[]).await,
         Step::Hold => respond(socket, stream, "200", 0).await,
         Step::HoldAndShrink => {
             limit_streams(socket, 1).await?;

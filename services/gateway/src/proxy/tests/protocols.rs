@@ -3,8 +3,8 @@
 use futures_util::future::join_all;
 
 use super::backend::Step::{
-    Accept, Answer, AnswerAndLeave, AnswerLast, Close, Garbage, GoAway, GoAwayAndClose, GoAwayEarly, Hold,
-    HoldAndShrink, ManyHeaders, Refuse, Reject, Reset, Silent,
+    Accept, AcceptOpen, Answer, AnswerAndLeave, AnswerLast, Close, Garbage, GoAway, GoAwayAndClose,
+    GoAwayEarly, Hold, HoldAndShrink, ManyHeaders, Refuse, Reject, Reset, Silent,
 };
 use super::backend::{Backend, MANY, Step};
 use super::*;
@@ -139,6 +139,11 @@ async fn http2_requests_are_repeated_only_if_unprocessed() {
     for row in ONLY_HTTP2 {
         check(*row, true).await;
     }
+}
+
+#[tokio::test]
+async fn an_upload_arrives_whole_if_the_app_ends_its_stream_only_afterwards() {
+    check(row("POST", LARGE, &[&[AcceptOpen]], &["202 0"], &[1]), true).await;
 }
 
 async fn start_front(backend: &Arc<Backend>, is_http2: bool) -> SocketAddr {
