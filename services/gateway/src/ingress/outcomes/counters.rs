@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use locking::lock;
@@ -66,6 +66,8 @@ pub(in crate::ingress) struct AppCounters {
     latency_micros: AtomicU64,
     /// Responses of the app itself that didn't break, since the last [`AppCounters::take_successes`].
     successes: AtomicU64,
+    /// Whether the app has begun a response since the last [`AppCounters::take_has_answered`].
+    has_answered: AtomicBool,
     failures: Mutex<AppFailures>,
 }
 
@@ -87,6 +89,16 @@ impl AppCounters {
         let bucket = LATENCY_BOUNDS.iter().take_while(|bound| latency > **bound).count();
         self.latency_buckets[bucket].fetch_add(1, Ordering::Relaxed);
         self.latency_micros.fetch_add(u64::try_from(latency.as_micros()).unwrap_or(0), Ordering::Relaxed);
+    }
+
+    pub(super) fn set_has_answered(&self) {
+        if !self.has_answered.load(Ordering::Relaxed) {
+            self.has_answered.store(true, Ordering::Relaxed);
+        }
+    }
+
+    pub(super) fn take_has_answered(&self) -> bool {
+        self.has_answered.swap(false, Ordering::Relaxed)
     }
 
     pub(super) fn add_success(&self) {
@@ -134,16 +146,28 @@ pub(super) struct Failures {
 /// The failures of an instance since the last check. Those of an instance that has left the rotation are never read, so
 /// the streams that a deploy cuts raise no problem.
 #[derive(Debug, Default)]
-pub(in crate::ingress) struct InstanceFailures(Mutex<Option<Failures>>);
+pub(in crate::ingress) struct InstanceFailures {
+    failures: Mutex<Option<Failures>>,
+    /// Whether a client has waited for a response, and given up.
+    was_abandoned: AtomicBool,
+}
 
 impl InstanceFailures {
     pub(super) fn add(&self, last_cause: Cause) {
-        let mut failures = lock(&self.0);
+        let mut failures = lock(&self.failures);
         let count = failures.as_ref().map_or(0, |failures| failures.count) + 1;
         *failures = Some(Failures { count, last_cause });
     }
 
     pub(super) fn take(&self) -> Option<Failures> {
-        lock(&self.0).take()
+        lock(&self.failures).take()
+    }
+
+    pub(super) fn set_abandoned(&self) {
+        self.was_abandoned.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn take_abandoned(&self) -> bool {
+        self.was_abandoned.swap(false, Ordering::Relaxed)
     }
 }

@@ -20,6 +20,11 @@ const STREAK: usize = 3;
 const STREAK_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Delay of the verdict. Meanwhile a crashed instance leaves the rotation, and an unreachable one gets its own problem.
 const DELAY: Duration = Duration::from_secs(5);
+/// An app hangs if it answers nothing while [`STREAK`] clients give up, over at least this time. An app with long polls
+/// answers some request meanwhile.
+const MIN_SILENCE: Duration = Duration::from_secs(20);
+/// Clients that give up are weaker evidence than failures, so they are forgotten sooner.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// What has happened to an app since the last sample.
 #[derive(Debug, Default)]
@@ -28,6 +33,10 @@ pub(super) struct Sample<'a> {
     /// Identifiers of the instances in rotation.
     pub(super) instances: Vec<&'a str>,
     pub(super) failures: Vec<Burst>,
+    /// Whether the app has begun any response.
+    pub(super) has_answered: bool,
+    /// An instance for which a client has given up waiting.
+    pub(super) abandoned: Option<&'a str>,
     /// Whether the app has the problem `app_unreachable`.
     pub(super) is_unreachable: bool,
 }
@@ -46,6 +55,15 @@ struct Timed<T> {
     value: T,
 }
 
+/// The samples since the app's last response in which a client has given up.
+#[derive(Debug)]
+struct Silence {
+    count: usize,
+    first: Instant,
+    last: Instant,
+    instance: String,
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 enum Verdict {
     #[default]
@@ -62,6 +80,7 @@ pub(super) struct Tracker {
     failures: VecDeque<Timed<Burst>>,
     successes: VecDeque<Timed<u64>>,
     last_success: Option<Instant>,
+    silence: Option<Silence>,
     was_unreachable: bool,
     verdict: Verdict,
 }
@@ -74,6 +93,7 @@ impl Tracker {
             *self = Tracker { was_unreachable: sample.is_unreachable, ..Tracker::default() };
             return None;
         }
+        let hangs = self.observe_silence(now, &sample);
         if sample.successes > 0 {
             self.successes.push_back(Timed { at: now, value: sample.successes });
             self.last_success = Some(now);
@@ -84,8 +104,26 @@ impl Tracker {
         self.verdict = self.next_verdict(now);
         match self.verdict {
             Verdict::Failing(cause) => Some(cause),
-            _ => None,
+            _ => hangs.then_some(Cause::TimedOut),
         }
+    }
+
+    /// Returns whether the app hangs. No request fails then if all clients give up before the timeout.
+    fn observe_silence(&mut self, now: Instant, sample: &Sample<'_>) -> bool {
+        if let Some(instance) = sample.abandoned {
+            let start = || Silence { count: 0, first: now, last: now, instance: instance.to_owned() };
+            let silence = self.silence.get_or_insert_with(start);
+            silence.count += 1;
+            silence.last = now;
+        }
+        self.silence.take_if(|silence| {
+            sample.has_answered
+                || now - silence.last >= SILENCE_TIMEOUT
+                || !sample.instances.contains(&silence.instance.as_str())
+        });
+        self.silence
+            .as_ref()
+            .is_some_and(|silence| silence.count >= STREAK && silence.last - silence.first >= MIN_SILENCE)
     }
 
     fn expire(&mut self, now: Instant) {
@@ -155,6 +193,7 @@ mod tests {
         now: Instant,
         instance: &'static str,
         cause: Cause,
+        is_abandoned: bool,
         is_unreachable: bool,
         verdict: Option<Cause>,
         /// How often the verdict has changed.
@@ -168,6 +207,7 @@ mod tests {
                 now: Instant::now(),
                 instance: "first",
                 cause: Cause::Broken,
+                is_abandoned: false,
                 is_unreachable: false,
                 verdict: None,
                 changes: 0,
@@ -183,6 +223,8 @@ mod tests {
                     successes,
                     instances: vec![self.instance],
                     failures: if failures > 0 { vec![burst] } else { Vec::new() },
+                    has_answered: successes > 0,
+                    abandoned: self.is_abandoned.then_some(self.instance),
                     is_unreachable: self.is_unreachable,
                 };
                 let verdict = self.tracker.observe(self.now, sample);
@@ -216,6 +258,25 @@ mod tests {
         let mut app = App::failing();
         assert!(app.run(3000, 0, 0));
         assert!(!app.run(600, 0, 0));
+    }
+
+    #[test]
+    fn app_hangs_if_clients_give_up_and_nothing_is_answered() {
+        let mut app = App { is_abandoned: true, ..App::new() };
+        // Long polls.
+        for _ in 0..10 {
+            app.run(15, 0, 0);
+            app.run(1, 1, 0);
+        }
+        assert_eq!(app.changes, 0);
+        assert!(app.run(21, 0, 0));
+        assert_eq!(app.verdict, Some(Cause::TimedOut));
+        app.instance = "second";
+        assert!(!app.run(1, 0, 0));
+        assert!(app.run(21, 0, 0));
+        app.is_abandoned = false;
+        assert!(app.run(599, 0, 0));
+        assert!(!app.run(1, 0, 0));
     }
 
     #[test]

@@ -62,6 +62,8 @@ impl Monitor {
                 successes: counters.take_successes(),
                 instances: app.instances.iter().map(|instance| instance.cookie.as_str()).collect(),
                 failures: app.instances.iter().filter_map(|instance| take_failures(instance)).collect(),
+                has_answered: counters.take_has_answered(),
+                abandoned: take_abandoned(&app.instances),
                 is_unreachable: app.instances.iter().any(|instance| is_unreachable(instance.address)),
             };
             if let Some(cause) = state.tracker.observe(now, sample) {
@@ -120,6 +122,17 @@ fn routed_apps(table: &RoutingTable) -> BTreeMap<String, RoutedApp<'_>> {
 fn take_failures(instance: &Instance) -> Option<Burst> {
     let failures = instance.failures.take()?;
     Some(Burst { instance: instance.cookie.clone(), cause: failures.last_cause, count: failures.count })
+}
+
+/// One of the instances for which a client has given up waiting.
+fn take_abandoned<'a>(instances: &[&'a Arc<Instance>]) -> Option<&'a str> {
+    let mut abandoned = None;
+    for &instance in instances {
+        if instance.failures.take_abandoned() {
+            abandoned = Some(instance.cookie.as_str());
+        }
+    }
+    abandoned
 }
 
 /// The problem has no counts or addresses, so that the reports of several gateways are merged.

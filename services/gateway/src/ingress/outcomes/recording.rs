@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use http::{Request, Response};
@@ -21,6 +21,8 @@ use crate::proxy::FailureCause;
 
 /// The status of a request whose client has left before the response, as in nginx and Traefik.
 const CLIENT_CLOSED: u16 = 499;
+/// A client that leaves sooner says nothing about the app. Noticing that it has left takes up to 3 seconds of this.
+const MIN_WAIT: Duration = Duration::from_secs(5);
 
 /// What is known about a request. The handler fills in the public fields, and dropping it completes the record.
 #[derive(Debug)]
@@ -83,6 +85,11 @@ impl Recording {
                 self.fail(*cause, cause.description().to_owned());
             }
         }
+        if self.is_success
+            && let Some(route) = &self.route
+        {
+            route.counters.set_has_answered();
+        }
         response.map(|body| RecordedBody { body, recording: self })
     }
 
@@ -103,6 +110,19 @@ impl Recording {
         route.counters.add_failure(LastFailure { time: serving::clock::now().wall, cause, text });
     }
 
+    /// Records that the client has left before the response. An app that sets its own timeout expects long waits.
+    #[cold]
+    fn abandon(&mut self) {
+        self.count(CLIENT_CLOSED);
+        if self.started.elapsed() >= MIN_WAIT
+            && let Some(route) = &self.route
+            && route.options.upstream.response_timeout.is_none()
+            && let Some(instance) = self.instance.and_then(|address| route.instances.at(address))
+        {
+            instance.failures.set_abandoned();
+        }
+    }
+
     #[cold]
     fn fail_body(&mut self, error: &(dyn Error + 'static)) {
         if std::mem::take(&mut self.is_success)
@@ -120,7 +140,7 @@ impl Recording {
 impl Drop for Recording {
     fn drop(&mut self) {
         if self.status.is_none() {
-            self.count(CLIENT_CLOSED);
+            self.abandon();
         }
         if self.is_success
             && let Some(route) = &self.route
