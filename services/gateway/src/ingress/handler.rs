@@ -64,6 +64,7 @@ impl Handler {
         recording: &mut Recording,
     ) -> Response<Body> {
         let client = self.proxy.client(connection, request.headers());
+        recording.client = client.address.into();
         if let Some(log) = &self.access_log {
             recording.log_to(log, &request, client.address);
         }

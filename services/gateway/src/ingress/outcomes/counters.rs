@@ -1,6 +1,7 @@
 //! The counters that requests update. Only failures take a lock.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -57,6 +58,19 @@ pub(crate) struct LastFailure {
     pub text: String,
 }
 
+/// A client's IPv4 address, or the first 64 bits of its IPv6 address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::ingress) struct ClientKey(u64);
+
+impl From<IpAddr> for ClientKey {
+    fn from(address: IpAddr) -> ClientKey {
+        ClientKey(match address.to_canonical() {
+            IpAddr::V4(address) => u64::from(address.to_bits()),
+            IpAddr::V6(address) => (address.to_bits() >> 64) as u64,
+        })
+    }
+}
+
 /// The counters that all routes of an app share.
 #[derive(Debug, Default)]
 pub(in crate::ingress) struct AppCounters {
@@ -66,6 +80,8 @@ pub(in crate::ingress) struct AppCounters {
     latency_micros: AtomicU64,
     /// Responses of the app itself that didn't break, since the last [`AppCounters::take_successes`].
     successes: AtomicU64,
+    /// The client of the last success.
+    served_client: AtomicU64,
     /// Whether the app has begun a response since the last [`AppCounters::take_has_answered`].
     has_answered: AtomicBool,
     failures: Mutex<AppFailures>,
@@ -101,12 +117,17 @@ impl AppCounters {
         self.has_answered.swap(false, Ordering::Relaxed)
     }
 
-    pub(super) fn add_success(&self) {
-        self.successes.fetch_add(1, Ordering::Relaxed);
+    pub(super) fn add_success(&self, client: ClientKey) {
+        self.served_client.store(client.0, Ordering::Relaxed);
+        self.successes.fetch_add(1, Ordering::Release);
+    }
+
+    pub(super) fn served_client(&self) -> ClientKey {
+        ClientKey(self.served_client.load(Ordering::Relaxed))
     }
 
     pub(super) fn take_successes(&self) -> u64 {
-        self.successes.swap(0, Ordering::Relaxed)
+        self.successes.swap(0, Ordering::Acquire)
     }
 
     pub(super) fn add_failure(&self, failure: LastFailure) {
@@ -141,6 +162,8 @@ impl AppCounters {
 pub(super) struct Failures {
     pub(super) count: u64,
     pub(super) last_cause: Cause,
+    /// None if the requests came from several clients.
+    pub(super) client: Option<ClientKey>,
 }
 
 /// The failures of an instance since the last check. Those of an instance that has left the rotation are never read, so
@@ -153,10 +176,11 @@ pub(in crate::ingress) struct InstanceFailures {
 }
 
 impl InstanceFailures {
-    pub(super) fn add(&self, last_cause: Cause) {
+    pub(super) fn add(&self, last_cause: Cause, client: ClientKey) {
         let mut failures = lock(&self.failures);
         let count = failures.as_ref().map_or(0, |failures| failures.count) + 1;
-        *failures = Some(Failures { count, last_cause });
+        let is_only_client = failures.as_ref().is_none_or(|failures| failures.client == Some(client));
+        *failures = Some(Failures { count, last_cause, client: is_only_client.then_some(client) });
     }
 
     pub(super) fn take(&self) -> Option<Failures> {

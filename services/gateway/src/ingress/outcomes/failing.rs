@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use super::Cause;
+use super::counters::ClientKey;
 
 /// The period over which failures are compared with successes.
 const WINDOW: Duration = Duration::from_secs(60);
@@ -30,6 +31,8 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(600);
 #[derive(Debug, Default)]
 pub(super) struct Sample<'a> {
     pub(super) successes: u64,
+    /// The client of the last success.
+    pub(super) served_client: ClientKey,
     /// Identifiers of the instances in rotation.
     pub(super) instances: Vec<&'a str>,
     pub(super) failures: Vec<Burst>,
@@ -47,6 +50,8 @@ pub(super) struct Burst {
     pub(super) instance: String,
     pub(super) cause: Cause,
     pub(super) count: u64,
+    /// None if the requests came from several clients.
+    pub(super) client: Option<ClientKey>,
 }
 
 #[derive(Debug)]
@@ -79,6 +84,8 @@ pub(super) struct Tracker {
     /// Oldest first. Those of a streak may be older than the window.
     failures: VecDeque<Timed<Burst>>,
     successes: VecDeque<Timed<u64>>,
+    /// One client of each sample with successes.
+    served_clients: VecDeque<Timed<ClientKey>>,
     last_success: Option<Instant>,
     silence: Option<Silence>,
     was_unreachable: bool,
@@ -96,6 +103,7 @@ impl Tracker {
         let hangs = self.observe_silence(now, &sample);
         if sample.successes > 0 {
             self.successes.push_back(Timed { at: now, value: sample.successes });
+            self.served_clients.push_back(Timed { at: now, value: sample.served_client });
             self.last_success = Some(now);
         }
         self.failures.extend(sample.failures.into_iter().map(|value| Timed { at: now, value }));
@@ -128,6 +136,7 @@ impl Tracker {
 
     fn expire(&mut self, now: Instant) {
         self.successes.retain(|successes| now - successes.at < WINDOW);
+        self.served_clients.retain(|client| now - client.at < WINDOW);
         while let Some(oldest) = self.failures.front() {
             let is_in_streak = self.failures.len() <= STREAK && self.is_after_last_success(oldest.at);
             let max_age = if is_in_streak { STREAK_TIMEOUT } else { WINDOW };
@@ -149,6 +158,7 @@ impl Tracker {
         let streak = self.count_failures(|burst| self.is_after_last_success(burst.at));
         let is_bad = (failures >= MIN_FAILURES && has_share(RAISE_PERCENT)) || streak >= STREAK as u64;
         match self.verdict {
+            _ if self.affects_one_client() => Verdict::Working,
             Verdict::Failing(cause) if streak > 0 || has_share(CLEAR_PERCENT) => {
                 // Changing the cause only when it no longer occurs keeps the problem's text stable.
                 let persists = self.failures.iter().any(|burst| burst.value.cause == cause);
@@ -163,6 +173,13 @@ impl Tracker {
 
     fn count_failures(&self, is_counted: impl Fn(&Timed<Burst>) -> bool) -> u64 {
         self.failures.iter().filter(|burst| is_counted(burst)).map(|burst| burst.value.count).sum()
+    }
+
+    /// Whether all failures have the same client, while another one is served. Most apps drop some kind of request.
+    fn affects_one_client(&self) -> bool {
+        let Some(client) = self.failures.front().and_then(|burst| burst.value.client) else { return false };
+        self.failures.iter().all(|burst| burst.value.client == Some(client))
+            && self.served_clients.iter().any(|served| served.value != client)
     }
 
     /// Whether all failures came within a moment, and at least as many requests have succeeded since.
@@ -193,6 +210,7 @@ mod tests {
         now: Instant,
         instance: &'static str,
         cause: Cause,
+        failed_client: Option<ClientKey>,
         is_abandoned: bool,
         is_unreachable: bool,
         verdict: Option<Cause>,
@@ -207,6 +225,7 @@ mod tests {
                 now: Instant::now(),
                 instance: "first",
                 cause: Cause::Broken,
+                failed_client: Some(ClientKey::default()),
                 is_abandoned: false,
                 is_unreachable: false,
                 verdict: None,
@@ -218,9 +237,15 @@ mod tests {
         fn run(&mut self, seconds: u32, successes: u64, failures: u64) -> bool {
             for _ in 0..seconds {
                 self.now += Duration::from_secs(1);
-                let burst = Burst { instance: self.instance.to_owned(), cause: self.cause, count: failures };
+                let burst = Burst {
+                    instance: self.instance.to_owned(),
+                    cause: self.cause,
+                    count: failures,
+                    client: self.failed_client,
+                };
                 let sample = Sample {
                     successes,
+                    served_client: ClientKey::default(),
                     instances: vec![self.instance],
                     failures: if failures > 0 { vec![burst] } else { Vec::new() },
                     has_answered: successes > 0,
@@ -277,6 +302,21 @@ mod tests {
         app.is_abandoned = false;
         assert!(app.run(599, 0, 0));
         assert!(!app.run(1, 0, 0));
+    }
+
+    #[test]
+    fn one_client_raises_no_problem_while_others_are_served() {
+        let scanner = ClientKey::from(std::net::IpAddr::from([192, 0, 2, 1]));
+        let mut app = App { failed_client: Some(scanner), ..App::new() };
+        for _ in 0..10 {
+            app.run(1, 1, 100);
+            app.run(30, 0, 100);
+        }
+        assert_eq!(app.changes, 0);
+        assert!(app.run(40, 0, 100), "no other client is served");
+        assert!(!app.run(1, 1, 100));
+        app.failed_client = None;
+        assert!(app.run(10, 1, 100));
     }
 
     #[test]

@@ -60,6 +60,7 @@ impl Monitor {
             let mut state = former.remove(&name).unwrap_or_default();
             let sample = Sample {
                 successes: counters.take_successes(),
+                served_client: counters.served_client(),
                 instances: app.instances.iter().map(|instance| instance.cookie.as_str()).collect(),
                 failures: app.instances.iter().filter_map(|instance| take_failures(instance)).collect(),
                 has_answered: counters.take_has_answered(),
@@ -121,7 +122,12 @@ fn routed_apps(table: &RoutingTable) -> BTreeMap<String, RoutedApp<'_>> {
 
 fn take_failures(instance: &Instance) -> Option<Burst> {
     let failures = instance.failures.take()?;
-    Some(Burst { instance: instance.cookie.clone(), cause: failures.last_cause, count: failures.count })
+    Some(Burst {
+        instance: instance.cookie.clone(),
+        cause: failures.last_cause,
+        count: failures.count,
+        client: failures.client,
+    })
 }
 
 /// One of the instances for which a client has given up waiting.

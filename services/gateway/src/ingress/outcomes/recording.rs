@@ -14,6 +14,7 @@ use http_body::{Frame, SizeHint};
 use model::error_chain;
 use serving::body::{Body, BodyError};
 
+use super::counters::ClientKey;
 use super::log_entry::LogEntry;
 use super::{AccessLog, Cause, LastFailure, app_name};
 use crate::ingress::routes::Route;
@@ -31,6 +32,7 @@ pub(in crate::ingress) struct Recording {
     pub(in crate::ingress) route: Option<Arc<Route>>,
     /// The instance that the request was sent to.
     pub(in crate::ingress) instance: Option<SocketAddr>,
+    pub(in crate::ingress) client: ClientKey,
     started: Instant,
     /// None until there is a response.
     status: Option<u16>,
@@ -51,6 +53,7 @@ impl Recording {
         Recording {
             route: None,
             instance: None,
+            client: ClientKey::default(),
             started: Instant::now(),
             status: None,
             cause: None,
@@ -105,7 +108,7 @@ impl Recording {
         self.cause = Some(cause);
         let Some(route) = &self.route else { return };
         if let Some(instance) = self.instance.and_then(|address| route.instances.at(address)) {
-            instance.failures.add(cause);
+            instance.failures.add(cause, self.client);
         }
         route.counters.add_failure(LastFailure { time: serving::clock::now().wall, cause, text });
     }
@@ -145,7 +148,7 @@ impl Drop for Recording {
         if self.is_success
             && let Some(route) = &self.route
         {
-            route.counters.add_success();
+            route.counters.add_success(self.client);
         }
         if let Some(line) = self.line.as_deref_mut() {
             let entry = &mut line.entry;
