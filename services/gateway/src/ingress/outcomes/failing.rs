@@ -87,6 +87,8 @@ pub(super) struct Tracker {
     /// One client of each sample with successes.
     served_clients: VecDeque<Timed<ClientKey>>,
     last_success: Option<Instant>,
+    /// The instances that were in rotation at the last success. Others may still be starting.
+    started: Vec<String>,
     silence: Option<Silence>,
     was_unreachable: bool,
     verdict: Verdict,
@@ -106,8 +108,16 @@ impl Tracker {
             self.served_clients.push_back(Timed { at: now, value: sample.served_client });
             self.last_success = Some(now);
         }
+        let was_starting = self.failures.iter().any(|burst| !self.started.contains(&burst.value.instance));
         self.failures.extend(sample.failures.into_iter().map(|value| Timed { at: now, value }));
         self.failures.retain(|burst| sample.instances.contains(&burst.value.instance.as_str()));
+        if sample.successes > 0 && self.started != sample.instances {
+            // Without a health check, an instance gets requests before it listens.
+            if was_starting {
+                self.failures.retain(|burst| self.started.contains(&burst.value.instance));
+            }
+            self.started = sample.instances.iter().map(|instance| (*instance).to_owned()).collect();
+        }
         self.expire(now);
         self.verdict = self.next_verdict(now);
         match self.verdict {
@@ -317,6 +327,18 @@ mod tests {
         assert!(!app.run(1, 1, 100));
         app.failed_client = None;
         assert!(app.run(10, 1, 100));
+    }
+
+    #[test]
+    fn first_success_ends_the_failures_of_a_slow_start() {
+        let mut app = App::new();
+        for instance in ["first", "second"] {
+            app.instance = instance;
+            assert!(app.run(10, 0, 20));
+            assert!(!app.run(1, 1, 15));
+            assert!(!app.run(100, 0, 0));
+        }
+        assert_eq!(app.changes, 4);
     }
 
     #[test]
