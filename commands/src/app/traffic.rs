@@ -37,7 +37,7 @@ pub(super) fn describe(app: &App, traffic: Option<&AppTraffic>) -> Vec<String> {
     let Some(latest) = traffic.latest() else { return Vec::new() };
     let classes = [
         (latest.successes, "succeeded"),
-        (latest.client_errors, "got 4xx"),
+        (latest.client_errors, "got 4xx or were abandoned by the client"),
         (latest.app_errors, "got 5xx from the app"),
         (latest.ingress_errors, "failed at the ingress"),
     ];

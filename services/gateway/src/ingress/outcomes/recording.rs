@@ -18,7 +18,7 @@ use super::counters::ClientKey;
 use super::log_entry::LogEntry;
 use super::{AccessLog, Cause, LastFailure, app_name};
 use crate::ingress::routes::Route;
-use crate::proxy::FailureCause;
+use crate::proxy::{FailureCause, FailureKind};
 
 /// The status of a request whose client has left before the response, as in nginx and Traefik.
 const CLIENT_CLOSED: u16 = 499;
@@ -76,10 +76,14 @@ impl Recording {
     /// in its extensions.
     pub(in crate::ingress) fn finish(mut self, response: Response<Body>) -> Response<RecordedBody> {
         let status = response.status().as_u16();
-        self.count(status);
+        let failure = if status >= 400 { response.extensions().get::<FailureCause>() } else { None };
+        // A stalled upload gets 504, but is not an error of the app or the ingress.
+        let is_bad_request = failure.is_some_and(|failure| failure.kind == FailureKind::BadRequest);
+        self.count(if is_bad_request { 400 } else { status });
+        self.status = Some(status);
         self.is_success = self.instance.is_some();
         if status >= 400 {
-            if let Some(failure) = response.extensions().get::<FailureCause>() {
+            if let Some(failure) = failure {
                 self.is_success = false;
                 if let Some(cause) = Cause::from_proxy(failure.kind) {
                     self.fail(cause, failure.text.clone());
@@ -96,8 +100,7 @@ impl Recording {
         response.map(|body| RecordedBody { body, recording: self })
     }
 
-    fn count(&mut self, status: u16) {
-        self.status = Some(status);
+    fn count(&self, status: u16) {
         if let Some(route) = &self.route {
             route.counters.add_request(status, self.started.elapsed());
         }
@@ -115,7 +118,7 @@ impl Recording {
 
     /// Records that the client has left before the response. An app that sets its own timeout expects long waits.
     #[cold]
-    fn abandon(&mut self) {
+    fn abandon(&self) {
         self.count(CLIENT_CLOSED);
         if self.started.elapsed() >= MIN_WAIT
             && let Some(route) = &self.route
