@@ -25,16 +25,25 @@ pub(super) async fn fetch(marathon: &Marathon, id: &PathId) -> Option<AppTraffic
     tokio::time::timeout(TIMEOUT, Box::pin(request)).await.ok().flatten()
 }
 
-/// The sentences about an app's requests; none if it has had no requests.
+fn has_routes(app: &App) -> bool {
+    let labels: BTreeMap<_, _> = app.labels.keys().map(|name| (name.clone(), String::new())).collect();
+    routing::labels::has_any(&labels)
+}
+
+/// The sentences about an app's requests; none if it is known to have had no requests.
 pub(super) fn describe(app: &App, traffic: Option<&AppTraffic>) -> Vec<String> {
     let Some(traffic) = traffic else {
-        let labels: BTreeMap<_, _> = app.labels.keys().map(|name| (name.clone(), String::new())).collect();
-        if !routing::labels::has_any(&labels) {
+        if !has_routes(app) {
             return Vec::new();
         }
         return vec!["Its requests are unknown: the leading master couldn't be asked.".to_owned()];
     };
-    let Some(latest) = traffic.latest() else { return Vec::new() };
+    let Some(latest) = traffic.latest() else {
+        return match traffic.recent.incompleteness() {
+            Some(gap) if has_routes(app) => vec![format!("No requests are recorded. {gap}")],
+            _ => Vec::new(),
+        };
+    };
     let classes = [
         (latest.successes, "succeeded"),
         (latest.client_errors, "got 4xx or were abandoned by the client"),
@@ -96,5 +105,9 @@ mod tests {
         assert!(describe(&routed, Some(&AppTraffic::default())).is_empty());
         assert!(describe(&App::default(), None).is_empty());
         assert!(describe(&routed, None)[0].contains("unknown"));
+        let unreported: AppTraffic =
+            serde_json::from_value(json!({"recent": {"missing": ["10.0.0.2"]}})).unwrap();
+        assert!(describe(&routed, Some(&unreported))[0].contains("10.0.0.2"));
+        assert!(describe(&App::default(), Some(&unreported)).is_empty());
     }
 }

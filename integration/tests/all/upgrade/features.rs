@@ -30,6 +30,7 @@ const FEATURES: &[Feature] = &[
     Feature { set_up: |_| {}, check: check_history },
     Feature { set_up: deploy_and_delete_blog, check: check_host_names },
     Feature { set_up: deploy_stack_without_release, check: check_rollback },
+    Feature { set_up: |_| {}, check: check_traffic },
 ];
 
 pub fn set_up_all(cluster: &Cluster<'_>) {
@@ -58,6 +59,15 @@ fn check_history(cluster: &Cluster<'_>) {
     let found =
         cluster.run("tepui audit --user=admin --path=/ledger/db --json | jq -c '[.entries != [], .missing]'");
     assert_eq!(found, "[true,[]]");
+}
+
+/// This version's CLI explains a routed app with any master, and shows its requests once all servers report them.
+fn check_traffic(cluster: &Cluster<'_>) {
+    let explain = format!("{} app explain /shop/web", integration::cluster::binary().display());
+    cluster.run(&explain);
+    if cluster.step == LAST_STEP {
+        cluster.site.wait_for(&explain, |output| output.stdout.contains(" succeeded"));
+    }
 }
 
 /// Creates and runs a job. Those of the earlier steps are still there.
