@@ -185,6 +185,10 @@ impl Api {
         let route = routes::find(request.uri().path());
         let peer = connection.peer().ip();
         audit::describe_route(route.ok(), request.uri());
+        // Gateways go on reporting to their last leader while there is none.
+        if matches!(route, Ok(Route::Traffic)) && !*self.leading.borrow() {
+            serving::audit::set_is_change(false);
+        }
         let principal = self.admit(&request, route.ok())?;
         let revocation = match principal {
             Some(_) => serving::Revocation::of_credentials(self.guard.authenticator(), request.headers()),

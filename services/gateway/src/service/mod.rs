@@ -214,7 +214,12 @@ fn report_traffic(
     relay: Option<ChallengeRelay>,
 ) -> impl Future<Output = ()> + use<> {
     let is_expected = ingress.is_some() || config.cluster_server.is_some();
-    let gateway = SocketAddr::new(advertised_ip(address.ip()), address.port());
+    // The master knows a server by its address in the cluster, which need not be that of the default route.
+    let ip = config
+        .cluster_server
+        .as_ref()
+        .map_or_else(|| advertised_ip(address.ip()), |server| server.service.ip());
+    let gateway = SocketAddr::new(ip, address.port());
     let outcomes = ingress.map(|ingress| ingress.metrics.outcomes.clone()).unwrap_or_default();
     async move {
         if is_expected && let Some(ChallengeRelay { client, leader }) = relay {

@@ -16,8 +16,8 @@ use tokio::time::sleep;
 use crate::ingress::outcomes::{AppTotals, Cause, Counts, Outcomes};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
-/// Pause after a refusal, which the master writes to its audit log.
-const REFUSAL_PAUSE: Duration = Duration::from_secs(300);
+/// The pause doubles with each refusal up to this, because the master writes refusals to its audit log.
+const MAX_PAUSE: Duration = Duration::from_secs(3600);
 
 /// Sends the reports of the gateway at this address; never returns.
 pub(super) async fn report(
@@ -28,6 +28,7 @@ pub(super) async fn report(
 ) {
     let mut baseline = Baseline::default();
     let mut master = None;
+    let mut pause = REPORT_INTERVAL;
     for number in 0.. {
         sleep(REPORT_INTERVAL).await;
         let report = TrafficReport { gateway, number, apps: baseline.advance(outcomes.totals()) };
@@ -39,14 +40,16 @@ pub(super) async fn report(
             timeout: REQUEST_TIMEOUT,
             ..HttpRequest::post(TRAFFIC_PATH, wire::media::JSON, body.into())
         };
-        if let Ok(answer) = client.send_request(master, &request).await
-            && [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&answer.status)
-        {
+        let Ok(answer) = client.send_request(master, &request).await else { continue };
+        if answer.status.is_success() {
+            pause = REPORT_INTERVAL;
+        } else if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&answer.status) {
             tracing::warn!(
                 cause = answer.message(),
                 "the master refused this gateway's traffic report, so `tepui app explain` and the console lack its requests"
             );
-            sleep(REFUSAL_PAUSE).await;
+            sleep(pause).await;
+            pause = MAX_PAUSE.min(pause * 2);
             // The requests of the pause would show as a spike.
             baseline.advance(outcomes.totals());
         }
