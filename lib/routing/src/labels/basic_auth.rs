@@ -27,6 +27,8 @@ pub struct BasicAuth {
     pub user_header: Option<String>,
     /// Whether `Authorization` is removed from accepted requests.
     pub removes_header: bool,
+    /// Whether the challenge asks for credentials in UTF-8. Traefik's doesn't.
+    pub asks_for_utf8: bool,
 }
 
 impl fmt::Debug for BasicAuth {

@@ -246,5 +246,6 @@ fn login(text: &str) -> Result<Middleware, String> {
         );
     }
     let users = BTreeMap::from([(user.to_owned(), hash.to_owned())]);
-    Ok(Middleware::Login(Arc::new(BasicAuth { realm: realm.to_owned(), users, ..BasicAuth::default() })))
+    let login = BasicAuth { realm: realm.to_owned(), users, asks_for_utf8: true, ..BasicAuth::default() };
+    Ok(Middleware::Login(Arc::new(login)))
 }

@@ -78,6 +78,7 @@ fn labels_of_marathon_lb_are_read() {
             middlewares: vec![Middleware::Login(Arc::new(BasicAuth {
                 realm: "Shop".to_owned(),
                 users: [("ann".to_owned(), "$6$salt$hash".to_owned())].into(),
+                asks_for_utf8: true,
                 ..BasicAuth::default()
             }))],
             allowed: vec!["10.1.40.0/24".parse().unwrap(), "10.1.55.43".parse().unwrap()],

@@ -53,7 +53,7 @@ impl Middlewares {
             Middleware::Login(login) => {
                 let headers = request.headers();
                 let Some(user) = self.logins.authenticate(login, headers, &self.queue, origin).await else {
-                    return Some(unauthorized(&login.realm));
+                    return Some(unauthorized(login));
                 };
                 admit(request, login, &user);
                 None
@@ -120,10 +120,11 @@ fn redirect_status(method: &Method, is_permanent: bool) -> StatusCode {
     }
 }
 
-fn unauthorized(realm: &str) -> Response<Body> {
+fn unauthorized(login: &BasicAuth) -> Response<Body> {
     let mut response = text(StatusCode::UNAUTHORIZED, "Please log in");
-    let realm = realm.replace('\\', "\\\\").replace('"', "\\\"");
-    let challenge = HeaderValue::try_from(format!("Basic realm=\"{realm}\""));
+    let realm = login.realm.replace('\\', "\\\\").replace('"', "\\\"");
+    let charset = if login.asks_for_utf8 { ", charset=\"UTF-8\"" } else { "" };
+    let challenge = HeaderValue::try_from(format!("Basic realm=\"{realm}\"{charset}"));
     response.headers_mut().extend(challenge.map(|challenge| (WWW_AUTHENTICATE, challenge)));
     response
 }
