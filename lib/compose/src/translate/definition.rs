@@ -40,7 +40,7 @@ pub(super) struct Workload<'a> {
     pub ports: Ports,
     pub mounts: Mounts,
     pub parameters: Parameters,
-    labels: Labels<'a>,
+    pub labels: Labels<'a>,
     dependencies: Vec<String>,
 }
 

@@ -14,6 +14,7 @@ mod large_directory;
 mod lifecycle;
 #[cfg(test)]
 mod link_tests;
+mod middlewares;
 mod mounts;
 mod network;
 #[cfg(test)]
@@ -100,11 +101,12 @@ pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems
     let mut stack = Stack { name: context.stack.clone(), ..Stack::default() };
     let mut storage = Storage::new(&services);
     // The index of a service is that of its object.
-    let workloads: Vec<Workload<'_>> = services
+    let mut workloads: Vec<Workload<'_>> = services
         .values()
         .enumerate()
         .map(|(index, service)| Workload::read(service, index, &services, &mut storage))
         .collect();
+    middlewares::share(&mut workloads);
     for (index, workload) in workloads.iter().enumerate() {
         let service = workload.service;
         let [app, job] = ids(&stack.name, service.name);

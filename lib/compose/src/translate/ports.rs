@@ -176,8 +176,7 @@ impl Ports {
         let lowercased = labels.iter().map(|(key, value)| (key.to_ascii_lowercase(), *value));
         let traefik_labels: BTreeMap<String, &Node> =
             lowercased.filter(|(key, _)| key.starts_with("traefik.")).collect();
-        let enable = traefik_labels.get("traefik.enable").and_then(|value| value.as_str());
-        if enable.is_some_and(|value| !value.trim().eq_ignore_ascii_case("true")) {
+        if !is_traefik_enabled(labels) {
             return;
         }
         let is_stream = |key: &str| key.starts_with("traefik.tcp.") || key.starts_with("traefik.udp.");
@@ -241,6 +240,12 @@ impl Ports {
         };
         app.container.edit().port_mappings = self.0.iter().map(port).collect();
     }
+}
+
+/// Whether Traefik's labels count. They do unless `traefik.enable` says otherwise.
+pub(super) fn is_traefik_enabled(labels: &Labels<'_>) -> bool {
+    let enable = labels.iter().rfind(|(key, _)| key.eq_ignore_ascii_case("traefik.enable"));
+    enable.and_then(|(_, value)| value.as_str()).is_none_or(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
 /// The container's port in an item of `ports`.

@@ -74,7 +74,7 @@ impl<'a> MiddlewareReader<'a> {
             || name.split_once('@').is_some_and(|(_, provider)| !LABEL_PROVIDERS.contains(&provider))
         {
             return Err(
-                "the labels don't define it; those of other services and Traefik's files don't count"
+                "the labels don't define it; other services count only within a Compose project, and Traefik's files don't"
                     .to_owned(),
             );
         }
