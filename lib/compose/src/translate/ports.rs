@@ -185,12 +185,20 @@ impl Ports {
         }
         let http_labels = || traefik_labels.iter().filter(|(key, _)| !is_stream(key));
         let Some((_, rule)) = http_labels().find(|(key, _)| key.ends_with(".rule")) else { return };
-        let port_labels = http_labels().filter(|(key, _)| key.ends_with(".port"));
-        let mut ingress_ports: Vec<u16> =
-            port_labels.filter_map(|(_, value)| value.as_str()?.trim().parse().ok()).collect();
-        if ingress_ports.is_empty() {
-            ingress_ports.push(implied_ingress_port(service, rule));
-        }
+        let port_labels = || http_labels().filter(|(key, _)| key.ends_with(".port"));
+        let number = |value: &Node| value.as_str()?.trim().parse::<u16>().ok();
+        // The port of a `redirectscheme` is not the container's. Beside a service's port it keeps its unused mapping,
+        // so that deployed services stay unchanged.
+        let names_port = port_labels()
+            .any(|(key, value)| !key.starts_with("traefik.http.middlewares.") && number(value).is_some());
+        let ingress_ports: Vec<u16> = if names_port {
+            port_labels().filter_map(|(_, value)| number(value)).collect()
+        } else if only_redirects(&traefik_labels) {
+            // This mapping is unused too.
+            vec![lowest_port(service.node).unwrap_or(DEFAULT_INGRESS_PORT)]
+        } else {
+            vec![implied_ingress_port(service, rule)]
+        };
         // Each port is inserted at the front, so going backwards keeps their order.
         for container in ingress_ports.into_iter().take(MAX_PORTS).rev() {
             self.move_to_front(container, rule);
@@ -246,6 +254,14 @@ impl Ports {
 pub(super) fn is_traefik_enabled(labels: &Labels<'_>) -> bool {
     let enable = labels.iter().rfind(|(key, _)| key.eq_ignore_ascii_case("traefik.enable"));
     enable.and_then(|(_, value)| value.as_str()).is_none_or(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
+/// Whether all routers have the service `noop@internal`, which gets no requests. The keys are in lower case.
+fn only_redirects(labels: &BTreeMap<String, &Node>) -> bool {
+    labels.keys().filter_map(|key| key.strip_suffix(".rule")).all(|router| {
+        let service = labels.get(&format!("{router}.service")).and_then(|value| value.as_str());
+        service.is_some_and(|service| service.trim().eq_ignore_ascii_case("noop@internal"))
+    })
 }
 
 /// The container's port in an item of `ports`.

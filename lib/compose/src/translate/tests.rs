@@ -188,6 +188,20 @@ fn restart_policies_and_updates_become_labels() {
 }
 
 #[test]
+fn redirects_neither_need_nor_name_a_port() {
+    let rule = "'traefik.http.routers.a.rule=Host(`a`)'";
+    let warns_of_port = |labels: &str| {
+        let warnings = stack(&web(&format!("labels: [{rule}, {labels}]"))).warnings;
+        warnings.iter().any(|warning| warning.message.contains("ingress goes to port"))
+    };
+    assert!(warns_of_port("traefik.http.routers.a.service=a"));
+    assert!(!warns_of_port("traefik.http.routers.a.service=noop@internal"));
+    let app =
+        app(&format!("expose: [3], labels: [{rule}, traefik.http.middlewares.s.redirectscheme.port=443]"));
+    assert_eq!(app["container"]["portMappings"], json!([{"containerPort": 3, "protocol": "tcp"}]));
+}
+
+#[test]
 fn ports_are_never_exposed_more_widely_and_ingress_ports_come_first() {
     let yaml = web("ports: ['53:53', '53:53/udp', '127.0.0.1:9:9', '7'], expose: [3], \
                     labels: ['traefik.http.routers.a.rule=Host(`a`)']");
