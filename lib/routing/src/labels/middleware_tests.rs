@@ -178,3 +178,21 @@ fn a_router_without_a_service_needs_no_port() {
     found.close_missing_ports(&TaskPorts::default());
     assert!(found.problems.is_empty() && found.http[0].options.is_noop, "{found:?}");
 }
+
+#[test]
+fn a_router_without_a_service_leaves_https_to_the_app() {
+    let is_noop = |rule: &str| {
+        let labels = [
+            ("http.rule", rule),
+            ("http.service", "noop@internal"),
+            ("https.rule", "Host(`a.b`)"),
+            ("https.tls", "true"),
+        ];
+        let labels = labels.map(|(key, value)| (format!("traefik.http.routers.{key}"), value.to_owned()));
+        let found = read(&labels.into(), "external");
+        Vec::from_iter(found.by_address().values().map(|route| route.options.is_noop))
+    };
+    assert_eq!(is_noop("Host(`a.b`)"), [true, false]);
+    // A router that blocks a path does so on both ports.
+    assert_eq!(is_noop("Host(`a.b`) && PathPrefix(`/x`)").iter().filter(|is_noop| **is_noop).count(), 2);
+}

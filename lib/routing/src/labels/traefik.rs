@@ -72,6 +72,30 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
     }
     reader.found.ignored = middlewares.ignored;
     close_outranked(first_index, &ranks, reader);
+    leave_https_to_app(&mut reader.found.http[first_index..]);
+}
+
+/// Limits a `noop@internal` router to the HTTP port if it would take the HTTPS requests of a router with the same address.
+/// In Traefik it has none, since it lacks TLS.
+fn leave_https_to_app(exposures: &mut [Exposure]) {
+    for index in 0..exposures.len() {
+        let noop = &exposures[index];
+        if !noop.options.is_noop || noop.entry_points != EntryPoints::All || noop.options.controls_access() {
+            continue;
+        }
+        let serves_https = |other: &Exposure| match other.entry_points {
+            EntryPoints::Https => true,
+            EntryPoints::All => noop.options.redirects_to_https && !other.options.is_noop,
+            EntryPoints::Http => false,
+        };
+        let has_same_address = |other: &Exposure| {
+            noop.hosts.iter().all(|host| other.hosts.contains(host))
+                && noop.paths.iter().all(|path| other.paths.contains(path))
+        };
+        if exposures.iter().any(|other| serves_https(other) && has_same_address(other)) {
+            exposures[index].entry_points = EntryPoints::Http;
+        }
+    }
 }
 
 /// A router, or a frontend of Traefik 1.
