@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::{AppDefinition, Definition, Network, Port};
+use compose::Problem;
 use routing::labels::{self, Exposures, RouteAddress, SERVICE_PORTS, TaskPort, TaskPorts};
 use serde_json::Value;
 
@@ -34,11 +35,34 @@ pub(super) fn check(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
         for ignored in after.get(&key).into_iter().flatten().flat_map(|task| &task.ignored) {
             findings.notes.push(object.location.problem(format!("{key}: {ignored}")));
         }
-        if let Some(problem) = mistakes.get(&key) {
+        let problem = mistakes
+            .get(&key)
+            .cloned()
+            .or_else(|| find_unsupported(&key, &before, &after, &findings.warnings));
+        if let Some(problem) = problem {
             let text = format!("{key}: this change would close a working route: {problem}");
             findings.errors.push(object.location.problem(text));
         }
     }
+}
+
+/// A middleware that only older servers reject, if the workload changes an open route. They name it in the `warnings` of
+/// their dry run.
+fn find_unsupported(key: &Key, before: &Routes, after: &Routes, warnings: &[Problem]) -> Option<String> {
+    let prefix = format!("the gateway closes a route of {}: ", key.id);
+    let known = problems(after, key);
+    let problem = warnings.iter().find_map(|warning| {
+        let (_, problem) = warning.message.split_once(&prefix)?;
+        let (router, _) = problem.split_once(": middleware ")?;
+        let is_known = known.iter().any(|other| other.starts_with(&format!("{router}: ")));
+        (!is_known).then_some(problem)
+    })?;
+    let old_routes: Vec<_> = before.values().flatten().map(Exposures::by_address).collect();
+    let changes_open_route = after.get(key)?.iter().flat_map(Exposures::by_address).any(|(address, new)| {
+        let mut old = old_routes.iter().filter_map(|routes| routes.get(&address)).peekable();
+        old.peek().is_some() && old.all(|old| old.options.closed_by.is_none() && old.options != new.options)
+    });
+    changes_open_route.then(|| format!("{problem}, or upgrade the servers first"))
 }
 
 /// The routes of each workload: one item for an app, and one for each container of a pod.
@@ -253,6 +277,24 @@ mod tests {
         ] {
             assert_eq!(refused(&site, &json!({"web": labels})), "", "{labels}");
         }
+    }
+
+    #[test]
+    fn a_middleware_that_older_servers_reject_is_refused() {
+        let key = Key::new(Kind::App, "web");
+        let warnings = [compose::Location::default().problem(
+            "the gateway closes a route of web: traefik.http.routers.web: middleware m: basicauth is not supported",
+        )];
+        let users = "ann:$apr1$saltsalt$6BwcdpRros16.J9J/tHRr/";
+        let login = json!({"web": {RULE: SITE, MIDDLEWARES: "m", "traefik.http.middlewares.m.basicauth.users": users}});
+        let is_refused = |before: &Value, warnings: &[Problem]| {
+            find_unsupported(&key, &stack(before), &stack(&login), warnings).is_some()
+        };
+        let site = json!({"web": {RULE: SITE}});
+        assert!(is_refused(&site, &warnings));
+        assert!(
+            !is_refused(&site, &[]) && !is_refused(&login, &warnings) && !is_refused(&json!({}), &warnings)
+        );
     }
 
     #[test]
