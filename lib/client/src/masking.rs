@@ -33,6 +33,12 @@ fn has_password_option(value: &Value) -> bool {
     value.to_string().to_ascii_lowercase().contains("password=")
 }
 
+/// Whether a text has an entry of `htpasswd`, as the ingress labels for basic authentication do.
+fn has_htpasswd_entry(text: &str) -> bool {
+    let prefixes = ["$apr1$", "$1$", "$2a$", "$2b$", "$2x$", "$2y$", "$5$", "$6$", "{SHA}"];
+    text.split(':').skip(1).any(|rest| prefixes.iter().any(|prefix| rest.trim_start().starts_with(prefix)))
+}
+
 /// Whether a change may have an ingress label with password hashes. For a pod, the label's key may be in the values.
 fn has_password_hashes(change: &FieldChange) -> bool {
     let text = format!("{} {} {}", change.field, change.old, change.new).to_ascii_lowercase();
@@ -156,7 +162,11 @@ impl Passwords {
     /// Masks a text, such as a command or a label, if it contains a password.
     pub fn mask_text(&self, text: &mut String) {
         let value = Value::from(text.as_str());
-        if self.is_in(&value) || has_password_option(&value) || has_credentials(&value) {
+        if self.is_in(&value)
+            || has_password_option(&value)
+            || has_credentials(&value)
+            || has_htpasswd_entry(text)
+        {
             MASK.clone_into(text);
         }
     }
@@ -201,6 +211,10 @@ mod tests {
         for (mut definition, expected) in [
             (app("hunter2", "abc", "db -a hunter2", "pg://me:pw@db/"), app(MASK, MASK, MASK, MASK)),
             (pod("t"), pod(MASK)),
+            (
+                json!({"labels": {"a": "ann:$apr1$s$h", "b": "x:$1"}}),
+                json!({"labels": {"a": MASK, "b": "x:$1"}}),
+            ),
             (job("s", "dump --Password=x"), job(MASK, MASK)),
         ] {
             Passwords::of(&definition).mask_definition(&mut definition);
