@@ -12,6 +12,7 @@ use security::credentials::SecretError;
 use security::{AuthHeader, BadFile, GuardFlags, GuardSettings, TlsSettings};
 use serving::Pages;
 use serving::address::hostname_flag;
+use tokio::sync::watch;
 
 use crate::ingress::IngressSettings;
 use crate::proxy::{MAX_RESPONSE_TIMEOUT, TrustedProxies};
@@ -42,7 +43,7 @@ pub struct Config {
     /// File that keeps the routes across restarts.
     pub state_file: Option<PathBuf>,
     /// The servers' own host names, which never reach a default route.
-    pub server_names: Vec<String>,
+    pub server_names: watch::Receiver<Vec<String>>,
     /// Name of the cluster, if the master doesn't know one.
     pub cluster: String,
     pub marathon: Option<ServerAddress>,
@@ -68,12 +69,6 @@ pub struct ServerAddress {
     pub address: HostPort,
     /// Whether it uses TLS.
     pub is_encrypted: bool,
-}
-
-/// Splits a list of host names at its commas, and normalizes them.
-fn split_names(names: &str) -> Vec<String> {
-    let names = names.split(',').map(|name| name.trim().trim_end_matches('.').to_ascii_lowercase());
-    names.filter(|name| !name.is_empty()).collect()
 }
 
 impl Config {
@@ -108,13 +103,9 @@ impl Config {
     /// Gives the operators' port the certificates of the ingress for these host names, which commas separate.
     pub fn certify_console_for(&mut self, names: &str) {
         if let Some(ingress) = &mut self.ingress {
-            ingress.console_names = split_names(names);
+            let names = names.split(',').map(|name| name.trim().trim_end_matches('.').to_ascii_lowercase());
+            ingress.console_names = names.filter(|name| !name.is_empty()).collect();
         }
-    }
-
-    /// Keeps the servers' host names, which commas separate, from reaching a default route.
-    pub fn reserve_server_names(&mut self, names: &str) {
-        self.server_names = split_names(names);
     }
 
     /// Reads the flags. `client` connects to the masters.
@@ -147,7 +138,7 @@ impl Config {
             audit: serving::audit::AuditSettings::from_flags(&flags.audit, None, "gateway")?,
             token_key: flags.token_key.path(),
             state_file: flags.state_file.path(),
-            server_names: Vec::new(),
+            server_names: watch::channel(Vec::new()).1,
             token_lifetime: flags.token_lifetime.get()?,
             cluster: flags.cluster.non_empty().unwrap_or("tepui").to_owned(),
             marathon: server(&flags.marathon, tls.is_some())?,

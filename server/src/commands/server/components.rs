@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use cluster::{Defaults, Handle, KeyFile, Membership};
+use cluster::{ClusterView, Defaults, Handle, KeyFile, Membership};
 use command_line::invocation::CommandError;
 use coordination::{HostPort, Leader};
 use gateway::{ClusterServer, ClusterStore};
@@ -262,7 +262,7 @@ impl<'a> Components<'a> {
         if self.is_rehearsal() {
             config.order_no_certificates();
         }
-        config.reserve_server_names(self.flags.tls_names.trimmed().unwrap_or_default());
+        config.server_names = self.server_names();
         // Not with the legacy defaults: scripts that trust only the cluster's CA for `--tls_names` would break.
         if self.defaults == Defaults::Production {
             config.certify_console_for(self.flags.tls_names.trimmed().unwrap_or_default());
@@ -277,6 +277,25 @@ impl<'a> Components<'a> {
         Ok(config
             .with_cluster_server(cluster_server)
             .with_console(self.console(ports.gateway, flags.cluster.text())))
+    }
+
+    /// Follows the host names of all servers, and adds `--tls_names`.
+    fn server_names(&self) -> watch::Receiver<Vec<String>> {
+        let tls_names = self.flags.tls_names.trimmed().unwrap_or_default().to_owned();
+        let names_in = move |view: &ClusterView| -> Vec<String> {
+            // A host that was never named doesn't own this name.
+            let hosts =
+                view.servers.iter().map(|server| server.name.as_str()).filter(|name| *name != "localhost");
+            hosts.chain(tls_names.split(',')).map(str::to_owned).collect()
+        };
+        let mut view = self.handle.view();
+        let (sender, receiver) = watch::channel(names_in(&view.borrow()));
+        background::spawn(async move {
+            while view.changed().await.is_ok() {
+                sender.send_replace(names_in(&view.borrow()));
+            }
+        });
+        receiver
     }
 
     fn certificate_store(&self) -> ClusterStore {

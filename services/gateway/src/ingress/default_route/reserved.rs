@@ -31,14 +31,15 @@ pub(super) struct ReservedNames(BTreeSet<String>);
 impl ReservedNames {
     /// `claims` are written as `KIND:NAME`.
     pub(super) fn new(server_names: &[String], stopped: Vec<String>, claims: &[String]) -> ReservedNames {
+        let servers = server_names.iter().map(|name| name.trim().trim_end_matches('.').to_ascii_lowercase());
         // Clients that connect by address get the default route, also if the servers' certificate has that address.
-        let servers = server_names.iter().filter(|name| name.parse::<IpAddr>().is_err());
+        let servers = servers.filter(|name| !name.is_empty() && name.parse::<IpAddr>().is_err());
         let claimed = claims.iter().filter_map(|claim| {
             let name = claim.strip_prefix("host:").or_else(|| claim.strip_prefix("path:"))?;
             name.split('/').next()
         });
-        let names = servers.map(String::as_str).chain([security::tls::SERVER_NAME]).chain(claimed);
-        ReservedNames(names.map(str::to_owned).chain(stopped).collect())
+        let names = claimed.chain([security::tls::SERVER_NAME]).map(str::to_owned);
+        ReservedNames(names.chain(servers).chain(stopped).collect())
     }
 
     pub(super) fn contains(&self, name: &str) -> bool {
@@ -52,7 +53,7 @@ pub(crate) struct NameSources {
     pub(crate) client: HttpClient,
     pub(crate) leader: watch::Receiver<Option<Leader>>,
     pub(crate) marathon: Option<MarathonAddress>,
-    pub(crate) server_names: Vec<String>,
+    pub(crate) server_names: watch::Receiver<Vec<String>>,
 }
 
 #[derive(Deserialize)]
@@ -109,7 +110,7 @@ impl NameSources {
             Some(marathon) => self.get(marathon.current(), "/overview/addresses?stopped=*").await?,
             None => Vec::new(),
         };
-        Ok(ReservedNames::new(&self.server_names, stopped, &claims))
+        Ok(ReservedNames::new(&self.server_names.borrow(), stopped, &claims))
     }
 
     async fn get<T: DeserializeOwned>(&self, server: Option<HostPort>, path: &str) -> Result<T, String> {

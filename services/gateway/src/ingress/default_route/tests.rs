@@ -74,7 +74,7 @@ impl Fixture {
     }
 
     fn reserve(&self) {
-        let servers = ["console.example", "127.0.0.1"].map(str::to_owned);
+        let servers = [" Console.example.", "127.0.0.1", ""].map(str::to_owned);
         let claims = [
             "host:*",
             "host:claimed.example",
