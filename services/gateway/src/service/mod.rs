@@ -108,7 +108,7 @@ impl Gateway {
             masters,
             config.client.clone(),
             REFRESH_INTERVAL,
-            config.state_file.take(),
+            config.state_file.clone(),
         ));
         let [servers, services, apps] = start_proxies(&config, &workers, client_tls)?;
         let mut proxies = vec![("servers", servers.clone()), ("services", services.clone())];
@@ -245,6 +245,7 @@ fn follow_names(
             leader: relay.leader.clone(),
             marathon: marathon_address(config),
             server_names: config.server_names.clone(),
+            file: config.state_file.as_ref().map(|file| file.with_added_extension("reserved")),
         };
         tasks.spawn(sources.follow(ingress.default_router.clone()));
     }

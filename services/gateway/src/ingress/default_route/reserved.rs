@@ -1,15 +1,18 @@
 //! The host names that belong to something although they have no route: claimed names, those of stopped apps, and the
-//! servers' own. They are polled only while an app has a default route.
+//! servers' own. They are polled only while an app has a default route, and saved like the routes, for a restart
+//! while no master leads.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coordination::{HostPort, Leader};
 use sdk::http::{HttpClient, HttpRequest};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serving::problems::{self, ProblemKind};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -25,7 +28,7 @@ const REPORT_DELAY: Duration = Duration::from_secs(30);
 const MAX_RESPONSE: usize = 64 << 20;
 
 /// Host names in lower case, and wildcards such as `*.example.com`. The catch-all `*` reserves nothing.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ReservedNames(BTreeSet<String>);
 
 impl ReservedNames {
@@ -54,6 +57,8 @@ pub(crate) struct NameSources {
     pub(crate) leader: watch::Receiver<Option<Leader>>,
     pub(crate) marathon: Option<MarathonAddress>,
     pub(crate) server_names: watch::Receiver<Vec<String>>,
+    /// Keeps the last list across restarts.
+    pub(crate) file: Option<PathBuf>,
 }
 
 #[derive(Deserialize)]
@@ -70,12 +75,17 @@ impl NameSources {
     /// Keeps the router's reserved names up to date. While a source doesn't answer, the last list stays.
     pub(crate) async fn follow(self, router: Arc<DefaultRouter>) {
         let mut routes = router.routes.clone();
+        let saved = self.file.as_ref().and_then(|file| serde_json::from_slice(&fs::read(file).ok()?).ok());
+        router.reserved.send_replace(saved);
+        if routes.wait_for(|table| table.is_known).await.is_err() {
+            return;
+        }
         let mut wanted_since = Instant::now();
         loop {
             let route = routes.borrow().defaults.values().next().cloned();
             let Some(route) = route else {
                 // The list would be outdated by the time that the next default route appears.
-                router.reserved.send_replace(None);
+                self.publish(&router, None).await;
                 problems::set("ingress default route", None);
                 if routes.wait_for(|table| !table.defaults.is_empty()).await.is_err() {
                     return;
@@ -86,7 +96,7 @@ impl NameSources {
             let mut pause = POLL_INTERVAL;
             let mut problem = None;
             match self.fetch().await {
-                Ok(names) => _ = router.reserved.send_replace(Some(names)),
+                Ok(names) => self.publish(&router, Some(names)).await,
                 Err(_) if router.reserved.borrow().is_some() => {}
                 Err(_) if wanted_since.elapsed() < REPORT_DELAY => pause = RETRY_PAUSE,
                 Err(why) => {
@@ -100,6 +110,21 @@ impl NameSources {
             problems::set("ingress default route", problem.or_else(|| router.conflict()));
             sleep(pause).await;
         }
+    }
+
+    /// Gives the router a changed list, and saves it.
+    async fn publish(&self, router: &DefaultRouter, names: Option<ReservedNames>) {
+        if *router.reserved.borrow() == names {
+            return;
+        }
+        router.reserved.send_replace(names.clone());
+        let Some(file) = self.file.clone() else { return };
+        let save = move || {
+            if let Err(error) = atomic_file::write(&file, serde_json::json!(names).to_string()) {
+                tracing::warn!(path = %file.display(), %error, "failed to save the reserved host names");
+            }
+        };
+        let _ = background::spawn_blocking(save).await;
     }
 
     async fn fetch(&self) -> Result<ReservedNames, String> {

@@ -220,3 +220,24 @@ async fn default_route_of_a_team_needs_the_confirmed_claim() {
         assert_eq!(fixture.status("free.example", "/").await, expected, "{standing:?}");
     }
 }
+
+#[tokio::test]
+async fn saved_names_count_while_no_master_leads() {
+    let mut fixture = Fixture::start(false).await;
+    fixture.add("proxy", fixture.http, start_mirror(), &Standing::default()).await;
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("reserved");
+    let names = ReservedNames::new(&[], Vec::new(), &["host:claimed.example".to_owned()]);
+    std::fs::write(&file, serde_json::json!(names).to_string()).unwrap();
+    let sources = NameSources {
+        client: sdk::http::HttpClient::new(),
+        leader: watch::channel(None).1,
+        marathon: None,
+        server_names: watch::channel(Vec::new()).1,
+        file: Some(file),
+    };
+    let mut tasks = background::JoinSet::new();
+    tasks.spawn(sources.follow(fixture.cluster.ingress.default_router.clone()));
+    assert_eq!(fixture.status("free.example", "/").await, "200");
+    assert_eq!(fixture.status("claimed.example", "/").await, "404");
+}
