@@ -77,7 +77,7 @@ impl DefaultRouter {
     fn decide(&self, is_tls: bool, host: &str) -> Fallback {
         let table = self.routes.borrow().clone();
         let Some(route) = self.route_in(&table, is_tls) else { return Fallback::Refused };
-        let name = without_port(host).trim_end_matches('.').to_ascii_lowercase();
+        let name = normalize(host);
         if table.has_routes_for(&name) {
             return Fallback::Refused;
         }
@@ -127,8 +127,25 @@ impl DefaultRouter {
             return Some(client);
         }
         let _permit = self.connections.try_acquire().ok()?;
-        tcp::relay(client, &route).await;
+        // A browser would otherwise keep using this connection after the name has got a route.
+        tokio::select! {
+            () = tcp::relay(client, &route) => {}
+            () = self.wait_until_taken(&name) => {}
+        }
         None
+    }
+
+    /// Returns when a host has a route or is reserved.
+    async fn wait_until_taken(&self, host: &str) {
+        let name = normalize(host);
+        let mut routes = self.routes.clone();
+        let mut reserved = self.reserved.subscribe();
+        let is_reserved =
+            |names: &Option<ReservedNames>| names.as_ref().is_some_and(|names| names.contains(&name));
+        tokio::select! {
+            () = async { _ = routes.wait_for(|table| table.has_routes_for(&name)).await } => {}
+            () = async { _ = reserved.wait_for(is_reserved).await } => {}
+        }
     }
 
     /// Sets the reserved names, in place of [`NameSources`].
@@ -136,4 +153,9 @@ impl DefaultRouter {
     pub(super) fn reserve(&self, server_names: &[String], stopped: Vec<String>, claims: &[String]) {
         self.reserved.send_replace(Some(ReservedNames::new(server_names, stopped, claims)));
     }
+}
+
+/// The name of a host in lower case, without its port and trailing dots.
+fn normalize(host: &str) -> String {
+    without_port(host).trim_end_matches('.').to_ascii_lowercase()
 }

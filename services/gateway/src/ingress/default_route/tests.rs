@@ -241,3 +241,17 @@ async fn saved_names_count_while_no_master_leads() {
     assert_eq!(fixture.status("free.example", "/").await, "200");
     assert_eq!(fixture.status("claimed.example", "/").await, "404");
 }
+
+#[tokio::test]
+async fn new_route_ends_the_connections_for_its_name() {
+    let mut fixture = Fixture::start(false).await;
+    fixture.add("proxy", fixture.https, start_echo().await, &Standing::default()).await;
+    fixture.reserve();
+    let mut hello = client_hello("new.example", 0);
+    let mut stream = TcpStream::connect(fixture.https).await.unwrap();
+    stream.write_all(&hello).await.unwrap();
+    stream.read_exact(&mut hello).await.unwrap();
+    let labels = [("HAPROXY_DEPLOYMENT_GROUP", "new"), ("HAPROXY_0_VHOST", "new.example")];
+    fixture.cluster.add("new", &App::at(start_mirror()), &labels, 1).await;
+    assert_eq!(stream.read(&mut hello).await.unwrap(), 0);
+}
