@@ -140,14 +140,23 @@ impl TableBuilder {
             tasks.iter().map(|(_, task)| task.labels.get(CREATED_LABEL)).min()
         });
         let mut new_hosts = BTreeMap::new();
+        let catch_all = Name::catch_all();
+        let mut has_new_default_route = false;
         for (id, tasks) in oldest_first {
-            new_hosts.extend(self.update_app(id, tasks, now).into_iter().map(|host| (host, &id.team)));
+            let gained = self.update_app(id, tasks, now);
+            has_new_default_route |= gained.contains(&catch_all)
+                && tasks.iter().any(|(_, task)| default_route::is_requested(&task.labels));
+            new_hosts.extend(gained.into_iter().map(|host| (host, &id.team)));
         }
-        // An absent app must not block some paths of a host name that has passed to another team.
+        // An absent app must not block some paths of a host name that has passed to another team. Nor may its routes for
+        // all hosts come before a new default route.
         self.apps.retain(|id, app| {
             let mut names = app.versions.iter().flat_map(|version| &version.owned);
             tasks.contains_key(id)
-                || !names.any(|name| new_hosts.get(name).is_some_and(|team| **team != id.team))
+                || !names.any(|name| {
+                    (has_new_default_route && *name == catch_all)
+                        || new_hosts.get(name).is_some_and(|team| **team != id.team)
+                })
         });
     }
 

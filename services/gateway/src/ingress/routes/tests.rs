@@ -394,3 +394,13 @@ fn removed_app_does_not_block_the_next_owner_of_its_host_name() {
     cluster.add("3", task("blog", 3000, &[SHOP, ("tepui.claims", r#"{"team": "/blog"}"#)]));
     assert_eq!(cluster.found("shop.example/api"), "blog 3000");
 }
+
+#[test]
+fn deleted_route_for_all_hosts_gives_way_to_a_new_default_route() {
+    let mut cluster = Cluster::new();
+    cluster.add("old", task("old", 31_000, &[("traefik.http.routers.all.rule", "PathPrefix(`/`)")]));
+    cluster.update("old", model::TaskState::Killed, None);
+    assert!(cluster.route(false, "free.example/").is_some());
+    cluster.add("new", task("new", 31_002, &[("tepui.default_route.80", "0")]));
+    assert!(cluster.route(false, "free.example/").is_none() && cluster.table.defaults.contains_key(&80));
+}
