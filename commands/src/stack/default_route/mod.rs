@@ -56,11 +56,19 @@ pub(super) fn has_label(app: &Definition, port: u16) -> bool {
     app.label(&label_key(port)).is_some()
 }
 
-/// Gives the services of a release the default routes that they have now, like their substitute ports.
+/// Gives the services of a release the default routes that they have now, like their substitute ports. A port that
+/// returns has the release's default route, unless another stack has taken that.
 pub(super) fn keep_deployed(stack: &mut Stack, snapshot: &Snapshot) {
-    for app in stack.objects.iter_mut().filter(|app| snapshot.find(app).is_some()) {
+    for app in &mut stack.objects {
+        let deployed_ports =
+            snapshot.find(app).map(|deployed| tcp_ports(&deployed.definition)).unwrap_or_default();
         for port in tcp_ports(&app.definition) {
-            if has_label(&app.definition, port.number) {
+            let is_published =
+                deployed_ports.iter().any(|other| other.number == port.number && !other.has_address);
+            let is_taken = snapshot.objects.values().any(|other| {
+                other.owner() != Some(stack.name.as_str()) && has_label(&other.definition, port.number)
+            });
+            if (is_published || is_taken) && has_label(&app.definition, port.number) {
                 app.definition.labels_mut().remove(&label_key(port.number));
             }
         }

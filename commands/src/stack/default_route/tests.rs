@@ -106,8 +106,15 @@ fn deployed_service_takes_part_only_on_request_and_then_for_good() {
     assert!(extended.claim.is_none());
     assert_eq!(routes(&choose_plain(json!([app("web", &["8080"])]), shared.clone(), false).stack), "");
 
-    // A rollback neither adds nor removes a default route.
-    for (release, deployed, expected) in [(&old, &shared, "/shop/web:80=0"), (&shared, &old, "")] {
+    // A rollback neither adds nor removes the default route of a port that stays.
+    let moved = json!([app("web", &["8080"])]);
+    let taken = json!([sharing("/blog/web")]);
+    for (release, deployed, expected) in [
+        (&old, &shared, "/shop/web:80=0"),
+        (&shared, &old, ""),
+        (&shared, &moved, "/shop/web:80=0"),
+        (&shared, &taken, ""),
+    ] {
         let mut release = stack(release.clone());
         keep_deployed(&mut release, &snapshot(deployed.clone()));
         assert_eq!(routes(&release), expected);
