@@ -112,7 +112,7 @@ fn container_routes(container: &Value) -> Exposures {
 }
 
 /// Labels as Marathon stores them: numbers and booleans become strings.
-fn label_texts(labels: &Value) -> BTreeMap<String, String> {
+pub(super) fn label_texts(labels: &Value) -> BTreeMap<String, String> {
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     labels.as_object().into_iter().flatten().map(|(key, value)| (key.clone(), text(value))).collect()
 }

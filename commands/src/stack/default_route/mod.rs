@@ -15,6 +15,7 @@ use client::{ClaimList, Error, Master, Permissions, escape, json_request};
 use compose::Project;
 use compose::stack::{Kind, Object, Stack};
 use compose::translate::ids;
+use model::traffic::{AppTraffic, TRAFFIC_PATH};
 use routing::claims::{Claim, TaskClaims};
 use routing::default_route::{IngressInfo, label_key};
 use security::access::Path;
@@ -22,6 +23,7 @@ use serde_json::json;
 
 use super::plan::Plan;
 use super::prepare::Options;
+use super::routes::label_texts;
 use super::snapshot::{Deployed, Snapshot};
 use super::{Clients, Findings};
 
@@ -124,7 +126,8 @@ impl NewClaim {
 
     /// Its line in the plan.
     pub fn describe(&self) -> String {
-        format!("+ claim {} for {}", Claim::catch_all(), self.owner)
+        let effect = if self.is_team { " (also allows the team routes without a host name)" } else { "" };
+        format!("+ claim {} for {}{effect}", Claim::catch_all(), self.owner)
     }
 
     /// Shares the claim with a team.
@@ -146,6 +149,8 @@ struct Facts {
     holders: BTreeSet<Path>,
     is_admin: bool,
     may_edit_owner: bool,
+    /// The servers that may be too old for default routes.
+    doubtful_servers: Vec<String>,
 }
 
 impl Facts {
@@ -170,7 +175,17 @@ impl Facts {
             if ingress.has_teams { recorded_holders(master).await? } else { labelled_holders(snapshot) };
         let is_admin = may_edit(master, "/").await?;
         let may_edit_owner = is_admin || may_edit(master, &owner).await?;
-        Ok(Some(Facts { ingress, holders, is_admin, may_edit_owner }))
+        let doubtful_servers = doubtful_servers(master, &owner).await;
+        Ok(Some(Facts { ingress, holders, is_admin, may_edit_owner, doubtful_servers }))
+    }
+}
+
+/// The servers whose ingress hasn't reported its requests lately. Reports are as new as default routes.
+async fn doubtful_servers(master: &Master, escaped_path: &str) -> Vec<String> {
+    match master.get::<AppTraffic>(&format!("{TRAFFIC_PATH}?path={escaped_path}")).await {
+        Ok(traffic) => traffic.recent.missing,
+        Err(Error::Refused { status, .. }) if status.as_u16() == 404 => vec!["the leading server".to_owned()],
+        Err(_) => Vec::new(),
     }
 }
 
@@ -192,13 +207,15 @@ async fn recorded_holders(master: &Master) -> anyhow::Result<BTreeSet<Path>> {
 fn labelled_holders(snapshot: &Snapshot) -> BTreeSet<Path> {
     let mut holders = BTreeSet::new();
     for (key, app) in snapshot.objects.iter().filter(|(key, _)| key.kind == Kind::App) {
-        let labels = app.definition.to_json()["labels"].take();
-        let labels: BTreeMap<String, String> = serde_json::from_value(labels).unwrap_or_default();
-        if TaskClaims::at_gateway(&labels).into_all().contains(&Claim::catch_all()) {
+        if claims_of(&app.definition).into_all().contains(&Claim::catch_all()) {
             holders.insert(Path::of(&key.id));
         }
     }
     holders
+}
+
+fn claims_of(app: &Definition) -> TaskClaims {
+    TaskClaims::at_gateway(&label_texts(&app.to_json()["labels"]))
 }
 
 fn owner_of(stack: &Stack) -> Path {
@@ -258,8 +275,11 @@ impl Chooser<'_> {
             ports.retain(|port| self.facts.ingress.ports.contains(&port.number));
             for port in ports {
                 let obstacle = self.obstacle(stack, &stack.objects[object], service, port);
+                let remark = match &obstacle {
+                    Some(obstacle) => self.describe(obstacle, &owner, service, port.number),
+                    None => self.describe_route(stack, port.number),
+                };
                 let app = &mut stack.objects[object];
-                let remark = self.describe(obstacle.as_ref(), &owner, service, port.number);
                 findings.notes.push(app.location.problem(format!("{}: {remark}", app.id)));
                 if obstacle.is_some() {
                     continue;
@@ -332,10 +352,37 @@ impl Chooser<'_> {
         others.find_map(|(key, _)| self.facts.holders.get(&Path::of(&key.id)).cloned())
     }
 
-    fn describe(&self, obstacle: Option<&Obstacle>, owner: &Path, service: &str, port: u16) -> String {
-        let Some(obstacle) = obstacle else {
-            return format!("it gets the traffic on port {port} of the ingress that no route matches");
-        };
+    /// An app with a route for all hosts, once the stack is deployed.
+    fn catch_all_app(&self, stack: &Stack) -> Option<String> {
+        let is_catch_all = |app: &Definition| claims_of(app).explicit.contains(&Claim::catch_all());
+        if let Some(app) = stack.objects.iter().find(|app| is_catch_all(&app.definition)) {
+            return Some(app.id.clone());
+        }
+        let (key, _) = self.snapshot.objects.iter().find(|(key, deployed)| {
+            self.facts.holders.contains(&Path::of(&key.id))
+                && stack.objects.iter().all(|object| object.id != key.id)
+                && is_catch_all(&deployed.definition)
+        })?;
+        Some(key.id.clone())
+    }
+
+    /// Says what a service gets through its default route.
+    fn describe_route(&self, stack: &Stack, port: u16) -> String {
+        if let Some(app) = self.catch_all_app(stack) {
+            return format!(
+                "traffic on port {port} of the ingress may not reach it, because {app} has a route without a host \
+                 name, which comes first and takes all HTTPS connections; give that route a host name"
+            );
+        }
+        let text = format!("it gets the traffic on port {port} of the ingress that no route matches");
+        if self.facts.doubtful_servers.is_empty() {
+            return text;
+        }
+        let servers = self.facts.doubtful_servers.join(", ");
+        format!("{text}, but not at servers of an older version; check {servers} in `tepui status`")
+    }
+
+    fn describe(&self, obstacle: &Obstacle, owner: &Path, service: &str, port: u16) -> String {
         let recreate = format!("`tepui compose up -d --force_recreate {service}`");
         let why = match obstacle {
             Obstacle::HostAddress => "the port has a host address or `mode: host`".to_owned(),

@@ -27,14 +27,14 @@ fn sharing(id: &str) -> Value {
 fn plain(deployed: &Value) -> Facts {
     let ingress = IngressInfo { ports: vec![80, 443], ..IngressInfo::default() };
     let holders = labelled_holders(&snapshot(deployed.clone()));
-    Facts { ingress, holders, is_admin: true, may_edit_owner: true }
+    Facts { ingress, holders, is_admin: true, may_edit_owner: true, ..Facts::default() }
 }
 
 /// A cluster in which `/shop` is a team.
 fn team(holders: &[&str], is_admin: bool) -> Facts {
     let ingress = IngressInfo { ports: vec![80, 443], has_teams: true, is_team: true };
     let holders = holders.iter().map(|path| Path::of(path)).collect();
-    Facts { ingress, holders, is_admin, may_edit_owner: true }
+    Facts { ingress, holders, is_admin, may_edit_owner: true, ..Facts::default() }
 }
 
 struct Chosen {
@@ -164,5 +164,19 @@ fn team_gets_the_claim_only_from_an_admin() {
     let mut plan = Plan { stack, ..Plan::default() };
     claim.add_to(&mut plan);
     assert_eq!(routes(&plan.stack), "/shop/web:80=0");
-    assert!(plan.describe().contains("+ claim host:* for /shop\n"));
+    assert!(plan.describe().contains("+ claim host:* for /shop (also allows"));
+}
+
+#[test]
+fn catch_all_routes_and_old_servers_are_named() {
+    let catch_all =
+        json!({"id": "/shop/all", "labels": {"traefik.http.routers.all.rule": "PathPrefix(`/`)"}});
+    let files = json!([app("web", &["443"])]);
+    let deployed = choose_plain(files.clone(), json!([catch_all]), false);
+    let in_files = choose_plain(json!([app("web", &["443"]), catch_all]), json!([]), false);
+    for Chosen { notes, .. } in [deployed, in_files] {
+        assert!(notes.contains("may not reach it, because /shop/all has a route"), "{notes}");
+    }
+    let facts = Facts { doubtful_servers: vec!["10.0.0.2".to_owned()], ..plain(&json!([])) };
+    assert!(choose(files, json!([]), facts, false).notes.contains("older version; check 10.0.0.2"));
 }
