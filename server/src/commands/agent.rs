@@ -236,7 +236,7 @@ async fn serve(
     let mut running = Running::default();
     let agent = Some(AgentPart { config: config.clone(), master: detector });
     running.start(Box::new(process::Config { agent, ..process::Config::default() })).await.map_err(failed)?;
-    report_started();
+    report_started(None);
     let error = loop {
         tokio::select! {
             ended = running.ended() => match ended {

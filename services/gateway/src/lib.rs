@@ -29,7 +29,7 @@ use serving::body::Body;
 pub use config::Config;
 pub use flags::Flags;
 pub use ingress::ClusterStore;
-pub use ingress::{IngressFlags, sockets};
+pub use ingress::{IngressFlags, check_dns_hook, sockets};
 pub use operators::ClusterServer;
 pub use service::{Gateway, GatewayError};
 

@@ -119,7 +119,11 @@ impl Installer {
         self.installation.notes.iter().for_each(print::note);
         let started = async {
             systemctl(&["daemon-reload"])?;
-            systemd::restart(&service, address).await
+            let started = systemd::restart(&service, address).await?;
+            match started.flaw {
+                Some(flaw) => Err(anyhow!(flaw)),
+                None => Ok(started.at),
+            }
         };
         let started = started.await;
         if let Err(error) = &started {

@@ -12,6 +12,15 @@ use tokio::net::TcpStream;
 /// Time for a service to start all its components. It can be long, since an exit is noticed at once.
 const START_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The start of the status of a service that runs with a flaw.
+const FLAWED_STATUS: &str = "running, but ";
+
+/// A service that has started.
+pub(super) struct Started {
+    pub(super) at: SystemTime,
+    /// What it has passed to [`report_started`].
+    pub(super) flaw: Option<String>,
+}
 
 pub(super) fn is_running() -> bool {
     Path::new("/run/systemd/system").is_dir()
@@ -31,16 +40,17 @@ fn run(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Tells `--install` that all components of this process have started. An open port doesn't show that.
-pub fn report_started() {
-    if let Err(error) = serving::systemd::notify("STATUS=running", None) {
+/// Tells `--install` that all components of this process have started. An open port doesn't show that. A `flaw`
+/// fails an installation, but no other start.
+pub fn report_started(flaw: Option<String>) {
+    let status = flaw.map_or_else(|| "running".to_owned(), |flaw| format!("{FLAWED_STATUS}{flaw}"));
+    if let Err(error) = serving::systemd::notify(&format!("STATUS={}", status.replace('\n', " ")), None) {
         tracing::warn!(%error, "failed to notify systemd");
     }
 }
 
-/// Restarts a service, and waits until it has called [`report_started`] and listens on `address`. Returns the time
-/// of its start.
-pub(super) async fn restart(service: &str, address: SocketAddr) -> anyhow::Result<SystemTime> {
+/// Restarts a service, and waits until it has called [`report_started`] and listens on `address`.
+pub(super) async fn restart(service: &str, address: SocketAddr) -> anyhow::Result<Started> {
     systemctl(&["restart", service])?;
     let started_at = SystemTime::now();
     let start = Instant::now();
@@ -60,7 +70,8 @@ pub(super) async fn restart(service: &str, address: SocketAddr) -> anyhow::Resul
         // The unit of an earlier version, to which a failed installation returns, takes no messages.
         let has_started = property("StatusText=") != Some("") || property("NotifyAccess=") == Some("none");
         if has_started && TcpStream::connect(address).await.is_ok() {
-            return Ok(started_at);
+            let flaw = property("StatusText=").and_then(|status| status.strip_prefix(FLAWED_STATUS));
+            return Ok(Started { at: started_at, flaw: flaw.map(str::to_owned) });
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -29,7 +29,7 @@ use command_line::flags::FlagSet;
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed, provide_tls};
 use command_line::print;
 use command_line::process::ShutdownSignal;
-use model::flags::FlagValues;
+use model::flags::{BadFlag, FlagValues};
 use serving::audit::{AuditLog, AuditSettings};
 use serving::client_limits::RateLimits;
 
@@ -135,6 +135,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     raise_open_files();
     command_line::process::forbid_core_files();
     let options = Options::from_flags(&flags, &values.values)?;
+    if installer.is_some() {
+        check_dns_hook(&values.values)?;
+    }
     let host = flags.host()?;
     let may_be_empty = installer.is_some() || token.is_some() || flags.create_cluster.get()?;
     if !may_be_empty && matches!(layout.membership().try_exists(), Ok(false)) {
@@ -170,6 +173,10 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         stop_tasks_of_removed(&values.values, &layout)?;
     }
     served.map(|()| ExitCode::SUCCESS)
+}
+
+fn check_dns_hook(values: &FlagValues) -> Result<(), BadFlag> {
+    gateway::check_dns_hook(&gateway::IngressFlags::from(&GATEWAY.values(values, Defaults::Legacy)))
 }
 
 /// Stops the tasks of the agent of a server that is no longer a member.
@@ -241,7 +248,8 @@ async fn serve(
     Box::pin(data_plane.start(parts)).await.map_err(failed)?;
     // This comes last, since it completes the first start: after a failure above, the next start prints the tokens.
     let mut control = Control::start(&components, service, access.clone(), stores.clone()).await?;
-    report_started();
+    // A service may have a sandbox, so `--install` needs the result from here too.
+    report_started(check_dns_hook(values).err().map(|error| error.to_string()));
     let mut background = JoinSet::new();
     background.spawn(backup::framework_ids::keep_copies(handle.clone(), stores.clone()));
     background.spawn(registry.clone().keep());

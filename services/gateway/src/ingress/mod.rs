@@ -79,7 +79,7 @@ pub(crate) use labels::AllowedNetwork;
 pub(crate) use load::{OpenRequest, UpstreamLoad};
 pub(crate) use middlewares::UserHeaders;
 pub(crate) use problems::report_lost_master;
-pub use settings::IngressSettings;
+pub use settings::{IngressSettings, check_dns_hook};
 pub(crate) use stopped::MarathonAddress;
 
 /// Descriptions of [`IngressMetrics`].

@@ -127,7 +127,14 @@ fn acme(flags: &IngressFlags) -> Result<Option<AcmeSettings>, BadFlag> {
     }))
 }
 
-/// A service makes this check in its own sandbox and as its own user, so `--install` fails if the hook can't run there.
+/// Checks that this process can run `--acme_dns_hook`, if it is given. A gateway starts even if it can't.
+pub fn check_dns_hook(flags: &IngressFlags) -> Result<(), BadFlag> {
+    let Some(hook) = dns_hook(flags)? else { return Ok(()) };
+    hook.check()
+        .map(drop)
+        .map_err(|error| flags.acme_dns_hook.invalid(format!("{error}; {}", DnsHook::REMEDY)))
+}
+
 fn dns_hook(flags: &IngressFlags) -> Result<Option<DnsHook>, BadFlag> {
     let Some(domains) = flags.acme_dns_domains.non_empty() else {
         flags.acme_dns_hook.refuse("needs --acme_dns_domains, too")?;
@@ -139,10 +146,7 @@ fn dns_hook(flags: &IngressFlags) -> Result<Option<DnsHook>, BadFlag> {
     let Some(program) = flags.acme_dns_hook.non_empty() else {
         return Err(flags.acme_dns_domains.invalid("needs --acme_dns_hook, too"));
     };
-    let hook = DnsHook { program: program.into(), domains };
-    let remedy = "give a program that only root can change, in a place that a service's sandbox doesn't hide, such as /etc/tepui";
-    hook.check().map_err(|error| flags.acme_dns_hook.invalid(format!("{error}; {remedy}")))?;
-    Ok(Some(hook))
+    Ok(Some(DnsHook { program: program.into(), domains }))
 }
 
 fn external_account(flags: &IngressFlags) -> Result<Option<ExternalAccount>, BadFlag> {
@@ -193,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn dns_hook_needs_domains_and_a_program_that_runs() {
+    fn dns_hook_and_domains_need_each_other() {
         let refused_flag = |domains, hook| {
             let flags = [
                 ("ingress_https_port", "0"),
@@ -206,7 +210,19 @@ mod tests {
         assert_eq!(refused_flag("shop.example", ""), "acme_dns_domains");
         assert_eq!(refused_flag("*.shop.example", "/bin/true"), "acme_dns_domains");
         assert_eq!(refused_flag("", "/bin/true"), "acme_dns_hook");
-        assert_eq!(refused_flag("shop.example", "/missing/hook"), "acme_dns_hook");
+    }
+
+    #[test]
+    fn missing_dns_hook_fails_its_check_but_not_the_start() {
+        let mut values = model::flags::FlagValues::default();
+        values.set("ingress_https_port", "0");
+        values.set("acme_directory", "https://127.0.0.1:14000/dir");
+        check_dns_hook(&IngressFlags::from(&values)).unwrap();
+        values.set("acme_dns_domains", "shop.example");
+        values.set("acme_dns_hook", "/missing/hook");
+        let flags = IngressFlags::from(&values);
+        assert!(acme(&flags).unwrap().unwrap().dns_hook.is_some());
+        assert_eq!(check_dns_hook(&flags).unwrap_err().flag, "acme_dns_hook");
     }
 
     #[test]

@@ -13,9 +13,10 @@ use std::time::Duration;
 
 use rustix::fs::Access;
 use rustix::process::{Pid, Signal, geteuid, kill_process_group};
+use serving::problems::{self, Problem, ProblemKind, Subject};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::{Child, Command};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::names::{DnsDomains, record_name};
 
@@ -23,6 +24,7 @@ use super::names::{DnsDomains, record_name};
 pub(super) const HOOK_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time to read the rest of the output after the exit. A process in the background may keep the pipes open.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Bytes that are kept of each output.
 const MAX_OUTPUT: usize = 4096;
 /// Characters that are shown of the first line.
@@ -58,6 +60,26 @@ pub(super) enum HookError {
 }
 
 impl DnsHook {
+    /// What to do if [`DnsHook::check`] fails.
+    pub(in crate::ingress) const REMEDY: &str = "give a program that only root can change, in a place that a service's sandbox doesn't hide, such as /etc/tepui";
+
+    /// Reports an unusable program before a renewal needs it. Never returns.
+    pub(super) async fn report_unusable(self) {
+        loop {
+            let problem = self.check().err().map(|error| {
+                let cause = HookError::Unusable(error);
+                Problem::warning(
+                    ProblemKind::CertificateOrderFailed,
+                    Subject::this_host(),
+                    cause,
+                    DnsHook::REMEDY,
+                )
+            });
+            problems::set("DNS hook", problem);
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
     /// Checks that this process can run the program, and that no other user can replace it. Returns its real path.
     pub(in crate::ingress) fn check(&self) -> io::Result<PathBuf> {
         let given = std::path::absolute(&self.program)?;

@@ -148,7 +148,10 @@ impl AcmeClient {
         console_names: Vec<String>,
         kinds: Vec<ChallengeType>,
     ) {
-        let _cleanups: JoinSet<()> = self.orderer.clean_up_leftovers().into_iter().collect();
+        let mut hook_tasks: JoinSet<()> = self.orderer.clean_up_leftovers().into_iter().collect();
+        if let Some(hook) = self.orderer.settings.dns_hook.clone() {
+            hook_tasks.spawn(hook.report_unusable());
+        }
         let mut tasks = JoinSet::<Finished>::new();
         loop {
             let table = routes.borrow_and_update().clone();
