@@ -20,8 +20,10 @@ const FALLBACK_FRACTION: u64 = 6;
 /// Let's Encrypt allows 300 orders in three hours.
 const ALL_ORDERS: Limit = Limit { count: 250, seconds: 3 * 3600 };
 const ORDERS_EXCEPT_RENEWALS: Limit = Limit { count: 220, seconds: ALL_ORDERS.seconds };
-/// With two orders each, that is at most 90 in three hours. Retries that succeed don't count.
-const RETRIES: Limit = Limit { count: 5, seconds: 20 * 60 };
+/// These two count failed orders. An attempt's second order counts only at its end, so twice as many are possible.
+const FIRST_RETRIES: Limit = Limit { count: 24, seconds: ALL_ORDERS.seconds };
+/// For each of [`Lane::RenewalRetry`] and [`Lane::Retry`].
+const RETRIES: Limit = Limit { count: 3, seconds: 20 * 60 };
 const USUAL_PACE: Limit = Limit { count: 4, seconds: 1 };
 /// The pace after a pause of all orders, until the server has answered one.
 const PROBING_PACE: Limit = Limit { count: 1, seconds: 5 };
@@ -147,8 +149,23 @@ enum Lane {
     Renewal,
     /// A name without a certificate, or one whose backoff was skipped.
     New,
-    /// The name's last attempt has failed.
+    /// The name has failed once. Names that keep failing can't use up this lane's limit.
+    FirstRetry,
+    /// Any other retry of a name with a certificate.
+    RenewalRetry,
     Retry,
+}
+
+impl Lane {
+    const ALL: [Lane; 5] = [Lane::Renewal, Lane::New, Lane::FirstRetry, Lane::RenewalRetry, Lane::Retry];
+
+    fn is_renewal(self) -> bool {
+        matches!(self, Lane::Renewal | Lane::RenewalRetry)
+    }
+
+    fn is_retry(self) -> bool {
+        matches!(self, Lane::FirstRetry | Lane::RenewalRetry | Lane::Retry)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -224,15 +241,18 @@ impl Schedule {
     /// Chooses the next step, and counts it as running.
     pub(super) fn next(&mut self, now: u64, names: &[HostName<'_>]) -> Step {
         self.forget(now, names);
-        let openings = [Lane::Renewal, Lane::New, Lane::Retry].map(|lane| self.opening(lane));
+        let openings = Lane::ALL.map(|lane| self.opening(lane));
         let mut wake_at = now + MAX_WAIT;
         let mut ready = Vec::new();
         for host in names.iter().filter(|host| !self.running.contains_key(validated_name(host.name))) {
             let pause = self.pause_of(host.name);
             let lane = match (pause.failures, host.certificate) {
                 (0, Some(_)) => Lane::Renewal,
-                (1.., _) if !pause.is_skipped => Lane::Retry,
-                _ => Lane::New,
+                (0, None) => Lane::New,
+                _ if pause.is_skipped => Lane::New,
+                (1, _) if openings[Lane::FirstRetry as usize] <= now => Lane::FirstRetry,
+                (_, Some(_)) => Lane::RenewalRetry,
+                (_, None) => Lane::Retry,
             };
             let time = self.due_at(host).max(pause.until).max(openings[lane as usize]);
             if time <= now {
@@ -291,12 +311,13 @@ impl Schedule {
         let orders = || self.orders.iter();
         let mut time =
             self.server_pause.until.max(pace.next_time(orders())).max(ALL_ORDERS.next_time(orders()));
-        if lane != Lane::Renewal {
-            time = time
-                .max(ORDERS_EXCEPT_RENEWALS.next_time(orders().filter(|order| order.lane != Lane::Renewal)));
+        if !lane.is_renewal() {
+            time =
+                time.max(ORDERS_EXCEPT_RENEWALS.next_time(orders().filter(|order| !order.lane.is_renewal())));
         }
-        if lane == Lane::Retry {
-            time = time.max(RETRIES.next_time(orders().filter(|order| order.lane == Lane::Retry)));
+        if lane.is_retry() {
+            let limit = if lane == Lane::FirstRetry { FIRST_RETRIES } else { RETRIES };
+            time = time.max(limit.next_time(orders().filter(|order| order.lane == lane)));
         }
         time
     }
@@ -369,13 +390,13 @@ impl Schedule {
         }
         match outcome {
             Outcome::Issued => self.unclear_failures.clear(),
-            Outcome::Limited | Outcome::Unclear if lane != Lane::Retry => self.unclear_failures.push(now),
+            Outcome::Limited | Outcome::Unclear if !lane.is_retry() => self.unclear_failures.push(now),
             _ => {}
         }
         match outcome {
             Outcome::AccountBlocked | Outcome::ServerFailed => self.pause_server(now, retry_at),
             // A name that always gets 503 pauses the others only once, and briefly.
-            Outcome::Busy if lane != Lane::Retry => self.pause_server(now, None),
+            Outcome::Busy if !lane.is_retry() => self.pause_server(now, None),
             Outcome::Busy | Outcome::Deferred => {}
             _ if self.server_pause.until <= now => self.server_pause = NextAttempt::default(),
             // An order from before the pause doesn't end it.
@@ -392,7 +413,7 @@ impl Schedule {
             return;
         }
         let first = &mut self.orders[index];
-        if report.outcome == Outcome::Issued && first.lane == Lane::Retry {
+        if report.outcome == Outcome::Issued && first.lane.is_retry() {
             first.lane = Lane::New;
         }
         let further = CountedOrder { time: now, ..first.clone() };

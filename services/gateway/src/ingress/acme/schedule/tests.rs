@@ -113,6 +113,25 @@ fn dozens_of_stuck_names_delay_no_other_name() {
 }
 
 #[test]
+fn broken_names_delay_no_first_retry_and_no_retry_of_a_renewal_or_restarted_app() {
+    let broken = numbered(8);
+    let broken: Vec<HostName<'_>> = broken.iter().map(|name| new_name(name)).collect();
+    for (host, failures, is_restarted) in
+        [(new_name("a"), 1, false), (due_renewal("a"), 3, false), (new_name("a"), 3, true)]
+    {
+        let schedule = &mut Schedule::default();
+        fail_all(schedule, &broken, report(Outcome::Unclear), 0, 600);
+        let now = NOW + 600;
+        assert!(schedule.opening(Lane::Retry) > now);
+        schedule.pauses.insert("a".to_owned(), NextAttempt { failures, until: now, is_skipped: false });
+        if is_restarted {
+            schedule.skip_backoff(now, "a");
+        }
+        assert_eq!(start_all(schedule, now, &[&broken[..], &[host]].concat()), ["a"], "{host:?}");
+    }
+}
+
+#[test]
 fn outage_or_limit_of_the_account_causes_few_orders() {
     let names = numbered(200);
     let names: Vec<HostName<'_>> = names.iter().map(|name| new_name(name)).collect();
