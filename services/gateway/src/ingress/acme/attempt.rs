@@ -96,16 +96,18 @@ impl Orderer {
         let hook = self.settings.hook_for(name);
         let file_lock = self.storage.try_lock_name(name).map_err(|error| self.settings.unwritable(&error))?;
         let _file_lock = file_lock.ok_or(OrderError::Locked)?;
+        // A gateway without the hook keeps the lock of a name that it can't validate, which must not stop those with it.
+        let name_lock = if hook.is_some() { format!("dns-01 {name}") } else { name.to_owned() };
         // A wildcard and its domain have one TXT name, and a hook may replace or remove all of its values.
         let record_lock = hook.map(|_| record_name(name));
         if let Some(shared) = &self.shared {
-            if !shared.try_lock(name).await {
+            if !shared.try_lock(&name_lock).await {
                 return Err(OrderError::Locked);
             }
             if let Some(record_lock) = &record_lock
                 && !shared.try_lock(record_lock).await
             {
-                shared.unlock(name).await;
+                shared.unlock(&name_lock).await;
                 return Err(OrderError::Locked);
             }
         }
@@ -120,7 +122,7 @@ impl Orderer {
         if let Some(shared) = &self.shared
             && !is_refused
         {
-            shared.unlock(name).await;
+            shared.unlock(&name_lock).await;
         }
         if let Some(hook) = hook {
             let has_hung = matches!(result, Err(OrderError::Hook(HookError::TimedOut { .. })));
