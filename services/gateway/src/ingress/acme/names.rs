@@ -11,12 +11,16 @@ const MAX_NAME: usize = 253;
 
 /// Whether some CA, perhaps a private one, could validate this name without DNS-01.
 pub(super) fn is_orderable(name: &str) -> bool {
-    !name.contains('*') && name.parse::<IpAddr>().is_err() && name.rsplit('.').next() != Some("localhost")
+    name.contains('.') && !name.contains('*') && !is_address_or_localhost(name)
+}
+
+fn is_address_or_localhost(name: &str) -> bool {
+    name.parse::<IpAddr>().is_ok() || name.rsplit('.').next() == Some("localhost")
 }
 
 /// Whether only a private CA would issue a certificate for this name.
 pub(super) fn is_private(name: &str) -> bool {
-    name.rsplit_once('.').is_none_or(|(_, last)| PRIVATE_DOMAINS.split(' ').any(|domain| domain == last))
+    name.rsplit_once('.').is_some_and(|(_, last)| PRIVATE_DOMAINS.split(' ').any(|domain| domain == last))
 }
 
 /// The name that the CA validates: a wildcard's domain, or else the name itself.
@@ -43,7 +47,9 @@ fn is_valid(name: &str) -> bool {
             && !label.ends_with('-')
             && label.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-')
     };
-    RECORD_PREFIX.len() + name.len() <= MAX_NAME && name.split('.').all(is_label) && is_orderable(name)
+    RECORD_PREFIX.len() + name.len() <= MAX_NAME
+        && name.split('.').all(is_label)
+        && !is_address_or_localhost(name)
 }
 
 /// The domains of `--acme_dns_domains`.
@@ -76,13 +82,13 @@ mod tests {
 
     #[test]
     fn private_names_are_ordered_but_local_ones_and_addresses_are_not() {
-        for name in ["wiki", "admin.corp.internal", "nas.local", "tv.home.arpa"] {
+        for name in ["admin.corp.internal", "nas.local", "tv.home.arpa"] {
             assert!(is_orderable(name) && is_private(name), "{name}");
         }
         for name in ["shop.example", "internal.shop.example", "shop.notlocal"] {
             assert!(is_orderable(name) && !is_private(name), "{name}");
         }
-        for name in ["localhost", "shop.localhost", "10.0.0.7", "::1", "*.shop.example"] {
+        for name in ["wiki", "localhost", "shop.localhost", "10.0.0.7", "::1", "*.shop.example"] {
             assert!(!is_orderable(name), "{name}");
         }
     }
