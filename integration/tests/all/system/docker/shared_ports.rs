@@ -64,7 +64,9 @@ fn write_project(cluster: &Comparison, pebble: &Pebble) {
 fn caddy_gets_its_own_certificates_through_the_ports_of_the_ingress() {
     needs!("openssl", "pebble");
     let program = fs::read(caddy()).or_fail("caddy");
-    let image = busybox().layer(Layer::new().packed(Packing::Plain).owned("caddy", 0o755, 0, program));
+    let layer = Layer::new().packed(Packing::Plain).owned("caddy", 0o755, 0, program);
+    // Caddy needs the dynamic loader, which comes with any program.
+    let image = busybox().layer(layer.host_programs("/bin/true"));
     let cluster = Comparison::start(1, &[("caddy", image)]);
     let Comparison { site, registry, hosts } = &cluster;
     let user = &site.user;

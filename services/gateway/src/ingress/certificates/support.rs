@@ -95,6 +95,7 @@ mod tests {
         provider
     }
 
+    #[track_caller]
     fn transfer(from: &mut Connection, to: &mut Connection) {
         let mut bytes = Vec::new();
         while from.wants_write() {
@@ -108,6 +109,7 @@ mod tests {
     }
 
     /// Completes a handshake with a client that trusts only this certificate.
+    #[track_caller]
     fn connect(
         server: &Arc<ServerConfig>,
         provider: CryptoProvider,
@@ -144,7 +146,7 @@ mod tests {
                 certificate.der().clone()
             };
             let rsa = write(rsa_file, KeyPair::from_pem(&rsa_key).unwrap());
-            let ecdsa = write(ecdsa_file, KeyPair::generate().unwrap());
+            let ecdsa = write(ecdsa_file, KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap());
             let store = CertificateStore::load(vec![("certificates", dir.path().to_owned())]).unwrap();
             let ingress = server_config(store.clone(), Challenges::default(), None).unwrap();
             let mut console = ServerConfig::clone(&ingress);

@@ -1,3 +1,5 @@
+//! Tests of the order in which names get their certificates, and of back-offs.
+
 use super::*;
 
 const HOUR: u64 = 3600;
