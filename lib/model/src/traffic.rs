@@ -2,7 +2,7 @@
 //!
 //! Times are ages in seconds, so that they don't depend on the hosts' clocks.
 
-use std::net::SocketAddr;
+use core::net::SocketAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
