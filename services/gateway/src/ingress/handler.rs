@@ -72,7 +72,7 @@ impl Handler {
             return text(StatusCode::OK, &response);
         }
         paths::resolve(request.uri_mut());
-        let matched = self.find_route(&request, &client, app_port).transpose();
+        let matched = self.find_route(&request, connection, &client, app_port).transpose();
         let is_routed_by_path = matched.is_some() && app_port.is_none();
         let found = match matched {
             Some(found) => found,
@@ -185,6 +185,7 @@ impl Handler {
     fn find_route<B>(
         &self,
         request: &Request<B>,
+        connection: &ConnectionHandle,
         client: &ClientInfo,
         app_port: Option<u16>,
     ) -> Result<Option<Arc<Route>>, Box<Response<Body>>> {
@@ -198,14 +199,23 @@ impl Handler {
             Some(port) => table.tcp.get(&port).filter(|route| !route.options.is_tcp),
             None => find_by_path(&table, client, host, &path),
         };
+        // The default router learns sooner than the table and the stopped hosts that an app was deleted.
+        let falls_through = || {
+            let is_tls = ClientInfo::from(connection).is_encrypted;
+            app_port.is_none()
+                && matches!(self.default_router.decide_in(&table, is_tls, host), Fallback::Route(_))
+        };
         if let Some(route) = matched {
+            if self.default_router.is_leftover(route) && falls_through() {
+                return Ok(None);
+            }
             return Ok(Some(route.clone()));
         }
         if !table.is_known {
             self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
             return Err(unavailable("The gateway has just started; try again in a few seconds").into());
         }
-        if self.stopped_hosts.contains(host) {
+        if self.stopped_hosts.contains(host) && !falls_through() {
             self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
             return Err(with_cause(unavailable("No instance of this app is running"), Cause::Stopped).into());
         }
@@ -236,6 +246,12 @@ impl Handler {
             Fallback::Unknown => {
                 self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
                 Err(unavailable("The gateway has just started; try again in a few seconds").into())
+            }
+            Fallback::Claimed => {
+                self.counters.unknown.fetch_add(1, Ordering::Relaxed);
+                let why =
+                    "No route matches this address, and its host name is claimed; see `tepui claim list`";
+                Err(text(StatusCode::NOT_FOUND, why).into())
             }
             Fallback::Refused => {
                 self.counters.unknown.fetch_add(1, Ordering::Relaxed);

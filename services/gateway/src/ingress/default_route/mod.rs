@@ -5,6 +5,7 @@
 //!
 //! The decision is about whole host names. An app that got any path of a name, on either port, could read its cookies or
 //! get a certificate for it. So a name falls through only if it has no route at all and isn't [`reserved`].
+//! The routes that a deleted app leaves behind don't count, nor do the claims of the default route's own stack.
 
 mod client_hello;
 mod reserved;
@@ -12,9 +13,10 @@ mod reserved;
 mod tests;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
+use locking::lock;
 use serving::problems::{Problem, ProblemKind};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, watch};
@@ -29,6 +31,8 @@ pub(crate) use reserved::NameSources;
 
 /// How long clients wait for the first list of reserved names, as after a restart.
 const NAMES_TIMEOUT: Duration = Duration::from_secs(10);
+/// How much later than the gateway Marathon may learn that an app has lost its last task.
+const MARATHON_LAG: Duration = Duration::from_secs(2);
 /// Maximum connections that are passed through. Idle ones can't be closed to make room, so they get half of the port's.
 const MAX_CONNECTIONS: usize = super::servers::MAX_CONNECTIONS / 2;
 
@@ -36,6 +40,8 @@ const MAX_CONNECTIONS: usize = super::servers::MAX_CONNECTIONS / 2;
 pub(super) enum Fallback {
     /// The ingress answers: there is no default route, or the name belongs to something else.
     Refused,
+    /// The name has no route, but someone else has claimed it.
+    Claimed,
     /// The reserved names aren't known yet.
     Unknown,
     Route(Arc<Route>),
@@ -49,6 +55,8 @@ pub(crate) struct DefaultRouter {
     https_port: Option<u16>,
     /// `None` while they are unknown.
     reserved: watch::Sender<Option<ReservedNames>>,
+    /// When the stopped apps in `reserved` were requested. It is set after them, and read before them.
+    listed_at: Mutex<Option<Instant>>,
     connections: Semaphore,
 }
 
@@ -60,7 +68,14 @@ impl DefaultRouter {
     ) -> DefaultRouter {
         let [http_port, https_port] = addresses.map(|address| address.as_ref().map(SocketAddr::port));
         let connections = Semaphore::new(MAX_CONNECTIONS);
-        DefaultRouter { routes, http_port, https_port, reserved: watch::Sender::new(None), connections }
+        DefaultRouter {
+            routes,
+            http_port,
+            https_port,
+            reserved: watch::Sender::new(None),
+            listed_at: Mutex::new(None),
+            connections,
+        }
     }
 
     /// Decides about a host on the HTTP port, or with `is_tls` on the HTTPS port. `host` may be empty or have a port.
@@ -76,16 +91,33 @@ impl DefaultRouter {
 
     fn decide(&self, is_tls: bool, host: &str) -> Fallback {
         let table = self.routes.borrow().clone();
-        let Some(route) = self.route_in(&table, is_tls) else { return Fallback::Refused };
+        self.decide_in(&table, is_tls, host)
+    }
+
+    /// Like [`DefaultRouter::find`], but with a given table and without waiting.
+    pub(super) fn decide_in(&self, table: &RoutingTable, is_tls: bool, host: &str) -> Fallback {
+        let Some(route) = self.route_in(table, is_tls) else { return Fallback::Refused };
         let name = normalize(host);
-        if table.has_routes_for(&name) {
+        if self.is_routed(table, &name) {
             return Fallback::Refused;
         }
         match self.reserved.borrow().as_ref() {
             None => Fallback::Unknown,
-            Some(reserved) if reserved.contains(&name) => Fallback::Refused,
+            Some(reserved) if reserved.is_in_use(&name) => Fallback::Refused,
+            Some(reserved) if reserved.is_claimed_by_other(&name, &route.workload) => Fallback::Claimed,
             Some(_) => Fallback::Route(route.clone()),
         }
+    }
+
+    fn is_routed(&self, table: &RoutingTable, name: &str) -> bool {
+        table.routes_for(name).any(|route| !self.is_leftover(route))
+    }
+
+    /// Whether the app of a route has been absent for so long that its names are reserved, unless it was deleted.
+    /// Marathon doesn't list the workloads of other schedulers.
+    pub(super) fn is_leftover(&self, route: &Route) -> bool {
+        let Some(since) = route.absent_since else { return false };
+        route.workload.path.is_some() && lock(&self.listed_at).is_some_and(|at| at > since + MARATHON_LAG)
     }
 
     fn route_in<'a>(&self, table: &'a RoutingTable, is_tls: bool) -> Option<&'a Arc<Route>> {
@@ -130,28 +162,25 @@ impl DefaultRouter {
         // A browser would otherwise keep using this connection after the name has got a route.
         tokio::select! {
             () = tcp::relay(client, &route) => {}
-            () = self.wait_until_taken(&name) => {}
+            () = self.wait_until_taken(&name, &route) => {}
         }
         None
     }
 
-    /// Returns when a host has a route or is reserved.
-    async fn wait_until_taken(&self, host: &str) {
+    /// Returns when a host has a route or is reserved for something other than `route`.
+    async fn wait_until_taken(&self, host: &str, route: &Route) {
         let name = normalize(host);
         let mut routes = self.routes.clone();
         let mut reserved = self.reserved.subscribe();
-        let is_reserved =
-            |names: &Option<ReservedNames>| names.as_ref().is_some_and(|names| names.contains(&name));
+        let is_reserved = |names: &Option<ReservedNames>| {
+            names.as_ref().is_some_and(|names| {
+                names.is_in_use(&name) || names.is_claimed_by_other(&name, &route.workload)
+            })
+        };
         tokio::select! {
-            () = async { _ = routes.wait_for(|table| table.has_routes_for(&name)).await } => {}
+            () = async { _ = routes.wait_for(|table| self.is_routed(table, &name)).await } => {}
             () = async { _ = reserved.wait_for(is_reserved).await } => {}
         }
-    }
-
-    /// Sets the reserved names, in place of [`NameSources`].
-    #[cfg(test)]
-    pub(super) fn reserve(&self, server_names: &[String], stopped: Vec<String>, claims: &[String]) {
-        self.reserved.send_replace(Some(ReservedNames::new(server_names, stopped, claims)));
     }
 }
 

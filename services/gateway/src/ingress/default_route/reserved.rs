@@ -2,7 +2,7 @@
 //! servers' own. They are polled only while an app has a default route, and saved like the routes, for a restart
 //! while no master leads.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coordination::{HostPort, Leader};
+use locking::lock;
 use sdk::http::{HttpClient, HttpRequest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -19,6 +20,7 @@ use tokio::time::sleep;
 
 use super::DefaultRouter;
 use crate::ingress::MarathonAddress;
+use crate::ingress::routes::Workload;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
@@ -29,26 +31,45 @@ const MAX_RESPONSE: usize = 64 << 20;
 
 /// Host names in lower case, and wildcards such as `*.example.com`. The catch-all `*` reserves nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct ReservedNames(BTreeSet<String>);
+pub(super) struct ReservedNames {
+    /// The names of the servers and of stopped apps.
+    in_use: BTreeSet<String>,
+    /// The paths that have a claim on a name, or on one of its paths.
+    holders: BTreeMap<String, BTreeSet<String>>,
+}
 
 impl ReservedNames {
-    /// `claims` are written as `KIND:NAME`.
-    pub(super) fn new(server_names: &[String], stopped: Vec<String>, claims: &[String]) -> ReservedNames {
+    pub(super) fn new(server_names: &[String], stopped: Vec<String>, claims: &[ClaimRow]) -> ReservedNames {
         let servers = server_names.iter().map(|name| name.trim().trim_end_matches('.').to_ascii_lowercase());
         // Clients that connect by address get the default route, also if the servers' certificate has that address.
         let servers = servers.filter(|name| !name.is_empty() && name.parse::<IpAddr>().is_err());
-        let claimed = claims.iter().filter_map(|claim| {
-            let name = claim.strip_prefix("host:").or_else(|| claim.strip_prefix("path:"))?;
-            name.split('/').next()
-        });
-        let names = claimed.chain([security::tls::SERVER_NAME]).map(str::to_owned);
-        ReservedNames(names.chain(servers).chain(stopped).collect())
+        let in_use = servers.chain([security::tls::SERVER_NAME.to_owned()]).chain(stopped).collect();
+        let mut holders = BTreeMap::<String, BTreeSet<String>>::new();
+        for claim in claims {
+            if let Some(("host" | "path", name)) = claim.name.split_once(':') {
+                let host = name.split_once('/').map_or(name, |(host, _)| host);
+                holders.entry(host.to_owned()).or_default().insert(claim.path.clone());
+            }
+        }
+        ReservedNames { in_use, holders }
     }
 
-    pub(super) fn contains(&self, name: &str) -> bool {
-        self.0.contains(name)
-            || name.match_indices('.').any(|(at, _)| self.0.contains(&format!("*{}", &name[at..])))
+    /// Whether a name belongs to a server or a stopped app.
+    pub(super) fn is_in_use(&self, name: &str) -> bool {
+        patterns(name).any(|pattern| self.in_use.contains(&pattern))
     }
+
+    /// Whether any path other than that of an app or of its stack has a claim on a name.
+    pub(super) fn is_claimed_by_other(&self, name: &str, app: &Workload) -> bool {
+        let mut holders = patterns(name).filter_map(|pattern| self.holders.get(&pattern)).flatten();
+        holders.any(|holder| app.path.as_ref() != Some(holder) && app.stack.as_ref() != Some(holder))
+    }
+}
+
+/// A host name, and the wildcards that cover it.
+fn patterns(name: &str) -> impl Iterator<Item = String> {
+    let wildcards = name.match_indices('.').map(move |(at, _)| format!("*{}", &name[at..]));
+    std::iter::once(name.to_owned()).chain(wildcards)
 }
 
 /// Where the reserved names come from.
@@ -67,8 +88,11 @@ struct ClaimList {
 }
 
 #[derive(Deserialize)]
-struct ClaimRow {
-    name: String,
+pub(super) struct ClaimRow {
+    /// Written as `KIND:NAME`.
+    pub(super) name: String,
+    /// The path of its holder.
+    pub(super) path: String,
 }
 
 impl NameSources {
@@ -95,8 +119,15 @@ impl NameSources {
             };
             let mut pause = POLL_INTERVAL;
             let mut problem = None;
+            let requested = Instant::now();
             match self.fetch().await {
-                Ok(names) => self.publish(&router, Some(names)).await,
+                Ok(names) => {
+                    self.publish(&router, Some(names)).await;
+                    // Only Marathon can tell a deleted app from a stopped one.
+                    if self.marathon.is_some() {
+                        *lock(&router.listed_at) = Some(requested);
+                    }
+                }
                 Err(_) if router.reserved.borrow().is_some() => {}
                 Err(_) if wanted_since.elapsed() < REPORT_DELAY => pause = RETRY_PAUSE,
                 Err(why) => {
@@ -130,12 +161,11 @@ impl NameSources {
     async fn fetch(&self) -> Result<ReservedNames, String> {
         let master = self.leader.borrow().as_ref().map(|leader| leader.address.clone());
         let list: ClaimList = self.get(master, "/claims").await?;
-        let claims: Vec<String> = list.claims.into_iter().map(|row| row.name).collect();
         let stopped: Vec<String> = match &self.marathon {
             Some(marathon) => self.get(marathon.current(), "/overview/addresses?stopped=*").await?,
             None => Vec::new(),
         };
-        Ok(ReservedNames::new(&self.server_names.borrow(), stopped, &claims))
+        Ok(ReservedNames::new(&self.server_names.borrow(), stopped, &list.claims))
     }
 
     async fn get<T: DeserializeOwned>(&self, server: Option<HostPort>, path: &str) -> Result<T, String> {

@@ -8,6 +8,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use security::ClientTls;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use super::reserved::ClaimRow;
 use super::*;
 use crate::ingress::tests::{App, Cluster};
 use crate::test_servers::{send, start_mirror, start_raw_server};
@@ -82,7 +83,9 @@ impl Fixture {
             "path:path.example/api",
             "dns:free.example",
         ];
-        self.router().reserve(&servers, vec!["stopped.example".to_owned()], &claims.map(str::to_owned));
+        let claims = claims.map(|name| claim(name, "/team"));
+        let names = ReservedNames::new(&servers, vec!["stopped.example".to_owned()], &claims);
+        self.router().reserved.send_replace(Some(names));
     }
 
     /// The status of a request on the HTTP port.
@@ -116,6 +119,10 @@ impl Fixture {
         let _ = stream.read_to_end(&mut answer).await;
         answer == bytes
     }
+}
+
+fn claim(name: &str, path: &str) -> ClaimRow {
+    ClaimRow { name: name.to_owned(), path: path.to_owned() }
 }
 
 async fn start_echo() -> SocketAddr {
@@ -222,12 +229,73 @@ async fn default_route_of_a_team_needs_the_confirmed_claim() {
 }
 
 #[tokio::test]
+async fn only_claims_of_the_default_route_itself_fall_through() {
+    let mut fixture = Fixture::start(false).await;
+    let key = label_key(fixture.http.port());
+    let labels = [
+        ("HAPROXY_DEPLOYMENT_GROUP", "proxy"),
+        (key.as_str(), "0"),
+        (security::access::PATH_LABEL, "/shop/notes/proxy"),
+        (model::services::STACK_LABEL, "shop/notes"),
+    ];
+    fixture.cluster.add("proxy", &App::at(start_mirror()), &labels, 1).await;
+    fixture.wait_for(|table| !table.defaults.is_empty()).await;
+    let by_stack = || claim("host:notes.example", "/shop/notes");
+    for (claims, is_passed_on) in [
+        (vec![by_stack()], true),
+        (vec![claim("host:*.example", "/shop/notes/proxy"), by_stack()], true),
+        (vec![claim("host:notes.example", "/shop")], false),
+        (vec![claim("host:notes.example", "/shop/notes/other")], false),
+        (vec![claim("host:*.example", "/blog"), by_stack()], false),
+        (vec![claim("path:notes.example/api", "/blog"), by_stack()], false),
+    ] {
+        fixture.router().reserved.send_replace(Some(ReservedNames::new(&[], Vec::new(), &claims)));
+        let response = send(fixture.http, &["GET / HTTP/1.1", "Host: notes.example"], "").await;
+        let expected = if is_passed_on { "HTTP/1.1 200" } else { "its host name is claimed" };
+        assert!(response.contains(expected), "{response}");
+    }
+}
+
+#[tokio::test]
+async fn names_of_a_deleted_app_fall_through_once_marathon_has_been_asked() {
+    let mut fixture = Fixture::start(false).await;
+    fixture.add("proxy", fixture.http, start_mirror(), &Standing::default()).await;
+    fixture.reserve();
+    let labels = [
+        ("HAPROXY_DEPLOYMENT_GROUP", "old"),
+        ("HAPROXY_0_VHOST", "old.example,stopped.example,claimed.example"),
+        (security::access::PATH_LABEL, "/old"),
+    ];
+    fixture.cluster.add("old", &App::at(start_mirror()), &labels, 1).await;
+    fixture.wait_for(|table| table.has_host("old.example")).await;
+    *lock(&fixture.router().listed_at) = Some(Instant::now());
+    let task = ("F".into(), "old".into());
+    let event =
+        Event::TaskUpdated { task, state: model::TaskState::Killed, addresses: None, is_healthy: None };
+    fixture.cluster.step(event, 1).await;
+    fixture.wait_for(|table| table.routes_for("old.example").all(|route| route.absent_since.is_some())).await;
+    // The app may only have crashed.
+    assert_eq!(fixture.status("old.example", "/").await, "503");
+
+    *lock(&fixture.router().listed_at) = Some(Instant::now() + MARATHON_LAG * 2);
+    fixture.cluster.ingress.stopped_hosts.set(["free.example".to_owned()].into());
+    for (host, expected) in [
+        ("old.example", "200"),
+        ("free.example", "200"),
+        ("stopped.example", "503"),
+        ("claimed.example", "503"),
+    ] {
+        assert_eq!(fixture.status(host, "/").await, expected, "{host}");
+    }
+}
+
+#[tokio::test]
 async fn saved_names_count_while_no_master_leads() {
     let mut fixture = Fixture::start(false).await;
     fixture.add("proxy", fixture.http, start_mirror(), &Standing::default()).await;
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("reserved");
-    let names = ReservedNames::new(&[], Vec::new(), &["host:claimed.example".to_owned()]);
+    let names = ReservedNames::new(&[], Vec::new(), &[claim("host:claimed.example", "/team")]);
     std::fs::write(&file, serde_json::json!(names).to_string()).unwrap();
     let sources = NameSources {
         client: sdk::http::HttpClient::new(),

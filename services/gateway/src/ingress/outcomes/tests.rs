@@ -140,7 +140,7 @@ async fn access_log_has_a_line_for_each_request() {
 #[test]
 fn apps_are_bounded_and_expire_with_their_routes() {
     let outcomes = Outcomes::default();
-    let workload = |number: usize| Workload { name: format!("/{number}"), path: None };
+    let workload = |number: usize| Workload { name: format!("/{number}"), path: None, stack: None };
     let mut routes: Vec<_> = (0..=MAX_APPS).map(|number| outcomes.counters(&workload(number))).collect();
     assert_eq!(outcomes.totals().len(), MAX_APPS);
     assert_eq!(outcomes.totals()[0].app, "0", "only a path starts with a slash");

@@ -11,6 +11,7 @@ use model::FrameworkId;
 use model::endpoints::{EndpointStatus, serving_status};
 use model::limits::Usage;
 use model::resources::Ranges;
+use model::services::STACK_LABEL;
 use routing::claims::{CREATED_LABEL, Claim as Name, Kind, Standing, TaskClaims};
 use routing::default_route::{self, DefaultRoutes};
 use security::access::PATH_LABEL;
@@ -44,6 +45,8 @@ struct App {
     /// The labels of its tasks, oldest first. During an update, old and new tasks have different ones.
     versions: Vec<Version>,
     last_seen: Instant,
+    /// The first build in which it had no tasks.
+    absent_since: Option<Instant>,
     workload: Workload,
 }
 
@@ -121,6 +124,9 @@ impl TableBuilder {
         self.apps.retain(|id, app| {
             if tasks.contains_key(id) {
                 app.last_seen = now;
+                app.absent_since = None;
+            } else if app.absent_since.is_none() {
+                app.absent_since = Some(now);
             }
             now.duration_since(app.last_seen) < ABSENCE
         });
@@ -206,9 +212,20 @@ impl TableBuilder {
         let mut gained = Vec::new();
         let app = self.apps.entry(id.clone()).or_insert_with(|| {
             self.next_number += 1;
-            let path = tasks.first().and_then(|(_, task)| task.labels.get(PATH_LABEL)).cloned();
-            let workload = Workload { name: id.name.clone(), path };
-            App { number: self.next_number, versions: Vec::new(), last_seen: now, workload }
+            let label = |key: &str| tasks.first().and_then(|(_, task)| task.labels.get(key));
+            let path = label(PATH_LABEL).cloned();
+            let parent = path.as_deref().and_then(|path| path.rsplit_once('/')).map(|(parent, _)| parent);
+            // Anyone can set this label, so it counts only for the stack in which the app's path lies.
+            let stack = label(STACK_LABEL).map(|name| format!("/{name}"));
+            let stack = stack.filter(|stack| parent == Some(stack.as_str()));
+            let workload = Workload { name: id.name.clone(), path, stack };
+            App {
+                number: self.next_number,
+                versions: Vec::new(),
+                last_seen: now,
+                absent_since: None,
+                workload,
+            }
         });
         app.versions.retain(|version| tasks.iter().any(|(_, task)| task.labels == version.labels));
         for (_, task) in tasks {
@@ -346,6 +363,7 @@ impl App {
                 weight,
                 is_fallback: false,
                 has_tasks,
+                absent_since: self.absent_since,
                 instances,
             };
             for exposure in &version.exposures.http {

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
+use std::time::Instant;
 
 use serving::problems::{Problem, ProblemKind};
 
@@ -42,6 +43,8 @@ pub(super) struct Claim {
     pub(super) is_fallback: bool,
     /// Whether the app has any task that isn't being killed, healthy or not.
     pub(super) has_tasks: bool,
+    /// Since when the app has had no task at all.
+    pub(super) absent_since: Option<Instant>,
     pub(super) instances: Vec<Arc<Instance>>,
 }
 
@@ -100,7 +103,9 @@ impl Claims {
                 if rank(&owner) > rank(current) {
                     std::mem::swap(&mut owner, current);
                 }
-                // After the swap, `owner` is the loser.
+                // After the swap, `owner` is the loser. The place has been unused only since both apps are absent.
+                let absences = current.claim.absent_since.zip(owner.claim.absent_since);
+                current.claim.absent_since = absences.map(|(winner, loser)| winner.max(loser));
                 if owner.claim.has_tasks {
                     let cause = format!(
                         "{place} belongs to app '{}', which is older or has a larger weight, so app '{}' gets no \
@@ -129,6 +134,7 @@ impl Claims {
                 app: app.name.clone(),
                 workload: app,
                 has_tasks: claim.has_tasks,
+                absent_since: claim.absent_since,
                 options: claim.options,
                 instances,
                 counters,

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Instant;
 
 use serving::problems::{Problem, ProblemKind, Subject};
 
@@ -37,6 +38,8 @@ pub(super) struct Workload {
     pub(super) name: String,
     /// None for tasks of other schedulers than Marathon and Chronos.
     pub(super) path: Option<String>,
+    /// The path of its stack, if that is directly above it.
+    pub(super) stack: Option<String>,
 }
 
 impl Workload {
@@ -54,6 +57,8 @@ pub(super) struct Route {
     pub(super) app: String,
     pub(super) workload: Workload,
     pub(super) has_tasks: bool,
+    /// Since when the app has had no task at all.
+    pub(super) absent_since: Option<Instant>,
     pub(super) options: Arc<RouteOptions>,
     pub(super) instances: Instances,
     pub(super) counters: Arc<AppCounters>,
@@ -80,12 +85,12 @@ impl RoutingTable {
 
     /// Whether an HTTPS route names this lower-case host, exactly or by a pattern for its domain.
     pub(super) fn has_host(&self, host: &str) -> bool {
-        self.https.has_host(host)
+        self.https.naming(host).next().is_some()
     }
 
-    /// Whether any route names this lower-case host, on either port and with any path. Closed routes count too.
-    pub(super) fn has_routes_for(&self, host: &str) -> bool {
-        self.http.has_host(host) || self.https.has_host(host)
+    /// The routes that name this lower-case host, on either port and with any path, including closed ones.
+    pub(super) fn routes_for(&self, host: &str) -> impl Iterator<Item = &Arc<Route>> {
+        self.http.naming(host).chain(self.https.naming(host)).flatten().map(|(_, route)| route)
     }
 
     /// Whether the HTTPS port has a route for all hosts. Those that deleted apps leave behind don't count.
@@ -140,9 +145,10 @@ impl RoutingTable {
 }
 
 impl HostTable {
-    fn has_host(&self, host: &str) -> bool {
-        let mut domains = std::iter::successors(parent(host), |domain| parent(domain));
-        self.exact.contains_key(host) || domains.any(|domain| self.below.contains_key(domain))
+    /// The routes of a host, and those of the patterns for its domains.
+    fn naming(&self, host: &str) -> impl Iterator<Item = &PathTable> {
+        let domains = std::iter::successors(parent(host), |domain| parent(domain));
+        self.exact.get(host).into_iter().chain(domains.filter_map(move |domain| self.below.get(domain)))
     }
 
     /// The longest path wins, exact hosts come before patterns, and longer patterns before shorter ones.
