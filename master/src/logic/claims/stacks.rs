@@ -64,6 +64,10 @@ impl ClaimTable {
         // Host names sort before paths.
         let names: BTreeSet<String> = stack_rows.map(|row| row.name.to_string()).collect();
         stack.claims = stack.claims.union(&names).take(MAX_KEPT).cloned().collect();
+        // Outside teams, any stack may take this name when no app has it.
+        if !self.teams.contains(&Path::of(&stack.name).top_level()) {
+            stack.claims.remove(&Claim::catch_all().to_string());
+        }
     }
 }
 
