@@ -132,7 +132,7 @@ fn open_routes(routes: &Exposures) -> Vec<(RouteAddress, &Exposure)> {
             Some(_) => serves(route),
         };
         // Hosts and paths become parts of links and commands, so only safe characters are allowed.
-        let is_safe = is_plain(&address.host.to_string(), "-.*") && is_plain(address.path.text(), "/-._~%");
+        let is_safe = is_plain(&address.host.to_string(), "-._*") && is_plain(address.path.text(), "/-._~%");
         if is_preferred && is_safe && route.options.closed_by.is_none() && address.host != HostPattern::Any {
             open.push((address.clone(), *route));
         }
