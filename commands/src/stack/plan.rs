@@ -66,6 +66,8 @@ pub(super) struct Plan {
     pub schedules: Vec<ScheduleChange>,
     pub secrets: Vec<NewSecret>,
     pub new_claim: Option<NewClaim>,
+    /// The ports of the ingress that reach each app through a default route, by its id.
+    pub default_routes: BTreeMap<String, Vec<u16>>,
     /// Whether a deployment of the stack is running already. It is awaited, or replaced if its definitions change.
     pub is_resumed: bool,
     /// Apps and pods to be pruned that are part of that deployment. They are stopped first, so that they can't block it.

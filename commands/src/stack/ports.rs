@@ -17,7 +17,7 @@ use model::services::{MAX_CHECKED_PORTS, PortReport, is_reserved_port};
 use security::access::Rule;
 
 use super::agents::AgentState;
-use super::default_route::{self, NewClaim};
+use super::default_route::{self, Assignment};
 use super::prepare::Options;
 use super::snapshot::{Deployed, Key, Snapshot};
 use super::{Clients, Findings, MAX_PARALLEL};
@@ -239,7 +239,7 @@ async fn ask_one(master: &Master, state: &AgentState, path: &str) -> Option<(Str
 }
 
 /// Replaces the published ports that are taken, shares those of the ingress, and pins services to their addresses. Returns
-/// the claim that the plan must take. A rollback has no `project`.
+/// the default routes. A rollback has no `project`.
 pub(super) async fn assign(
     clients: &Clients,
     stack: &mut Stack,
@@ -248,17 +248,17 @@ pub(super) async fn assign(
     project: Option<&Project>,
     options: &Options,
     findings: &mut Findings,
-) -> anyhow::Result<Option<NewClaim>> {
+) -> anyhow::Result<Assignment> {
     let master = &clients.master;
     let mut wishes = wishes(stack, snapshot);
     if wishes.is_empty() {
-        return Ok(None);
+        return Ok(Assignment::default());
     }
-    let new_claim = match project {
+    let assignment = match project {
         Some(project) => {
             Box::pin(default_route::assign(clients, stack, snapshot, project, options, findings)).await?
         }
-        None => None,
+        None => Assignment::default(),
     };
     let Permissions { policy, .. } =
         master.get(&format!("/access/may?path=/{}", escape(&stack.name))).await?;
@@ -291,10 +291,10 @@ pub(super) async fn assign(
         store(stack, wish, &service_of(&wish.id), findings);
         pin_to_address(stack, wish, snapshot, &reports, findings);
     }
-    if let Some(claim) = &new_claim {
+    if let Some(claim) = &assignment.claim {
         claim.withhold_labels(stack);
     }
-    Ok(new_claim)
+    Ok(assignment)
 }
 
 /// Gives the services of a release the ports that they have now, so that it can be compared with what runs.
@@ -349,6 +349,7 @@ fn pin_to_address(
 
 /// Writes a substitute port into the labels of its mapping, and reports why the service has it.
 fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings) {
+    let recreate = default_route::recreate_command(stack, service);
     let app = &mut stack.objects[wish.object];
     let chosen = wish.ports[0];
     let Published { port, requested, .. } = chosen;
@@ -367,8 +368,7 @@ fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings)
     }
     let Some(obstacle) = &wish.obstacle else {
         return findings.warnings.push(app.location.problem(format!(
-            "{}: port {requested} is free now, but its substitute is still {port}; `tepui compose up -d \
-             --force-recreate {service}` moves it back",
+            "{}: port {requested} is free now, but its substitute is still {port}; {recreate} moves it back",
             app.id
         )));
     };
@@ -380,11 +380,8 @@ fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings)
     }
     let has_tcp = wish.ports.iter().any(|published| !published.is_udp);
     if has_tcp && chosen.address.is_none() && default_route::has_label(&app.definition, requested) {
-        let has_udp = wish.ports.iter().any(|published| published.is_udp);
-        let udp = if has_udp { ", and only that is open for UDP" } else { "" };
-        let text =
-            format!("{}: port {requested} belongs to the ingress; its substitute is {port}{udp}", app.id);
-        return findings.notes.push(app.location.problem(text));
+        // The substitute is expected, and is printed with the service's addresses.
+        return;
     }
     let ingress = match requested {
         80 | 443 => {

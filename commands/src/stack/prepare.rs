@@ -22,6 +22,7 @@ use security::access::Rule;
 use super::access;
 use super::agents::{self, AgentState};
 use super::build::{Building, Work};
+use super::default_route::{Assignment, shadowing};
 use super::dry_run::{self, Located};
 use super::files::{self, Source};
 use super::hosts::Hosts;
@@ -344,6 +345,7 @@ async fn validate(
     Box::pin(succession::note_volumes(master, &plan.stack, &snapshot, fetched_records, &mut findings)).await;
     plan::check_deployments(&plan, &snapshot, &mut findings);
     super::routes::check(&plan, &snapshot, &mut findings);
+    Box::pin(shadowing::check(clients, &plan, &snapshot, &mut findings)).await;
     Box::pin(privileges::check(master, &plan, &agents, &mut findings)).await;
     Box::pin(capacity::check(clients, &plan, &agents, &mut findings)).await?;
     Box::pin(super::replica_volumes::check_scheduler(&clients.marathon, &plan, &mut findings)).await;
@@ -437,12 +439,12 @@ async fn draft(
     }
     let addresses =
         Box::pin(choose_addresses(clients, &mut stack, snapshot, source, options, &mut findings)).await?;
-    let mut new_claim = None;
+    let mut assignment = Assignment::default();
     if source.is_compose() {
         let project = source.project();
         let assigning =
             super::ports::assign(clients, &mut stack, snapshot, agents, project, options, &mut findings);
-        new_claim = Box::pin(assigning).await?;
+        assignment = Box::pin(assigning).await?;
         super::firewall::check(&clients.master, &stack, agents, &mut findings).await;
         super::requirements::check_agents(&stack, agents, !clients.is_joined, &mut findings);
     }
@@ -464,6 +466,7 @@ async fn draft(
         given_up: placed.given_up,
         secrets,
         passwords,
+        default_routes: assignment.ports,
         is_compose: source.is_compose(),
         ..Plan::default()
     };
@@ -476,7 +479,7 @@ async fn draft(
     if let Some(project) = source.project() {
         options.selection.adapt(&mut plan, project, snapshot)?;
     }
-    if let Some(claim) = new_claim {
+    if let Some(claim) = assignment.claim {
         claim.add_to(&mut plan);
     }
 

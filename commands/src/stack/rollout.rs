@@ -122,6 +122,7 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
         let id = &app.id;
         if started.contains_key(id) {
             is_working &= Box::pin(report(clients, app, deadline)).await;
+            report_default_routes(plan, app);
         } else if app.instances == 0 {
             print::note(format_args!("{id}: stays scaled to 0"));
         }
@@ -180,6 +181,16 @@ async fn report(clients: &Clients, app: &App, deadline: Instant) -> bool {
         let _ = print::line(&format!("{}: {}", app.id, visible(&line)));
     }
     are_routes_open
+}
+
+/// Prints which ports of the ingress reach an app, if any do.
+fn report_default_routes(plan: &Plan, app: &App) {
+    if let Some(ports) = plan.default_routes.get(&app.id)
+        && let Some(object) = plan.stack.objects.iter().find(|object| object.id == app.id)
+    {
+        let _ =
+            print::line(&format!("{}: {}", app.id, super::default_route::summary(&object.definition, ports)));
+    }
 }
 
 /// The routes of an app whose port is closed at this moment, each with the cause.

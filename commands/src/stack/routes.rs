@@ -68,7 +68,7 @@ fn find_unsupported(key: &Key, before: &Routes, after: &Routes, warnings: &[Prob
 /// The routes of each workload: one item for an app, and one for each container of a pod.
 type Routes = BTreeMap<Key, Vec<Exposures>>;
 
-fn routes_of(definition: &Definition) -> Vec<Exposures> {
+pub(super) fn routes_of(definition: &Definition) -> Vec<Exposures> {
     let json = definition.to_json();
     // Marathon lists a pod as an app, with its definition in `pod`.
     if let Some(containers) = json["containers"].as_array().or(json["pod"]["containers"].as_array()) {

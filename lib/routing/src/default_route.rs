@@ -16,6 +16,8 @@ const LABEL_PREFIX: &str = "tepui.default_route.";
 pub struct IngressInfo {
     /// The HTTP and HTTPS ports of the ingress; empty if the gateway is a separate daemon.
     pub ports: Vec<u16>,
+    /// Those of them for which any app asks for a default route, even one that the client may not see.
+    pub taken_ports: Vec<u16>,
     /// Whether the cluster has teams. Only then does the master record claims.
     pub has_teams: bool,
     /// Whether the path belongs to a team, which gets the claim only from a cluster admin.

@@ -3,6 +3,7 @@
 //! That is a [label](routing::default_route), which needs the claim `host:*`. A deployed service gets it only with
 //! `--force_recreate`, since a firewall may hide its substitute port today. It keeps the label while it publishes the port.
 
+pub(super) mod shadowing;
 #[cfg(test)]
 mod tests;
 
@@ -15,7 +16,6 @@ use client::{ClaimList, Error, Master, Permissions, escape, json_request};
 use compose::Project;
 use compose::stack::{Kind, Object, Stack};
 use compose::translate::ids;
-use model::traffic::{AppTraffic, TRAFFIC_PATH};
 use routing::claims::{Claim, TaskClaims};
 use routing::default_route::{IngressInfo, label_key};
 use security::access::Path;
@@ -26,6 +26,9 @@ use super::prepare::Options;
 use super::routes::label_texts;
 use super::snapshot::{Deployed, Snapshot};
 use super::{Clients, Findings};
+
+/// The ports that the ingress has by default.
+const USUAL_PORTS: [u16; 2] = [80, 443];
 
 /// A TCP port that an app publishes.
 #[derive(Clone, Copy)]
@@ -90,6 +93,39 @@ fn copy_deployed_labels(stack: &mut Stack, snapshot: &Snapshot) {
     }
 }
 
+/// Says which ports reach an app through its default routes, and what their substitutes are for.
+pub(super) fn summary(app: &Definition, ports: &[u16]) -> String {
+    let mut substitutes = published::of_mappings(app.port_mappings());
+    substitutes.retain(|port| {
+        ports.contains(&port.requested) && port.port != port.requested && port.address.is_none()
+    });
+    substitutes.sort_by_key(|port| port.requested);
+    let verb = if ports.len() == 1 { "reaches" } else { "reach" };
+    let mut parts = vec![format!("{} {verb} it for host names without a route", name_ports(ports))];
+    for (is_udp, subject) in [(false, "all names"), (true, "UDP only")] {
+        let numbers: Vec<u16> =
+            substitutes.iter().filter(|port| port.is_udp == is_udp).map(|port| port.port).collect();
+        if !numbers.is_empty() {
+            parts.push(format!("{subject} at {}", name_ports(&numbers)));
+        }
+    }
+    parts.join("; ")
+}
+
+/// `port 80`, or `ports 80 and 443`.
+fn name_ports(ports: &[u16]) -> String {
+    let numbers: Vec<String> = ports.iter().map(u16::to_string).collect();
+    format!("{} {}", if ports.len() == 1 { "port" } else { "ports" }, numbers.join(" and "))
+}
+
+/// The default routes that a plan gives to its services.
+#[derive(Debug, Default)]
+pub(super) struct Assignment {
+    pub claim: Option<NewClaim>,
+    /// The ports of the ingress that reach each app, by its id.
+    pub ports: BTreeMap<String, Vec<u16>>,
+}
+
 /// The claim `host:*` that a plan takes.
 #[derive(Debug)]
 pub(super) struct NewClaim {
@@ -149,43 +185,33 @@ struct Facts {
     holders: BTreeSet<Path>,
     is_admin: bool,
     may_edit_owner: bool,
-    /// The servers that may be too old for default routes.
-    doubtful_servers: Vec<String>,
 }
 
 impl Facts {
-    /// Asks the cluster; `None` if the stack publishes no port of the ingress.
-    async fn fetch(clients: &Clients, stack: &Stack, snapshot: &Snapshot) -> anyhow::Result<Option<Facts>> {
-        let ports: Vec<TcpPort> = stack.objects.iter().flat_map(|app| tcp_ports(&app.definition)).collect();
-        if ports.is_empty() {
-            return Ok(None);
-        }
-        let owner = escape(owner_of(stack).as_str());
-        let ingress: IngressInfo =
-            match clients.marathon.get(&format!("/overview/addresses?default_route={owner}")).await {
-                // An older Marathon looks for an app.
-                Err(Error::Refused { status, .. }) if status.is_client_error() => return Ok(None),
-                answer => answer?,
-            };
-        if !ports.iter().any(|port| ingress.ports.contains(&port.number)) {
-            return Ok(None);
-        }
-        let master = &clients.master;
-        let holders =
-            if ingress.has_teams { recorded_holders(master).await? } else { labelled_holders(snapshot) };
+    async fn fetch(
+        master: &Master,
+        ingress: IngressInfo,
+        stack: &Stack,
+        snapshot: &Snapshot,
+    ) -> anyhow::Result<Facts> {
+        let holders = if ingress.has_teams {
+            recorded_holders(master, snapshot).await?
+        } else {
+            labelled_holders(snapshot)
+        };
         let is_admin = may_edit(master, "/").await?;
-        let may_edit_owner = is_admin || may_edit(master, &owner).await?;
-        let doubtful_servers = doubtful_servers(master, &owner).await;
-        Ok(Some(Facts { ingress, holders, is_admin, may_edit_owner, doubtful_servers }))
+        let may_edit_owner = is_admin || may_edit(master, &escape(owner_of(stack).as_str())).await?;
+        Ok(Facts { ingress, holders, is_admin, may_edit_owner })
     }
 }
 
-/// The servers whose ingress hasn't reported its requests lately. Reports are as new as default routes.
-async fn doubtful_servers(master: &Master, escaped_path: &str) -> Vec<String> {
-    match master.get::<AppTraffic>(&format!("{TRAFFIC_PATH}?path={escaped_path}")).await {
-        Ok(traffic) => traffic.recent.missing,
-        Err(Error::Refused { status, .. }) if status.as_u16() == 404 => vec!["the leading server".to_owned()],
-        Err(_) => Vec::new(),
+/// Asks Marathon about the ingress; `None` if it is too old for default routes.
+async fn fetch_ingress(clients: &Clients, stack: &Stack) -> anyhow::Result<Option<IngressInfo>> {
+    let owner = escape(owner_of(stack).as_str());
+    match clients.marathon.get::<IngressInfo>(&format!("/overview/addresses?default_route={owner}")).await {
+        // An older Marathon looks for an app.
+        Err(Error::Refused { status, .. }) if status.is_client_error() => Ok(None),
+        answer => Ok(Some(answer?)),
     }
 }
 
@@ -196,10 +222,12 @@ async fn may_edit(master: &Master, escaped_path: &str) -> anyhow::Result<bool> {
 }
 
 /// The holders in a cluster with teams. A stack that is down keeps its names only within its team, so it isn't one.
-async fn recorded_holders(master: &Master) -> anyhow::Result<BTreeSet<Path>> {
+async fn recorded_holders(master: &Master, snapshot: &Snapshot) -> anyhow::Result<BTreeSet<Path>> {
     let list: ClaimList = master.get("/claims").await?;
     let name = Claim::catch_all().to_string();
     let rows = list.claims.iter().filter(|row| row.name == name && row.source != "stack");
+    // The row of a deleted app stays for a moment.
+    let rows = rows.filter(|row| row.source != "app" || snapshot.at_path(&row.path).is_some());
     Ok(rows.map(|row| Path::of(&row.path)).collect())
 }
 
@@ -222,7 +250,7 @@ fn owner_of(stack: &Stack) -> Path {
     Path::of(&format!("/{}", stack.name)).top_level()
 }
 
-/// Adds the labels of default routes, and says for each published port of the ingress whether it reaches its service.
+/// Adds the labels of default routes, and warns about each published port of the ingress that doesn't reach its service.
 pub(super) async fn assign(
     clients: &Clients,
     stack: &mut Stack,
@@ -230,9 +258,12 @@ pub(super) async fn assign(
     project: &Project,
     options: &Options,
     findings: &mut Findings,
-) -> anyhow::Result<Option<NewClaim>> {
+) -> anyhow::Result<Assignment> {
     copy_deployed_labels(stack, snapshot);
-    let Some(facts) = Facts::fetch(clients, stack, snapshot).await? else { return Ok(None) };
+    let ports: Vec<TcpPort> = stack.objects.iter().flat_map(|app| tcp_ports(&app.definition)).collect();
+    if ports.is_empty() {
+        return Ok(Assignment::default());
+    }
     let mut services = BTreeMap::new();
     for name in options.selection.resolve(project)? {
         // `compose run` deploys only the dependencies of its service.
@@ -242,7 +273,51 @@ pub(super) async fn assign(
         let [id, _] = ids(&stack.name, name);
         services.insert(id, name);
     }
+    let Some(ingress) = fetch_ingress(clients, stack).await? else {
+        note_old_leader(stack, snapshot, options, &services, findings);
+        return Ok(Assignment::default());
+    };
+    if !ports.iter().any(|port| ingress.ports.contains(&port.number)) {
+        return Ok(Assignment::default());
+    }
+    let facts = Facts::fetch(&clients.master, ingress, stack, snapshot).await?;
     Ok(Chooser { facts, snapshot, options, services }.choose(stack, findings))
+}
+
+/// Warns about the services that would get a default route from a newer Marathon. `services` are as in [`Chooser`].
+fn note_old_leader(
+    stack: &Stack,
+    snapshot: &Snapshot,
+    options: &Options,
+    services: &BTreeMap<String, &str>,
+    findings: &mut Findings,
+) {
+    for app in &stack.objects {
+        let Some(service) = services.get(&app.id) else { continue };
+        let mut ports = Vec::new();
+        for port in tcp_ports(&app.definition) {
+            if USUAL_PORTS.contains(&port.number)
+                && !port.has_address
+                && !has_label(&app.definition, port.number)
+            {
+                ports.push(port.number);
+            }
+        }
+        if !ports.is_empty() && (snapshot.find(app).is_none() || options.selection.recreates(service)) {
+            findings.notes.push(app.location.problem(format!(
+                "{}: traffic on {} of the ingress doesn't reach it, because the leading server is too old for default \
+                 routes; upgrade the servers, and then run {}",
+                app.id,
+                name_ports(&ports),
+                recreate_command(stack, service)
+            )));
+        }
+    }
+}
+
+/// The command that replaces a service, in backticks. It names the stack, which need not be the project's default.
+pub(super) fn recreate_command(stack: &Stack, service: &str) -> String {
+    format!("`tepui compose -p {} up -d --force_recreate {service}`", stack.name)
 }
 
 /// Why a service doesn't get a default route.
@@ -264,11 +339,11 @@ struct Chooser<'a> {
 }
 
 impl Chooser<'_> {
-    fn choose(&self, stack: &mut Stack, findings: &mut Findings) -> Option<NewClaim> {
+    fn choose(&self, stack: &mut Stack, findings: &mut Findings) -> Assignment {
         let owner = owner_of(stack);
         let has_claim = self.has_claim(&owner);
         let is_team = self.facts.ingress.is_team;
-        let mut claim = None;
+        let mut assignment = Assignment::default();
         for object in 0..stack.objects.len() {
             let Some(service) = self.services.get(&stack.objects[object].id) else { continue };
             let mut ports = tcp_ports(&stack.objects[object].definition);
@@ -276,19 +351,25 @@ impl Chooser<'_> {
             for port in ports {
                 let obstacle = self.obstacle(stack, &stack.objects[object], service, port);
                 let remark = match &obstacle {
-                    Some(obstacle) => self.describe(obstacle, &owner, service, port.number),
-                    None => self.describe_route(stack, port.number),
+                    Some(obstacle) => Some(self.describe(obstacle, stack, service, port.number)),
+                    None => self.describe_catch_all(stack, port.number),
                 };
                 let app = &mut stack.objects[object];
-                findings.notes.push(app.location.problem(format!("{}: {remark}", app.id)));
+                match remark {
+                    Some(remark) => {
+                        findings.notes.push(app.location.problem(format!("{}: {remark}", app.id)))
+                    }
+                    None => assignment.ports.entry(app.id.clone()).or_default().push(port.number),
+                }
                 if obstacle.is_some() {
                     continue;
                 }
                 let key = label_key(port.number);
                 let value = app.definition.label(&key).map_or_else(|| port.index.to_string(), str::to_owned);
                 app.definition.set_label(&key, &value);
-                if !has_claim {
-                    let claim = claim.get_or_insert_with(|| NewClaim {
+                // A cluster without teams records no claims.
+                if !has_claim && self.facts.ingress.has_teams {
+                    let claim = assignment.claim.get_or_insert_with(|| NewClaim {
                         owner: owner.clone(),
                         is_team,
                         withheld: Vec::new(),
@@ -299,7 +380,7 @@ impl Chooser<'_> {
                 }
             }
         }
-        claim
+        assignment
     }
 
     fn has_claim(&self, owner: &Path) -> bool {
@@ -366,38 +447,35 @@ impl Chooser<'_> {
         Some(key.id.clone())
     }
 
-    /// Says what a service gets through its default route.
-    fn describe_route(&self, stack: &Stack, port: u16) -> String {
-        if let Some(app) = self.catch_all_app(stack) {
-            return format!(
-                "traffic on port {port} of the ingress may not reach it, because {app} has a route without a host \
-                 name, which comes first and takes all HTTPS connections; give that route a host name"
-            );
-        }
-        let text = format!("it gets the traffic on port {port} of the ingress that no route matches");
-        if self.facts.doubtful_servers.is_empty() {
-            return text;
-        }
-        let servers = self.facts.doubtful_servers.join(", ");
-        format!("{text}, but not at servers of an older version; check {servers} in `tepui status`")
+    /// Warns if a route for all hosts comes before a default route.
+    fn describe_catch_all(&self, stack: &Stack, port: u16) -> Option<String> {
+        let app = self.catch_all_app(stack)?;
+        Some(format!(
+            "traffic on port {port} of the ingress may not reach it, because {app} has a route without a host name, \
+             which comes first and takes all HTTPS connections; give that route a host name"
+        ))
     }
 
-    fn describe(&self, obstacle: &Obstacle, owner: &Path, service: &str, port: u16) -> String {
-        let recreate = format!("`tepui compose up -d --force_recreate {service}`");
+    fn describe(&self, obstacle: &Obstacle, stack: &Stack, service: &str, port: u16) -> String {
+        let owner = owner_of(stack);
+        let recreate = recreate_command(stack, service);
         let why = match obstacle {
             Obstacle::HostAddress => "the port has a host address or `mode: host`".to_owned(),
             Obstacle::Holder(holder) => {
                 let team = holder.top_level();
-                let remedy = if team != *owner && self.facts.holders.contains(&team) {
+                let remedy = if team != owner && self.facts.holders.contains(&team) {
                     format!("run `tepui claim release 'host:*' {team}`")
                 } else {
                     "delete that app, or remove its port or its route without a host name".to_owned()
                 };
                 format!("{holder} has the claim host:*; to move it, {remedy}, and then run {recreate}")
             }
-            Obstacle::NotAdmin => format!(
-                "that needs the claim host:* and the role edit at {owner}; ask a cluster admin to run {recreate}"
-            ),
+            Obstacle::NotAdmin if self.has_claim(&owner) => {
+                format!("that needs the role edit at {owner}; ask someone with that role to run {recreate}")
+            }
+            Obstacle::NotAdmin => {
+                format!("{owner} doesn't have the claim host:*; ask a cluster admin to run {recreate}")
+            }
             Obstacle::Deployed => {
                 format!("it was deployed without that; to give it what no route matches, run {recreate}")
             }

@@ -27,19 +27,21 @@ fn sharing(id: &str) -> Value {
 fn plain(deployed: &Value) -> Facts {
     let ingress = IngressInfo { ports: vec![80, 443], ..IngressInfo::default() };
     let holders = labelled_holders(&snapshot(deployed.clone()));
-    Facts { ingress, holders, is_admin: true, may_edit_owner: true, ..Facts::default() }
+    Facts { ingress, holders, is_admin: true, may_edit_owner: true }
 }
 
 /// A cluster in which `/shop` is a team.
 fn team(holders: &[&str], is_admin: bool) -> Facts {
-    let ingress = IngressInfo { ports: vec![80, 443], has_teams: true, is_team: true };
+    let ingress =
+        IngressInfo { ports: vec![80, 443], has_teams: true, is_team: true, ..IngressInfo::default() };
     let holders = holders.iter().map(|path| Path::of(path)).collect();
-    Facts { ingress, holders, is_admin, may_edit_owner: true, ..Facts::default() }
+    Facts { ingress, holders, is_admin, may_edit_owner: true }
 }
 
 struct Chosen {
     stack: Stack,
     claim: Option<NewClaim>,
+    ports: BTreeMap<String, Vec<u16>>,
     notes: String,
 }
 
@@ -64,10 +66,10 @@ fn choose(files: Value, deployed: Value, facts: Facts, recreate: bool) -> Chosen
     let services = ["web", "other"].map(|name| (format!("/shop/{name}"), name)).into();
     let mut findings = Findings::default();
     copy_deployed_labels(&mut stack, &snapshot);
-    let claim =
+    let Assignment { claim, ports } =
         Chooser { facts, snapshot: &snapshot, options: &options, services }.choose(&mut stack, &mut findings);
     let notes: Vec<&str> = findings.notes.iter().map(|note| note.message.as_str()).collect();
-    Chosen { stack, claim, notes: notes.join("\n") }
+    Chosen { stack, claim, ports, notes: notes.join("\n") }
 }
 
 fn choose_plain(files: Value, deployed: Value, recreate: bool) -> Chosen {
@@ -85,7 +87,8 @@ fn new_service_gets_the_tcp_ports_of_the_ingress_that_have_no_host_address() {
     ] {
         let chosen = choose_plain(json!([app("web", ports)]), json!([]), false);
         assert_eq!(routes(&chosen.stack), expected, "{ports:?}");
-        assert_eq!(chosen.claim.is_some(), !expected.is_empty(), "{ports:?}");
+        assert_eq!(chosen.ports.is_empty(), expected.is_empty(), "{ports:?}");
+        assert!(chosen.claim.is_none() && (expected.is_empty() || chosen.notes.is_empty()), "{ports:?}");
     }
     let both = choose_plain(json!([app("web", &["80"]), app("other", &["80", "443"])]), json!([]), false);
     assert_eq!(routes(&both.stack), "/shop/web:80=0 /shop/other:443=1");
@@ -151,7 +154,8 @@ fn team_gets_the_claim_only_from_an_admin() {
     let files = json!([app("web", &["80"])]);
     let member = choose(files.clone(), json!([]), team(&[], false), true);
     assert!(routes(&member.stack).is_empty() && member.claim.is_none());
-    assert!(member.notes.contains("ask a cluster admin"), "{}", member.notes);
+    let advice = "ask a cluster admin to run `tepui compose -p shop up -d --force_recreate web`";
+    assert!(member.notes.contains(advice) && !member.notes.contains("role"), "{}", member.notes);
     let granted = choose(files.clone(), json!([]), team(&["/shop"], false), false);
     assert!(routes(&granted.stack) == "/shop/web:80=0" && granted.claim.is_none());
     let lost = choose(files.clone(), json!([sharing("/shop/web")]), team(&[], false), false);
@@ -168,15 +172,70 @@ fn team_gets_the_claim_only_from_an_admin() {
 }
 
 #[test]
-fn catch_all_routes_and_old_servers_are_named() {
+fn catch_all_routes_are_named() {
     let catch_all =
         json!({"id": "/shop/all", "labels": {"traefik.http.routers.all.rule": "PathPrefix(`/`)"}});
     let files = json!([app("web", &["443"])]);
-    let deployed = choose_plain(files.clone(), json!([catch_all]), false);
+    let deployed = choose_plain(files, json!([catch_all]), false);
     let in_files = choose_plain(json!([app("web", &["443"]), catch_all]), json!([]), false);
     for Chosen { notes, .. } in [deployed, in_files] {
         assert!(notes.contains("may not reach it, because /shop/all has a route"), "{notes}");
     }
-    let facts = Facts { doubtful_servers: vec!["10.0.0.2".to_owned()], ..plain(&json!([])) };
-    assert!(choose(files, json!([]), facts, false).notes.contains("older version; check 10.0.0.2"));
+}
+
+#[test]
+fn old_leader_is_named_when_a_service_would_get_a_default_route() {
+    let files = json!([app("web", &["80", "443"])]);
+    let services = BTreeMap::from([("/shop/web".to_owned(), "web")]);
+    for recreate in [false, true] {
+        let mut options = Options::default();
+        options.selection.recreate = recreate;
+        let mut findings = Findings::default();
+        note_old_leader(&stack(files.clone()), &snapshot(files.clone()), &options, &services, &mut findings);
+        let is_named =
+            findings.notes.iter().any(|note| note.message.contains("ports 80 and 443 of the ingress"));
+        assert_eq!(is_named, recreate);
+    }
+}
+
+#[test]
+fn summary_names_the_ports_and_their_substitutes() {
+    let mut web = app("web", &["10443/udp,tcp", "10080"]);
+    for (index, port) in ["443", "80"].into_iter().enumerate() {
+        web["container"]["portMappings"][index]["labels"][published::REQUESTED_LABEL] = json!(port);
+    }
+    assert_eq!(
+        summary(&Definition::of_app(&web), &[80, 443]),
+        "ports 80 and 443 reach it for host names without a route; all names at ports 10080 and 10443; UDP only at port 10443"
+    );
+    let plain = Definition::of_app(&app("web", &["80"]));
+    assert_eq!(summary(&plain, &[80]), "port 80 reaches it for host names without a route");
+}
+
+#[test]
+fn new_routes_that_take_traffic_from_another_project_are_noted() {
+    let routed = |rule: &str| json!({"id": "/shop/api", "labels": {"traefik.http.routers.api.rule": rule}});
+    let notes = |rule: &str, deployed: Value, taken_ports: &[u16]| {
+        let stack = stack(json!([routed(rule)]));
+        let snapshot = snapshot(deployed);
+        let ingress =
+            IngressInfo { ports: vec![80, 443], taken_ports: taken_ports.to_vec(), ..IngressInfo::default() };
+        let losses = shadowing::find_losses(&stack.objects.iter().collect::<Vec<_>>(), &snapshot);
+        let texts =
+            losses.iter().filter_map(|(_, loss)| shadowing::describe(loss, &ingress, "shop", &snapshot));
+        texts.collect::<String>()
+    };
+    let hostless = "PathPrefix(`/api`)";
+    let partial = "Host(`a.example`) && PathPrefix(`/api`)";
+    assert!(
+        notes(hostless, json!([]), &[443])
+            .contains("HTTPS connections to the default route of another project")
+    );
+    assert!(notes(partial, json!([sharing("/blog/web")]), &[80]).contains("default route of /blog/web"));
+    assert_eq!(notes(hostless, json!([]), &[80]), "");
+    assert_eq!(notes(partial, json!([]), &[]), "");
+    assert_eq!(notes("Host(`a.example`)", json!([]), &[80, 443]), "");
+    for rule in [hostless, partial] {
+        assert_eq!(notes(rule, json!([routed(rule)]), &[80, 443]), "");
+    }
 }

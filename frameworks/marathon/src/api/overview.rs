@@ -8,7 +8,7 @@ use axum::response::Response;
 use model::overview::{Agents, Explanation, ListQuery, UNKNOWN_STATE, VirtualAddresses};
 use model::problems::Problem;
 use model::volumes::VolumeList;
-use routing::default_route::IngressInfo;
+use routing::default_route::{IngressInfo, label_key};
 use security::access::Path;
 use serde_json::json;
 
@@ -46,8 +46,15 @@ impl Api {
         if let Some(path) = request.parameters.get("default_route") {
             let owner = Path::of(path).top_level();
             let teams = request.grants.team_paths();
+            let whole = request.leader.event_loop.view();
+            let mut taken_ports = self.config.ingress_ports.clone();
+            taken_ports.retain(|port| {
+                let key = label_key(*port);
+                whole.run_specs_below(&PathId::root()).any(|(_, _, goal)| goal.spec.labels.contains_key(&key))
+            });
             let info = IngressInfo {
                 ports: self.config.ingress_ports.clone(),
+                taken_ports,
                 has_teams: !teams.is_empty(),
                 is_team: request.rights.shows(&owner) && teams.contains(&owner),
             };

@@ -86,10 +86,12 @@ impl Comparison {
         let user = &self.site.user;
         let refused = user.try_run("tepui apply -f other.yaml -p bank/other --strict");
         assert!(refused.code != 0 && refused.stderr.contains("port 3000 is taken"), "{}", refused.stderr);
-        let warnings = user.try_run("tepui apply -f other.yaml -p bank/other").expect(0).stderr;
-        for expected in ["substitute is 13000", "substitute is 10080", "no route matches", "not published"] {
-            assert!(warnings.contains(expected), "{warnings}");
+        let output = user.try_run("tepui apply -f other.yaml -p bank/other").expect(0);
+        for expected in ["substitute is 13000", "not published"] {
+            assert!(output.stderr.contains(expected), "{}", output.stderr);
         }
+        let shared = "port 80 reaches it for host names without a route; all names at port 10080";
+        assert!(output.stdout.contains(shared), "{}", output.stdout);
         self.site.wait_for(&self.request(1, 13_000), |output| output.stdout == "other\n");
         self.site.wait_for(&self.request(0, 80), |output| output.stdout == "other\n");
         self.wait_on_all_hosts(3000, "2");

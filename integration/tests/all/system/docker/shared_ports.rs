@@ -81,7 +81,7 @@ fn caddy_gets_its_own_certificates_through_the_ports_of_the_ingress() {
     );
 
     let output = user.try_run("tepui compose -p site up -d").expect(0);
-    assert!(output.stdout.contains("+ claim host:* for /site"), "{}", output.stdout);
+    assert!(output.stdout.contains("/site/proxy: ports 80 and 443 reach it"), "{}", output.stdout);
     let ip = hosts[0].network.ip;
     let get = |name: &str, authority: &str| {
         format!("curl -sSf --cacert {authority} --resolve {name}:443:{ip} https://{name}/")
