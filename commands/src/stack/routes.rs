@@ -13,7 +13,7 @@ use super::plan::Plan;
 use super::snapshot::{Key, Snapshot};
 
 /// Adds an error for each selected object with a mistake that would cost the stack a working route, and a note for each
-/// middleware that has no effect.
+/// label that is ignored or probably wrong.
 pub(super) fn check(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
     let keys: BTreeSet<Key> = plan.stack.objects.iter().map(Key::of).collect();
     let deployed = snapshot
@@ -30,29 +30,54 @@ pub(super) fn check(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
     let selected = || plan.stack.objects.iter().filter(|object| !plan.skipped.contains(&object.id));
     after.extend(selected().map(|object| (Key::of(object), routes_of(&object.definition))));
     let mistakes = find_mistakes(&before, &after);
+    let project: Vec<Exposures> =
+        plan.stack.objects.iter().flat_map(|object| routes_of(&object.definition)).collect();
     for object in selected() {
         let key = Key::of(object);
-        for ignored in after.get(&key).into_iter().flatten().flat_map(|task| &task.ignored) {
-            findings.notes.push(object.location.problem(format!("{key}: {ignored}")));
+        for remark in after.get(&key).into_iter().flatten().flat_map(|task| remarks(task, &project)) {
+            findings.notes.push(object.location.problem(format!("{key}: {remark}")));
         }
         let problem = mistakes
             .get(&key)
             .cloned()
             .or_else(|| find_unsupported(&key, &before, &after, &findings.warnings));
         if let Some(problem) = problem {
+            // The error replaces the dry run's warning.
+            findings
+                .warnings
+                .retain(|warning| closed_route(warning, &key).is_none_or(|why| !problem.starts_with(why)));
             let text = format!("{key}: this change would close a working route: {problem}");
             findings.errors.push(object.location.problem(text));
         }
     }
 }
 
+/// The remarks on a task's labels, and one for each of its restrictions that no task of the `project` uses.
+fn remarks(task: &Exposures, project: &[Exposures]) -> Vec<String> {
+    let mut remarks: Vec<String> = task.remarks.iter().cloned().collect();
+    for name in task.restrictions.keys() {
+        if !project.iter().any(|other| other.restrictions.get(name) == Some(&true)) {
+            remarks.push(format!(
+                "the middleware {} protects nothing until a router lists it in traefik.http.routers.NAME.middlewares",
+                name.escape_default()
+            ));
+        }
+    }
+    remarks
+}
+
+/// The reason in a dry run's warning that a route of this workload is closed.
+fn closed_route<'a>(warning: &'a Problem, key: &Key) -> Option<&'a str> {
+    let (_, why) = warning.message.split_once(&format!("the gateway closes a route of {}: ", key.id))?;
+    Some(why)
+}
+
 /// A middleware that only older servers reject, if the workload changes an open route. They name it in the `warnings` of
 /// their dry run.
 fn find_unsupported(key: &Key, before: &Routes, after: &Routes, warnings: &[Problem]) -> Option<String> {
-    let prefix = format!("the gateway closes a route of {}: ", key.id);
     let known = problems(after, key);
     let problem = warnings.iter().find_map(|warning| {
-        let (_, problem) = warning.message.split_once(&prefix)?;
+        let problem = closed_route(warning, key)?;
         let (router, _) = problem.split_once(": middleware ")?;
         let is_known = known.iter().any(|other| other.starts_with(&format!("{router}: ")));
         (!is_known).then_some(problem)
@@ -295,6 +320,18 @@ mod tests {
         assert!(
             !is_refused(&site, &[]) && !is_refused(&login, &warnings) && !is_refused(&json!({}), &warnings)
         );
+    }
+
+    #[test]
+    fn a_restriction_that_the_project_does_not_use_gets_a_remark() {
+        const OFFICE: &str = "traefik.http.middlewares.office.ipallowlist.sourcerange";
+        let apps = json!({
+            "a": {RULE: SITE, OFFICE: "10.0.0.0/8"},
+            "b": {RULE: OTHER, OFFICE: "10.0.0.0/8", MIDDLEWARES: "office"},
+        });
+        let project: Vec<Exposures> = stack(&apps).into_values().flatten().collect();
+        assert!(remarks(&project[0], &project).is_empty());
+        assert!(remarks(&project[0], &project[..1]).concat().contains("office protects nothing"));
     }
 
     #[test]

@@ -9,7 +9,6 @@ use super::ports::{Labels, is_traefik_enabled};
 use super::service::quoted;
 
 const MIDDLEWARES: &str = "traefik.http.middlewares.";
-const ROUTERS: &str = "traefik.http.routers.";
 
 /// Adds the labels of each middleware that a service uses and only other services define.
 pub(super) fn share(workloads: &mut [Workload<'_>]) {
@@ -24,14 +23,14 @@ pub(super) fn share(workloads: &mut [Workload<'_>]) {
             continue;
         }
         let local = definitions(&workload.labels);
-        let mut pending = listed_names(&workload.labels, ROUTERS);
+        let mut pending = listed_names(&workload.labels, is_router_list);
         let mut seen = BTreeSet::new();
         while let Some(name) = pending.pop() {
             if !seen.insert(name.clone()) {
                 continue;
             }
             if let Some(definition) = local.get(&name) {
-                pending.extend(listed_names(definition, MIDDLEWARES));
+                pending.extend(listed_names(definition, is_chain_list));
             } else if let Some([definition, others @ ..]) = shared.get(&name).map(Vec::as_slice) {
                 // Traefik drops such a middleware too.
                 if others.iter().any(|other| normalized(other) != normalized(definition)) {
@@ -42,7 +41,7 @@ pub(super) fn share(workloads: &mut [Workload<'_>]) {
                     workload.service.warn(workload.service.node, &message);
                     continue;
                 }
-                pending.extend(listed_names(definition, MIDDLEWARES));
+                pending.extend(listed_names(definition, is_chain_list));
                 workload.labels.extend(definition.clone());
             }
         }
@@ -61,11 +60,25 @@ fn definitions<'a>(labels: &Labels<'a>) -> BTreeMap<String, Labels<'a>> {
     found
 }
 
-/// The middlewares that the routers or chains with this prefix list, in lower case and without `@docker`.
-fn listed_names(labels: &Labels<'_>, prefix: &str) -> Vec<String> {
+/// Whether a key is meant for a router's middlewares. A misspelt one counts, since the gateway needs the definitions to tell
+/// whether it must close the route.
+fn is_router_list(key: &str) -> bool {
+    let field = key.rsplit('.').next().unwrap_or_default();
+    key.starts_with("traefik.")
+        && !key.starts_with("traefik.tcp.")
+        && !key.starts_with(MIDDLEWARES)
+        && model::text::nearest(field, std::iter::once("middlewares")).is_some()
+}
+
+fn is_chain_list(key: &str) -> bool {
+    key.ends_with(".middlewares")
+}
+
+/// The middlewares in the labels whose keys pass `is_list`, in lower case and without `@docker`.
+fn listed_names(labels: &Labels<'_>, is_list: fn(&str) -> bool) -> Vec<String> {
     let mut names = Vec::new();
     for (key, list) in normalized(labels) {
-        if key.starts_with(prefix) && key.ends_with(".middlewares") {
+        if is_list(&key) {
             let listed = list.split(',').filter_map(|name| name.split('@').next());
             names.extend(listed.map(|name| name.trim().to_ascii_lowercase()));
         }
@@ -120,6 +133,7 @@ mod tests {
             "Auth.basicauth.users=ann both.chain.middlewares=auth, both"
         );
         assert_eq!(copied(json!({LIST: "auth", USERS: "bob"})), "Auth.basicauth.users=bob");
+        assert_eq!(copied(json!({"traefik.http.router.web.middleware": "auth"})), "Auth.basicauth.users=ann");
         assert_eq!(copied(json!({CHAIN: "auth"})), "both.chain.middlewares=auth");
         assert_eq!(copied(json!({LIST: "auth", "traefik.enable": "false"})), "");
         assert_eq!(middlewares(&[json!({LIST: "auth"}), other.clone(), json!({USERS: "bob"})]), "");

@@ -139,7 +139,87 @@ fn ignored_middlewares_are_named() {
         "the ingress ignores the middleware slow: ratelimit is not supported",
         "the ingress ignores the middleware zip: the encoding 'lzma' is not gzip, br or zstd",
     ];
-    assert_eq!(Vec::from_iter(found.ignored), expected);
+    assert_eq!(Vec::from_iter(found.remarks), expected);
+}
+
+#[test]
+fn probable_mistakes_in_redirects_get_a_remark() {
+    for (regex, replacement, expected) in [
+        (r"^https?://www\.(.+)", "https://${1}$0$$2", ""),
+        (r"(?i)^HTTP://(?P<host>[^/]+)", "//$host", ""),
+        ("^(.*)/old", "$1", ""),
+        ("^www|/old", "/new", ""),
+        (r"^www\.(.+)", "$1", "never matches"),
+        ("^/old|^/older", "/new", "never matches"),
+        ("(www)", "$2", "has ${2}"),
+        ("(www)", "$1x", "has ${1x}"),
+        ("(www)", r"\1", "backslash"),
+    ] {
+        let found = read_router(
+            "m",
+            &[("m.redirectregex.regex", regex), ("m.redirectregex.replacement", replacement)],
+        );
+        let remarks = String::from_iter(found.remarks);
+        assert!(found.problems.is_empty(), "{regex}");
+        assert!(
+            remarks.contains(expected) && remarks.is_empty() == expected.is_empty(),
+            "{regex}: {remarks}"
+        );
+    }
+}
+
+#[test]
+fn an_unknown_key_closes_routes_only_if_it_names_a_restriction() {
+    let with = |key: &str, value: &str| {
+        let labels = [
+            ("http.routers.admin.rule", "Host(`a.b`) && PathPrefix(`/admin`)"),
+            ("http.routers.web.rule", "Host(`a.b`)"),
+            ("http.middlewares.office.ipallowlist.sourcerange", "10.0.0.0/8"),
+            ("http.middlewares.both.chain.middlewares", "gz,office,both"),
+            ("http.middlewares.gz.compress", "true"),
+            (key, value),
+        ];
+        read(&labels.map(|(key, value)| (format!("traefik.{key}"), value.to_owned())).into(), "external")
+    };
+    for (key, value, closed, remarks) in [
+        ("http.routers.admin.middleware", "gz, Office@docker", 1, 0),
+        ("http.router.admin.middlewares", "both", 1, 0),
+        ("routers.admin.middlewares", "office", 1, 0),
+        ("http.router.amdin.middlewares", "office", 2, 0),
+        ("http.routers.amdin.middleware", "office", 2, 0),
+        ("http.services.admin.middlewares", "office", 2, 0),
+        ("http.middlewares", "office", 2, 0),
+        ("http.routers.admin.middleware", "gz", 0, 1),
+        ("http.routers.admin.entrypoint", "web", 0, 1),
+        ("http.routers.admin.service", "office", 0, 0),
+        ("http.routers.admin.tls.domains[0].main", "office", 0, 0),
+        ("docker.network", "office", 0, 0),
+        ("backend", "office", 0, 0),
+    ] {
+        let found = with(key, value);
+        let closed_routes = found.http.iter().filter(|route| route.options.closed_by.is_some());
+        assert_eq!([closed_routes.count(), found.remarks.len()], [closed, remarks], "{key}={value}");
+    }
+    let problem = with("http.router.admin.middlewares", "office").problems.concat();
+    assert!(problem.ends_with("write traefik.http.routers.admin.middlewares"), "{problem}");
+    let listing = |list: &str| with("http.routers.admin.middlewares", list);
+    assert!(listing("both").restrictions["office"] && !listing("gz").restrictions["office"]);
+    assert!(listing("ofice").problems[0].ends_with("the app has both, gz, office"));
+}
+
+#[test]
+fn the_higher_priority_wins_the_same_address() {
+    let winner_is_noop = |priority: &str| {
+        let labels = [
+            ("a.rule", "Host(`a.b`)"),
+            ("b.rule", "Host(`a.b`)"),
+            ("b.service", "noop@internal"),
+            ("b.priority", priority),
+        ];
+        let labels = labels.map(|(key, value)| (format!("traefik.http.routers.{key}"), value.to_owned()));
+        read(&labels.into(), "external").http[0].options.is_noop
+    };
+    assert!(winner_is_noop("100") && !winner_is_noop("1"));
 }
 
 #[test]

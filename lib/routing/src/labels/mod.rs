@@ -19,6 +19,7 @@ mod routes;
 mod traefik;
 mod traefik_middlewares;
 mod traefik_rule;
+mod traefik_typos;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -47,10 +48,12 @@ const MAX_REASON: usize = 400;
 pub struct Exposures {
     pub http: Vec<Exposure>,
     pub tcp: Vec<TcpExposure>,
-    /// Why some labels have no effect, for the log.
+    /// Why routes are closed.
     pub problems: Vec<String>,
-    /// A message for each middleware that has no effect, although its route is open.
-    pub ignored: BTreeSet<String>,
+    /// Messages about labels that are ignored or probably wrong, but close no route.
+    pub remarks: BTreeSet<String>,
+    /// Whether a router lists it, for each of Traefik's logins and allowlists by its name in lower case.
+    pub restrictions: BTreeMap<String, bool>,
     /// The limit that the labels exceed. Then the app has no routes.
     pub excess: Option<String>,
 }
@@ -146,7 +149,7 @@ struct Problem {
 impl Exposures {
     /// Records a problem, and returns the options of the route that it closes.
     fn close(&mut self, problem: Problem) -> RouteOptions {
-        let why: String = problem.why.chars().take(MAX_REASON).collect();
+        let why = shortened(&problem.why);
         let label: String = problem.label.escape_default().take(MAX_REASON).collect();
         self.problems.push(format!("{label}: {why}"));
         RouteOptions { closed_by: Some(label), ..RouteOptions::default() }
@@ -163,16 +166,21 @@ struct Reader {
 
 impl Reader {
     /// Records a route whose hosts or paths can't be read. If it controls access, any other route may get its requests.
-    fn skip_route(&mut self, mut problem: Problem, options: &RouteOptions) {
+    fn skip_route(&mut self, problem: Problem, options: &RouteOptions) {
         if options.controls_access() {
-            problem.why = format!(
-                "all routes of the app are closed, because an access restriction can't be enforced: {}",
-                problem.why
-            );
-            self.all_closed = Some(self.found.close(problem));
+            self.close_all(problem);
         } else {
             self.found.close(problem);
         }
+    }
+
+    /// Records an access restriction whose route can't be told.
+    fn close_all(&mut self, mut problem: Problem) {
+        problem.why = format!(
+            "all routes of the app are closed, because an access restriction can't be enforced: {}",
+            problem.why
+        );
+        self.all_closed = Some(self.found.close(problem));
     }
 }
 
@@ -227,7 +235,7 @@ pub fn read(labels: &BTreeMap<String, String>, group: &str) -> Exposures {
             }
         }
         // An invalid timeout closes all routes. It is ignored if the other labels have produced nothing.
-        Some(Err(why)) if found != Exposures::default() => {
+        Some(Err(why)) if found.routes() > 0 || !found.problems.is_empty() => {
             found.tcp.clear();
             all_closed = Some(found.close(Problem { label: RESPONSE_TIMEOUT.to_owned(), why }));
         }
@@ -246,6 +254,11 @@ fn parse_timeout(text: &str, unit: &str) -> Result<Duration, String> {
     let unit = if text.trim().parse::<f64>().is_ok() { unit } else { "" };
     let timeout = model::time::parse_duration(&format!("{}{unit}", text.trim().escape_default()))?;
     Ok(if timeout.is_zero() { MAX_RESPONSE_TIMEOUT } else { timeout.min(MAX_RESPONSE_TIMEOUT) })
+}
+
+/// Cuts a message that quotes labels.
+fn shortened(message: &str) -> String {
+    message.chars().take(MAX_REASON).collect()
 }
 
 /// The labels whose keys start with `prefix`, with trimmed values.

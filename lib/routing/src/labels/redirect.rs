@@ -7,7 +7,8 @@ use std::sync::OnceLock;
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use regex::bytes::{Captures, Regex, RegexBuilder};
-use regex_syntax::hir::{Hir, HirKind};
+use regex_syntax::hir::literal::Extractor;
+use regex_syntax::hir::{Hir, HirKind, Look};
 
 use super::{go_pattern, is_true};
 
@@ -92,6 +93,29 @@ impl Redirect {
         })
     }
 
+    /// Describes a probable mistake that Traefik accepts too.
+    pub(super) fn find_mistake(&self) -> Option<String> {
+        let pattern = parse(&self.pattern).ok()?;
+        if !may_match_url(&pattern) {
+            return Some("its regex never matches, since URLs begin with http:// or https://".to_owned());
+        }
+        if self.replacement.split('\\').skip(1).any(|rest| rest.starts_with(|c: char| c.is_ascii_digit())) {
+            return Some("its replacement has a backslash before a digit; write a group as ${1}".to_owned());
+        }
+        let mut rest = self.replacement.as_str();
+        while let Some((_, reference)) = rest.split_once('$') {
+            let Some((name, after)) = split_name(reference) else {
+                rest = reference.strip_prefix('$').unwrap_or(reference);
+                continue;
+            };
+            if name != "0" && !has_group(&pattern, name) {
+                return Some(format!("its replacement has ${{{name}}}, but its regex has no such group"));
+            }
+            rest = after;
+        }
+        None
+    }
+
     /// The address to which a URL is redirected. Traefik: every match is replaced, and a URL that stays the same is not
     /// redirected. `max_work` limits the pattern's size times the bytes that may be searched.
     pub fn location(&self, url: &str, max_work: usize) -> Result<Option<String>, TooExpensive> {
@@ -157,14 +181,44 @@ fn split_name(text: &str) -> Option<(&str, &str)> {
     Some((name, if text.starts_with('{') { rest.strip_prefix('}')? } else { rest }))
 }
 
-/// The size of a pattern that is valid and within the limits. As in Go, `\w`, `\d` and `\b` know only ASCII.
-fn checked_size(pattern: &str) -> Result<usize, String> {
+/// False if the pattern is anchored, and can only begin with something other than a URL's scheme.
+fn may_match_url(pattern: &Hir) -> bool {
+    if !pattern.properties().look_set_prefix().contains(Look::Start) {
+        return true;
+    }
+    let prefixes = Extractor::new().extract(pattern);
+    let fits = |prefix: &[u8]| {
+        ["http://", "https://"]
+            .iter()
+            .any(|scheme| scheme.bytes().zip(prefix).all(|(byte, other)| byte == *other))
+    };
+    prefixes.literals().is_none_or(|prefixes| prefixes.iter().any(|prefix| fits(prefix.as_bytes())))
+}
+
+/// Whether a pattern has a group with this name or number.
+fn has_group(pattern: &Hir, name: &str) -> bool {
+    if let HirKind::Capture(group) = pattern.kind()
+        && (group.name.as_deref() == Some(name)
+            || (!name.starts_with('0') && name.parse::<u32>() == Ok(group.index)))
+    {
+        return true;
+    }
+    pattern.kind().subs().iter().any(|part| has_group(part, name))
+}
+
+/// Parses a pattern. As in Go, `\w`, `\d` and `\b` know only ASCII.
+fn parse(pattern: &str) -> Result<Hir, String> {
     let parsed = regex_syntax::ParserBuilder::new().unicode(false).utf8(false).build().parse(pattern);
-    let parsed = parsed.map_err(|error| match error {
+    parsed.map_err(|error| match error {
         regex_syntax::Error::Parse(error) => error.kind().to_string(),
         regex_syntax::Error::Translate(error) => error.kind().to_string(),
         _ => "it is not valid".to_owned(),
-    })?;
+    })
+}
+
+/// The size of a pattern that is valid and within the limits.
+fn checked_size(pattern: &str) -> Result<usize, String> {
+    let parsed = parse(pattern)?;
     let size = size(&parsed);
     if size > MAX_PATTERN_SIZE || parsed.properties().explicit_captures_len() > MAX_GROUPS {
         return Err(format!(

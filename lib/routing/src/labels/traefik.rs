@@ -1,5 +1,6 @@
 //! Traefik's labels: the frontends of version 1, and the routers, services and middlewares of later versions.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::limits::MAX_ROUTERS;
@@ -7,7 +8,7 @@ use super::traefik_middlewares::MiddlewareReader;
 use super::traefik_rule::{self, Alternative};
 use super::{
     EntryPoints, Exposure, HostPattern, PathPattern, PortChoice, Problem, Reader, RouteOptions, header_edit,
-    is_true, parts, with_prefix,
+    is_true, parts, traefik_typos, with_prefix,
 };
 
 pub(super) const PREFIX: &str = "traefik.";
@@ -32,7 +33,7 @@ impl<'a> Labels<'a> {
     }
 
     /// The key segments that follow this prefix: `web` in `http.routers.web.rule`.
-    fn names(&self, prefix: &str) -> BTreeSet<&str> {
+    pub(super) fn names(&self, prefix: &str) -> BTreeSet<&str> {
         self.below(prefix).filter_map(|(rest, _)| rest.split_once('.')).map(|(name, _)| name).collect()
     }
 }
@@ -56,12 +57,21 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
     }
     let frontends = frontends.into_iter().map(|prefix| Router::first_version(&labels, prefix));
     let mut middlewares = MiddlewareReader::new(&labels);
-    let routers = router_names.into_iter().map(|name| Router::named(&labels, name, &mut middlewares));
+    let mut misspelt = traefik_typos::check(&labels, &router_names, reader);
+    let routers = router_names.into_iter().map(|name| {
+        let mut router = Router::named(&labels, name, &mut middlewares);
+        if let Some(why) = misspelt.remove(name) {
+            router.target = Err(why);
+        }
+        router
+    });
     let mut ranks = Vec::new();
+    let mut has_priority = false;
     let first_index = reader.found.http.len();
     for router in frontends.chain(routers) {
         // Traefik: without a priority the longer rule wins.
         let priority = router.priority.and_then(|text| text.parse().ok()).filter(|priority| *priority > 0);
+        has_priority |= priority.is_some();
         let rank = Rank { label: router.label.clone(), priority: priority.unwrap_or(router.rule.len()) };
         add_router(router, reader);
         if reader.found.excess.is_some() {
@@ -70,9 +80,21 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
         // Each exposure that this router has added gets its rank.
         ranks.resize(reader.found.http.len() - first_index, rank);
     }
-    reader.found.ignored = middlewares.ignored;
+    reader.found.remarks.append(&mut middlewares.remarks);
     close_outranked(first_index, &ranks, reader);
     leave_https_to_app(&mut reader.found.http[first_index..]);
+    if has_priority {
+        sort_by_priority(first_index, &ranks, &mut reader.found.http);
+    }
+}
+
+/// Sorts the unrestricted routes from `first_index` on, since the first wins among those with the same host and path.
+fn sort_by_priority(first_index: usize, ranks: &[Rank], exposures: &mut Vec<Exposure>) {
+    let mut ranked: Vec<_> = exposures.drain(first_index..).zip(ranks).collect();
+    ranked.sort_by_key(|(exposure, rank)| {
+        Reverse(if exposure.options.controls_access() { usize::MAX } else { rank.priority })
+    });
+    exposures.extend(ranked.into_iter().map(|(exposure, _)| exposure));
 }
 
 /// Limits a `noop@internal` router to the HTTP port if it would take the HTTPS requests of a router with the same address.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::traefik::{Labels, own_name};
-use super::{BasicAuth, Compression, MAX_REASON, Middleware, Redirect, RouteOptions, header_edit, parts};
+use super::{BasicAuth, Compression, Middleware, Redirect, RouteOptions, header_edit, parts, shortened};
 
 /// Middlewares that don't decide who has access, and don't redirect. They have no effect here.
 const HARMLESS: &[&str] =
@@ -13,6 +13,8 @@ const HARMLESS: &[&str] =
 const LABEL_PROVIDERS: [&str; 3] = ["marathon", "docker", "swarm"];
 /// Maximum redirects and logins of a router.
 const MAX_MIDDLEWARES: usize = 16;
+/// Maximum names of middlewares in a message.
+const MAX_NAMED: usize = 12;
 
 /// Reads the middlewares of one app.
 pub(super) struct MiddlewareReader<'a> {
@@ -20,8 +22,8 @@ pub(super) struct MiddlewareReader<'a> {
     /// Results by the prefix of their labels. Routers share them, so each pattern is parsed and compiled once.
     logins: BTreeMap<String, Result<Arc<BasicAuth>, String>>,
     redirects: BTreeMap<String, Result<Arc<Redirect>, String>>,
-    /// A message for each middleware that has no effect.
-    pub(super) ignored: BTreeSet<String>,
+    /// A message for each middleware that is ignored or probably wrong.
+    pub(super) remarks: BTreeSet<String>,
 }
 
 impl<'a> MiddlewareReader<'a> {
@@ -30,7 +32,7 @@ impl<'a> MiddlewareReader<'a> {
             labels,
             logins: BTreeMap::new(),
             redirects: BTreeMap::new(),
-            ignored: BTreeSet::new(),
+            remarks: BTreeSet::new(),
         }
     }
 
@@ -73,10 +75,7 @@ impl<'a> MiddlewareReader<'a> {
         if kinds.is_empty()
             || name.split_once('@').is_some_and(|(_, provider)| !LABEL_PROVIDERS.contains(&provider))
         {
-            return Err(
-                "the labels don't define it; other services count only within a Compose project, and Traefik's files don't"
-                    .to_owned(),
-            );
+            return Err(describe_undefined(labels));
         }
         let mut chained = Vec::new();
         for kind in kinds {
@@ -97,8 +96,13 @@ impl<'a> MiddlewareReader<'a> {
                     options.middlewares.push(Middleware::Login(login));
                 }
                 "redirectregex" => {
+                    let is_new = !self.redirects.contains_key(&prefix);
                     let read = || Redirect::read_traefik(&fields).map(Arc::new);
                     let redirect = self.redirects.entry(prefix.clone()).or_insert_with(read).clone()?;
+                    if is_new && let Some(mistake) = redirect.find_mistake() {
+                        let name = own_name(name).escape_default();
+                        self.remarks.insert(shortened(&format!("check the middleware {name}: {mistake}")));
+                    }
                     options
                         .middlewares
                         .push(Middleware::Redirect { redirect, stripped: options.stripped.len() });
@@ -123,8 +127,21 @@ impl<'a> MiddlewareReader<'a> {
     fn ignore(&mut self, name: &str, why: &str) {
         let message =
             format!("the ingress ignores the middleware {}: {why}", own_name(name).escape_default());
-        self.ignored.insert(message.chars().take(MAX_REASON).collect());
+        self.remarks.insert(shortened(&message));
     }
+}
+
+/// Why a middleware can't be used, with the names of those that can.
+fn describe_undefined(labels: &Labels<'_>) -> String {
+    let why = "the labels don't define it; other services count only within a Compose project, and Traefik's files don't";
+    let defined = labels.names("http.middlewares.");
+    if defined.is_empty() {
+        return why.to_owned();
+    }
+    let names: Vec<String> =
+        defined.iter().take(MAX_NAMED).map(|name| name.escape_default().to_string()).collect();
+    let more = if defined.len() > MAX_NAMED { " and more" } else { "" };
+    format!("{why}; the app has {}{more}", names.join(", "))
 }
 
 /// Applies the fields of an `ipallowlist`, or of its former name `kind`.
