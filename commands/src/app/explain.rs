@@ -50,8 +50,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 !is_running,
             );
         }
-        let (problems, requests) =
+        let (mut problems, requests) =
             tokio::join!(Box::pin(reported::by_hosts(flags, &id)), traffic::fetch(&marathon, &id));
+        // Marathon and the gateways both report a closed route.
+        let prefix = format!("the gateway closes a route of {id}: ");
+        for why in explained.remedies.iter().filter_map(|remedy| remedy.strip_prefix(&prefix)) {
+            problems.retain(|problem| !problem.contains(why));
+        }
         explained.remedies.extend(problems);
         explained.remedies.extend(traffic::describe(&app, requests.as_ref()));
         Ok(print_explanation(&id, &explained)?)

@@ -67,7 +67,7 @@ impl Version {
         let mut exposures = labels::read(&task.labels, group);
         let mut problems = remove_forbidden_ports(&mut exposures, allowed_ports, workload);
         for problem in &exposures.problems {
-            let cause = format!("a label has no effect, and its route is closed: {problem}");
+            let cause = format!("a route is closed: {problem}");
             problems.push(workload.problem(ProblemKind::RouteClosed, cause, "correct the label"));
         }
         let standing = Standing::read(&task.labels);
