@@ -93,7 +93,7 @@ impl Pebble {
             r#"#!/bin/sh
 echo "$1 $2" >>{log}
 case "$1 $2" in
-*broken.example.) printf 'no such zone\nsecond line\n' >&2; exit 1 ;;
+*broken.example.) printf 'no such zone\nsecond line\nlast line\n' >&2; exit 1 ;;
 present*) path=set-txt ;;
 *) path=clear-txt ;;
 esac
@@ -178,7 +178,8 @@ fn certificates_come_from_an_acme_server() {
         gateway.log().lines().find(|line| line.contains("certificate_order_failed")).map(str::to_owned)
     });
     assert!(failure.contains("broken.example") && failure.contains("no such zone"), "{failure}");
-    assert!(!failure.contains("second line"), "{failure}");
+    assert!(!failure.contains("second line") && failure.contains("last line"), "{failure}");
+    assert!(gateway.log().contains("second line"), "the log lacks the hook's output");
     let calls_for = |domain: &str| -> Vec<String> {
         let log = fs::read_to_string(dir.join("hook.log")).or_fail("the hook's log");
         let suffix = format!(" _acme-challenge.{domain}.");

@@ -25,9 +25,11 @@ pub(super) const HOOK_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time to read the rest of the output after the exit. A process in the background may keep the pipes open.
 const OUTPUT_TIMEOUT: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// Bytes that are kept of each output.
+/// Bytes that are kept of each output: half from its start, and half from its end.
 const MAX_OUTPUT: usize = 4096;
-/// Characters that are shown of the first line.
+/// Stands for the middle of a longer output.
+const GAP: &[u8] = b"\n...\n";
+/// Characters that are shown of a line.
 const MAX_LINE: usize = 300;
 /// The only variables that the hook inherits, since others may hold secrets.
 const VARIABLES: [&str; 4] = ["PATH", "HOME", "LANG", "TZ"];
@@ -53,10 +55,10 @@ pub(super) struct TxtRecord {
 pub(super) enum HookError {
     #[error("--acme_dns_hook can't be run: {0}")]
     Unusable(#[from] io::Error),
-    #[error("--acme_dns_hook failed ({status}): {line}")]
-    Failed { status: ExitStatus, line: String },
-    #[error("--acme_dns_hook was killed after {} seconds: {line}", .limit.as_secs())]
-    TimedOut { limit: Duration, line: String },
+    #[error("--acme_dns_hook failed ({status}): {summary}")]
+    Failed { status: ExitStatus, summary: String },
+    #[error("--acme_dns_hook was killed after {} seconds: {summary}", .limit.as_secs())]
+    TimedOut { limit: Duration, summary: String },
 }
 
 impl DnsHook {
@@ -83,12 +85,19 @@ impl DnsHook {
     /// Checks that this process can run the program, and that no other user can replace it. Returns its real path.
     pub(in crate::ingress) fn check(&self) -> io::Result<PathBuf> {
         let given = std::path::absolute(&self.program)?;
-        let program = given.canonicalize()?;
+        let program = given
+            .canonicalize()
+            .map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", given.display())))?;
         given.ancestors().chain(program.ancestors()).try_for_each(check_writers)?;
         if !program.is_file() || !is_executable(&program) {
             return Err(io::Error::other("it is not an executable file"));
         }
-        if let Some(interpreter) = interpreter_of(&program)
+        // A binary may be executable without being readable.
+        let Some(start) = read_start(&program) else { return Ok(program) };
+        if !start.starts_with(b"#!") && !start.starts_with(b"\x7fELF") {
+            return Err(io::Error::other("a script must begin with a line such as #!/bin/sh"));
+        }
+        if let Some(interpreter) = interpreter_of(&start)
             && !is_executable(&interpreter)
         {
             let shown = interpreter.to_string_lossy();
@@ -122,13 +131,17 @@ impl DnsHook {
         let mut output = Vec::new();
         let mut errors = Vec::new();
         let status = group.wait(limit, &mut output, &mut errors).await;
-        let line = first_line(&errors).or_else(|| first_line(&output));
-        let line = line.unwrap_or_else(|| "it printed nothing".to_owned());
-        match status.transpose()? {
-            Some(status) if status.success() => Ok(()),
-            Some(status) => Err(HookError::Failed { status, line }),
-            None => Err(HookError::TimedOut { limit, line }),
-        }
+        let summary = summarize(&errors).or_else(|| summarize(&output));
+        let summary = summary.unwrap_or_else(|| "it printed nothing".to_owned());
+        let error = match status.transpose()? {
+            Some(status) if status.success() => return Ok(()),
+            Some(status) => HookError::Failed { status, summary },
+            None => HookError::TimedOut { limit, summary },
+        };
+        let stdout = String::from_utf8_lossy(&output);
+        let stderr = String::from_utf8_lossy(&errors);
+        tracing::warn!(?stdout, ?stderr, "--acme_dns_hook {action} {} failed", record_name(&record.domain));
+        Err(error)
     }
 }
 
@@ -136,7 +149,7 @@ impl DnsHook {
 struct ProcessGroup(Child);
 
 impl ProcessGroup {
-    /// Waits for the child's exit, and keeps the start of its outputs. `None` after the time limit.
+    /// Waits for the child's exit, and keeps the ends of its outputs. `None` after the time limit.
     async fn wait(
         &mut self,
         limit: Duration,
@@ -146,7 +159,7 @@ impl ProcessGroup {
         let stdout = self.0.stdout.take();
         let stderr = self.0.stderr.take();
         let mut reading = pin!(async {
-            tokio::join!(keep_start(stdout, output), keep_start(stderr, errors));
+            tokio::join!(keep_ends(stdout, output), keep_ends(stderr, errors));
         });
         let mut exit = pin!(timeout(limit, self.0.wait()));
         tokio::select! {
@@ -168,21 +181,33 @@ impl Drop for ProcessGroup {
     }
 }
 
-/// Reads a pipe to its end, and keeps the first [`MAX_OUTPUT`] bytes.
-async fn keep_start(pipe: Option<impl AsyncRead + Unpin>, kept: &mut Vec<u8>) {
+/// Reads a pipe to its end, and keeps [`MAX_OUTPUT`] bytes.
+async fn keep_ends(pipe: Option<impl AsyncRead + Unpin>, kept: &mut Vec<u8>) {
     let Some(mut pipe) = pipe else { return };
     let mut buffer = vec![0; MAX_OUTPUT];
+    let half = MAX_OUTPUT / 2;
     while let Ok(count @ 1..) = pipe.read(&mut buffer).await {
-        let room = MAX_OUTPUT - kept.len();
-        kept.extend_from_slice(&buffer[..count.min(room)]);
+        kept.extend_from_slice(&buffer[..count]);
+        if kept.len() > MAX_OUTPUT {
+            kept.drain(half..kept.len() - half);
+            kept[half - GAP.len()..half].copy_from_slice(GAP);
+        }
     }
 }
 
-/// The first line that isn't blank, shortened and without control characters.
-fn first_line(output: &[u8]) -> Option<String> {
+/// The first line that isn't blank, and the last if it differs, each shortened and without control characters.
+fn summarize(output: &[u8]) -> Option<String> {
+    let clean = |line: &str| -> String {
+        line.chars().take(MAX_LINE).map(|c| if c.is_control() { ' ' } else { c }).collect()
+    };
     let text = String::from_utf8_lossy(output);
-    let line = text.lines().map(str::trim).find(|line| !line.is_empty())?;
-    Some(line.chars().take(MAX_LINE).map(|c| if c.is_control() { ' ' } else { c }).collect())
+    // A progress meter ends its lines with a carriage return.
+    let mut lines = text.split(['\n', '\r']).map(str::trim).filter(|line| !line.is_empty());
+    let first = clean(lines.next()?);
+    match lines.next_back().map(clean) {
+        Some(last) if last != first => Some(format!("{first} ... {last}")),
+        _ => Some(first),
+    }
 }
 
 /// Fails if a user other than root and this process' can replace a file, or the entries of a directory.
@@ -203,10 +228,15 @@ fn is_executable(path: &Path) -> bool {
     rustix::fs::access(path, Access::EXEC_OK).is_ok()
 }
 
-/// The program in a script's `#!` line, as the kernel reads it: a carriage return belongs to the name.
-fn interpreter_of(script: &Path) -> Option<PathBuf> {
+/// The bytes by which the kernel decides how to run a file.
+fn read_start(program: &Path) -> Option<Vec<u8>> {
     let mut start = Vec::new();
-    File::open(script).ok()?.take(256).read_to_end(&mut start).ok()?;
+    File::open(program).ok()?.take(256).read_to_end(&mut start).ok()?;
+    Some(start)
+}
+
+/// The program in a script's `#!` line, as the kernel reads it: a carriage return belongs to the name.
+fn interpreter_of(start: &[u8]) -> Option<PathBuf> {
     let line = start.strip_prefix(b"#!")?.split(|byte| *byte == b'\n').next()?;
     let word = line.split(|byte| matches!(byte, b' ' | b'\t')).find(|word| !word.is_empty())?;
     Some(OsStr::from_bytes(word).into())
@@ -236,7 +266,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn hook_gets_the_arguments_of_lego_and_its_first_line_is_reported() {
+    async fn hook_gets_the_arguments_of_lego_and_its_first_and_last_lines_are_reported() {
         let dir = tempfile::tempdir().unwrap();
         let failure = async |body: &str, domain: &str| {
             let hook = hook_in(dir.path(), &format!("#!/bin/sh\n{body}\n"));
@@ -246,8 +276,10 @@ mod tests {
         let body = "echo progress; printf '\\n%s\\r\\nmore\\n' \"$* [$CARGO_MANIFEST_DIR]\" >&2; exit 3";
         assert_eq!(
             failure(body, "shop.example").await.unwrap(),
-            "--acme_dns_hook failed (exit status: 3): present _acme-challenge.shop.example. -value []"
+            "--acme_dns_hook failed (exit status: 3): present _acme-challenge.shop.example. -value [] ... more"
         );
+        let long = failure("seq 100000; printf '50%%\\rcause\\n'; exit 1", "shop.example").await.unwrap();
+        assert!(long.ends_with("): 1 ... cause"), "{long}");
         assert_eq!(failure("head -c 1000000 /dev/zero", "shop.example").await, None);
         assert!(failure("head -c 1000000 /dev/zero; exit 1", "shop.example").await.unwrap().len() < 400);
         assert!(failure("true", "evilshop.example").await.unwrap().contains("not in --acme_dns_domains"));
@@ -272,6 +304,8 @@ mod tests {
         let hook = hook_in(dir.path(), "#!/bin/sh\r\n");
         let refusal = || hook.check().unwrap_err().to_string();
         assert_eq!(refusal(), "its interpreter /bin/sh\\r can't be run");
+        fs::write(&hook.program, "exit 0\n").unwrap();
+        assert!(refusal().ends_with("#!/bin/sh"));
         fs::write(&hook.program, "#! /bin/sh -e\n").unwrap();
         hook.check().unwrap();
         set_mode(&hook.program, 0o600);
@@ -283,5 +317,6 @@ mod tests {
         }
         fs::remove_file(&hook.program).unwrap();
         assert_eq!(hook.check().unwrap_err().kind(), io::ErrorKind::NotFound);
+        assert!(refusal().starts_with(hook.program.to_str().unwrap()));
     }
 }
