@@ -38,9 +38,11 @@ pub const SHARED: &str = "audit_log_max_size cluster http_cors_allowed_origins h
 pub const VAGUE: &str = "credentials timeout";
 
 /// The flags in `--help`.
-pub const IMPORTANT: &str = "acme_directory acme_email attributes certificates cluster container_network_mtu
-    container_network_ranges docker_config host_path_volume_dirs ingress_http_port ingress_https_port
-    insecure_registries registry_mirrors resolvers resources slack_url trusted_proxies virtual_addresses vxlan_port";
+pub const IMPORTANT: &str =
+    "acme_directory acme_dns_domains acme_dns_hook acme_email attributes certificates cluster
+    container_network_mtu container_network_ranges docker_config host_path_volume_dirs ingress_access_log
+    ingress_http_port ingress_https_port insecure_registries registry_mirrors resolvers resources slack_url
+    trusted_proxies virtual_addresses vxlan_port";
 
 /// The flags that `MESOS_*` variables have always set. Other such variables are meant for a Mesos daemon on this host.
 pub const FROM_MESOS_VARIABLES: &str = "acme_ca_file acme_dir acme_directory acme_eab_key_file acme_eab_key_id

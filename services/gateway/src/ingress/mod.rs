@@ -339,6 +339,9 @@ fn start_tls(
     parts.spawn(store.clone().watch_files());
     let names = settings.console_names.clone();
     parts.spawn(problems::report_expiring_certificates(store.clone(), routes.clone(), names.clone()));
+    if let Some(acme) = settings.acme.clone() {
+        parts.spawn(problems::report_uncovered_wildcards(store.clone(), routes.clone(), acme));
+    }
     let console = Arc::new(ConsoleCertificates { store: store.clone(), names: names.clone() });
     if let Some(acme) = acme {
         if let Some(shared) = acme.shared.clone() {

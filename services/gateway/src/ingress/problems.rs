@@ -7,12 +7,13 @@ use std::time::{Duration, Instant};
 
 use background::JoinSet;
 use discovery::DirectoryWatch;
+use model::problems::Severity;
 use serving::problems::{self, Problem, ProblemKind, Subject};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::acme::wildcard_of;
+use super::acme::{AcmeSettings, wildcard_of};
 use super::certificates::{CertificateStore, now};
 use super::outcomes::Monitor;
 use super::routes::RoutingTable;
@@ -103,6 +104,32 @@ fn unreachable_apps(table: &RoutingTable, failures: &BTreeMap<SocketAddr, String
         Some(app.problem(ProblemKind::AppUnreachable, cause, &remedy))
     });
     problems.collect()
+}
+
+/// Gives advice for each wildcard route that has no certificate, and gets none from the ACME server.
+pub(super) async fn report_uncovered_wildcards(
+    store: CertificateStore,
+    routes: watch::Receiver<Arc<RoutingTable>>,
+    acme: AcmeSettings,
+) {
+    let cause = "none is ordered, since a wildcard needs the DNS challenge";
+    let remedy = "give its domain in --acme_dns_domains, with --acme_dns_hook, or put a certificate into --certificates";
+    loop {
+        sleep(CERTIFICATE_INTERVAL).await;
+        let table = routes.borrow().clone();
+        let mut advice = Vec::new();
+        for name in table.wildcard_names() {
+            if acme.hook_for(&name).is_none()
+                && store.now().of_name(&name).is_none()
+                && let Some(mut problem) =
+                    table.certificate_problem(ProblemKind::CertificateOrderFailed, &name, cause, remedy)
+            {
+                problem.severity = Severity::Advice;
+                advice.push(problem);
+            }
+        }
+        problems::set("wildcards without a certificate", advice);
+    }
 }
 
 pub(super) async fn report_expiring_certificates(

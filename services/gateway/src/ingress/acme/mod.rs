@@ -70,7 +70,7 @@ pub(super) struct AcmeSettings {
 
 impl AcmeSettings {
     /// The hook, if this name or wildcard is validated by DNS-01.
-    fn hook_for(&self, name: &str) -> Option<&DnsHook> {
+    pub(super) fn hook_for(&self, name: &str) -> Option<&DnsHook> {
         self.dns_hook.as_ref().filter(|hook| hook.domains.contains(name))
     }
 
@@ -344,7 +344,8 @@ fn advice_for(error: &OrderError, uses_hook: bool) -> &'static str {
             "check that --acme_dns_hook exits only once all name servers of the domain have the TXT record"
         }
         OrderError::Refused(_) => {
-            "check that the name resolves to the ingress, and that port 80 or 443 is open"
+            "check that the name resolves to the ingress, and that port 80 or 443 is open, or give this server \
+             --acme_dns_domains and --acme_dns_hook"
         }
         OrderError::Hook(_) => "fix the program in --acme_dns_hook",
         OrderError::Unwritable(_) => "make that directory writable",
