@@ -217,7 +217,11 @@ impl Handler {
         }
         if self.stopped_hosts.contains(host) && !falls_through() {
             self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
-            return Err(with_cause(unavailable("No instance of this app is running"), Cause::Stopped).into());
+            return Err(with_cause(
+                unavailable("No instance of this app is running"),
+                Cause::NoRunningInstance,
+            )
+            .into());
         }
         Ok(None)
     }
@@ -280,7 +284,7 @@ impl Handler {
         let instances = route.instances.choose(pinned.chain(sticky_cookies.iter().map(String::as_str)));
         if instances.is_empty() {
             self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
-            let cause = if route.has_tasks { Cause::NoHealthyInstance } else { Cause::Stopped };
+            let cause = if route.has_tasks { Cause::NoHealthyInstance } else { Cause::NoRunningInstance };
             return with_cause(
                 unavailable("No healthy instance is available; try again in a few seconds"),
                 cause,

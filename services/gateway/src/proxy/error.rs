@@ -42,6 +42,8 @@ pub(super) enum UpstreamError {
     Unreachable(#[source] Source),
     #[error("the connection broke")]
     Broken(#[source] Source),
+    #[error("the stream was reset")]
+    Reset(#[source] Source),
     #[error("the request was refused")]
     Refused(#[source] Source),
     #[error("the response is not valid")]
@@ -71,6 +73,8 @@ impl From<h2::Error> for UpstreamError {
         // h2 itself ends a stream or connection only if the server violates the protocol or a limit.
         if error.is_library() {
             UpstreamError::Invalid(Arc::new(error))
+        } else if error.is_reset() && error.is_remote() {
+            UpstreamError::Reset(Arc::new(error))
         } else {
             UpstreamError::Broken(Arc::new(error))
         }
@@ -101,8 +105,10 @@ pub(crate) struct FailureCause {
 pub(crate) enum FailureKind {
     /// No connection could be opened.
     Unreachable,
-    /// The connection or stream ended before the response.
+    /// The connection ended before the response.
     Broken,
+    /// The HTTP/2 server reset the stream before the response, or kept refusing it.
+    StreamReset,
     /// The upstream server's answer isn't valid HTTP, or its head is too large.
     InvalidResponse,
     TimedOut,
@@ -123,8 +129,9 @@ impl ProxyError {
             ProxyError::TooManyUpgrades => FailureKind::TooManyUpgrades,
             ProxyError::Upstream(_, UpstreamError::Unreachable(_)) => FailureKind::Unreachable,
             ProxyError::Upstream(_, UpstreamError::Invalid(_)) => FailureKind::InvalidResponse,
-            ProxyError::Upstream(_, UpstreamError::Broken(_) | UpstreamError::Refused(_)) => {
-                FailureKind::Broken
+            ProxyError::Upstream(_, UpstreamError::Broken(_)) => FailureKind::Broken,
+            ProxyError::Upstream(_, UpstreamError::Reset(_) | UpstreamError::Refused(_)) => {
+                FailureKind::StreamReset
             }
             ProxyError::Upstream(_, UpstreamError::Late(_)) => FailureKind::TimedOut,
         }

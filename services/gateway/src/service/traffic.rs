@@ -119,9 +119,11 @@ fn difference(before: &Counts, after: &Counts) -> AppReport {
 /// The status of the ingress' own response; none if the client has got the app's.
 fn status(cause: Cause) -> Option<StatusCode> {
     match cause {
-        Cause::Unreachable | Cause::Broken | Cause::InvalidResponse => Some(StatusCode::BAD_GATEWAY),
+        Cause::Unreachable | Cause::Broken | Cause::StreamReset | Cause::InvalidResponse => {
+            Some(StatusCode::BAD_GATEWAY)
+        }
         Cause::TimedOut => Some(StatusCode::GATEWAY_TIMEOUT),
-        Cause::TooManyUpgrades | Cause::NoHealthyInstance | Cause::Stopped | Cause::RouteClosed => {
+        Cause::TooManyUpgrades | Cause::NoHealthyInstance | Cause::NoRunningInstance | Cause::RouteClosed => {
             Some(StatusCode::SERVICE_UNAVAILABLE)
         }
         Cause::BrokenBody => None,

@@ -8,12 +8,13 @@ use crate::proxy::FailureKind;
 pub(crate) enum Cause {
     Unreachable,
     Broken,
+    StreamReset,
     InvalidResponse,
     TimedOut,
     BrokenBody,
     TooManyUpgrades,
     NoHealthyInstance,
-    Stopped,
+    NoRunningInstance,
     RouteClosed,
 }
 
@@ -23,6 +24,7 @@ impl Cause {
         match kind {
             FailureKind::Unreachable => Some(Cause::Unreachable),
             FailureKind::Broken => Some(Cause::Broken),
+            FailureKind::StreamReset => Some(Cause::StreamReset),
             FailureKind::InvalidResponse => Some(Cause::InvalidResponse),
             FailureKind::TimedOut => Some(Cause::TimedOut),
             FailureKind::NoUpstream => Some(Cause::NoHealthyInstance),
@@ -36,12 +38,13 @@ impl Cause {
         match self {
             Cause::Unreachable => "unreachable",
             Cause::Broken => "connection_broken",
+            Cause::StreamReset => "stream_reset",
             Cause::InvalidResponse => "invalid_response",
             Cause::TimedOut => "timed_out",
             Cause::BrokenBody => "body_broken",
             Cause::TooManyUpgrades => "too_many_websockets",
             Cause::NoHealthyInstance => "no_healthy_instance",
-            Cause::Stopped => "app_stopped",
+            Cause::NoRunningInstance => "no_running_instance",
             Cause::RouteClosed => "route_closed",
         }
     }
@@ -51,12 +54,13 @@ impl Cause {
         match self {
             Cause::Unreachable => "the ingress couldn't connect to the app",
             Cause::Broken => "the app closed the connection without a response",
+            Cause::StreamReset => "the app reset or refused the HTTP/2 stream",
             Cause::InvalidResponse => "the app's response was not valid HTTP",
             Cause::TimedOut => "the app didn't respond in time",
             Cause::BrokenBody => "the app broke off its response",
             Cause::TooManyUpgrades => "the ingress had too many open WebSockets",
             Cause::NoHealthyInstance => "the app had no healthy instance",
-            Cause::Stopped => "the app had no running instance",
+            Cause::NoRunningInstance => "the app had no running instance",
             Cause::RouteClosed => "the app's route was closed",
         }
     }

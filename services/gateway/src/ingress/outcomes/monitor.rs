@@ -93,7 +93,7 @@ impl AppState {
         let count = total.saturating_sub(std::mem::replace(&mut self.logged_failures, total));
         if count > 0
             && let Some(last) = counters.last_failure()
-            && last.cause != Cause::Stopped
+            && last.cause != Cause::NoRunningInstance
         {
             let cause = last.cause.name();
             tracing::warn!(
@@ -147,10 +147,14 @@ fn failing_requests(workload: &Workload, cause: Cause) -> Problem {
         Cause::Unreachable => {
             "check that it accepts connections under load, and that its labels match its use of TLS"
         }
-        Cause::InvalidResponse => "check that its labels name the right port and protocol",
+        // An HTTP/2 server may answer HTTP/1.1 with its own frames, or close the connection.
+        Cause::InvalidResponse | Cause::Broken => {
+            "check its output for crashes, and its labels for the port and protocol: an app that speaks only HTTP/2 needs \
+             `loadbalancer.server.scheme=h2c`, and one that speaks only HTTP/1.1 must not have it"
+        }
         Cause::TimedOut => "make it respond sooner, or raise its label TEPUI_RESPONSE_TIMEOUT",
         Cause::TooManyUpgrades => "spread the clients over more servers",
-        _ => "check its output for crashes, and that its labels name the right port and protocol",
+        _ => "check its output for errors",
     };
     let remedy = match &workload.path {
         Some(path) => format!("{advice}; see `tepui app explain {path}`"),

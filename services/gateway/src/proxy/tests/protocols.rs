@@ -112,7 +112,8 @@ async fn check(row: Row, is_http2: bool) {
     body.truncate(row.size);
     for expected in row.responses {
         let response = send(front, &[format!("{} / HTTP/1.1", row.method).as_str()], &body).await;
-        assert_eq!(summary(&response), *expected, "{subject}");
+        // HTTP/1.1 has no streams, so the rows don't tell them from connections.
+        assert_eq!(summary(&response).replace("StreamReset", "Broken"), *expected, "{subject}");
         if row.instances[0].contains(&ManyHeaders) {
             assert_eq!(response.matches("\nx-many: ").count(), MANY, "{subject}");
         }
@@ -148,6 +149,12 @@ async fn an_upload_arrives_whole_if_the_app_ends_its_stream_only_afterwards() {
 
 async fn start_front(backend: &Arc<Backend>, is_http2: bool) -> SocketAddr {
     start_proxy(&proxy(), vec![instance(backend.start(is_http2).await, is_http2, &[])])
+}
+
+#[tokio::test]
+async fn a_reset_stream_is_not_a_broken_connection() {
+    let front = start_front(&Backend::new(&[Reset], 100), true).await;
+    assert_eq!(summary(&send(front, &["POST / HTTP/1.1"], "body").await), "502 StreamReset");
 }
 
 /// Sends the beginning of a request, and waits for `expected` in the response.
