@@ -1,6 +1,7 @@
 //! Background checks that add the ingress' entries to the cluster's list of problems. None of them returns.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,7 +17,7 @@ use tokio::time::{sleep, timeout};
 use super::acme::{AcmeSettings, wildcard_of};
 use super::certificates::{CertificateStore, now};
 use super::outcomes::Monitor;
-use super::routes::RoutingTable;
+use super::routes::{RoutingTable, Workload};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(10);
@@ -45,7 +46,7 @@ pub(crate) async fn report_lost_master(directory: Arc<DirectoryWatch>) {
 /// Reports instances that are in rotation but accept no connection, and other apps whose requests keep failing. An instance
 /// is probed only from a client's failed request until its first success, so working apps get no extra connections.
 pub(super) async fn report_failing_apps(routes: watch::Receiver<Arc<RoutingTable>>, mut monitor: Monitor) {
-    let mut failures = BTreeMap::<SocketAddr, String>::new();
+    let mut failures = BTreeMap::<SocketAddr, ErrorKind>::new();
     loop {
         sleep(CHECK_INTERVAL).await;
         let table = routes.borrow().clone();
@@ -61,7 +62,7 @@ pub(super) async fn report_failing_apps(routes: watch::Receiver<Arc<RoutingTable
 }
 
 /// The addresses to probe: instances with a recent connection failure, or whose last probe has failed.
-fn suspects(table: &RoutingTable, failures: &BTreeMap<SocketAddr, String>) -> BTreeSet<SocketAddr> {
+fn suspects(table: &RoutingTable, failures: &BTreeMap<SocketAddr, ErrorKind>) -> BTreeSet<SocketAddr> {
     let instances = table.upstreams.iter().flat_map(|(_, instances)| instances);
     let suspects =
         instances.filter(|instance| instance.load.has_failed() || failures.contains_key(&instance.address));
@@ -69,16 +70,27 @@ fn suspects(table: &RoutingTable, failures: &BTreeMap<SocketAddr, String>) -> BT
 }
 
 /// Tries to connect. Returns the address with the cause of the failure, or `None` if it works.
-async fn probe(address: SocketAddr) -> Option<(SocketAddr, String)> {
+async fn probe(address: SocketAddr) -> Option<(SocketAddr, ErrorKind)> {
     match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-        Ok(connected) => Some((address, connected.err()?.kind().to_string())),
-        Err(_) => Some((address, "timed out".to_owned())),
+        Ok(connected) => Some((address, connected.err()?.kind())),
+        Err(_) => Some((address, ErrorKind::TimedOut)),
     }
 }
 
-/// Advice for an instance that accepts no connections, with firewall commands if it is on another host.
-fn unreachable_remedy(instance: SocketAddr) -> String {
+/// Advice for an instance that accepts no connections, with firewall commands if it is on another host. Firewalls
+/// rarely refuse a connection, so a refusal most likely means that nothing listens.
+fn unreachable_remedy(app: &Workload, instance: SocketAddr, error: ErrorKind) -> String {
     let listens = "check that it listens on its port on all addresses";
+    if error == ErrorKind::ConnectionRefused {
+        let first = match &app.path {
+            Some(path) => format!("check with `tepui app explain {path}` that it listens on its port"),
+            None => listens.to_owned(),
+        };
+        return format!(
+            "{first}; if it does, check that no firewall on {} rejects the connection",
+            instance.ip()
+        );
+    }
     // Connecting a UDP socket selects the source address, and sends nothing.
     let local_address = std::net::UdpSocket::bind("0.0.0.0:0")
         .and_then(|socket| socket.connect(instance).and_then(|()| socket.local_addr()));
@@ -95,12 +107,12 @@ fn unreachable_remedy(instance: SocketAddr) -> String {
     }
 }
 
-fn unreachable_apps(table: &RoutingTable, failures: &BTreeMap<SocketAddr, String>) -> Vec<Problem> {
+fn unreachable_apps(table: &RoutingTable, failures: &BTreeMap<SocketAddr, ErrorKind>) -> Vec<Problem> {
     let problems = table.upstreams.iter().filter_map(|(app, instances)| {
         let (address, why) =
             instances.iter().find_map(|instance| failures.get_key_value(&instance.address))?;
         let cause = format!("the ingress can't connect to its instance at {address}: {why}");
-        let remedy = unreachable_remedy(*address);
+        let remedy = unreachable_remedy(app, *address, *why);
         Some(app.problem(ProblemKind::AppUnreachable, cause, &remedy))
     });
     problems.collect()
@@ -166,4 +178,19 @@ fn expiring_certificates(
         table.certificate_problem(ProblemKind::CertificateExpiring, name, &cause, remedy)
     });
     problems.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refused_connection_points_to_the_app_first() {
+        let app = Workload { name: "web".to_owned(), path: Some("/web".to_owned()) };
+        let remedy = unreachable_remedy(&app, ([127, 0, 0, 2], 31000).into(), ErrorKind::ConnectionRefused);
+        assert!(
+            remedy.starts_with("check with `tepui app explain /web`") && !remedy.contains("ufw"),
+            "{remedy}"
+        );
+    }
 }
