@@ -46,7 +46,7 @@ pub(super) fn describe(app: &App, traffic: Option<&AppTraffic>) -> Vec<String> {
     };
     let classes = [
         (latest.successes, "succeeded"),
-        (latest.client_errors, "got 4xx or were abandoned by the client"),
+        (latest.client_errors, "got 4xx or were cancelled early by the client"),
         (latest.app_errors, "got 5xx from the app"),
         (latest.ingress_errors, "failed at the ingress"),
     ];

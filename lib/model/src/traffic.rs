@@ -22,6 +22,11 @@ pub const LATENCY_BOUNDS: [u32; 12] = [5, 10, 25, 50, 100, 250, 500, 1000, 2500,
 /// The percentile of responses that are slower than the last of [`LATENCY_BOUNDS`].
 pub const SLOWEST: u32 = LATENCY_BOUNDS[LATENCY_BOUNDS.len() - 1] + 1;
 
+/// The status of a request whose client has left before the response, as in nginx and Traefik.
+pub const CLIENT_CLOSED: u16 = 499;
+/// The cause of responses that were cut because their instance was being stopped, which is normal in an update.
+pub const INSTANCE_REPLACED: &str = "instance_replaced";
+
 /// The number of responses in each latency bucket.
 pub type Latencies = [u32; LATENCY_BOUNDS.len() + 1];
 
@@ -57,7 +62,7 @@ crate::answers! {
     struct Failure {
         /// The cause's name in metrics.
         cause: String,
-        /// The status of the ingress' own response. None if the app's response broke off: it counts by its own status.
+        /// The status of the ingress' own response, or [`CLIENT_CLOSED`]. None if the app's response broke off.
         status: Option<u16>,
         description: String,
         requests: u32,
@@ -87,7 +92,7 @@ crate::answers! {
         client_errors: u64,
         /// The app's own 5xx responses.
         app_errors: u64,
-        /// The ingress' own 5xx responses.
+        /// The sum of the `failures`.
         ingress_errors: u64,
         /// The most frequent first.
         #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -107,6 +112,7 @@ impl Failure {
         let Failure { status, description, requests, .. } = self;
         let plural = if *requests == 1 { "" } else { "s" };
         match status {
+            Some(CLIENT_CLOSED) => format!("{requests} request{plural} got no response: {description}."),
             Some(status) => {
                 format!("The ingress answered {requests} request{plural} with {status}: {description}.")
             }
@@ -118,9 +124,7 @@ impl Failure {
 impl AppTraffic {
     /// The last five minutes, or else the last hour; none if neither has had requests.
     pub fn latest(&self) -> Option<&Traffic> {
-        [&self.recent, &self.hour]
-            .into_iter()
-            .find(|period| period.requests > 0 || !period.failures.is_empty())
+        [&self.recent, &self.hour].into_iter().find(|period| period.requests > 0)
     }
 }
 

@@ -203,8 +203,7 @@ impl TrafficHistory {
         let successes = u64::from(counts.successes);
         let client_errors = u64::from(counts.client_errors);
         let app_errors = u64::from(counts.app_errors);
-        let answered = failures.iter().filter(|failure| failure.status.is_some());
-        let ingress_errors: u64 = answered.map(|failure| u64::from(failure.requests)).sum();
+        let ingress_errors: u64 = failures.iter().map(|failure| u64::from(failure.requests)).sum();
         Traffic {
             requests: successes + client_errors + app_errors + ingress_errors,
             successes,

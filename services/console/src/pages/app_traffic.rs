@@ -5,7 +5,8 @@ use std::time::Duration;
 use client::delegated::RequestError;
 use http::StatusCode;
 use model::traffic::{
-    AppTraffic, Failure, TRAFFIC_PATH, TRAFFIC_POINTS, TRAFFIC_STEP, Traffic, format_latency,
+    AppTraffic, Failure, INSTANCE_REPLACED, TRAFFIC_PATH, TRAFFIC_POINTS, TRAFFIC_STEP, Traffic,
+    format_latency,
 };
 
 use super::link;
@@ -48,7 +49,7 @@ pub struct Charts {
     /// A sentence for each cause of ingress errors.
     pub failures: Vec<String>,
     pub last_failure: String,
-    /// Whether there were ingress errors in the last five minutes.
+    /// Whether there were ingress errors in the last five minutes, apart from streams that an update has cut.
     pub is_failing: bool,
 }
 
@@ -111,7 +112,7 @@ impl Charts {
             slow_line: line(points, |point| point.p95_ms, peak_latency.unwrap_or(1)),
             failures: hour.failures.iter().map(Failure::sentence).collect(),
             last_failure: last_failure.clone(),
-            is_failing: !recent.failures.is_empty(),
+            is_failing: recent.failures.iter().any(|failure| failure.cause != INSTANCE_REPLACED),
         }
     }
 }

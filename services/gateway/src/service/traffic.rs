@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use coordination::Leader;
 use http::StatusCode;
-use model::traffic::{AppReport, Failure, REPORT_INTERVAL, TRAFFIC_PATH, TrafficReport};
+use model::traffic::{AppReport, CLIENT_CLOSED, Failure, REPORT_INTERVAL, TRAFFIC_PATH, TrafficReport};
 use sdk::http::{HttpClient, HttpRequest};
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -98,16 +98,23 @@ fn difference(before: &Counts, after: &Counts) -> AppReport {
         std::array::from_fn(|class| added(before.by_class[class], after.by_class[class]));
     let failures = after.failures.iter().map(|(cause, count)| Failure {
         cause: cause.name().to_owned(),
-        status: status(*cause).map(|status| status.as_u16()),
+        status: status(*cause),
         description: cause.description().to_owned(),
         requests: added(before.failures.get(cause).copied().unwrap_or(0), *count),
     });
     let failures: Vec<Failure> = failures.filter(|failure| failure.requests > 0).collect();
-    let answered = failures.iter().filter(|failure| failure.status.is_some());
+    // Each failure is also in a status class: 4xx if the client has left, and else 5xx.
+    let (abandoned, failed): (Vec<&Failure>, Vec<&Failure>) =
+        failures.iter().partition(|failure| failure.status == Some(CLIENT_CLOSED));
+    let without = |count: u32, failures: &[&Failure]| {
+        failures.iter().fold(count, |rest, failure| rest.saturating_sub(failure.requests))
+    };
+    let client_errors = without(client_errors, &abandoned);
+    let app_errors = without(server_errors, &failed);
     AppReport {
         successes: informational.saturating_add(ok).saturating_add(redirects),
         client_errors,
-        app_errors: answered.fold(server_errors, |rest, failure| rest.saturating_sub(failure.requests)),
+        app_errors,
         latencies: std::array::from_fn(|bucket| {
             added(before.latency_buckets[bucket], after.latency_buckets[bucket])
         }),
@@ -116,17 +123,16 @@ fn difference(before: &Counts, after: &Counts) -> AppReport {
     }
 }
 
-/// The status of the ingress' own response; none if the client has got the app's.
-fn status(cause: Cause) -> Option<StatusCode> {
+/// The status of the ingress' own response, or [`CLIENT_CLOSED`]; none if the client has got the app's.
+fn status(cause: Cause) -> Option<u16> {
     match cause {
-        Cause::Unreachable | Cause::Broken | Cause::StreamReset | Cause::InvalidResponse => {
-            Some(StatusCode::BAD_GATEWAY)
-        }
-        Cause::TimedOut => Some(StatusCode::GATEWAY_TIMEOUT),
+        Cause::Unreachable | Cause::Broken | Cause::StreamReset | Cause::InvalidResponse => Some(502),
+        Cause::TimedOut => Some(504),
+        Cause::Abandoned => Some(CLIENT_CLOSED),
         Cause::TooManyUpgrades | Cause::NoHealthyInstance | Cause::NoRunningInstance | Cause::RouteClosed => {
-            Some(StatusCode::SERVICE_UNAVAILABLE)
+            Some(503)
         }
-        Cause::BrokenBody => None,
+        Cause::BrokenBody | Cause::InstanceReplaced => None,
     }
 }
 
@@ -145,12 +151,13 @@ mod tests {
         let mut baseline = Baseline::default();
         assert!(baseline.advance(totals([0; 5], &[])).is_empty());
         baseline.advance(totals([0, 100, 0, 0, 10], &[(Cause::Broken, 10)]));
-        let later = totals([1, 102, 3, 4, 17], &[(Cause::Broken, 15), (Cause::BrokenBody, 1)]);
+        let later =
+            totals([1, 102, 3, 7, 18], &[(Cause::Broken, 15), (Cause::Abandoned, 3), (Cause::BrokenBody, 1)]);
         let report = baseline.advance(later.clone()).remove(0);
         assert_eq!([report.successes, report.client_errors, report.app_errors], [6, 4, 2]);
         let failures: Vec<_> =
             report.failures.iter().map(|failure| (failure.status, failure.requests)).collect();
-        assert_eq!(failures, [(Some(502), 5), (None, 1)]);
+        assert_eq!(failures, [(Some(502), 5), (Some(499), 3), (None, 1)]);
         assert!(baseline.advance(later).is_empty());
 
         let restarted = baseline.advance(totals([0, 7, 0, 0, 0], &[]));

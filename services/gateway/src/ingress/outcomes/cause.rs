@@ -1,5 +1,7 @@
 //! The causes of the ingress' own errors.
 
+use model::traffic::INSTANCE_REPLACED;
+
 use crate::proxy::FailureKind;
 
 /// Why the ingress has failed a request. Responses of the app, answers by a rule of its route and a client's mistakes
@@ -11,7 +13,11 @@ pub(crate) enum Cause {
     StreamReset,
     InvalidResponse,
     TimedOut,
+    /// The client waited for the app for some seconds, and left before the timeout.
+    Abandoned,
     BrokenBody,
+    /// The response broke off after its instance had left the rotation.
+    InstanceReplaced,
     TooManyUpgrades,
     NoHealthyInstance,
     NoRunningInstance,
@@ -41,7 +47,9 @@ impl Cause {
             Cause::StreamReset => "stream_reset",
             Cause::InvalidResponse => "invalid_response",
             Cause::TimedOut => "timed_out",
+            Cause::Abandoned => "abandoned",
             Cause::BrokenBody => "body_broken",
+            Cause::InstanceReplaced => INSTANCE_REPLACED,
             Cause::TooManyUpgrades => "too_many_websockets",
             Cause::NoHealthyInstance => "no_healthy_instance",
             Cause::NoRunningInstance => "no_running_instance",
@@ -57,7 +65,9 @@ impl Cause {
             Cause::StreamReset => "the app reset or refused the HTTP/2 stream",
             Cause::InvalidResponse => "the app's response was not valid HTTP",
             Cause::TimedOut => "the app didn't respond in time",
+            Cause::Abandoned => "the client gave up after waiting several seconds for the app",
             Cause::BrokenBody => "the app broke off its response",
+            Cause::InstanceReplaced => "the instance was being stopped or replaced",
             Cause::TooManyUpgrades => "the ingress had too many open WebSockets",
             Cause::NoHealthyInstance => "the app had no healthy instance",
             Cause::NoRunningInstance => "the app had no running instance",

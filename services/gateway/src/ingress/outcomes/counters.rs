@@ -33,7 +33,7 @@ const CLASSES: usize = 5;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     /// Requests by status class, from 1xx at index 0 to 5xx at index 4. A client that leaves before the response counts
-    /// as 4xx, like nginx's 499.
+    /// as 4xx, like nginx's 499. A response of the app counts when it ends, and as 5xx if the app has broken it off.
     pub by_class: [u64; CLASSES],
     /// Requests by the time until the response head, one count for each of [`LATENCY_BOUNDS`] and one for slower
     /// requests. Each request is in exactly one bucket.
@@ -99,9 +99,12 @@ impl AppCounters {
     }
 
     /// Counts a request. Status codes above 599 count as 5xx.
-    pub(super) fn add_request(&self, status: u16, latency: Duration) {
+    pub(super) fn add_request(&self, status: u16) {
         let class = usize::from(status / 100).clamp(1, CLASSES) - 1;
         self.by_class[class].fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn add_latency(&self, latency: Duration) {
         let bucket = LATENCY_BOUNDS.iter().take_while(|bound| latency > **bound).count();
         self.latency_buckets[bucket].fetch_add(1, Ordering::Relaxed);
         self.latency_micros.fetch_add(u64::try_from(latency.as_micros()).unwrap_or(0), Ordering::Relaxed);
@@ -173,6 +176,8 @@ pub(in crate::ingress) struct InstanceFailures {
     failures: Mutex<Option<Failures>>,
     /// Whether a client has waited for a response, and given up.
     was_abandoned: AtomicBool,
+    /// Whether the instance has left the rotation. Open requests still refer to it.
+    is_removed: AtomicBool,
 }
 
 impl InstanceFailures {
@@ -185,6 +190,14 @@ impl InstanceFailures {
 
     pub(super) fn take(&self) -> Option<Failures> {
         lock(&self.failures).take()
+    }
+
+    pub(in crate::ingress) fn set_removed(&self) {
+        self.is_removed.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_removed(&self) -> bool {
+        self.is_removed.load(Ordering::Relaxed)
     }
 
     pub(super) fn set_abandoned(&self) {

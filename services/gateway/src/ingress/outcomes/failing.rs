@@ -122,7 +122,7 @@ impl Tracker {
         self.verdict = self.next_verdict(now);
         match self.verdict {
             Verdict::Failing(cause) => Some(cause),
-            _ => hangs.then_some(Cause::TimedOut),
+            _ => hangs.then_some(Cause::Abandoned),
         }
     }
 
@@ -305,7 +305,7 @@ mod tests {
         }
         assert_eq!(app.changes, 0);
         assert!(app.run(21, 0, 0));
-        assert_eq!(app.verdict, Some(Cause::TimedOut));
+        assert_eq!(app.verdict, Some(Cause::Abandoned));
         app.instance = "second";
         assert!(!app.run(1, 0, 0));
         assert!(app.run(21, 0, 0));

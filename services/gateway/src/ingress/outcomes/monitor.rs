@@ -93,7 +93,7 @@ impl AppState {
         let count = total.saturating_sub(std::mem::replace(&mut self.logged_failures, total));
         if count > 0
             && let Some(last) = counters.last_failure()
-            && last.cause != Cause::NoRunningInstance
+            && !matches!(last.cause, Cause::NoRunningInstance | Cause::InstanceReplaced)
         {
             let cause = last.cause.name();
             tracing::warn!(
@@ -153,6 +153,7 @@ fn failing_requests(workload: &Workload, cause: Cause) -> Problem {
              `loadbalancer.server.scheme=h2c`, and one that speaks only HTTP/1.1 must not have it"
         }
         Cause::TimedOut => "make it respond sooner, or raise its label TEPUI_RESPONSE_TIMEOUT",
+        Cause::Abandoned => "check its output and its dependencies, and restart it if it hangs",
         Cause::TooManyUpgrades => "spread the clients over more servers",
         _ => "check its output for errors",
     };

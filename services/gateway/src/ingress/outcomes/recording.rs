@@ -12,16 +12,18 @@ use bytes::Bytes;
 use http::{Request, Response};
 use http_body::{Frame, SizeHint};
 use model::error_chain;
+use model::traffic::CLIENT_CLOSED;
 use serving::body::{Body, BodyError};
 
 use super::counters::ClientKey;
 use super::log_entry::LogEntry;
 use super::{AccessLog, Cause, LastFailure, app_name};
+use crate::ingress::instances::Instance;
 use crate::ingress::routes::Route;
 use crate::proxy::{FailureCause, FailureKind};
 
-/// The status of a request whose client has left before the response, as in nginx and Traefik.
-const CLIENT_CLOSED: u16 = 499;
+/// The status as which a response counts if the app breaks it off.
+const BAD_GATEWAY: u16 = 502;
 /// A client that leaves sooner says nothing about the app. Noticing that it has left takes up to 3 seconds of this.
 const MIN_WAIT: Duration = Duration::from_secs(5);
 
@@ -33,11 +35,11 @@ pub(in crate::ingress) struct Recording {
     /// The instance that the request was sent to.
     pub(in crate::ingress) instance: Option<SocketAddr>,
     pub(in crate::ingress) client: ClientKey,
-    started: Instant,
+    pub(super) started: Instant,
     /// None until there is a response.
     status: Option<u16>,
     cause: Option<Cause>,
-    /// Whether the app has sent the response, and its body hasn't failed.
+    /// Whether the app has sent the response, and its body hasn't failed. Such a request is not counted yet.
     is_success: bool,
     line: Option<Box<PendingLine>>,
 }
@@ -72,73 +74,107 @@ impl Recording {
         self.line = Some(Box::new(PendingLine { log: log.clone(), entry: LogEntry::new(request, client) }));
     }
 
-    /// Counts the response, and watches its body. A response is a failure if it has a [`Cause`] or a [`FailureCause`]
+    /// Records the response, and watches its body. A response is a failure if it has a [`Cause`] or a [`FailureCause`]
     /// in its extensions.
     pub(in crate::ingress) fn finish(mut self, response: Response<Body>) -> Response<RecordedBody> {
         let status = response.status().as_u16();
-        let failure = if status >= 400 { response.extensions().get::<FailureCause>() } else { None };
-        // A stalled upload gets 504, but is not an error of the app or the ingress.
-        let is_bad_request = failure.is_some_and(|failure| failure.kind == FailureKind::BadRequest);
-        self.count(if is_bad_request { 400 } else { status });
         self.status = Some(status);
-        self.is_success = self.instance.is_some();
-        if status >= 400 {
-            if let Some(failure) = failure {
-                self.is_success = false;
-                if let Some(cause) = Cause::from_proxy(failure.kind) {
-                    self.fail(cause, failure.text.clone());
-                }
-            } else if let Some(cause) = response.extensions().get::<Cause>() {
+        self.measure_latency();
+        let failure = if status >= 400 { response.extensions().get::<FailureCause>() } else { None };
+        if let Some(failure) = failure {
+            // A stalled upload gets 504, but is not an error of the app or the ingress.
+            self.count(if failure.kind == FailureKind::BadRequest { 400 } else { status });
+            if let Some(cause) = Cause::from_proxy(failure.kind) {
+                self.fail(cause, failure.text.clone());
+            }
+        } else if self.instance.is_some() {
+            self.is_success = true;
+            if let Some(route) = &self.route {
+                route.counters.set_has_answered();
+            }
+        } else {
+            self.count(status);
+            if let Some(cause) = response.extensions().get::<Cause>() {
                 self.fail(*cause, cause.description().to_owned());
             }
-        }
-        if self.is_success
-            && let Some(route) = &self.route
-        {
-            route.counters.set_has_answered();
         }
         response.map(|body| RecordedBody { body, recording: self })
     }
 
     fn count(&self, status: u16) {
         if let Some(route) = &self.route {
-            route.counters.add_request(status, self.started.elapsed());
+            route.counters.add_request(status);
         }
     }
 
+    fn measure_latency(&self) {
+        if let Some(route) = &self.route {
+            route.counters.add_latency(self.started.elapsed());
+        }
+    }
+
+    fn used_instance(&self) -> Option<&Arc<Instance>> {
+        self.route.as_ref()?.instances.at(self.instance?)
+    }
+
+    /// Records a failure that counts towards the app's problem.
     #[cold]
     fn fail(&mut self, cause: Cause, text: String) {
-        self.cause = Some(cause);
-        let Some(route) = &self.route else { return };
-        if let Some(instance) = self.instance.and_then(|address| route.instances.at(address)) {
+        if let Some(instance) = self.used_instance() {
             instance.failures.add(cause, self.client);
         }
-        route.counters.add_failure(LastFailure { time: serving::clock::now().wall, cause, text });
+        self.record_cause(cause, text);
     }
 
-    /// Records that the client has left before the response. An app that sets its own timeout expects long waits.
     #[cold]
-    fn abandon(&self) {
+    fn record_cause(&mut self, cause: Cause, text: String) {
+        self.cause = Some(cause);
+        if let Some(route) = &self.route {
+            route.counters.add_failure(LastFailure { time: serving::clock::now().wall, cause, text });
+        }
+    }
+
+    /// Records that the client has left before the response.
+    #[cold]
+    fn abandon(&mut self) {
+        self.measure_latency();
         self.count(CLIENT_CLOSED);
         if self.started.elapsed() >= MIN_WAIT
             && let Some(route) = &self.route
-            && route.options.upstream.response_timeout.is_none()
-            && let Some(instance) = self.instance.and_then(|address| route.instances.at(address))
+            && let Some(instance) = self.used_instance()
         {
-            instance.failures.set_abandoned();
+            // An app that sets its own timeout expects long waits, so they raise no problem.
+            if route.options.upstream.response_timeout.is_none() {
+                instance.failures.set_abandoned();
+            }
+            let text = format!("no answer from {}: the client gave up waiting", instance.address);
+            self.record_cause(Cause::Abandoned, text);
         }
     }
 
     #[cold]
     fn fail_body(&mut self, error: &(dyn Error + 'static)) {
         if std::mem::take(&mut self.is_success)
-            && is_caused_by_upstream(error)
-            && let Some(instance) = self.instance
+            && let Some(status) = self.status
+            && let Some(address) = self.instance
         {
-            self.fail(
-                Cause::BrokenBody,
-                format!("incomplete response from {instance}: {}", error_chain(error)),
-            );
+            if !is_caused_by_upstream(error) {
+                self.count(status);
+                return;
+            }
+            self.count(BAD_GATEWAY);
+            if self.used_instance().is_some_and(|instance| instance.failures.is_removed()) {
+                let cause = Cause::InstanceReplaced;
+                self.record_cause(
+                    cause,
+                    format!("incomplete response from {address}: {}", cause.description()),
+                );
+            } else {
+                self.fail(
+                    Cause::BrokenBody,
+                    format!("incomplete response from {address}: {}", error_chain(error)),
+                );
+            }
         }
     }
 }
@@ -149,8 +185,10 @@ impl Drop for Recording {
             self.abandon();
         }
         if self.is_success
+            && let Some(status) = self.status
             && let Some(route) = &self.route
         {
+            route.counters.add_request(status);
             route.counters.add_success(self.client);
         }
         if let Some(line) = self.line.as_deref_mut() {

@@ -9,6 +9,7 @@ use serving::metrics::Snapshot;
 use serving::problems::ProblemKind;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 
 use super::*;
 use crate::ingress::tests::{App, Cluster};
@@ -68,7 +69,7 @@ async fn outcomes_are_counted_under_their_app() {
     let totals = outcomes.totals();
     let [AppTotals { app, counts, .. }] = totals.as_slice() else { panic!("{totals:?}") };
     assert_eq!(app, "/shop/web");
-    assert_eq!(counts.by_class, [0, 2, 1, 0, 4]);
+    assert_eq!(counts.by_class, [0, 1, 1, 0, 5]);
     assert_eq!(counts.latency_buckets.iter().sum::<u64>(), 7);
     let causes = [Cause::Broken, Cause::InvalidResponse, Cause::BrokenBody, Cause::NoHealthyInstance];
     assert_eq!(counts.failures, BTreeMap::from(causes.map(|cause| (cause, 1))));
@@ -77,12 +78,57 @@ async fn outcomes_are_counted_under_their_app() {
     add_apps(&totals, &mut metrics);
     let text = metrics.prometheus(METRICS);
     for line in [
-        r#"mesos_gateway_ingress_requests_total{app="/shop/web",status="5xx"} 4"#,
+        r#"mesos_gateway_ingress_requests_total{app="/shop/web",status="5xx"} 5"#,
         r#"mesos_gateway_ingress_failures_total{app="/shop/web",cause="body_broken"} 1"#,
         r#"mesos_gateway_ingress_response_seconds_count{app="/shop/web"} 7"#,
     ] {
         assert!(text.contains(line), "{line} is not in {text}");
     }
+}
+
+#[tokio::test]
+async fn stream_of_a_replaced_instance_has_its_own_cause() {
+    let mut cluster = Cluster::start();
+    let exit = Arc::new(Notify::new());
+    let app_exit = exit.clone();
+    let address = start_raw_server(move |_, mut stream| {
+        let exit = app_exit.clone();
+        async move {
+            read_until(&mut stream, "\r\n\r\n").await;
+            stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nevent").await.unwrap();
+            exit.notified().await;
+        }
+    })
+    .await;
+    cluster.add("1", &App::at(address), &LABELS, 1).await;
+    let mut client = TcpStream::connect(cluster.ingress.addresses()[0].unwrap()).await.unwrap();
+    client.write_all(b"GET /events HTTP/1.1\r\nHost: shop.example\r\n\r\n").await.unwrap();
+    read_until(&mut client, "event").await;
+    let task = ("F".into(), "1".into());
+    let state = model::TaskState::Killing;
+    cluster.step(Event::TaskUpdated { task, state, addresses: None, is_healthy: None }, 0).await;
+    exit.notify_one();
+    let _ = client.read_to_end(&mut Vec::new()).await;
+    let counts = cluster.ingress.metrics.outcomes.totals().remove(0).counts;
+    assert_eq!(counts.failures, BTreeMap::from([(Cause::InstanceReplaced, 1)]));
+}
+
+#[tokio::test]
+async fn client_that_gives_up_after_a_wait_is_a_failure() {
+    let mut cluster = Cluster::start();
+    let address = start_app(&mut cluster).await;
+    let table = cluster.ingress.metrics.routes.borrow().clone();
+    for wait in [1, 6].map(Duration::from_secs) {
+        let mut recording = Recording::start();
+        recording.started = Instant::now().checked_sub(wait).unwrap();
+        recording.route = table.find(false, "shop.example", "/ok").cloned();
+        recording.instance = Some(address);
+        drop(recording);
+    }
+    let AppTotals { counts, last_failure, .. } = cluster.ingress.metrics.outcomes.totals().remove(0);
+    assert_eq!(counts.by_class, [0, 0, 0, 2, 0]);
+    assert_eq!(counts.failures, BTreeMap::from([(Cause::Abandoned, 1)]));
+    assert!(last_failure.unwrap().text.contains(&address.to_string()));
 }
 
 #[tokio::test]

@@ -196,6 +196,9 @@ impl TableBuilder {
             upstreams.push((app.workload.clone(), app_instances.values().cloned().collect()));
             self.instances.extend(app_instances);
         }
+        for instance in instances.former.values() {
+            instance.failures.set_removed();
+        }
         for (team, routes) in used_routes {
             problems.extend(
                 Usage::count("ingress routes", routes, MAX_TEAM_ROUTES).problem_at(team, "remove some"),
