@@ -24,7 +24,8 @@ use super::app_state::{self, ticks};
 use super::app_traffic::{self, Requests};
 use super::app_usage::{self, Usage};
 use super::{
-    agent_link, edit_link, is_web_url, link, review, short_digest, short_id, shortened, stack_link, task_link,
+    agent_link, app_problems, edit_link, is_web_url, link, review, short_digest, short_id, shortened,
+    stack_link, task_link,
 };
 use crate::amounts::{count, counted, megabytes, number};
 use crate::frame::{Frame, NavItem, error_page, page};
@@ -62,6 +63,8 @@ pub struct AppPage {
     log: MergedLog,
     usage: Usage,
     requests: Requests,
+    /// The problems that hosts report, each with its remedy.
+    problems: Vec<String>,
     /// The passwords to mask; none if the user may see them.
     passwords: Option<Passwords>,
     now: f64,
@@ -98,20 +101,26 @@ pub fn pod_path(id: &str) -> String {
 pub async fn show(request: PageRequest, Path(path): Path<String>) -> Response {
     let id = id_of(&path);
     match read(&request, &id).await {
-        Ok(data) => {
+        Ok(mut data) => {
             let as_data = match data.app.pod {
                 Some(_) => format!("GET {}::status", pod_path(&id)),
                 None => format!("GET {}?embed=app.tasks", api_path(&id)),
             };
             let framework = data.overview.framework_id.as_deref().unwrap_or_default();
             let details = data.overview.details.clone().unwrap_or_default();
-            let (frame, log, usage, requests) = tokio::join!(
+            let (frame, log, usage, requests, reported) = tokio::join!(
                 Frame::load(&request, NavItem::Apps, id, as_data),
                 Box::pin(app_log::read(&request, framework, &data.app, &details)),
                 Box::pin(app_usage::read(&request, framework, &data.app)),
                 Box::pin(app_traffic::read(&request, &data.app.id)),
+                Box::pin(app_problems::read(&request)),
             );
-            page(StatusCode::OK, &AppPage { log, usage, requests, ..AppPage::new(frame, data, time::now()) })
+            reported.mark(&mut data.overview.apps);
+            let problems = reported.describe(&data.app.id);
+            page(
+                StatusCode::OK,
+                &AppPage { log, usage, requests, problems, ..AppPage::new(frame, data, time::now()) },
+            )
         }
         Err(why) => error_page(&request, NavItem::Apps, "app", &why),
     }
@@ -162,6 +171,7 @@ impl AppPage {
             log: MergedLog::default(),
             usage: Usage::default(),
             requests: Requests::default(),
+            problems: Vec::new(),
             passwords,
             now,
         }

@@ -4,6 +4,7 @@ use client::delegated::RequestError;
 use http::StatusCode;
 use model::overview::{AppRow, Apps};
 
+use super::app_problems::REQUESTS_FAILING;
 use super::link;
 use crate::amounts::count;
 use crate::parts::{Look, Status, Ticks};
@@ -34,6 +35,7 @@ pub fn status(app: &AppRow, now: f64) -> Status {
         "deploying" => Status::new(Look::Run, "Deploying"),
         "starting" => Status::new(Look::Run, "Starting"),
         "suspended" => Status::new(Look::Off, "Suspended"),
+        REQUESTS_FAILING => Status::new(Look::Bad, "Requests failing"),
         "healthy" => Status::new(Look::Ok, "Healthy"),
         "running" => Status::new(Look::Ok, "Running"),
         _ => Status::new(Look::Unknown, "Unknown"),

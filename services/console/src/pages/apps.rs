@@ -8,7 +8,7 @@ use http::StatusCode;
 use model::overview::{AppRow, Apps};
 
 use super::app_state::{self, ticks};
-use super::{Pager, Search, app_link, chips, link};
+use super::{Pager, Search, app_link, app_problems, chips, link};
 use crate::amounts::{count, counted, megabytes, number};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::Time;
@@ -34,9 +34,13 @@ pub async fn show(request: PageRequest) -> Response {
     let state = parameter("state");
     let parameters = [("q", search), ("state", state), ("offset", parameter("offset"))];
     match app_state::read(&request, &parameters).await {
-        Ok(apps) => {
+        Ok(mut apps) => {
             let data = format!("GET {}", link("/overview/apps", &parameters));
-            let frame = Frame::load(&request, NavItem::Apps, "Apps", data).await;
+            let (frame, problems) = tokio::join!(
+                Frame::load(&request, NavItem::Apps, "Apps", data),
+                Box::pin(app_problems::read(&request))
+            );
+            problems.mark(&mut apps.apps);
             page(StatusCode::OK, &AppsPage::new(frame, &apps, search, state, time::now()))
         }
         Err(why) => error_page(&request, NavItem::Apps, "list of apps", &why),

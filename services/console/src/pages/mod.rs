@@ -9,6 +9,7 @@ pub mod agents;
 pub mod app;
 pub mod app_actions;
 mod app_log;
+mod app_problems;
 mod app_state;
 mod app_traffic;
 mod app_usage;

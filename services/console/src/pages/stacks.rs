@@ -12,7 +12,7 @@ use model::overview::{ALL_STACKS, Apps, Jobs, Networks, OverlayNetwork, STACK_LA
 use super::app_log::MergedLog;
 use super::app_state::{self, ticks};
 use super::stack_details::{self, Details};
-use super::{Pager, ROWS, app_link, job_link, jobs, link, stack_link};
+use super::{Pager, ROWS, app_link, app_problems, job_link, jobs, link, stack_link};
 use crate::amounts::{count, counted, megabytes, number};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Look, Status, Ticks, Time};
@@ -142,9 +142,13 @@ impl StackPage {
 
 async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestError> {
     let master = request.master();
-    let (members, networks) =
-        tokio::join!(Members::read(request, name, MAX_MEMBERS), master.get::<Networks>("/networks"));
-    let (mut frame, members) = members?;
+    let (members, networks, problems) = tokio::join!(
+        Members::read(request, name, MAX_MEMBERS),
+        master.get::<Networks>("/networks"),
+        Box::pin(app_problems::read(request))
+    );
+    let (mut frame, mut members) = members?;
+    problems.mark(&mut members.apps.apps);
     let networks = networks.inspect_err(|why| frame.add_missing("The networks can't be shown", why));
     let mut networks = networks.unwrap_or_default().networks;
     networks.retain(|network| network.labels.get(STACK_LABEL).is_some_and(|stack| stack == name));

@@ -1,0 +1,79 @@
+//! The problems of apps that hosts report and Marathon doesn't know, such as failing requests at the ingress.
+
+use std::time::Duration;
+
+use client::status::STATUS_PATH;
+use model::overview::AppRow;
+use model::problems::{Problem, ProblemKind, ProblemList};
+
+use crate::session::PageRequest;
+
+/// The state that replaces Marathon's `running` and `healthy` while the ingress fails the app's requests.
+pub const REQUESTS_FAILING: &str = "requests_failing";
+/// The status takes longer only while a server is down.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The problems that the user may see; none without a cluster of `tepui server`.
+#[derive(Default)]
+pub struct AppProblems(Vec<Problem>);
+
+pub async fn read(request: &PageRequest) -> AppProblems {
+    let Some(service) = request.cluster() else { return AppProblems::default() };
+    match Box::pin(service.get_within::<ProblemList>(STATUS_PATH, TIMEOUT)).await {
+        Ok(list) => AppProblems(list.problems),
+        Err(_) => AppProblems::default(),
+    }
+}
+
+impl AppProblems {
+    fn reported_for(&self, id: &str) -> impl Iterator<Item = &Problem> {
+        self.0.iter().filter(move |problem| problem.path.as_deref() == Some(id) && !problem.hosts.is_empty())
+    }
+
+    /// The cause and remedy of each problem of an app.
+    pub fn describe(&self, id: &str) -> Vec<String> {
+        self.reported_for(id).map(Problem::to_string).collect()
+    }
+
+    /// Changes the state of the apps that look fine to Marathon, although their requests fail.
+    pub fn mark(&self, apps: &mut [AppRow]) {
+        let fails_requests = |problem: &Problem| {
+            matches!(problem.kind, ProblemKind::RequestsFailing | ProblemKind::AppUnreachable)
+        };
+        for app in apps {
+            if ["running", "healthy"].contains(&app.state.as_str())
+                && self.reported_for(&app.id).any(fails_requests)
+            {
+                REQUESTS_FAILING.clone_into(&mut app.state);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::problems::Subject;
+
+    use super::*;
+    use crate::pages::app_state::status;
+
+    #[test]
+    fn app_with_failing_requests_gets_a_badge_and_the_remedy() {
+        let problem = Problem::warning(
+            ProblemKind::RequestsFailing,
+            Subject::new("app", "/web"),
+            "they fail",
+            "fix it",
+        );
+        let problems = AppProblems(vec![problem.owned_by("/web").seen_on("m1")]);
+        let mut apps = ["/web", "/db"].map(|id| AppRow {
+            id: id.to_owned(),
+            state: "running".to_owned(),
+            ..AppRow::default()
+        });
+        problems.mark(&mut apps);
+        assert_eq!(apps.map(|app| status(&app, 0.0).text), ["Requests failing", "Running"]);
+        assert_eq!(problems.describe("/web"), ["app /web: they fail (on m1); fix it"]);
+        assert!(problems.describe("/db").is_empty());
+    }
+}
