@@ -46,6 +46,7 @@ pub(crate) mod record;
 mod release;
 pub(crate) mod removal;
 mod replica_volumes;
+mod requests;
 mod requirements;
 pub mod rollback;
 mod rollout;

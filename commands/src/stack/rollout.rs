@@ -16,6 +16,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::plan::{self, Action, Plan};
+use super::requests::{self, Trigger};
 use super::snapshot::Key;
 use super::succession::Predecessor;
 use super::watch::{self, Feed, Target, Wait};
@@ -25,6 +26,9 @@ use crate::app::status;
 use crate::git::with_commit;
 use crate::job::run::run_once;
 use crate::volume;
+
+/// Apps whose requests are watched at the same time, which keeps the polls below the master's rate limit.
+const MAX_WATCHED: usize = 40;
 
 /// Takes the claim of default routes, and creates the networks, volumes and secrets.
 pub(super) async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::Result<()> {
@@ -60,7 +64,7 @@ pub(super) async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::
 pub(super) struct Outcome {
     /// Whether anything was started.
     pub has_started: bool,
-    /// Whether the command has waited until the apps work, and found the ports of their routes open.
+    /// Whether the command has waited until the apps work, and found that their routes do.
     pub is_working: bool,
 }
 
@@ -139,6 +143,9 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
             is_working = false;
         }
     }
+    if wait == Wait::Works {
+        is_working &= Box::pin(check_requests(clients, plan, &apps)).await?;
+    }
     let has_rerun_jobs = reruns && selected(plan).any(|(object, _)| object.one_shot);
     Ok(Outcome { has_started: !started.is_empty() || has_rerun_jobs, is_working })
 }
@@ -193,10 +200,53 @@ fn report_default_routes(plan: &Plan, app: &App) {
     }
 }
 
+/// Fails if most requests of a replaced app fail at the ingress. Other apps get a warning, and the result is false.
+async fn check_requests(clients: &Clients, plan: &Plan, apps: &[App]) -> anyhow::Result<bool> {
+    let is_replaced = |app: &App| {
+        selected(plan).any(|(object, action)| {
+            object.id == app.id && matches!(action, Action::Update(_)) && action.replaces()
+        })
+    };
+    let routed: Vec<&App> = apps.iter().filter(|app| may_serve_routes(app)).collect();
+    let mut errors = Vec::new();
+    let mut is_working = true;
+    for batch in routed.chunks(MAX_WATCHED) {
+        let mut checks = Vec::new();
+        for &app in batch {
+            let trigger = if is_replaced(app) { Trigger::Requests } else { Trigger::Failures };
+            checks.push(Box::pin(requests::find_failure(&clients.master, &app.id, trigger)));
+        }
+        for (&app, failure) in batch.iter().zip(join_all(checks).await) {
+            let Some(why) = failure else { continue };
+            let line = format!("{}: {}", app.id, visible(&why));
+            if is_replaced(app) {
+                errors.push(line);
+            } else {
+                super::warn(format_args!("{line}"));
+                is_working = false;
+            }
+        }
+    }
+    if !errors.is_empty() {
+        bail!("{}", errors.join("\n"));
+    }
+    Ok(is_working)
+}
+
+/// Whether most requests of an app fail at the ingress. It waits only if some have failed lately.
+pub(super) async fn has_failing_requests(clients: &Clients, app: &App) -> bool {
+    may_serve_routes(app)
+        && requests::find_failure(&clients.master, &app.id, Trigger::Failures).await.is_some()
+}
+
+fn may_serve_routes(app: &App) -> bool {
+    let labels = app.labels.keys().map(|key| (key.clone(), String::new())).collect();
+    app.tasks_running > 0 && (app.pod.is_some() || routing::labels::has_any(&labels))
+}
+
 /// The routes of an app whose port is closed at this moment, each with the cause.
 pub(super) async fn closed_routes(clients: &Clients, app: &App) -> Vec<String> {
-    let labels = app.labels.keys().map(|key| (key.clone(), String::new())).collect();
-    if app.tasks_running == 0 || (app.pod.is_none() && !routing::labels::has_any(&labels)) {
+    if !may_serve_routes(app) {
         return Vec::new();
     }
     let found = Reachability::of_service(&clients.marathon, &clients.master, &app.id, Instant::now()).await;

@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 use super::dry_run::{self, Located};
 use super::plan::Plan;
 use super::record::Lease;
-use super::rollout::{Outcome, closed_routes};
+use super::rollout::{Outcome, closed_routes, has_failing_requests};
 use super::snapshot::Snapshot;
 use super::watch::Feed;
 use super::{Clients, Findings, warn};
@@ -178,7 +178,10 @@ async fn is_working(clients: &Clients, name: &str, release: &Release) -> anyhow:
         release.objects.iter().any(|object| object.id == app.id && object.typed().count() != Count::Number(0))
     };
     for app in apps.iter().filter(was_started) {
-        if !is_app_working(app) || !Box::pin(closed_routes(clients, app)).await.is_empty() {
+        if !is_app_working(app)
+            || !Box::pin(closed_routes(clients, app)).await.is_empty()
+            || Box::pin(has_failing_requests(clients, app)).await
+        {
             return Ok(false);
         }
     }
