@@ -2,7 +2,8 @@
 //! free and would get the next tasks, too.
 //!
 //! An agent is avoided only if the same config runs elsewhere. A bad command fails everywhere, so it doesn't count
-//! against agents.
+//! against agents. If only one app fails on an agent, and it also fails elsewhere or has crashed after a successful
+//! launch, other apps keep using the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,7 +27,11 @@ const FORGET_AFTER: Duration = Duration::from_secs(600);
 
 /// Recently failed launches, by agent. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(super) struct FailingAgents(CowMap<AgentId, FailingAgent>);
+pub(super) struct FailingAgents {
+    agents: CowMap<AgentId, FailingAgent>,
+    /// The apps that have crashed after a successful launch, with the time of their last failure.
+    crashed: CowMap<PathId, Instant>,
+}
 
 #[derive(Clone, Debug)]
 struct FailingAgent {
@@ -77,11 +82,14 @@ impl FailingAgents {
         instance: &InstanceState,
         message: &str,
     ) {
+        if instance.has_run(now) || self.crashed.get(&id.app).is_some() {
+            self.crashed.insert(id.app.clone(), now.instant);
+        }
         if instance.has_run(now) {
             return;
         }
         let record = &instance.record;
-        let mut failing_agent = match self.0.get(&record.agent.id) {
+        let mut failing_agent = match self.agents.get(&record.agent.id) {
             Some(known) => FailingAgent::clone(known),
             None => {
                 FailingAgent { agent: record.agent.clone(), launches: BTreeMap::new(), last_started: None }
@@ -93,13 +101,13 @@ impl FailingAgents {
         failed.count += 1;
         failed.last = now.instant;
         message.clone_into(&mut failed.message);
-        self.0.insert(record.agent.id.clone(), failing_agent);
+        self.agents.insert(record.agent.id.clone(), failing_agent);
     }
 
     /// Records that an instance started. Apps whose launches failed on the agent say nothing about whether it works for
     /// others.
     pub(super) fn on_start(&mut self, id: &InstanceId, agent: &AgentId) {
-        if let Some(failing) = self.0.get_mut(agent)
+        if let Some(failing) = self.agents.get_mut(agent)
             && !failing.launches.keys().any(|(app, _)| *app == id.app)
         {
             failing.last_started = Some(id.clone());
@@ -107,22 +115,31 @@ impl FailingAgents {
     }
 
     pub(super) fn forget_old(&mut self, now: Moment) {
+        let recovered = self.crashed.iter().filter(|(_, last)| now > **last + FORGET_AFTER);
+        let recovered: Vec<PathId> = recovered.map(|(app, _)| app.clone()).collect();
+        for app in recovered {
+            self.crashed.remove(&app);
+        }
         let is_old = |failed: &FailedLaunches| now > failed.last + FORGET_AFTER;
         let has_old = |failing: &FailingAgent| failing.launches.values().any(is_old);
-        let agents: Vec<AgentId> =
-            self.0.iter().filter(|(_, failing)| has_old(failing)).map(|(agent, _)| agent.clone()).collect();
+        let agents: Vec<AgentId> = self
+            .agents
+            .iter()
+            .filter(|(_, failing)| has_old(failing))
+            .map(|(agent, _)| agent.clone())
+            .collect();
         for agent in agents {
-            let Some(failing) = self.0.get_mut(&agent) else { continue };
+            let Some(failing) = self.agents.get_mut(&agent) else { continue };
             failing.launches.retain(|_, failed| !is_old(failed));
             if failing.launches.is_empty() {
-                self.0.remove(&agent);
+                self.agents.remove(&agent);
             }
         }
     }
 
     /// How many launches of a config failed on an agent. Agents with fewer failures are preferred.
     pub(super) fn failures(&self, agent: &AgentId, app: &PathId, config: ConfigId) -> u32 {
-        let entry = self.0.get(agent).and_then(|entry| entry.launches.get(&(app.clone(), config)));
+        let entry = self.agents.get(agent).and_then(|entry| entry.launches.get(&(app.clone(), config)));
         entry.map_or(0, |failed| failed.count)
     }
 
@@ -135,7 +152,7 @@ impl FailingAgents {
         // The last successful launch of each config on each agent.
         let mut by_config: BTreeMap<&(PathId, ConfigId), BTreeMap<&AgentId, Instant>> = BTreeMap::new();
         let mut avoided = BTreeMap::new();
-        for (id, failing) in self.0.iter() {
+        for (id, failing) in self.agents.iter() {
             let mut apps = BTreeSet::new();
             let mut message = "";
             for (config, failed) in &failing.launches {
@@ -159,10 +176,20 @@ impl FailingAgents {
                     "Launches keep failing on {} ({id}), so other agents are used for a while{cause}",
                     failing.agent.host
                 );
-                avoided.insert(id.clone(), AvoidedAgent { apps, works_for_others, text });
+                let may_be_app_fault =
+                    apps.len() == 1 && apps.iter().any(|app| self.fails_regardless_of(id, app));
+                let concerns_all = !works_for_others && !may_be_app_fault;
+                avoided.insert(id.clone(), AvoidedAgent { apps, concerns_all, text });
             }
         }
         AvoidedAgents(avoided)
+    }
+
+    /// Whether an app has failures that a broken launch on `agent` doesn't explain.
+    fn fails_regardless_of(&self, agent: &AgentId, app: &PathId) -> bool {
+        let has_failed = |failing: &FailingAgent| failing.launches.keys().any(|(failed, _)| failed == app);
+        self.crashed.get(app).is_some()
+            || self.agents.iter().any(|(other, failing)| other != agent && has_failed(failing))
     }
 
     /// The last successful launch of a config on each agent. Empty if the config keeps failing on more agents than it
@@ -183,7 +210,7 @@ impl FailingAgents {
         }
         let mut failing = 0;
         let mut working = successes.len();
-        for (agent, failing_agent) in self.0.iter() {
+        for (agent, failing_agent) in self.agents.iter() {
             let failed = failing_agent.launches.get(config).filter(|failed| failed.count >= MIN_FAILURES);
             if failed.is_some_and(|failed| failed.is_current(successes.get(agent))) {
                 failing += 1;
@@ -201,8 +228,8 @@ pub(super) struct AvoidedAgents(BTreeMap<AgentId, AvoidedAgent>);
 #[derive(Debug)]
 struct AvoidedAgent {
     apps: BTreeSet<PathId>,
-    /// Whether instances of other apps run there.
-    works_for_others: bool,
+    /// Whether apps that haven't failed there avoid it too.
+    concerns_all: bool,
     text: String,
 }
 
@@ -224,8 +251,8 @@ impl AvoidedAgents {
 }
 
 impl AvoidedAgent {
-    /// Whether `app` avoids the agent: all apps do unless it works for others, and then only those that failed there.
+    /// Whether `app` avoids the agent.
     fn concerns(&self, app: &PathId) -> bool {
-        !self.works_for_others || self.apps.contains(app)
+        self.concerns_all || self.apps.contains(app)
     }
 }

@@ -64,6 +64,29 @@ fn instances_move_to_agents_where_launches_succeed() {
 }
 
 #[test]
+fn an_app_that_crashes_after_its_launch_does_not_keep_others_off_the_agent() {
+    let mut scheduler = Scheduler::new();
+    scheduler.put("/web", json!({"cmd": "run 1", "instances": 8, "cpus": 0.1, "mem": 16}));
+    offer(&mut scheduler, |_, _| false);
+    scheduler.wait(15);
+    for id in scheduler.instances("/web") {
+        if agent_of(&scheduler, &id) == "a0" {
+            scheduler.report(&id, TaskState::Failed);
+        }
+    }
+    for _ in 0..5 {
+        scheduler.wait(2);
+        offer(&mut scheduler, |_, agent| agent == "a0");
+    }
+    let text = explained(&scheduler, "/web");
+    assert!(text.contains("Launches keep failing on a0.example.org"), "{text}");
+    scheduler.put("/other", json!({"cmd": "run 1", "instances": 4, "cpus": 0.1, "mem": 16}));
+    offer(&mut scheduler, |_, _| false);
+    let other = scheduler.instances("/other");
+    assert!(other.iter().any(|id| agent_of(&scheduler, id) == "a0"), "{other:?}");
+}
+
+#[test]
 fn a_bad_command_does_not_count_against_agents() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/bad", json!({"cmd": "slep 1000", "instances": 4, "cpus": 0.1, "mem": 16}));
