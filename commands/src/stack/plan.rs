@@ -7,6 +7,7 @@ use client::Deployment;
 use client::masking::{Passwords, is_secret};
 use command_line::print::visible;
 use compose::stack::{Kind, Object, Stack};
+use model::networks::REPLICA_ADDRESSES;
 use model::overview::FieldChange;
 use model::secrets::copies::without_digest;
 use model::stacks::{Origin, StackSettings};
@@ -134,7 +135,9 @@ impl Plan {
                 Action::Rerun => lines.push(format!("~ {key}: runs, because it hasn't succeeded yet")),
                 Action::Update(changes) => {
                     lines.push(format!("~ {key}"));
-                    lines.extend(changes.iter().map(|change| {
+                    let shown =
+                        changes.iter().filter(|change| changes.len() == 1 || !is_replica_addresses(change));
+                    lines.extend(shown.map(|change| {
                         format!("    {}", describe_change(change, &self.passwords, self.guesses_passwords))
                     }));
                 }
@@ -145,6 +148,17 @@ impl Plan {
         }));
         lines.iter().map(|line| visible(line) + "\n").collect::<String>() + &self.removal.describe()
     }
+}
+
+/// Whether a change only adds or removes the internal label with a service's addresses, as a new update order does.
+fn is_replica_addresses(change: &FieldChange) -> bool {
+    let FieldChange { field, old, new, .. } = change;
+    let is_only_label = |value: &Value| {
+        value.as_object().is_some_and(|labels| labels.len() == 1 && labels.contains_key(REPLICA_ADDRESSES))
+    };
+    field.starts_with("networks[")
+        && (old.is_null() || new.is_null())
+        && (field.contains(REPLICA_ADDRESSES) || is_only_label(old) || is_only_label(new))
 }
 
 /// One line for a changed field. It omits the values if only a file's content differs, or if they may hold a password.
