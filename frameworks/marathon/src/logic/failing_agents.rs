@@ -115,7 +115,8 @@ impl FailingAgents {
     }
 
     pub(super) fn forget_old(&mut self, now: Moment) {
-        let recovered = self.crashed.iter().filter(|(_, last)| now > **last + FORGET_AFTER);
+        let has_expired = |last: &Instant| now > *last + FORGET_AFTER;
+        let recovered = self.crashed.iter().filter(|(_, last)| has_expired(last));
         let recovered: Vec<PathId> = recovered.map(|(app, _)| app.clone()).collect();
         for app in recovered {
             self.crashed.remove(&app);
