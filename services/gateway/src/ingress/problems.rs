@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn refused_connection_points_to_the_app_first() {
-        let app = Workload { name: "web".to_owned(), path: Some("/web".to_owned()) };
+        let app = Workload { name: "web".to_owned(), path: Some("/web".to_owned()), stack: None };
         let remedy = unreachable_remedy(&app, ([127, 0, 0, 2], 31000).into(), ErrorKind::ConnectionRefused);
         assert!(
             remedy.starts_with("check with `tepui app explain /web`") && !remedy.contains("ufw"),
