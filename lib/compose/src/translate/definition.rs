@@ -8,9 +8,10 @@ use api::definition::{
 };
 use model::endpoints::PORT_VARIABLES_LABEL;
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
-use model::services::{ALIASES_LABEL, ONE_HOST_LABEL};
+use model::services::ALIASES_LABEL;
 use serde_json::{Value, json};
 
+use super::behaviours::Behaviour;
 use super::deploy::{self, Exclusive, Replicas};
 use super::mounts::{self, Mounts, Storage};
 use super::network::{self, Network};
@@ -114,7 +115,8 @@ impl<'a> Workload<'a> {
         let exclusive = Exclusive { is_pinned: self.is_pinned(), has_fixed_port };
         // Scaling must not change the update strategy, so it is computed as for several replicas. Marathon itself makes the
         // exception for a single instance.
-        let replicas = if self.service.is_legacy() { self.replicas } else { Replicas::Count(2) };
+        let replicas =
+            if self.service.has(Behaviour::StableScaling) { Replicas::Count(2) } else { self.replicas };
         let stops_first = !self.mounts.anonymous.is_empty()
             || !self.addresses.is_empty()
             || deploy::stops_first(self.service, replicas, exclusive);
@@ -236,11 +238,8 @@ impl<'a> Workload<'a> {
         // Marathon and Chronos would set HOST and PORT to the agent's, which many servers bind to.
         set(PORT_VARIABLES_LABEL, "false");
         set(LABEL, &self.service.context.stack);
-        if self.service.is_current() {
-            set(ONE_HOST_LABEL, "true");
-        }
-        if !self.service.is_legacy() {
-            set(api::labels::STACK_FORMAT_LABEL, "2");
+        for (key, value) in self.service.behaviours.labels() {
+            set(key, value);
         }
         labels
     }

@@ -4,6 +4,7 @@ use api::Count;
 use api::definition::{Field, UpgradeStrategy};
 use api::labels::{INSTANCES_LABEL, STOPPED_LABEL};
 
+use super::behaviours::Behaviour;
 use super::keys::warn_about_others;
 use super::service::{Service, quoted, texts};
 use crate::Node;
@@ -58,7 +59,7 @@ impl Replicas {
 
 /// Whether the deployed app runs on every agent. Unlike a scaled count, this ends when `mode: global` leaves the file.
 fn was_global(service: &Service<'_>) -> bool {
-    if service.is_legacy() {
+    if !service.has(Behaviour::StableScaling) {
         return false;
     }
     service
@@ -165,7 +166,7 @@ pub(super) fn upgrade_strategy(
     replicas: Replicas,
     stops_first: bool,
 ) -> UpgradeStrategy {
-    let replicas = if service.is_legacy() { replicas } else { Replicas::Unset };
+    let replicas = if service.has(Behaviour::StableScaling) { Replicas::Unset } else { replicas };
     // The number of agents is unknown, so half of them are updated at a time.
     let count = if replicas == Replicas::Global { 2 } else { replicas.count().max(1) };
     let parallelism = service.node.find(&["deploy", "update_config", "parallelism"]).and_then(Node::as_i64);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use api::definition::{CheckCommand, HealthCheck};
 use model::image_pull::ImageHealthcheck;
 
+use super::behaviours::Behaviour;
 use super::service::{Service, texts};
 
 /// Docker: the default of `interval` and `timeout`.
@@ -16,7 +17,7 @@ const DEFAULT_RETRIES: i64 = 3;
 
 /// The image's HEALTHCHECK. Docker: each key of `healthcheck` overrides one of its settings.
 fn of_image<'a>(service: &Service<'a>) -> Option<&'a ImageHealthcheck> {
-    if service.is_legacy() {
+    if !service.has(Behaviour::ImageHealthcheck) {
         return None;
     }
     service.context.options.images.get(service.name)?.healthcheck.as_ref()
@@ -34,7 +35,7 @@ fn own_test<'a>(service: &Service<'a>) -> Vec<&'a str> {
 /// Whether the check depends on an image about which nothing is known.
 fn is_unknown(service: &Service<'_>) -> bool {
     own_test(service).is_empty()
-        && !service.is_legacy()
+        && service.has(Behaviour::ImageHealthcheck)
         && !service.context.options.images.contains_key(service.name)
 }
 
@@ -119,7 +120,7 @@ fn is_written_for_swarm(service: &Service<'_>) -> bool {
     let Some(deploy) = service.node.get("deploy") else { return false };
     let is_swarm_key =
         |key: &str| !matches!(key, "resources" | "labels" | "endpoint_mode") && !key.starts_with("x-");
-    !service.is_current() || deploy.entries().any(|(key, _)| is_swarm_key(key))
+    !service.has(Behaviour::KeepsUnhealthy) || deploy.entries().any(|(key, _)| is_swarm_key(key))
 }
 
 /// Whole seconds, rounded up.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use model::cluster_images::HOST;
 
+use super::behaviours::Behaviour;
 use super::mounts::Mount;
 use super::service::{Service, app_segment};
 use crate::build::{LargeDirectory, UNKNOWN_DIGEST, is_in};
@@ -46,7 +47,7 @@ pub(super) fn describe(
         except,
         is_copied,
         project_uid: super::files::uid_of(&service.context.project.directory),
-        is_of_earlier_release: !service.is_current(),
+        is_of_earlier_release: !service.has(Behaviour::FileOwners),
         location: mount.node.at.clone(),
     }
 }
@@ -55,7 +56,7 @@ pub(super) fn describe(
 pub(super) fn is_possible(service: &Service<'_>, source: &Path) -> bool {
     let context = service.context;
     let is_secret = context.project.secret_files.iter().any(|secret| source.starts_with(secret));
-    context.options.build.has_cluster_registry && !service.is_legacy() && !is_secret
+    context.options.build.has_cluster_registry && service.has(Behaviour::ProjectDirectories) && !is_secret
 }
 
 /// The relative paths of the files that stay in the secret store, since viewers may download an image.

@@ -4,6 +4,7 @@
 
 mod anonymous;
 mod backup;
+mod behaviours;
 mod build;
 mod definition;
 mod deploy;
@@ -35,6 +36,7 @@ use std::collections::BTreeSet;
 use crate::stack::{FixedHostPort, Kind, Object, Stack};
 use crate::{Problems, Project};
 
+pub use behaviours::Behaviour;
 use definition::Workload;
 use mounts::Storage;
 use service::Context;

@@ -7,6 +7,7 @@ use api::definition::{self, External, SecretFile};
 use model::project_files::{CopiedDirectories, CopiedDirectory, Owners, SINGLE_FILE, SOURCE_PREFIX};
 use model::replicas::mount_point;
 
+use super::behaviours::Behaviour;
 use super::deploy::Replicas;
 use super::files::{FileError, Reader};
 use super::large_directory;
@@ -184,7 +185,7 @@ impl Builder<'_> {
         {
             ("bind", Some(source)) => self.add_bind(mount, Path::new(source)),
             ("volume", Some(key)) => self.add_named(mount, key),
-            ("volume", None) if !service.is_legacy() => {
+            ("volume", None) if service.has(Behaviour::AnonymousVolumes) => {
                 let copies_image_files = node.get("volume").is_none_or(|options| !options.flag("nocopy"));
                 self.mounts.anonymous.extend(mount_point(target).map(|target| (target, copies_image_files)));
             }
@@ -317,7 +318,7 @@ impl Builder<'_> {
         if !exists && !self.check_missing_source(mount, source, &shown) {
             return;
         }
-        if is_written && source.is_file() && service.is_current() {
+        if is_written && source.is_file() && service.has(Behaviour::WritableFiles) {
             return self.add_writable_file(mount, source, &relative);
         }
         let file_count_before = self.mounts.files.len();
@@ -341,10 +342,10 @@ impl Builder<'_> {
         }
         if is_written || !exists {
             self.add_project_volume(mount, &relative);
-            if service.is_current() {
+            if service.has(Behaviour::FileOwners) {
                 self.mounts.owners.append(&mut self.reader.directories);
             }
-            if !service.is_legacy() && !is_large {
+            if service.has(Behaviour::ProjectDirectories) && !is_large {
                 self.mounts.copied.insert(mount.target.to_owned(), CopiedDirectory::default());
                 if self.mounts.files.len() == file_count_before {
                     self.keep_files_of_empty_directory(mount, &shown);
@@ -352,7 +353,7 @@ impl Builder<'_> {
             }
         } else if !is_large {
             // The tmpfs hides the image's files, as a bind mount would. Agents mount it read-only if its mode is read-only.
-            let mode = if service.is_legacy() { "mode=755" } else { "mode=555" };
+            let mode = if service.has(Behaviour::ProjectDirectories) { "mode=555" } else { "mode=755" };
             self.add_tmpfs(mount.node, mount.target, mode);
         }
     }
@@ -446,7 +447,7 @@ impl Builder<'_> {
             }
         }
         let is_copied = mount.node.text("type") == Some("bind")
-            && (source.is_dir() || service.is_current())
+            && (source.is_dir() || service.has(Behaviour::WritableFiles))
             && self.storage.written.contains(source);
         let directory = large_directory::describe(service, self.index, mount, source, &covered, is_copied);
         if directory.deployed.is_none() {

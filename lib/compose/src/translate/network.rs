@@ -7,6 +7,7 @@ use api::definition::{self, Definition, NetworkDefinition, Scalars};
 use api::published::{ENDPOINT_MODE_LABEL, EXTERNAL_NETWORK_LABEL, stack_domain};
 use model::networks::IP_ADDRESS;
 
+use super::behaviours::Behaviour;
 use super::definition::Workload;
 use super::deploy::Replicas;
 use super::keys::{has_template, is_set, others, warn_about_others};
@@ -58,7 +59,7 @@ impl Network {
                 }
                 let ipam = network.get("ipam").unwrap_or(network);
                 match subnets::network(context, key) {
-                    Some(Ok(subnet_network)) if service.is_current() => {
+                    Some(Ok(subnet_network)) if service.has(Behaviour::StaticAddresses) => {
                         with_subnets.push(subnet_network.name);
                     }
                     Some(Ok(_)) => service.warn_until_update(ipam, &format!("the subnet of {key}")),
@@ -125,7 +126,7 @@ pub(super) fn static_addresses(
             .map(|overlay| overlay.name.as_str())
             .or(external.map(|declared| declared.text("name").unwrap_or(key)));
         match name.filter(|name| network.names().iter().any(|joined| joined == name)) {
-            _ if !service.is_current() => service.warn_until_update(node, "ipv4_address"),
+            _ if !service.has(Behaviour::StaticAddresses) => service.warn_until_update(node, "ipv4_address"),
             _ if service.is_job || replicas == Replicas::Global => {
                 service.warn(node, "ipv4_address has no effect for a one-shot job, or with mode: global");
             }
@@ -168,7 +169,11 @@ pub(super) fn add_parameters(workload: &mut Workload<'_>) {
         parameters.add("network", "none");
     }
     // Scaling must not change the definition, so Marathon adapts the names to each replica.
-    let sets_names = if service.is_legacy() { replicas.is_single() } else { *replicas != Replicas::Global };
+    let sets_names = if service.has(Behaviour::StableScaling) {
+        *replicas != Replicas::Global
+    } else {
+        replicas.is_single()
+    };
     add_hostname(service, network, sets_names, parameters);
     if network.is_overlay() {
         // Agents replace this domain by their resolver at 127.0.0.11.
@@ -178,7 +183,7 @@ pub(super) fn add_parameters(workload: &mut Workload<'_>) {
             aliases.iter().for_each(|alias| parameters.add("network-alias", alias));
         }
     }
-    let keeps_root_domain = !network.is_overlay() || !service.is_legacy();
+    let keeps_root_domain = !network.is_overlay() || service.has(Behaviour::EmbeddedDns);
     for (domain, _) in texts(service.node, "dns_search") {
         if domain != "." || keeps_root_domain {
             parameters.add("dns-search", domain);
@@ -189,8 +194,8 @@ pub(super) fn add_parameters(workload: &mut Workload<'_>) {
 
 fn add_dns_servers(service: &Service<'_>, network: &Network, parameters: &mut Parameters) {
     // Without the resolver at 127.0.0.11, the servers in `dns` replace the cluster's DNS.
-    let replaces_cluster_dns =
-        network.is_overlay() && (service.is_legacy() || service.context.options.has_old_agents);
+    let replaces_cluster_dns = network.is_overlay()
+        && (!service.has(Behaviour::EmbeddedDns) || service.context.options.has_old_agents);
     let Some(servers) = service.node.get("dns").filter(|servers| !servers.items().is_empty()) else { return };
     if replaces_cluster_dns && service.node.map("depends_on").next().is_some() {
         return service
@@ -205,7 +210,7 @@ fn add_dns_servers(service: &Service<'_>, network: &Network, parameters: &mut Pa
 /// The labels that affect how the service is found.
 pub(super) fn labels<'a>(workload: &'a Workload<'_>) -> Vec<(&'a str, &'a str)> {
     let service = workload.service;
-    if service.is_legacy() {
+    if !service.has(Behaviour::EmbeddedDns) {
         return Vec::new();
     }
     let Some(first_network) = workload.network.names().first() else { return Vec::new() };

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::behaviours::{Behaviour, Behaviours};
 use super::service::{Context, Service, Services, app_segment, texts};
 use super::{health, ids};
 use crate::Node;
@@ -22,8 +23,17 @@ pub(super) fn services<'a>(context: &'a Context<'a>) -> Services<'a> {
     let must_be_healthy = awaited_with("service_healthy");
     let mut services = Services::new();
     for (name, node) in service_nodes {
-        let mut service =
-            Service { context, name, node, is_job: false, phase: 0, depth: 0, link_aliases: Vec::new() };
+        let behaviours = Behaviours::decide(name, context.options);
+        let mut service = Service {
+            context,
+            name,
+            node,
+            behaviours,
+            is_job: false,
+            phase: 0,
+            depth: 0,
+            link_aliases: Vec::new(),
+        };
         service.is_job = must_complete.contains(name.as_str())
             || runs_once(&service, must_be_healthy.contains(name.as_str()));
         services.insert(name.as_str(), service);
@@ -52,7 +62,7 @@ fn runs_once(service: &Service<'_>, must_be_healthy: bool) -> bool {
     // The first format has no restart policies, so it treats a service that never restarts as a job. In later formats, such a
     // service stays a job only if it is deployed as one and has succeeded.
     let looks_like_job = never_restarts && !must_be_healthy && node.list("ports").is_empty();
-    if !service.is_legacy() {
+    if service.has(Behaviour::Lifecycle) {
         return looks_like_job
             && service
                 .deployed()

@@ -2,6 +2,7 @@
 
 use api::definition::Parameter;
 
+use super::behaviours::Behaviour;
 use super::keys::is_set;
 use super::service::{Service, quoted, scalar, texts};
 use crate::Node;
@@ -75,7 +76,7 @@ pub(super) fn read(service: &Service<'_>) -> Parameters {
         Some(score) => parameters.add("oom-score-adj", &scalar(score)),
         None => {}
     }
-    if !service.is_legacy()
+    if service.has(Behaviour::Init)
         && let Some(init) = node.get("init").and_then(Node::as_bool)
     {
         parameters.add("init", &init.to_string());

@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use api::definition::{AppDefinition, Definition, Port, Scalars};
 use api::published::{self, INGRESS_ONLY_LABEL, PUBLISH_LABEL, Publication};
 
+use super::behaviours::Behaviour;
 use super::network::Network;
 use super::service::{Service, quoted, texts};
 use crate::{Location, Node};
@@ -105,7 +106,7 @@ impl Ports {
         let [deployed_ports, new_ports] = [deployed, app.port_mappings()]
             .map(|mappings| BTreeSet::from_iter(published::of_mappings(mappings)));
         let is_unchanged = !deployed_ports.is_empty() && deployed_ports == new_ports;
-        if is_unchanged || service.is_legacy() || service.context.options.has_old_agents {
+        if is_unchanged || !service.has(Behaviour::PublishedPorts) || service.context.options.has_old_agents {
             Form::HostPort
         } else {
             Form::Published

@@ -5,6 +5,7 @@ use std::path::Path;
 use api::definition::SecretFile;
 use model::project_files::{Owner, SINGLE_FILE};
 
+use super::behaviours::Behaviour;
 use super::files::{Content, FileError};
 use super::mounts::{Builder, Mount, is_name_char, relative_path};
 use super::service::{quoted, scalar};
@@ -30,7 +31,7 @@ impl Builder<'_> {
         let mode =
             item.text("mode").and_then(|mode| u32::from_str_radix(mode, 8).ok()).map(|mode| mode & 0o777);
         let ids = ["uid", "gid"].map(|key| item.get(key));
-        if !service.is_current() {
+        if !service.has(Behaviour::FileOwners) {
             let Some(id) = ids.into_iter().flatten().find(|id| id.as_str() != Some("0")) else {
                 return Access { mode, owner: None };
             };
@@ -141,7 +142,7 @@ impl Builder<'_> {
                 location: node.at.clone(),
             });
             // An explicit `mode` wins over the file's own mode and owner, and those over the defaults.
-            let keeps_access = self.service.is_current() && access.mode.is_none();
+            let keeps_access = self.service.has(Behaviour::FileOwners) && access.mode.is_none();
             let own_access = if keeps_access { own_access } else { None };
             let default_mode = if is_executable { 0o555 } else { 0o444 };
             let mode = access.mode.or(own_access.map(|(mode, _)| mode)).unwrap_or(default_mode);

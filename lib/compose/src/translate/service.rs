@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::{Definition, Volume};
 
-use super::{Earlier, Options};
+use super::Options;
+use super::behaviours::{Behaviour, Behaviours};
 use crate::{Node, Problem, Project};
 
 /// Marathon: an id must not end with one of these, since they are routes.
@@ -57,6 +58,7 @@ pub(super) struct Service<'a> {
     pub context: &'a Context<'a>,
     pub name: &'a str,
     pub node: &'a Node,
+    pub behaviours: Behaviours,
     pub is_job: bool,
     pub phase: usize,
     /// The length of its longest chain of dependencies.
@@ -66,17 +68,11 @@ pub(super) struct Service<'a> {
 }
 
 impl Service<'_> {
-    /// Whether it must get exactly the definition of the first format. See [`Options::earlier`].
-    pub fn is_legacy(&self) -> bool {
-        self.context.options.earlier.get(self.name) == Some(&Earlier::FirstFormat)
+    pub fn has(&self, behaviour: Behaviour) -> bool {
+        self.behaviours.has(behaviour)
     }
 
-    /// Whether it gets the current rules, by which a project behaves as on one host.
-    pub fn is_current(&self) -> bool {
-        !self.context.options.earlier.contains_key(self.name)
-    }
-
-    /// Warns about a key that only the current rules apply.
+    /// Warns about a key whose [`Behaviour`] the service lacks.
     pub fn warn_until_update(&self, node: &Node, feature: &str) {
         self.warn(
             node,
