@@ -183,6 +183,7 @@ fn container_info(
             (Some(name), _) => {
                 let mut named = NamedVolume::new(name)?;
                 named.is_file = mount.external.get().is_some_and(External::is_file);
+                named.subpath = mount.external.get().and_then(External::subpath).map(str::to_owned);
                 named.to_wire(path, if is_writable { Mode::Rw } else { Mode::Ro })
             }
             (None, Some(image)) => image_volume(path, image, false, is_writable),

@@ -32,6 +32,8 @@ pub(super) struct AgentState {
     pub platform: Option<String>,
     /// See [`PortReport::keeps_files`]; `None` if it is unreachable.
     pub keeps_files: Option<bool>,
+    /// See [`PortReport::mounts_subpaths`]; `None` if it is unreachable.
+    pub mounts_subpaths: Option<bool>,
 }
 
 impl AgentState {
@@ -97,6 +99,8 @@ async fn ask(master: &Master, agent: &Agent, records: &Records) -> AgentState {
     state.platform = ports.as_ref().ok().map(|report| report.platform.clone());
     state.is_old =
         matches!(ports, Err(client::Error::Refused { status, .. }) if status == http::StatusCode::NOT_FOUND);
+    state.mounts_subpaths =
+        ports.as_ref().ok().map(|report| report.mounts_subpaths).or(state.is_old.then_some(false));
     state.keeps_files = ports.map(|report| report.keeps_files).ok().or(state.is_old.then_some(false));
     state
 }

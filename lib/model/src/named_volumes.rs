@@ -22,6 +22,11 @@ const MAX_QUOTED: usize = 200;
 const CREATE_OPTION: &str = "create";
 const COPY_OPTION: &str = "copy";
 const FILE_OPTION: &str = "file";
+const SUBPATH_OPTION: &str = "subpath";
+/// Maximum length of a subpath, in bytes.
+const MAX_SUBPATH_LENGTH: usize = 1024;
+/// Maximum length of a file's name on Linux, in bytes.
+const MAX_FILE_NAME_LENGTH: usize = 255;
 
 /// Why a task can't have a named volume.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -43,9 +48,15 @@ pub enum VolumeError {
     /// A driver option is unknown or has an invalid value.
     #[error(
         "the volume option '{0}' is not supported: the driver {DRIVER} has only {CREATE_OPTION} and {COPY_OPTION}, \
-         each true or false"
+         each true or false, and {SUBPATH_OPTION}"
     )]
     Option(String),
+    /// The option `subpath` is not a path inside the volume.
+    #[error(
+        "'{0}' is not a valid subpath: use a relative path of at most {MAX_SUBPATH_LENGTH} bytes without '..', as in \
+         media/films"
+    )]
+    Subpath(String),
     /// A workload of a team or group names a volume outside of all of them.
     #[error("the volume {0} is only for workloads outside of teams and groups")]
     AtRoot(String),
@@ -67,6 +78,19 @@ fn quoted(text: &str) -> String {
 /// Requires the built-in driver. Docker: it is the default.
 pub fn check_driver(driver: &str) -> Result<(), VolumeError> {
     if matches!(driver.trim(), "" | DRIVER) { Ok(()) } else { Err(VolumeError::Driver(quoted(driver))) }
+}
+
+/// Normalizes a path inside a volume. `None` stands for the whole volume.
+pub fn parse_subpath(text: &str) -> Result<Option<String>, VolumeError> {
+    let names: Vec<&str> = text.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
+    let is_valid = text.len() <= MAX_SUBPATH_LENGTH
+        && !text.starts_with('/')
+        && !text.contains(char::is_control)
+        && names.iter().all(|name| *name != ".." && name.len() <= MAX_FILE_NAME_LENGTH);
+    if !is_valid {
+        return Err(VolumeError::Subpath(quoted(text)));
+    }
+    Ok((!names.is_empty()).then(|| names.join("/")))
 }
 
 /// The source of a volume if it is a named one. Docker: an absolute path in place of a name is a bind mount.
@@ -155,10 +179,12 @@ pub struct NamedVolume {
     name: String,
     /// Whether the agent creates the volume if it is missing. Otherwise the task fails.
     pub creates: bool,
-    /// Whether its first use copies the image's files at the mount point into it.
+    /// Whether the image's files at the mount point are copied into it while it is empty.
     pub copies: bool,
     /// Whether it is the copy of a [single file](crate::project_files::SINGLE_FILE) of a project, which is mounted alone.
     pub is_file: bool,
+    /// The directory or file in it that is mounted in place of the whole volume, as [`parse_subpath`] returns it.
+    pub subpath: Option<String>,
 }
 
 impl NamedVolume {
@@ -169,7 +195,7 @@ impl NamedVolume {
             return Err(VolumeError::Name(quoted(name)));
         }
         name.parse::<VolumePath>()?;
-        Ok(NamedVolume { name: name.to_owned(), creates: true, copies: true, is_file: false })
+        Ok(NamedVolume { name: name.to_owned(), creates: true, copies: true, is_file: false, subpath: None })
     }
 
     /// Whether the agent doesn't report the volume until a container has changed its file. Until then the volume pins no
@@ -204,6 +230,7 @@ impl NamedVolume {
             (CREATE_OPTION, Ok(value)) => self.creates = value,
             (COPY_OPTION, Ok(value)) => self.copies = value,
             (FILE_OPTION, Ok(value)) => self.is_file = value,
+            (SUBPATH_OPTION, _) => self.subpath = parse_subpath(value)?,
             // The error quotes only the key, since the value may hold credentials of a file server.
             _ => return Err(VolumeError::Option(quoted(key))),
         }
@@ -225,9 +252,12 @@ impl NamedVolume {
             (FILE_OPTION, self.is_file, false),
         ];
         let non_default = options.into_iter().filter(|(_, value, default)| value != default);
-        let parameter: Vec<_> = non_default
+        let mut parameter: Vec<_> = non_default
             .map(|(key, value, _)| v1::Parameter { key: key.to_owned(), value: value.to_string() })
             .collect();
+        if let Some(subpath) = &self.subpath {
+            parameter.push(v1::Parameter { key: SUBPATH_OPTION.to_owned(), value: subpath.clone() });
+        }
         let docker = DockerVolume {
             driver: Some(DRIVER.to_owned()),
             name: self.name.clone(),
@@ -287,6 +317,22 @@ mod tests {
             ("/shop", "*", true, "/shop"),
         ] {
             assert_eq!(home(workload, role, is_restricted), expected, "{workload}");
+        }
+    }
+
+    #[test]
+    fn subpaths_stay_inside_their_volume() {
+        let mut volume = NamedVolume::new("data").unwrap();
+        for (text, expected) in [("./Media//a b/", Some("Media/a b")), ("true", Some("true")), (".", None)] {
+            volume.set_option("subpath", text).unwrap();
+            assert_eq!(volume.subpath.as_deref(), expected);
+            let message = volume.to_wire("/data", Mode::Rw);
+            assert_eq!(NamedVolume::from_wire(named_source(&message).unwrap()).as_ref(), Ok(&volume));
+        }
+        let long_name = "a".repeat(MAX_FILE_NAME_LENGTH + 1);
+        let long_path = "a/".repeat(MAX_SUBPATH_LENGTH);
+        for text in ["/etc", "..", "a/../b", "a\0", "a\r\n", &long_name, &long_path] {
+            assert!(matches!(volume.set_option("subpath", text), Err(VolumeError::Subpath(_))), "{text}");
         }
     }
 

@@ -132,6 +132,8 @@ pub struct PortReport {
     pub platform: String,
     /// Whether the agent has the rules of [`ONE_HOST_LABEL`], and keeps the files of a directory that is data.
     pub keeps_files: bool,
+    /// Whether the agent mounts a [subpath](crate::named_volumes::NamedVolume::subpath) of a volume.
+    pub mounts_subpaths: bool,
 }
 
 #[cfg(test)]

@@ -179,6 +179,7 @@ fn list(view: &ClientView<'_>, grants: &AccessRecord, path: Option<&str>, now: M
     let new_agents =
         new_agents.filter_map(|id| Some((id.to_string(), view.agents.get(id)?.facts.info.hostname.clone())));
     VolumeList {
+        mounts_subpaths: true,
         volumes: table.map.all().filter(is_shown).map(row).collect(),
         unlisted: table
             .unlisted

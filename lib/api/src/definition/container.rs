@@ -132,6 +132,26 @@ impl External {
         self.options.edit().insert(format!("dvdi/{name}"), value.to_string().into());
     }
 
+    /// Mounts a directory or file of the volume in place of the whole volume. The path must pass
+    /// [`model::named_volumes::parse_subpath`]. The agent follows no symlinks, creates a missing directory, and copies
+    /// nothing from the container's image.
+    ///
+    /// The files of a project are described as for a mount of the *whole* volume at the same mount point: secret files,
+    /// the labels of [`model::project_files`] and the image at its `SOURCE_PREFIX` are relative to the volume's top. They
+    /// are copied before the subpath is resolved. Of several mounts of one volume in a task, one carries them.
+    ///
+    /// Older schedulers and agents refuse the option, and newer agents refuse it from an older master. Clients find out
+    /// from `mounts_subpaths` in [`model::services::PortReport`] and [`model::volumes::VolumeList`].
+    pub fn set_subpath(&mut self, subpath: &str) {
+        self.options.edit().insert("dvdi/subpath".to_owned(), subpath.into());
+    }
+
+    /// See [`External::set_subpath`].
+    pub fn subpath(&self) -> Option<&str> {
+        let options = self.options.get()?;
+        options.get("dvdi/subpath").or_else(|| options.get("subpath"))?.as_str()
+    }
+
     /// A boolean option of the driver; `None` if it is missing or not a boolean.
     fn option(&self, name: &str) -> Option<bool> {
         self.options.get()?.get(&format!("dvdi/{name}"))?.as_str()?.parse().ok()

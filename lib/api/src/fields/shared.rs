@@ -25,8 +25,8 @@ crate::object_names! {
         name: Text,
         /// `dvdi` (default) or `local`, which mean the same: a directory on the task's agent.
         provider: Text,
-        /// With `create: "false"` a task fails where the volume is missing; with `copy: "false"` a new volume doesn't get
-        /// the image's files.
+        /// With `create: "false"` a task fails where the volume is missing; with `copy: "false"` an empty volume doesn't
+        /// get the image's files. `subpath` mounts only that directory or file of the volume.
         options: Either(&[Map(&Scalar), Objects(&KEY_VALUE)]),
         /// Whether an old and a new instance of an app may use it at the same time. Default: false.
         shared: Flag,

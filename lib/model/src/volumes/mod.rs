@@ -443,6 +443,8 @@ pub struct VolumeList {
     pub operations: Option<Vec<operations::Operation>>,
     /// Only for those who may view the cluster.
     pub removed_writers: Vec<RemovedWriter>,
+    /// Whether the master places tasks that mount a [subpath](NamedVolume::subpath) of a volume.
+    pub mounts_subpaths: bool,
 }
 
 /// A row of a [`VolumeList`].
