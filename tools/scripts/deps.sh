@@ -81,6 +81,8 @@ iproute2|/sbin/ip|networks of test hosts
 procps|/usr/bin/pgrep|finds the processes of a container
 openssl|/usr/bin/openssl|makes certificates
 openssh-client|/usr/bin/scp|the client of an SFTP server
+git|/usr/bin/git|the client of Gitea
+bind9-dnsutils|/usr/bin/dig|the client of dnsmasq
 curl|/usr/bin/curl|calls the applications
 jq|/usr/bin/jq|writes image manifests"
 deny='python3|/usr/bin/python3|fetches cargo-deny
