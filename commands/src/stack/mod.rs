@@ -37,6 +37,7 @@ mod outdated_secrets;
 mod pack;
 mod placement;
 mod plan;
+mod port_holders;
 mod ports;
 mod prepare;
 mod privileges;
@@ -138,6 +139,7 @@ pub(crate) struct Clients {
     pub chronos: Chronos,
     pub master: Master,
     registry: Option<Registry>,
+    servers: port_holders::Servers,
     /// Whether this is a cluster of `tepui server`, which always has Chronos and DNS.
     is_joined: bool,
     /// Whether nothing says that the cluster has a Chronos.
@@ -153,7 +155,12 @@ impl Clients {
         let is_joined = flags.context.is_some() || flags.local_server.is_some();
         let is_chronos_optional = !is_joined && !flags.typed::<ChronosFlag>().chronos.is_given();
         let registry = Box::pin(Registry::find(flags, &master)).await?;
-        Ok(Clients { marathon, chronos, master, registry, is_joined, is_chronos_optional })
+        let view = match &flags.context {
+            Some(context) => Some(&context.profile.view),
+            None => flags.local_server.as_ref().map(|server| &*server.view),
+        };
+        let servers = view.map(port_holders::Servers::of).unwrap_or_default();
+        Ok(Clients { marathon, chronos, master, registry, servers, is_joined, is_chronos_optional })
     }
 }
 

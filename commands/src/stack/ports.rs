@@ -18,6 +18,7 @@ use security::access::Rule;
 
 use super::agents::AgentState;
 use super::default_route::{self, Assignment};
+use super::port_holders::{Obstacle, Servers};
 use super::prepare::Options;
 use super::snapshot::{Deployed, Key, Snapshot};
 use super::{Clients, Findings, MAX_PARALLEL};
@@ -44,7 +45,7 @@ struct Wish {
     is_deployed: bool,
     tries: u16,
     /// Why it doesn't get the requested port; none if that is free.
-    obstacle: Option<String>,
+    obstacle: Option<Obstacle>,
 }
 
 impl Wish {
@@ -78,7 +79,7 @@ impl Wish {
 
     /// Moves on to the next substitute: `SUBSTITUTE_OFFSET` above the requested port, or below it if that is too high.
     /// Only the first reason is kept.
-    fn reject(&mut self, why: String) {
+    fn reject(&mut self, why: Obstacle) {
         let requested = self.ports[0].requested;
         let has_room = requested < u16::MAX - SUBSTITUTE_OFFSET - MAX_SUBSTITUTES;
         self.set(
@@ -132,6 +133,7 @@ fn wishes(stack: &Stack, snapshot: &Snapshot) -> Vec<Wish> {
 #[derive(Default)]
 struct Usage {
     is_restricted: bool,
+    servers: Servers,
     /// The ports of other apps, with their ids.
     others: Vec<(Published, String)>,
     /// The ports of the apps that are replaced, which agents report as taken.
@@ -157,15 +159,15 @@ impl Usage {
     }
 
     /// Why a wish can't have this port; `None` if no obstacle is known. `chosen` has the ports that other wishes claim.
-    fn obstacle(&self, wish: &Wish, port: Published, chosen: &[(Published, String)]) -> Option<String> {
+    fn obstacle(&self, wish: &Wish, port: Published, chosen: &[(Published, String)]) -> Option<Obstacle> {
         if self.is_restricted && is_reserved_port(port.port) {
-            return Some("is reserved for administrators".to_owned());
+            return Some(Obstacle::reserved());
         }
         if let Some((_, id)) = self.others.iter().chain(chosen).find(|(other, _)| other.overlaps(port)) {
-            return Some(format!("is taken by {id}"));
+            return Some(Obstacle::app(id));
         }
         let host = self.on_hosts.get(&wish.name(port))?.as_ref()?;
-        (!self.held.iter().any(|held| held.overlaps(port))).then(|| format!("is in use on {host}"))
+        (!self.held.iter().any(|held| held.overlaps(port))).then(|| self.servers.obstacle(port, host))
     }
 
     /// Records for each of these ports on which host it is in use, if any.
@@ -263,7 +265,8 @@ pub(super) async fn assign(
     let Permissions { policy, .. } =
         master.get(&format!("/access/may?path=/{}", escape(&stack.name))).await?;
     let is_restricted = policy.is_some_and(|policy| !policy.restrictions().allows(Rule::HostNetwork));
-    let mut usage = Usage { is_restricted, ..Usage::of(stack, snapshot, options.prune) };
+    let servers = clients.servers.clone();
+    let mut usage = Usage { is_restricted, servers, ..Usage::of(stack, snapshot, options.prune) };
     let services: BTreeMap<String, &str> = project
         .into_iter()
         .flat_map(|project| project.services.keys())
@@ -372,7 +375,7 @@ fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings)
             app.id
         )));
     };
-    let headline = format!("{}: port {requested} {obstacle}", app.id);
+    let headline = format!("{}: port {requested} {}", app.id, obstacle.cause);
     if wish.tries > MAX_SUBSTITUTES {
         return findings.errors.push(
             app.location.problem(format!("{headline}, and no substitute is free; choose another port")),
@@ -383,16 +386,17 @@ fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings)
         // The substitute is expected, and is printed with the service's addresses.
         return;
     }
-    let ingress = match requested {
-        80 | 443 => {
+    let advice = match (requested, &obstacle.remedy) {
+        (80 | 443, _) => {
             let router = app.id.trim_start_matches('/').replace(['/', '.'], "-");
             format!(
                 ". For the ingress on ports 80 and 443, add the label traefik.http.routers.{router}.rule=Host(`example.com`)"
             )
         }
-        _ => String::new(),
+        (_, Some(remedy)) => format!(". To free the port, {remedy}; then run {recreate}"),
+        (_, None) => String::new(),
     };
-    findings.warnings.push(app.location.problem(format!("{headline}; its substitute is {port}{ingress}")));
+    findings.warnings.push(app.location.problem(format!("{headline}; its substitute is {port}{advice}")));
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::net::TcpStream;
 use std::path::PathBuf;
 
-use authority::{HostKind, Layout, Membership, Ports, SERVER_DIR};
+use authority::{ClusterView, HostKind, Layout, Membership, Ports, SERVER_DIR};
 use coordination::HostPort;
 use http_client::HttpClient;
 
@@ -23,6 +23,8 @@ pub struct LocalServer {
     pub(crate) master: HostPort,
     pub(crate) ports: Ports,
     pub(crate) client: HttpClient,
+    /// The cluster as the server knows it.
+    pub view: Box<ClusterView>,
 }
 
 impl LocalServer {
@@ -45,6 +47,12 @@ impl LocalServer {
         // With ZooKeeper each server has a master, which redirects to the leader.
         let host = member.view.storage.embedded_server().unwrap_or(member.address).to_string();
         let master = HostPort { host, port: member.view.settings.ports.master };
-        Some(LocalServer { master, ports: member.view.settings.ports, client: member.client().ok()? })
+        let client = member.client().ok()?;
+        Some(LocalServer {
+            master,
+            ports: member.view.settings.ports,
+            client,
+            view: Box::new(member.view.clone()),
+        })
     }
 }
