@@ -132,6 +132,10 @@ pub struct PortReport {
     pub platform: String,
     /// Whether the agent has the rules of [`ONE_HOST_LABEL`], and keeps the files of a directory that is data.
     pub keeps_files: bool,
+    /// Whether the agent enforces [`crate::stack_networks::NETWORKS_LABEL`]. If not, it runs such tasks unseparated.
+    pub separates_networks: bool,
+    /// Why it doesn't, as a clause such as "its kernel lacks …". Empty from agents that are too old to know the label.
+    pub separation_problem: String,
     /// Whether the agent mounts a [subpath](crate::named_volumes::NamedVolume::subpath) of a volume.
     pub mounts_subpaths: bool,
 }
