@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::definition::Definition;
 use api::labels::STACK_FORMAT_LABEL;
 use compose::stack::Kind;
-use compose::translate::{self, Earlier, EarlierServices, ids, stack_name, translate};
+use compose::translate::{self, Earlier, EarlierServices, LackingBehaviours, ids, stack_name, translate};
 use compose::{Node, Project};
 use model::services::ONE_HOST_LABEL;
 use ring::digest::{SHA256, digest};
 use serde_json::json;
 
+use super::added_behaviours;
 use super::plan::Plan;
 use super::prepare::Options;
 use super::snapshot::{Key, Snapshot};
@@ -31,6 +32,30 @@ const IGNORED_IN_FIRST_FORMAT: [&[&str]; 8] = [
 ];
 /// Keys whose edits [`Earlier::SecondFormat`] may not show.
 const IGNORED_IN_SECOND_FORMAT: [&[&str]; 3] = [&["networks"], &["secrets"], &["configs"]];
+
+/// The services that are taken for unchanged, with what they keep.
+#[derive(Debug, Default)]
+pub(super) struct Unchanged {
+    pub earlier: EarlierServices,
+    pub lacking: LackingBehaviours,
+}
+
+impl Unchanged {
+    /// Leaves out the services that a plan replaces. Returns whether there were any.
+    pub fn drop_replaced(&mut self, plan: &Plan) -> bool {
+        let replaced = plan.steps().filter(|(_, action)| action.replaces());
+        let replaced: BTreeSet<&String> = replaced.map(|(object, _)| &object.id).collect();
+        self.drop_if(|name| ids(&plan.stack.name, name).iter().any(|id| replaced.contains(id)))
+    }
+
+    /// Returns whether any service was left out.
+    fn drop_if(&mut self, is_changed: impl Fn(&str) -> bool) -> bool {
+        let old_count = self.earlier.len() + self.lacking.len();
+        self.earlier.retain(|name, _| !is_changed(name));
+        self.lacking.retain(|name, _| !is_changed(name));
+        self.earlier.len() + self.lacking.len() < old_count
+    }
+}
 
 /// The app or job of each service that the stack has in the cluster.
 pub(super) fn deployed(project: &Project, snapshot: &Snapshot) -> BTreeMap<String, Definition> {
@@ -80,10 +105,23 @@ pub(super) fn as_deployed(project: &Project, snapshot: &Snapshot) -> EarlierServ
         .collect()
 }
 
-/// The services of [`as_deployed`] that may be unchanged. Adds their hashes to the settings if the record lacks them.
-pub(super) fn candidates(project: &Project, snapshot: &Snapshot, options: &mut Options) -> EarlierServices {
+/// The services that lack a behaviour and may be unchanged. Notes in the settings what shows their later edits.
+pub(super) fn candidates(project: &Project, snapshot: &Snapshot, options: &mut Options) -> Unchanged {
+    let record = &mut options.settings.legacy;
+    let missing = added_behaviours::find_missing(project, snapshot, record);
+    let mut unchanged =
+        Unchanged { earlier: with_same_hash(project, snapshot, record), lacking: missing.lacking };
+    unchanged.drop_if(|name| missing.edited.contains(name) || options.selection.recreates(name));
+    unchanged
+}
+
+/// The services of [`as_deployed`] whose ignored keys are as recorded. Adds the hashes that the record lacks.
+fn with_same_hash(
+    project: &Project,
+    snapshot: &Snapshot,
+    hashes: &mut BTreeMap<String, String>,
+) -> EarlierServices {
     let mut candidates = as_deployed(project, snapshot);
-    let hashes = &mut options.settings.legacy;
     let deployed_services = deployed(project, snapshot);
     // Forgets the hashes of services that now run under the current rules. `/2` marks a key of the second format.
     hashes.retain(|key, _| {
@@ -95,7 +133,6 @@ pub(super) fn candidates(project: &Project, snapshot: &Snapshot, options: &mut O
         // The released key is the service's name, and stands for the first format.
         let key = if *rules == Earlier::FirstFormat { name.clone() } else { format!("{name}/2") };
         *hashes.entry(key).or_insert_with(|| current_hash.clone()) == current_hash
-            && !options.selection.recreates(name)
     });
     candidates
 }
@@ -127,11 +164,131 @@ pub(super) fn drop_refused(project: &Project, options: &mut translate::Options) 
     options.earlier = kept;
 }
 
-/// Leaves out the services that a plan replaces. Returns whether there were any.
-pub(super) fn drop_changed(services: &mut EarlierServices, plan: &Plan) -> bool {
-    let replaced = plan.steps().filter(|(_, action)| action.replaces());
-    let replaced: BTreeSet<&String> = replaced.map(|(object, _)| &object.id).collect();
-    let old_count = services.len();
-    services.retain(|name, _| !ids(&plan.stack.name, name).iter().any(|id| replaced.contains(id)));
-    services.len() < old_count
+#[cfg(test)]
+mod tests {
+    use compose::translate::Behaviour;
+
+    use super::*;
+    use crate::stack::plan::Action;
+    use crate::stack::services;
+    use crate::stack::snapshot::Deployed;
+
+    const STDIN: &str = "stdin_open: true";
+    /// Each spelling of each added behaviour.
+    const REQUESTS: [(&str, Behaviour); 3] = [
+        (STDIN, Behaviour::OpenStdin),
+        ("tmpfs: '/run:size=1m,ro'", Behaviour::ReadOnlyTmpfs),
+        ("volumes: [{type: tmpfs, target: /run, read_only: true}]", Behaviour::ReadOnlyTmpfs),
+    ];
+
+    /// The project `shop`, whose service `web` has these keys.
+    fn project(keys: &str) -> Project {
+        let directory = tempfile::tempdir().unwrap();
+        let yaml = format!("services:\n  db: {{image: db}}\n  web: {{image: app, {keys}}}\n");
+        std::fs::write(directory.path().join("compose.yaml"), yaml).unwrap();
+        let options = compose::Options {
+            directory: directory.path().to_owned(),
+            name: Some("shop".to_owned()),
+            ..compose::Options::default()
+        };
+        compose::load(&options).unwrap()
+    }
+
+    /// A cluster in which the project runs.
+    fn cluster(project: &Project, options: &translate::Options) -> Snapshot {
+        let mut snapshot = Snapshot::default();
+        for object in translate(project, options).unwrap().objects {
+            snapshot
+                .objects
+                .insert(Key::of(&object), Deployed { definition: object.definition, volumes: None });
+        }
+        snapshot
+    }
+
+    /// A cluster in which `web` has none of the added behaviours.
+    fn plain_cluster() -> Snapshot {
+        cluster(&project("init: false"), &translate::Options::default())
+    }
+
+    /// What `web` goes without, if it has these keys.
+    fn lacking(keys: &str, snapshot: &Snapshot, options: &mut Options) -> Vec<Behaviour> {
+        let mut unchanged = candidates(&project(keys), snapshot, options);
+        assert!(!unchanged.lacking.contains_key("db"));
+        Vec::from_iter(unchanged.lacking.remove("web").unwrap_or_default())
+    }
+
+    #[test]
+    fn a_key_that_an_earlier_release_ignored_stays_without_effect() {
+        for (keys, behaviour) in REQUESTS {
+            let mut options = Options::default();
+            // The second time, the record has the lists.
+            for _ in 0..2 {
+                assert_eq!(lacking(keys, &plain_cluster(), &mut options), [behaviour], "{keys}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_key_that_is_added_after_this_version_has_seen_the_service_applies() {
+        for (keys, _) in REQUESTS {
+            // This version either deploys the service or finds it deployed.
+            for first_seen in [Snapshot::default(), plain_cluster()] {
+                let mut options = Options::default();
+                assert!(lacking("init: false", &first_seen, &mut options).is_empty());
+                assert!(lacking(keys, &plain_cluster(), &mut options).is_empty(), "{keys}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_deployed_definition_shows_its_behaviours_without_a_record() {
+        for (keys, _) in REQUESTS {
+            let snapshot = cluster(&project(keys), &translate::Options::default());
+            assert!(lacking(keys, &snapshot, &mut Options::default()).is_empty(), "{keys}");
+        }
+    }
+
+    #[test]
+    fn a_service_that_one_command_does_not_see_keeps_its_behaviours() {
+        let mut options = Options::default();
+        candidates(&project("profiles: [debug]"), &plain_cluster(), &mut options);
+        assert_eq!(lacking(STDIN, &plain_cluster(), &mut options), [Behaviour::OpenStdin]);
+    }
+
+    #[test]
+    fn a_recreated_service_gets_all_behaviours_unless_that_is_rolled_back() {
+        let mut options = Options::default();
+        options.selection.recreate = true;
+        assert!(lacking(STDIN, &plain_cluster(), &mut options).is_empty());
+        options.selection.recreate = false;
+        assert_eq!(lacking(STDIN, &plain_cluster(), &mut options), [Behaviour::OpenStdin]);
+    }
+
+    #[test]
+    fn a_service_that_is_replaced_anyway_gets_all_behaviours() {
+        let project = project(STDIN);
+        let mut unchanged = candidates(&project, &plain_cluster(), &mut Options::default());
+        let stack = translate(&project, &translate::Options::default()).unwrap();
+        let actions = stack.objects.iter().map(|_| Action::Keep).collect();
+        let mut plan = Plan { stack, actions, ..Plan::default() };
+        services::restart(&mut plan, 0, "db");
+        assert!(!unchanged.drop_replaced(&plan));
+        services::restart(&mut plan, 1, "web");
+        assert!(unchanged.drop_replaced(&plan));
+        assert!(unchanged.lacking.is_empty());
+    }
+
+    #[test]
+    fn an_edit_that_its_format_cannot_show_ends_the_format_of_a_service() {
+        for (format, edit) in [(Earlier::FirstFormat, "init: true"), (Earlier::SecondFormat, STDIN)] {
+            let earlier = EarlierServices::from([("web".to_owned(), format)]);
+            let original = project("init: false");
+            let translation =
+                translate::Options { earlier: earlier.clone(), ..translate::Options::default() };
+            let snapshot = cluster(&original, &translation);
+            let mut options = Options::default();
+            assert_eq!(candidates(&original, &snapshot, &mut options).earlier, earlier);
+            assert!(candidates(&project(edit), &snapshot, &mut options).earlier.is_empty(), "{edit}");
+        }
+    }
 }

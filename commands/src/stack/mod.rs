@@ -5,6 +5,7 @@
 //! object names its stack, and the master keeps the stack's [`record`] and each [`release`].
 
 pub(crate) mod access;
+mod added_behaviours;
 mod addresses;
 mod agents;
 pub mod apply;

@@ -12,7 +12,7 @@ use command_line::invocation::CommandError;
 use command_line::print::visible;
 use compose::build::BuildOptions;
 use compose::stack::{Kind, Stack};
-use compose::translate::{self, Earlier, EarlierServices, stack_name, translate};
+use compose::translate::{self, Earlier, EarlierServices, LackingBehaviours, stack_name, translate};
 use compose::{Location, Node, Project};
 use model::overview::FieldChange;
 use model::secrets::SecretPath;
@@ -61,6 +61,8 @@ pub(super) struct Options {
     pub given: GivenSettings,
     /// See [`translate::Options::earlier`].
     pub earlier: EarlierServices,
+    /// See [`translate::Options::lacking`].
+    pub lacking: LackingBehaviours,
     /// The cluster is too old for the current format of the translation.
     pub is_old_cluster: bool,
 }
@@ -189,6 +191,7 @@ pub(super) async fn define(
     let mut translation = translate::Options {
         default_memory_limit: options.settings.default_memory_limit,
         earlier: options.earlier.clone(),
+        lacking: options.lacking.clone(),
         deployed: earlier_rules::deployed(project, snapshot),
         dynamic_ports: options.settings.dynamic_ports,
         has_old_agents: agents.iter().any(|state| state.is_old),
@@ -382,18 +385,19 @@ async fn choose_rules(
         .then_some(Earlier::FirstFormat)
         .or(has_old_agent.then_some(Earlier::SecondFormat));
     let mut unchanged = if options.is_old_cluster {
-        EarlierServices::new()
+        earlier_rules::Unchanged::default()
     } else {
         earlier_rules::candidates(project, snapshot, options)
     };
     // Plans again until none of the services that keep their earlier rules is replaced.
     loop {
-        options.earlier.clone_from(&unchanged);
+        options.earlier.clone_from(&unchanged.earlier);
+        options.lacking.clone_from(&unchanged.lacking);
         if let Some(newest) = newest {
             earlier_rules::limit(&mut options.earlier, newest, project, snapshot);
         }
         let draft = Box::pin(draft(clients, source, options, snapshot, agents, records)).await?;
-        if !earlier_rules::drop_changed(&mut unchanged, &draft.0) {
+        if !unchanged.drop_replaced(&draft.0) {
             return Ok(draft);
         }
     }

@@ -131,7 +131,8 @@ pub struct StackSettings {
     /// `--build_registry`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub build_registry: Option<String>,
-    /// For each service under the rules of an earlier release, a hash of the keys that those ignore.
+    /// For each service under the rules of an earlier release, a hash of the keys that those ignore. Under `/` and the name
+    /// of a newer behaviour, the ids of the apps and jobs that may lack it, separated by commas.
     pub legacy: BTreeMap<String, String>,
     /// The paths of the stack's own named volumes.
     pub volumes: BTreeSet<String>,

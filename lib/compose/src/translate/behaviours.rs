@@ -1,8 +1,15 @@
 //! Decides which behaviours each service has. The rest of the translator asks for them by name.
 //!
 //! An upgrade restarts nothing, so a deployed service goes without the behaviours that were added later, until it changes.
+//! Two groups of them came with formats, which labels mark. A new behaviour needs no format, only a row in [`ADDITIONS`].
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use api::definition::Definition;
+
+use super::service::texts;
 use super::{Earlier, Options};
+use crate::Node;
 
 /// A part of the translation that some deployed services lack.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -62,18 +69,75 @@ impl Behaviour {
     }
 }
 
+/// By the names of services.
+pub type LackingBehaviours = BTreeMap<String, BTreeSet<Behaviour>>;
+
+/// A behaviour that applies a key which earlier releases ignored. It changes only the services that have the key.
+pub struct Addition {
+    /// What the translator asks for.
+    pub behaviour: Behaviour,
+    /// Its name in the records of stacks.
+    pub name: &'static str,
+    is_requested: fn(&Node) -> bool,
+    is_applied: fn(&Definition) -> bool,
+}
+
+/// The behaviours that were added after the last format.
+pub const ADDITIONS: [Addition; 2] = [
+    Addition {
+        behaviour: Behaviour::OpenStdin,
+        name: "open-stdin",
+        is_requested: |service| service.flag("stdin_open"),
+        is_applied: |deployed| parameter_values(deployed, "interactive").next().is_some(),
+    },
+    Addition {
+        behaviour: Behaviour::ReadOnlyTmpfs,
+        name: "read-only-tmpfs",
+        is_requested: requests_read_only_tmpfs,
+        is_applied: |deployed| parameter_values(deployed, "tmpfs").any(is_read_only_tmpfs),
+    },
+];
+
+impl Addition {
+    /// Whether the service asks for the behaviour, and its deployed definition doesn't have it.
+    pub fn is_missing(&self, service: &Node, deployed: &Definition) -> bool {
+        (self.is_requested)(service) && !(self.is_applied)(deployed)
+    }
+}
+
+fn parameter_values<'a>(deployed: &'a Definition, key: &'a str) -> impl Iterator<Item = &'a str> {
+    let parameters = deployed.parameters().iter().filter(move |parameter| parameter.key.as_str() == key);
+    parameters.map(|parameter| parameter.value.as_str())
+}
+
+fn requests_read_only_tmpfs(service: &Node) -> bool {
+    let is_read_only = |mount: &Node| mount.text("type") == Some("tmpfs") && mount.flag("read_only");
+    service.list("volumes").iter().any(is_read_only)
+        || texts(service, "tmpfs").any(|(text, _)| is_read_only_tmpfs(text))
+}
+
+/// Whether a tmpfs of the form `TARGET:OPTIONS` has the option `ro`.
+fn is_read_only_tmpfs(tmpfs: &str) -> bool {
+    tmpfs.split_once(':').is_some_and(|(_, options)| options.split(',').any(|option| option.trim() == "ro"))
+}
+
 /// The behaviours of a service.
 pub(super) struct Behaviours {
     format: Option<Earlier>,
+    lacking: BTreeSet<Behaviour>,
 }
 
 impl Behaviours {
     pub fn decide(service: &str, options: &Options) -> Behaviours {
-        Behaviours { format: options.earlier.get(service).copied() }
+        Behaviours {
+            format: options.earlier.get(service).copied(),
+            lacking: options.lacking.get(service).cloned().unwrap_or_default(),
+        }
     }
 
     pub fn has(&self, behaviour: Behaviour) -> bool {
         self.format.is_none_or(|format| format > behaviour.missing_until())
+            && !self.lacking.contains(&behaviour)
     }
 
     /// The labels by which the next `up` recognizes the format.
@@ -84,5 +148,32 @@ impl Behaviours {
             Some(Earlier::SecondFormat) => &[FORMAT],
             None => &[FORMAT, (model::services::ONE_HOST_LABEL, "true")],
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_lacks_what_came_after_its_format_and_what_the_options_name() {
+        let options = Options {
+            earlier: [
+                ("first".to_owned(), Earlier::FirstFormat),
+                ("second".to_owned(), Earlier::SecondFormat),
+            ]
+            .into(),
+            lacking: [("third".to_owned(), [Behaviour::OpenStdin].into())].into(),
+            ..Options::default()
+        };
+        let has = |service: &str| {
+            let behaviours = Behaviours::decide(service, &options);
+            [Behaviour::Init, Behaviour::OneHost, Behaviour::ReadOnlyTmpfs, Behaviour::OpenStdin]
+                .map(|behaviour| behaviours.has(behaviour))
+        };
+        assert_eq!(has("first"), [false; 4]);
+        assert_eq!(has("second"), [true, false, false, false]);
+        assert_eq!(has("third"), [true, true, true, false]);
+        assert_eq!(has("new"), [true; 4]);
     }
 }

@@ -36,7 +36,7 @@ use std::collections::BTreeSet;
 use crate::stack::{FixedHostPort, Kind, Object, Stack};
 use crate::{Problems, Project};
 
-pub use behaviours::Behaviour;
+pub use behaviours::{ADDITIONS, Addition, Behaviour, LackingBehaviours};
 use definition::Workload;
 use mounts::Storage;
 use service::Context;
@@ -60,6 +60,8 @@ pub struct Options {
     pub default_memory_limit: Option<f64>,
     /// The services that keep the rules of an earlier release, because they run under them and are unchanged.
     pub earlier: EarlierServices,
+    /// The [`ADDITIONS`] that services go without, because they were deployed without them and are unchanged.
+    pub lacking: LackingBehaviours,
     /// The app or job of each service that is in the cluster already.
     pub deployed: std::collections::BTreeMap<String, api::definition::Definition>,
     /// Whether published ports take any free host port.
