@@ -45,7 +45,9 @@ fn check_status(cluster: &Cluster<'_>) {
     println!("{}", cluster.run("tepui status"));
 }
 
+/// Unchanged stacks show no diff with either CLI, whichever versions the hosts run.
 fn check_apply(cluster: &Cluster<'_>) {
+    cluster.run(&format!("{} diff -f earlier", integration::cluster::binary().display()));
     cluster.run("tepui diff -f ledger");
     assert_eq!(cluster.run("tepui apply -f ledger"), "ledger: up to date");
 }

@@ -33,7 +33,7 @@ const COMPOSE_FILE: &str = "services:
 volumes:
   data:
 ";
-/// A service whose files, address, home agent and health check depend on the rules of the translation.
+/// Services whose files, addresses, networks, mounts, home agent and health check depend on the rules of the translation.
 const EARLIER_FILE: &str = "services:
   tool:
     image: IMAGE
@@ -42,7 +42,22 @@ const EARLIER_FILE: &str = "services:
     healthcheck: {test: 'true', interval: 1s}
     networks: {fixed: {ipv4_address: 172.28.0.9}}
     deploy: {resources: {limits: {memory: 64M}}}
-networks: {fixed: {ipam: {config: [{subnet: 172.28.0.0/24}]}}}
+  worker:
+    image: IMAGE
+    command: sleep 1000${EDIT:-}
+    stop_grace_period: 1s
+    stdin_open: true
+    networks: [front, back]
+    volumes:
+      - ${PWD}/earlier/spool:/spool
+      - ./data:/data
+      - ./data/inner:/inner
+      - {type: tmpfs, target: /scratch, read_only: true}
+    deploy: {resources: {limits: {memory: 64M}}}
+networks:
+  fixed: {ipam: {config: [{subnet: 172.28.0.0/24}]}}
+  front:
+  back: {internal: true}
 ";
 
 /// The native app `/shop/web` behind the ingress, and the stack `ledger` with a service on each agent.
@@ -86,6 +101,9 @@ impl<'a> Workloads<'a> {
         apply_stack(cluster, "ledger", COMPOSE_FILE);
         cluster.run("echo key >key; chmod 600 key");
         apply_stack(cluster, "earlier", EARLIER_FILE);
+        cluster.run(
+            "tepui exec /earlier/worker sh -c 'for dir in spool data inner; do echo $dir >/$dir/file; done'",
+        );
         let shop = Shop::deploy(cluster.site, &cluster.servers[0]);
         for port in [3000, 3001] {
             let agents = cluster.agents.iter().map(|agent| agent.network.socket(port));
@@ -96,7 +114,7 @@ impl<'a> Workloads<'a> {
             }
         }
         let tasks = steady_tasks(&cluster.run("tepui ps --quiet"));
-        assert_eq!(tasks.len(), 4, "{tasks:?}");
+        assert_eq!(tasks.len(), 5, "{tasks:?}");
         Workloads { shop, tasks, writes: 0 }
     }
 
@@ -138,13 +156,19 @@ impl<'a> Workloads<'a> {
         cluster.run("tepui diff -f ledger && tepui diff -f earlier && tepui apply -f earlier");
         assert_eq!(steady_tasks(&cluster.run("tepui ps --quiet")), self.tasks, "a task has restarted");
         assert_eq!(seen(), "600\n172.28.0.9");
-        cluster.run("EDIT=0 tepui apply -f earlier");
+        cluster.run("tepui exec /earlier/worker touch /scratch/file");
+        cluster.run("EDIT=0 tepui apply -f earlier && EDIT=0 tepui diff -f earlier");
+        // The update makes the tmpfs read-only, and each mount keeps its data.
+        let refusal = cluster.run("! tepui exec /earlier/worker touch /scratch/file 2>&1");
+        assert!(refusal.contains("Read-only file system"), "{refusal}");
+        let files = cluster.run("tepui exec /earlier/worker cat /spool/file /data/file /inner/file");
+        assert_eq!(files, "spool\ndata\ninner");
         assert_eq!(seen(), "600\n172.28.0.9");
         assert_eq!(host(), before);
 
         cluster.run("tepui compose -f ledger restart");
         let tasks = steady_tasks(&cluster.run("tepui ps --quiet"));
-        assert_eq!(tasks.difference(&self.tasks).count(), 3, "{tasks:?}");
+        assert_eq!(tasks.difference(&self.tasks).count(), 4, "{tasks:?}");
         self.assert_has_all_writes(cluster);
         self.shop.assert_restarts_with_its_data(&cluster.servers[0]);
     }
