@@ -150,7 +150,8 @@ fn task_limits(job: &JobDefinition, definition: &Definition) -> Vec<(String, f64
 
 /// The job's [`KEPT_LABELS`], and a label for the mode of each secret file.
 fn task_labels(job: &JobDefinition) -> Vec<(String, String)> {
-    let mut labels = Vec::new();
+    // The service may lack this label, since it has no command of its own.
+    let mut labels = vec![(api::labels::ROOT_WORKDIR_LABEL.to_owned(), "true".to_owned())];
     for (key, value) in job.labels.get().into_iter().flatten() {
         if KEPT_LABELS.contains(&key.as_str()) {
             labels.push((key.clone(), text_of(value)));

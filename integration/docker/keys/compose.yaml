@@ -82,6 +82,16 @@ services:
         cpu=limit cpu.max cpu/cpu.cfs_quota_us
         memory=limit memory.max memory/memory.limit_in_bytes
         OOM score=cat /proc/self/oom_score_adj
+  interactive:
+    image: $REGISTRY/busybox
+    configs: [{source: probe, target: /probe.sh}]
+    stop_grace_period: 1s
+    command: [sh, /probe.sh]
+    stdin_open: true
+    tmpfs: ["/state:ro"]
+    volumes: [{type: tmpfs, target: /scratch, read_only: true}]
+    environment:
+      PROBES: input=timeout 1 cat /proc/$$$$/fd/0 && echo ended || echo open
   deployed:
     <<: *probe
     deploy:

@@ -54,6 +54,7 @@ await 'service of another project' found inside client 'nslookup -type=a visitor
 step -p neighbour down
 
 see 'exec defaults' inside process 'id -u; pwd; env | grep APP_BOTH; exit 7'
+see 'exec without a working directory' inside interactive pwd
 see 'exec flags' compose exec -T -u web -w /tmp -e APP_A=1 plain sh -c 'id -u; pwd; env | grep ^APP_; cat' <<<input
 see 'run with mounts' compose run --rm -T --entrypoint 'sh -c' -e APP_A=1 mounting \
     'cat /data/file /run/secrets/password -; env | grep APP_A; wget -qO- nickname; exit 3' <<<input

@@ -18,6 +18,8 @@ pub const SHORTAGE_LABEL: &str = "tepui.shortage";
 pub const PIPED_OUTPUT_LABEL: &str = "tepui.piped_output";
 /// Marks a Compose service in the current format of the translation. Those of the first format lack it.
 pub const STACK_FORMAT_LABEL: &str = "tepui.stack.format";
+/// Makes `/` the default working directory of a task with an image, as in Docker. Mesos uses the sandbox.
+pub const ROOT_WORKDIR_LABEL: &str = "tepui.root_workdir";
 /// When instances that exit are restarted: `always`, `on-failure` or `no`, optionally with `:ATTEMPTS`.
 pub const RESTART_LABEL: &str = "TEPUI_RESTART";
 /// Counts the restarts of a Compose service without a change. As part of the definition they follow the order of

@@ -1,5 +1,6 @@
 //! Converts launches to Mesos' `TaskInfo`.
 
+use api::labels::ROOT_WORKDIR_LABEL;
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
 use model::services::{EXTERNAL_NETWORK_LABEL, STACK_LABEL};
 use scheduling::milli::decimal;
@@ -55,10 +56,20 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     info
 }
 
-/// The labels by which the job of a stack finds its services.
+/// The labels of a stack's job that affect its container.
 fn service_labels(launch: &Launch) -> impl Iterator<Item = (String, String)> {
     let copy = |key: &str| Some((key.to_owned(), launch.spec.about.labels.get(key)?.clone()));
-    [STACK_LABEL, COPIED_LABEL, OWNERS_LABEL, EXTERNAL_NETWORK_LABEL].map(copy).into_iter().flatten()
+    [
+        model::task_input::LABEL.0,
+        ROOT_WORKDIR_LABEL,
+        STACK_LABEL,
+        COPIED_LABEL,
+        OWNERS_LABEL,
+        EXTERNAL_NETWORK_LABEL,
+    ]
+    .map(copy)
+    .into_iter()
+    .flatten()
 }
 
 /// The task's command with its arguments. If `is_downloaded`, the job's command is a URL, and the fetched file is run.

@@ -44,6 +44,8 @@ pub enum Behaviour {
     OpenStdin,
     /// A tmpfs can be read-only.
     ReadOnlyTmpfs,
+    /// Without a working directory, the command starts in `/` instead of the sandbox.
+    RootWorkdir,
 }
 
 impl Behaviour {
@@ -64,6 +66,7 @@ impl Behaviour {
             | Self::FileOwners
             | Self::WritableFiles
             | Self::OpenStdin
+            | Self::RootWorkdir
             | Self::ReadOnlyTmpfs => Earlier::SecondFormat,
         }
     }
@@ -83,18 +86,24 @@ pub struct Addition {
 }
 
 /// The behaviours that were added after the last format.
-pub const ADDITIONS: [Addition; 2] = [
+pub const ADDITIONS: [Addition; 3] = [
     Addition {
         behaviour: Behaviour::OpenStdin,
         name: "open-stdin",
         is_requested: |service| service.flag("stdin_open"),
-        is_applied: |deployed| parameter_values(deployed, "interactive").next().is_some(),
+        is_applied: |deployed| deployed.label(model::task_input::LABEL.0).is_some(),
     },
     Addition {
         behaviour: Behaviour::ReadOnlyTmpfs,
         name: "read-only-tmpfs",
         is_requested: requests_read_only_tmpfs,
-        is_applied: |deployed| parameter_values(deployed, "tmpfs").any(is_read_only_tmpfs),
+        is_applied: |deployed| parameter_values(deployed, "tmpfs").any(super::tmpfs::is_read_only),
+    },
+    Addition {
+        behaviour: Behaviour::RootWorkdir,
+        name: "root-workdir",
+        is_requested: super::process::may_start_in_sandbox,
+        is_applied: |deployed| deployed.label(api::labels::ROOT_WORKDIR_LABEL).is_some(),
     },
 ];
 

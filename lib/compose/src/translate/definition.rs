@@ -235,6 +235,9 @@ impl<'a> Workload<'a> {
         for (key, value) in network::labels(self) {
             set(key, value);
         }
+        for (key, value) in super::process::labels(self.service) {
+            set(key, value);
+        }
         // Marathon and Chronos would set HOST and PORT to the agent's, which many servers bind to.
         set(PORT_VARIABLES_LABEL, "false");
         set(LABEL, &self.service.context.stack);

@@ -8,7 +8,7 @@ use crate::{Node, Value};
 const HANDLED: &str = "attach build command configs container_name cpus depends_on deploy devices dns dns_search entrypoint \
     environment expose extends gpus healthcheck hostname image init ipc labels links mem_limit mem_reservation \
     network_mode networks oom_score_adj pid ports privileged profiles pull_policy restart runtime scale secrets \
-    security_opt stop_grace_period sysctls tmpfs ulimits volumes";
+    security_opt stdin_open stop_grace_period sysctls tmpfs ulimits volumes";
 
 /// Keys that can't work, with advice.
 const REFUSED: [(&str, &str); 3] = [
@@ -18,9 +18,8 @@ const REFUSED: [(&str, &str); 3] = [
 ];
 
 /// Keys without effect for which there is a specific reason.
-const REASONS: [(&str, &str); 5] = [
+const REASONS: [(&str, &str); 4] = [
     ("logging", "output is kept in the task's sandbox; see `tepui app logs`"),
-    ("stdin_open", "use `tepui exec` for interactive programs"),
     ("platform", "each agent pulls the image for its own platform"),
     ("memswap_limit", "containers never swap"),
     ("cpu_shares", "CPU shares are derived from deploy.resources.reservations.cpus"),

@@ -24,12 +24,14 @@ mod order;
 mod parameters;
 mod placement;
 mod ports;
+mod process;
 mod resources;
 mod secret_files;
 mod service;
 mod subnets;
 #[cfg(test)]
 mod tests;
+mod tmpfs;
 
 use std::collections::BTreeSet;
 
@@ -101,7 +103,18 @@ pub fn ids(stack: &str, service: &str) -> [String; 2] {
 /// All settings that can't work on a cluster, each with advice.
 pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems> {
     let context = Context::new(project, options);
-    let services = order::services(&context);
+    let stack = assemble(&context);
+    finish(&context, stack)
+}
+
+/// Translates as much of a project as is valid, for commands that only look at the result. Never deploy it.
+pub fn draft(project: &Project, options: &Options) -> Stack {
+    assemble(&Context::new(project, options))
+}
+
+/// Translates all services, and leaves their problems in the context.
+fn assemble(context: &Context<'_>) -> Stack {
+    let services = order::services(context);
     let mut stack = Stack { name: context.stack.clone(), ..Stack::default() };
     let mut storage = Storage::new(&services);
     // The index of a service is that of its object.
@@ -136,16 +149,16 @@ pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems
         }));
     }
     stack.builds = build::read_all(&services);
-    stack.objects.extend(network::objects(&context, &workloads));
+    stack.objects.extend(network::objects(context, &workloads));
     stack.host_users = (0..workloads.len()).filter(|index| workloads[*index].uses_host()).collect();
     stack.needs_dns = workloads.iter().filter(|workload| workload.network.is_overlay()).count() > 1;
     stack.placement_sets = placement::sets(&workloads);
     let named_volumes = workloads.iter().flat_map(|workload| &workload.mounts.named);
     stack.volumes = named_volumes.map(|volume| (volume.path.clone(), volume.clone())).collect();
-    stack.unlimited = resources::note(&context, &workloads);
+    stack.unlimited = resources::note(context, &workloads);
     stack.notes.extend(context.notes.take());
     (stack.secrets, stack.external_secrets) = storage.into_secrets();
-    finish(&context, stack)
+    stack
 }
 
 /// Translates only the builds of a project.

@@ -199,7 +199,13 @@ impl Builder<'_> {
                 let mode = node.find(&["tmpfs", "mode"]).and_then(Node::as_i64);
                 let options =
                     [size.map(|size| format!("size={size}")), mode.map(|mode| format!("mode={mode:o}"))];
-                self.add_tmpfs(node, target, &options.into_iter().flatten().collect::<Vec<_>>().join(","));
+                let mut options: Vec<String> = options.into_iter().flatten().collect();
+                if !mount.is_writable && service.has(Behaviour::ReadOnlyTmpfs) {
+                    options.push("ro".to_owned());
+                } else if !mount.is_writable {
+                    service.note(node, "the tmpfs stays writable until the service's next update");
+                }
+                self.add_tmpfs(node, target, &options.join(","));
             }
             ("image", Some(image)) if !service.is_job => {
                 let volume = definition::Volume::at(target, false);
@@ -216,6 +222,11 @@ impl Builder<'_> {
 
     /// Adds a tmpfs with the supported ones of its comma-separated options, and warns about the others.
     fn add_tmpfs(&mut self, node: &Node, target: &str, options: &str) {
+        let options = if self.service.has(Behaviour::ReadOnlyTmpfs) {
+            super::tmpfs::apply_read_only(options)
+        } else {
+            options.to_owned()
+        };
         let is_supported = |option: &&str| {
             let name = option.split('=').next().unwrap_or_default();
             matches!(name, "" | "size" | "mode" | "exec" | "noexec" | "rw" | "nosuid" | "nodev")

@@ -143,8 +143,11 @@ fn add_process(
     // Whether a real image supplies the command. With `--entrypoint`, `image` is set even if the task has no image.
     let runs_image =
         image_config.and(image).is_some_and(|image| command::is_of_image(&command, image, is_docker));
+    let mut labels = task.labels.iter().flat_map(|labels| &labels.labels);
+    let asks_for_root = labels.any(|label| label.key == ::api::labels::ROOT_WORKDIR_LABEL);
+    let starts_in_root = runs_image || (asks_for_root && image_config.is_some());
     spec.cwd = cwd.unwrap_or_else(|| {
-        working_directory(image, if runs_image { Path::new("/") } else { sandbox_in_container })
+        working_directory(image, if starts_in_root { Path::new("/") } else { sandbox_in_container })
     });
     spec.stdin = match terminal {
         Some(size) => Stdin::Terminal(size),

@@ -208,6 +208,20 @@ fn task_spec_combines_task_and_image_settings() {
 }
 
 #[test]
+fn a_label_makes_root_the_default_working_directory() {
+    let directory = |label: &str, working_dir: Option<&str>| {
+        let mut task = task("cpus:1;mem:64");
+        task.labels = Some(v1::Labels { labels: vec![v1::Label { key: label.to_owned(), value: None }] });
+        let image = ImageConfig { working_dir: working_dir.map(str::to_owned), ..image() };
+        let image = (image, overlay());
+        spec(&defaults(), &launch(task), Path::new("/srv/s"), Some(&image), Network::Host).unwrap().cwd
+    };
+    assert_eq!(directory("other", None), Path::new("/mnt/mesos/sandbox"));
+    assert_eq!(directory(::api::labels::ROOT_WORKDIR_LABEL, None), Path::new("/"));
+    assert_eq!(directory(::api::labels::ROOT_WORKDIR_LABEL, Some("/app")), Path::new("/app"));
+}
+
+#[test]
 fn task_without_an_image_starts_in_its_sandbox() {
     let spec =
         spec(&defaults(), &launch(task("cpus:1;mem:64")), Path::new("/srv/s"), None, Network::Host).unwrap();
