@@ -29,6 +29,7 @@ pub(super) fn refusal(error: &NamedVolumeError) -> ErrorResponse {
         NamedVolumeError::Exists(_)
         | NamedVolumeError::InUse(_)
         | NamedVolumeError::Sealed(_)
+        | NamedVolumeError::Subpath { .. }
         | NamedVolumeError::TooMany(_)
         | NamedVolumeError::NoRoom(_) => StatusCode::CONFLICT,
         NamedVolumeError::Seed(..) | NamedVolumeError::Disk(_) => StatusCode::INTERNAL_SERVER_ERROR,

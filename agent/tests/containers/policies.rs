@@ -6,6 +6,8 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use model::named_volumes::NamedVolume;
+use model::volumes::IDS_LABEL;
 use security::access::{self, AccessRecord, Rule, WorkloadPolicy};
 use serde_json::{Value, json};
 use wire::link::from_master::Body as FromMaster;
@@ -197,6 +199,11 @@ async fn group(world: &mut World) {
     for task in &mut tasks {
         task.container.as_mut().unwrap().volumes.push(from_json(&volume));
     }
+    let mut part = NamedVolume::new("files").unwrap();
+    part.subpath = Some("a/b".to_owned());
+    tasks[1].container.as_mut().unwrap().volumes.push(part.to_wire("/part", v1::volume::Mode::Rw));
+    let value = Some(json!({"/shop/files": {"is_new": true}}).to_string());
+    tasks[1].labels.as_mut().unwrap().labels.push(v1::Label { key: IDS_LABEL.to_owned(), value });
     tasks[1].command.as_mut().unwrap().user = Some("web".to_owned());
     let check = json!({"type": "COMMAND", "command": {"value": "[ -e /dev/shm/a ]"}, "delay_seconds": 0,
         "interval_seconds": 0.1, "grace_period_seconds": 600});
@@ -206,6 +213,8 @@ async fn group(world: &mut World) {
     let script =
         format!("{SHOW_ROOT}; id -u; cat /dev/shm/a; touch /data/web; busybox stat -c %u:%g /data/tool");
     assert_eq!(exec(world, &b, json!({"value": script})).await, format!("{ROOT}\n33\nhello\n0:0\n"));
+    let script = "touch /part/made && busybox stat -c %u /part/made";
+    assert_eq!(exec(world, &b, json!({"value": script})).await, "33\n");
     // The executor's own container has none of the host's files.
     assert_has(&exec(world, &b["parent"], json!({"value": "true"})).await, &["400", "/bin/sh"]);
 

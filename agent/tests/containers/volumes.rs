@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use integration::canary::{environment, leaks_in, secret};
 use model::named_volumes::NamedVolume;
+use model::volumes::IDS_LABEL;
 use serde_json::json;
 use wire::link::KillTask;
 use wire::v1;
@@ -26,6 +27,8 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("secret_volumes_exist_only_in_the_container", |world| Box::pin(secrets(world))),
     ("image_volumes_are_removed_with_the_container", |world| Box::pin(of_images(world))),
     ("named_volumes_are_seeded_shared_and_kept_while_in_use", |world| Box::pin(named(world))),
+    ("empty_volumes_are_filled_by_a_later_container", |world| Box::pin(filled_later(world))),
+    ("subpaths_of_named_volumes_are_mounted", |world| Box::pin(subpaths(world))),
 ];
 
 fn of_host(container_path: &str, path: &Path, mode: Mode) -> v1::Volume {
@@ -259,4 +262,77 @@ async fn named(world: &mut World) {
     while world.master.until_end().await.pop().unwrap().task_id.value != "holder" {}
     eventually("the volume is deleted", async || delete().await.status == 200).await;
     assert_eq!(get(address, "/volumes").await.json()["volumes"], json!([]));
+}
+
+const FINISHED: &str = "TASK_FINISHED: Command exited with status 0";
+
+/// A mount of the volume `/files`, with driver options.
+fn files_at(target: &str, mode: Mode, options: &[(&str, &str)]) -> v1::Volume {
+    let mut volume = NamedVolume::new("files").unwrap();
+    for (key, value) in options {
+        volume.set_option(key, value).unwrap();
+    }
+    volume.to_wire(target, mode)
+}
+
+async fn filled_later(world: &mut World) {
+    let layout = world.path("with-conf");
+    let fill = |root: &Path| {
+        let conf = root.join("srv/conf");
+        fs::create_dir_all(&conf).unwrap();
+        fs::write(conf.join("site"), "site\n").unwrap();
+        fs::set_permissions(&conf, fs::Permissions::from_mode(0o750)).unwrap();
+    };
+    image::altered(&layout, fill, &BTreeMap::new());
+    let image = format!("oci:{}", layout.display());
+    world.start().await;
+    let script = "while [ ! -e /mine/site ]; do sleep 0.01; done; cat /mine/site; busybox stat -c %a /mine";
+    let sidecar = mounting("sidecar", script, &image, vec![files_at("/mine", Mode::Rw, &[])]);
+    world.master.run(&framework("F", true), sidecar).await;
+    while world.master.status().await.state() != v1::TaskState::TaskRunning {}
+    let no_copy = vec![files_at("/srv/conf", Mode::Rw, &[("copy", "false")])];
+    assert_eq!(end(world, mounting("nocopy", "[ ! -e /srv/conf/site ]", &image, no_copy)).await, FINISHED);
+    let web = mounting("web", "exec sleep 1000", &image, vec![files_at("/srv/conf", Mode::Ro, &[])]);
+    world.master.run(&framework("F", true), web).await;
+    while world.master.until_end().await.pop().unwrap().task_id.value != "sidecar" {}
+    assert_eq!(world.output("sidecar", "stdout"), "site\n750\n");
+    let kill = KillTask {
+        framework_id: "F".to_owned(),
+        task_id: "web".to_owned(),
+        grace_period_seconds: Some(0.0),
+        ..Default::default()
+    };
+    world.master.send(kill).await;
+    while world.master.until_end().await.pop().unwrap().task_id.value != "web" {}
+}
+
+async fn subpaths(world: &mut World) {
+    let image = world.image();
+    let part = |target: &str, mode: Mode, subpath: &str| files_at(target, mode, &[("subpath", subpath)]);
+    // A task with the label by which the master confirms its volume.
+    let confirmed = |id: &str, command: &str, volumes: Vec<v1::Volume>| {
+        let value = Some(json!({"/files": {"is_new": true}}).to_string());
+        let labels = vec![v1::Label { key: IDS_LABEL.to_owned(), value }];
+        v1::TaskInfo { labels: Some(v1::Labels { labels }), ..mounting(id, command, &image, volumes) }
+    };
+    world.start().await;
+    let last = end(world, mounting("old-master", "true", &image, vec![part("/in", Mode::Rw, "a")])).await;
+    assert!(last.starts_with("TASK_FAILED") && last.contains("upgrade all servers"), "{last}");
+
+    let volumes = vec![part("/in", Mode::Rw, "a/b"), files_at("/all", Mode::Rw, &[])];
+    let script = "echo film >/in/one && cat /all/a/b/one && busybox ln -s a /all/link";
+    assert_eq!(end(world, confirmed("both", script, volumes)).await, FINISHED);
+    assert_eq!(world.output("both", "stdout"), "film\n");
+
+    let volumes =
+        vec![part("/one", Mode::Ro, "a/b/one"), part("/a", Mode::Ro, "a"), part("/new", Mode::Rw, "new")];
+    let script = "cat /one && ls /a && touch /new/made && ! touch /a/made && ! touch /one";
+    let mut reader = confirmed("reader", script, volumes);
+    reader.command.as_mut().unwrap().user = Some("web".to_owned());
+    assert_eq!(end(world, reader).await, FINISHED);
+    assert_eq!(world.output("reader", "stdout"), "film\nb\n");
+    assert_eq!(world.output("reader", "stderr").matches("Read-only file system").count(), 2);
+
+    let last = end(world, confirmed("linked", "true", vec![part("/in", Mode::Rw, "link/b")])).await;
+    assert!(last.starts_with("TASK_FAILED") && last.contains("'link/b' of the volume /files"), "{last}");
 }

@@ -5,6 +5,7 @@
 //! <work_dir>/volumes/named/<path>/data   what tasks mount; missing until the first use
 //! <work_dir>/volumes/named/<path>/id     the id by which the master knows this copy
 //! <work_dir>/volumes/named/<path>/used   marks that `data` has existed, so that its absence is a loss
+//! <work_dir>/volumes/named/<path>/filling an image's files on their way into a `data` that was empty
 //! <work_dir>/volumes/named/<path>/copied the files that came from a Compose project
 //! <work_dir>/volumes/named/<path>/forced those that may replace what containers have written
 //! <work_dir>/volumes/named/<path>/provisional marks the copy of a single file that no container has changed
@@ -18,6 +19,7 @@
 //! The id stays with the data, so a volume outlives the agent's id and checkpoints. The first content is built
 //! elsewhere and renamed into place: no task sees a part of it, even after a crash.
 
+mod late_fill;
 mod project;
 mod project_records;
 mod project_source;
@@ -27,6 +29,7 @@ mod provisional;
 mod receipt;
 mod replace;
 mod reports;
+mod subpath;
 mod tree;
 
 use std::collections::BTreeMap;
@@ -100,6 +103,10 @@ pub(crate) enum NamedVolumeError {
     NoRoom(VolumePath),
     #[error("Failed to copy the image's files into the volume {0}")]
     Seed(VolumePath, #[source] SnapshotError),
+    #[error(
+        "Can't mount '{subpath}' of the volume {volume}: {obstacle}; replace that by a directory, or mount another path"
+    )]
+    Subpath { volume: VolumePath, subpath: String, obstacle: &'static str },
     #[error(transparent)]
     Disk(#[from] CheckpointError),
 }

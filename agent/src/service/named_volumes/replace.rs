@@ -11,6 +11,7 @@ use model::volumes::transfers::VolumeRef;
 use rustix::fs::{CWD, RenameFlags};
 use security::access::TeamId;
 
+use super::late_fill::FILLING;
 use super::project_records::exchange;
 use super::receipt::{announce_data, announce_volume};
 use super::{ID_FILE, NamedVolumeError, NamedVolumes, lock_for_change};
@@ -133,6 +134,8 @@ impl NamedVolumes {
         if data.exists() && !may_replace {
             return Err(NamedVolumeError::Exists(path.clone()));
         }
+        // The rest of an interrupted fill must not join the new data.
+        remove_tree(&directory.join(FILLING))?;
         announce_data(&directory, &new_data, run)?;
         self.unseal(path)?;
         self.confirm(path)?;

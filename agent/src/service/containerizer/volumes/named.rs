@@ -1,11 +1,13 @@
-//! Named volumes of a container: resolves their paths, claims them, and seeds new ones from the image.
+//! Named volumes of a container: resolves their paths, claims them, and fills empty ones from the image.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use model::named_volumes::{NamedVolume, home, named_source};
+use images::SnapshotError;
+use model::named_volumes::{NamedVolume, VolumePath, home, named_source};
 use model::project_files::{
     COPIED_LABEL, CopiedDirectories, CopiedDirectory, OWNERS_LABEL, Owners, SINGLE_FILE, SOURCE_PREFIX,
+    is_project_volume,
 };
 use model::replicas::replica_of;
 use model::secrets::FileMode;
@@ -34,9 +36,10 @@ pub(in super::super) struct WantedNamedVolumes {
 struct NamedMount {
     target: PathBuf,
     read_only: bool,
-    /// Whether the first use copies the image's files.
+    /// Whether an empty volume gets the image's files.
     copies: bool,
     is_file: bool,
+    subpath: Option<String>,
 }
 
 /// What the volumes need to know about a container's image.
@@ -74,6 +77,9 @@ impl WantedNamedVolumes {
             let refuse = |why| format!("Can't mount a volume at {}: {why}", message.container_path);
             let volume = NamedVolume::from_wire(source).map_err(refuse)?;
             let path = volume.path(workload.as_str(), home).map_err(refuse)?;
+            if volume.is_file && volume.subpath.is_some() {
+                return Err(format!("The volume {path} is mounted as a single file, which has no subpath"));
+            }
             // Only the master knows which volumes stacks own, and it never sees the containers of API calls.
             let is_api_launched = matches!(start.launch.program, Program::Client { .. });
             if is_api_launched
@@ -96,8 +102,9 @@ impl WantedNamedVolumes {
             wanted.mounts.push(NamedMount {
                 target: message.container_path.as_str().into(),
                 read_only: message.mode() == Mode::Ro,
-                copies: volume.copies,
+                copies: volume.copies && volume.subpath.is_none(),
                 is_file: volume.is_file,
+                subpath: volume.subpath,
             });
         }
         Ok(wanted)
@@ -112,7 +119,7 @@ impl WantedNamedVolumes {
         self.claims.is_empty()
     }
 
-    /// Claims the volumes, seeds new ones from the image, copies the files of a Compose project into them, and adds them
+    /// Claims the volumes, fills empty ones from the image, copies the files of a Compose project into them, and adds them
     /// to a container's mounts. Blocks.
     pub(in super::super) fn add_to(
         self,
@@ -121,73 +128,173 @@ impl WantedNamedVolumes {
         start: &Start,
         image: &ImageFacts,
     ) -> Result<Mounts, LaunchFailure> {
-        let ImageFacts { layers, declared, is_root } = image;
-        let store = NamedVolumes::new(paths);
-        store.claim(start.container(), &self.claims).map_err(|error| failure(&error))?;
+        let mut wanted = self.claims.iter().zip(&self.mounts);
+        // An older master overlooks a mount with a subpath: it has checked neither the volume's agent nor its owner.
+        if let Some((claim, _)) =
+            wanted.find(|(claim, mount)| mount.subpath.is_some() && claim.expected.is_none())
+        {
+            return Err(failed(format!(
+                "Can't mount a subpath of the volume {}, which the master has not confirmed for this container; upgrade \
+                 all servers, and mount it in a task, not in an executor or a nested container",
+                claim.path
+            )));
+        }
+        let setup = Setup { wanted: &self, store: NamedVolumes::new(paths), start, image };
+        setup.add_all(&mut mounts).map_err(|error| failure(&error))?;
+        Ok(mounts)
+    }
+}
+
+/// Prepares the named volumes of one container.
+struct Setup<'a> {
+    wanted: &'a WantedNamedVolumes,
+    store: NamedVolumes,
+    start: &'a Start,
+    image: &'a ImageFacts,
+}
+
+impl Setup<'_> {
+    fn claimed_mounts(&self) -> impl Iterator<Item = (&Claim, &NamedMount)> {
+        self.wanted.claims.iter().zip(&self.wanted.mounts)
+    }
+
+    fn add_all(&self, mounts: &mut Mounts) -> Result<(), NamedVolumeError> {
+        self.store.claim(self.start.container(), &self.wanted.claims)?;
+        // All content comes first: a subpath may name a file that another mount brings, and creating it would keep the
+        // volume from being filled.
+        let mut directories = Vec::new();
+        for (claim, mount) in self.claimed_mounts() {
+            directories.push(self.fill(&claim.path, mount, mounts)?);
+        }
+        for ((claim, mount), data) in self.claimed_mounts().zip(directories) {
+            self.add_mount(&claim.path, mount, &data, mounts)?;
+        }
+        Ok(())
+    }
+
+    /// Gives a volume the files that come with this mount, and returns the real path of its data.
+    fn fill(
+        &self,
+        path: &VolumePath,
+        mount: &NamedMount,
+        mounts: &mut Mounts,
+    ) -> Result<PathBuf, NamedVolumeError> {
+        let Setup { store, start, image, .. } = self;
+        let target = &mount.target;
         let copied: CopiedDirectories = read_label(start.task.labels.as_ref(), COPIED_LABEL);
         let owners: Owners = read_label(start.task.labels.as_ref(), OWNERS_LABEL);
-        for (claim, NamedMount { target, read_only, copies, is_file }) in self.claims.iter().zip(self.mounts)
-        {
-            let project = take_project_image(&mut mounts, &target);
-            // Fills a new volume from the project's image, or else from the container's. Returns whether it copied.
+        let copy = |source, about| {
+            store.copy_project(path, ProjectCopy { source, about, keeps_owners: image.is_root })
+        };
+        let data;
+        if let Some(layers) = take_project_image(mounts, target) {
+            data = store.open(path, |into| extract_project(&layers, into))?;
+            let except = self.covered_paths(path, mount);
+            copy(ProjectSource::Image(layers), CopiedDirectory { except, ..CopiedDirectory::default() })?;
+            mounts.owned_trees.push(data.clone());
+        } else {
+            // A relative target is in the sandbox.
+            let copies = mount.copies && target.is_absolute();
             let seed = |into: &Path| {
-                if let Some(project) = &project {
-                    let permissions = into.metadata().map(|about| about.permissions());
-                    let is_copied = images::extract_directory(project, Path::new("/"), into)?;
-                    // The top directory of a stored layer is private.
-                    if let Err(error) = permissions.and_then(|mode| std::fs::set_permissions(into, mode)) {
-                        tracing::warn!(volume = %claim.path, "failed to set the volume's mode: {error}");
-                    }
-                    return Ok(is_copied);
-                }
-                // A relative target is in the sandbox.
-                Ok(copies && target.is_absolute() && images::extract_directory(layers, &target, into)?)
+                if copies { images::extract_directory(&image.layers, target, into) } else { Ok(false) }
             };
-            let directory = store.open(&claim.path, seed).map_err(|error| failure(&error))?;
-            let copy = |source, about| {
-                store
-                    .copy_project(&claim.path, ProjectCopy { source, about, keeps_owners: *is_root })
-                    .map_err(|error| failure(&error))
-            };
-            if let Some(layers) = project {
-                // Paths at which other volumes are mounted inside this one are not copied.
-                let all_volumes = start.task.container.iter().flat_map(|container| &container.volumes);
-                let nested_targets = all_volumes.filter_map(|volume| {
-                    Path::new(&volume.container_path).strip_prefix(&target).ok()?.to_str()
-                });
-                let except = nested_targets.filter(|path| !path.is_empty()).map(str::to_owned).collect();
-                copy(ProjectSource::Image(layers), CopiedDirectory { except, ..CopiedDirectory::default() })?;
-                mounts.owned_trees.push(directory.clone());
-            } else if let Some((copied_at, about)) =
-                target.to_str().and_then(|target| copied.get_key_value(target))
+            data = store.open(path, seed)?;
+            if let Some((copied_at, about)) = target.to_str().and_then(|target| copied.get_key_value(target))
             {
-                let files = take_files(&mut mounts, start, copied_at, about, &owners);
+                let files = take_files(mounts, start, copied_at, about, &owners);
                 let paths_with_ancestors =
                     files.keys().chain(&about.empty).flat_map(|path| Path::new(path).ancestors());
                 let copied_paths =
                     paths_with_ancestors.filter(|path| !path.as_os_str().is_empty()).map(Path::to_owned);
-                mounts.copied.entry(directory.clone()).or_default().extend(copied_paths);
+                mounts.copied.entry(data.clone()).or_default().extend(copied_paths);
                 copy(ProjectSource::Files(files), about.clone())?;
+            } else if !is_project_volume(path.relative()) {
+                store.fill_if_empty(path, seed)?;
             }
-            store
-                .set_directories(&claim.path, &target, &owners, *is_root)
-                .map_err(|error| failure(&error))?;
-            let directory = if is_file { directory.join(SINGLE_FILE) } else { directory };
-            if !read_only {
-                // Creates the image's VOLUME directories that lie inside this volume.
-                for inner in declared.iter().filter_map(|path| path.strip_prefix(&target).ok()) {
-                    if store.add_directory(&claim.path, inner).map_err(|error| failure(&error))? {
-                        mounts.copied.entry(directory.clone()).or_default().insert(inner.to_owned());
-                    }
+        }
+        store.set_directories(path, target, &owners, image.is_root)?;
+        Ok(data)
+    }
+
+    /// The paths in a volume that other mounts hide below this one, and that get no files of the project.
+    fn covered_paths(&self, path: &VolumePath, mount: &NamedMount) -> BTreeSet<String> {
+        let is_part_of_volume = |target: &Path| {
+            self.claimed_mounts().any(|(claim, other)| {
+                claim.path == *path && other.subpath.is_some() && other.target == target
+            })
+        };
+        let top = Path::new(mount.subpath.as_deref().unwrap_or_default());
+        let volumes = self.start.task.container.iter().flat_map(|container| &container.volumes);
+        volumes
+            .map(|volume| Path::new(&volume.container_path))
+            .filter(|target| !is_part_of_volume(target))
+            .filter_map(|target| target.strip_prefix(&mount.target).ok())
+            .filter(|inner| !inner.as_os_str().is_empty())
+            .map(|inner| top.join(inner).to_string_lossy().into_owned())
+            .collect()
+    }
+
+    /// Adds the mount of a filled volume, or of its subpath.
+    fn add_mount(
+        &self,
+        path: &VolumePath,
+        mount: &NamedMount,
+        data: &Path,
+        mounts: &mut Mounts,
+    ) -> Result<(), NamedVolumeError> {
+        let source = match &mount.subpath {
+            Some(subpath) => {
+                self.store.provide_subpath(path, subpath)?;
+                narrow_ownership(mounts, data, subpath);
+                data.join(subpath)
+            }
+            None if mount.is_file => data.join(SINGLE_FILE),
+            None => data.to_owned(),
+        };
+        if !mount.read_only {
+            let top = Path::new(mount.subpath.as_deref().unwrap_or_default());
+            // Creates the image's VOLUME directories that lie inside this volume.
+            for inner in self.image.declared.iter().filter_map(|path| path.strip_prefix(&mount.target).ok()) {
+                if self.store.add_directory(path, &top.join(inner))? {
+                    mounts.copied.entry(source.clone()).or_default().insert(inner.to_owned());
                 }
             }
-            mounts.managed.push(directory.clone());
-            mounts.owned.push(directory.clone());
-            mounts.named.push(target.clone());
-            mounts.volumes.push(Volume { target, source: VolumeSource::Host(directory), read_only });
         }
-        Ok(mounts)
+        mounts.managed.push(source.clone());
+        mounts.owned.push(source.clone());
+        mounts.named.push(mount.target.clone());
+        mounts.volumes.push(Volume {
+            target: mount.target.clone(),
+            source: VolumeSource::Host(source),
+            read_only: mount.read_only,
+        });
+        Ok(())
     }
+}
+
+/// Lets the container's user have the project's files below a subpath, as in a mount of the whole volume.
+fn narrow_ownership(mounts: &mut Mounts, data: &Path, subpath: &str) {
+    let files = mounts.copied.get(data).into_iter().flatten();
+    let inner_files: Vec<PathBuf> = files
+        .filter_map(|file| file.strip_prefix(subpath).ok())
+        .filter(|file| !file.as_os_str().is_empty())
+        .map(Path::to_owned)
+        .collect();
+    mounts.copied.entry(data.join(subpath)).or_default().extend(inner_files);
+    if mounts.owned_trees.iter().any(|tree| tree == data) {
+        mounts.owned_trees.push(data.join(subpath));
+    }
+}
+
+/// Copies the image of a large project directory into a new volume. Returns whether it copied.
+fn extract_project(layers: &[PathBuf], into: &Path) -> Result<bool, SnapshotError> {
+    let permissions = into.metadata().map(|about| about.permissions());
+    let is_copied = images::extract_directory(layers, Path::new("/"), into)?;
+    // The top directory of a stored layer is private.
+    if let Err(error) = permissions.and_then(|mode| std::fs::set_permissions(into, mode)) {
+        tracing::warn!("failed to set the mode of a new volume: {error}");
+    }
+    Ok(is_copied)
 }
 
 /// Removes the image with the files for the volume at `target` from the mounts, and returns its layers.
