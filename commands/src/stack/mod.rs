@@ -30,6 +30,7 @@ pub(crate) mod image_lookup;
 mod images;
 pub(crate) mod kept_images;
 mod mount_diff;
+mod namesakes;
 pub mod native;
 mod networks;
 pub(crate) mod one_off;

@@ -346,6 +346,7 @@ async fn validate(
     note_unlimited(&plan, &options, &mut findings);
     let fetched_records = needs_agents.then_some(&records);
     Box::pin(succession::note_volumes(master, &plan.stack, &snapshot, fetched_records, &mut findings)).await;
+    super::namesakes::note(source, &plan.stack, &records, &mut findings);
     plan::check_deployments(&plan, &snapshot, &mut findings);
     super::routes::check(&plan, &snapshot, &mut findings);
     Box::pin(shadowing::check(clients, &plan, &snapshot, &mut findings)).await;

@@ -76,6 +76,18 @@ enum PlacementError {
     HostData { id: String, path: String, host: String },
 }
 
+impl PlacementError {
+    /// The message. It doesn't advise creating an empty external volume if another project has one of that name.
+    fn describe(&self, records: &Records) -> String {
+        if let PlacementError::MissingExternal(path) = self
+            && let Some(text) = super::namesakes::explain_missing(path, records)
+        {
+            return text;
+        }
+        self.to_string()
+    }
+}
+
 /// What is known about the cluster.
 #[derive(Clone, Copy)]
 pub(super) struct Cluster<'a> {
@@ -224,7 +236,7 @@ pub(super) fn place(stack: &mut Stack, cluster: Cluster<'_>, force: bool, findin
                 continue;
             }
             Err(error) => {
-                findings.errors.push(set.location.problem(error.to_string()));
+                findings.errors.push(set.location.problem(error.describe(records)));
                 continue;
             }
         };
