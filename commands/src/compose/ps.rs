@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 
 use api::JobName;
+use api::labels::HEALTH_RETRIES_LABEL;
 use clap::{ArgMatches, Command};
 use client::stack_apps::{ports_of, stop_change, stopped_count};
-use client::{App, History, Instance, WithJson};
+use client::{App, HealthResult, History, Instance, WithJson};
 use command_line::flags::{FlagSet, Flags, all_values, repeatable};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable, visible};
@@ -22,6 +23,9 @@ use crate::stack::{Clients, ServerFlags, silent_agents};
 use crate::task::table::rounded_duration;
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<ServerFlags>();
+
+/// Docker: the default of `healthcheck.retries`.
+const DEFAULT_RETRIES: u64 = 3;
 
 /// An instance, or a service without any. The keys of its JSON are Docker Compose's, and `Host`.
 #[derive(Clone, Default, Serialize)]
@@ -86,18 +90,39 @@ impl Row {
                 if is_stopping { ("removing", "Stopping") } else { ("dead", "Unreachable") };
             return Row { state, status: status.to_owned(), ..self };
         }
-        let health = match instance.is_healthy() {
-            _ if app.health_checks.is_empty() => "",
-            Some(true) => "healthy",
-            Some(false) => "unhealthy",
-            None => "starting",
-        };
+        let health = if app.health_checks.is_empty() { "" } else { health(app, instance) };
         let age = rounded_duration(jiff::Timestamp::now().duration_since(started).as_secs_f64().max(0.0));
         let mut status = if health.is_empty() { format!("Up {age}") } else { format!("Up {age} ({health})") };
         if app.progress.awaiting_ports.contains(&instance.id) {
             status.push_str(", gets no requests until its port is open");
         }
         Row { state: "running", health, status, ..self }
+    }
+}
+
+/// The number of failures in a row that make an instance unhealthy.
+fn retries(app: &WithJson<App>) -> u64 {
+    let kills_after =
+        app.json["healthChecks"][0]["maxConsecutiveFailures"].as_u64().filter(|count| *count > 0);
+    let labeled = || app.labels.get(HEALTH_RETRIES_LABEL)?.as_str()?.trim().parse().ok();
+    kills_after.or_else(labeled).unwrap_or(DEFAULT_RETRIES)
+}
+
+/// Docker: failures change an instance's health only once they have used up the retries.
+fn health(app: &WithJson<App>, instance: &Instance) -> &'static str {
+    let results = &instance.health_check_results;
+    let is_unhealthy = |result: &HealthResult| {
+        // After a failover, Marathon knows only that the last check failed.
+        let is_count_unknown = result.last_failure.is_none();
+        result.alive != Some(true) && (is_count_unknown || result.consecutive_failures >= retries(app).max(1))
+    };
+    let has_passed = |result: &HealthResult| result.alive == Some(true) || result.last_success.is_some();
+    if results.iter().any(is_unhealthy) {
+        "unhealthy"
+    } else if !results.is_empty() && results.iter().all(has_passed) {
+        "healthy"
+    } else {
+        "starting"
     }
 }
 
@@ -244,6 +269,27 @@ mod tests {
         let rows = app_rows(&Scope::default(), &client::view(&app));
         let is_marked = |row: &Row| row.status.starts_with("Up ") && row.status.contains("gets no requests");
         assert_eq!(rows.iter().map(is_marked).collect::<Vec<_>>(), [false, true]);
+    }
+
+    #[test]
+    fn an_instance_is_unhealthy_only_after_its_retries() {
+        let failed = |count: u64| json!({"alive": false, "consecutiveFailures": count, "lastFailure": "t"});
+        let mut failed_after_success = failed(4);
+        failed_after_success["lastSuccess"] = json!("t");
+        for (result, kills_after, expected) in [
+            (failed(0), 0, "starting"),
+            (failed(4), 0, "starting"),
+            (failed(5), 0, "unhealthy"),
+            (failed(2), 2, "unhealthy"),
+            (failed_after_success, 0, "healthy"),
+            (json!({"alive": true}), 0, "healthy"),
+            (json!({"alive": false, "consecutiveFailures": 1}), 0, "unhealthy"),
+        ] {
+            let checks = json!([{"maxConsecutiveFailures": kills_after}]);
+            let app = json!({"healthChecks": checks, "labels": {HEALTH_RETRIES_LABEL: "5"}});
+            let instance = json!({"healthCheckResults": [result]});
+            assert_eq!(health(&client::view(&app), &client::view(&instance)), expected, "{instance}");
+        }
     }
 
     #[test]

@@ -104,7 +104,14 @@ crate::responses! {
     #[serde(rename_all = "camelCase")]
     struct IpAddress { ip_address: String }
     #[serde(rename_all = "camelCase")]
-    struct HealthResult { alive: Option<bool>, last_failure_cause: Option<String> }
+    struct HealthResult {
+        alive: Option<bool>,
+        /// Without the failures in the grace period.
+        consecutive_failures: u64,
+        last_success: Option<String>,
+        last_failure: Option<String>,
+        last_failure_cause: Option<String>,
+    }
     #[serde(rename_all = "camelCase")]
     struct Failure {
         task_id: String,
