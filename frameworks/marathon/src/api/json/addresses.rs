@@ -302,6 +302,7 @@ mod tests {
             (vec![(RULE, "Host(`a.example`) && PathPrefix(`/x`)")], "http://a.example/x"),
             (vec![(RULE, "Host(`a.example`) || Host(`b.example`)")], "http://a.example/ http://b.example/"),
             (vec![("traefik.frontend.rule", "Host:a.example;PathPrefix:/x")], "http://a.example/x"),
+            (vec![("traefik.frontend.rule", "Host:my.matrix.Host")], "http://my.matrix.host/"),
             (vec![(RULE, "PathPrefix(`/x`)")], ""),
             (vec![(RULE, "Host(`a$x`)")], ""),
             (vec![site, ("traefik.enable", "false")], ""),
