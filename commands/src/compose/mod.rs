@@ -15,6 +15,7 @@ mod port;
 pub(crate) mod project;
 mod ps;
 mod pull;
+mod pull_agents;
 mod replica;
 mod restart;
 mod rollback;

@@ -15,7 +15,7 @@ use model::image_pull::{ALL_AGENTS, AgentPull, PullRequest, PullState, digest_fo
 
 use super::project::Scope;
 use super::services::Services;
-use super::{invalid, services_argument, switch, with_clients};
+use super::{invalid, pull_agents, services_argument, switch, with_clients};
 use crate::image_pull;
 use crate::stack::image_lookup::resolve_all;
 use crate::stack::{Clients, kept_images, record};
@@ -25,7 +25,7 @@ pub(super) use super::ps::FLAGS;
 pub(super) fn describe(command: Command) -> Command {
     command
         .about("Pull the images of services; the next `up` or `apply` deploys them")
-        .after_help("An image is pulled on the agents that run its services, or on all if none does.")
+        .after_help("An image is pulled on the agents that run its services, or else on those that can.")
         .arg(switch("quiet", "Print only errors").short('q'))
         .arg(switch("ignore_pull_failures", "Exit with 0 even if an image can't be pulled"))
         .arg(switch("ignore_buildable", "Leave out the services with `build`"))
@@ -40,16 +40,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     if scope.selected.iter().any(|name| project.disabled.contains(name)) {
         project = load(&Options { profiles: vec!["*".to_owned()], ..options.clone() })?;
     }
-    let skips_builds = matches.get_flag("ignore_buildable");
-    project
-        .services
-        .retain(|name, service| scope.has(name) && !(skips_builds && service.get("build").is_some()));
     let masters = Connection::new(flags).masters()?;
     with_clients(flags, async |clients| {
         if options.name.is_none() || !options.files.is_empty() {
             scope.check_origin(&clients.master).await?;
         }
-        let failures = pull(clients, &masters, &project, &scope, matches.get_flag("quiet")).await?;
+        let failures = pull(clients, &masters, &project, &scope, matches).await?;
         ensure!(
             failures == 0 || matches.get_flag("ignore_pull_failures"),
             "failed to pull {failures} of the images"
@@ -65,12 +61,15 @@ async fn pull(
     masters: &Masters,
     project: &Project,
     scope: &Scope,
-    is_quiet: bool,
+    matches: &ArgMatches,
 ) -> anyhow::Result<usize> {
+    let is_quiet = matches.get_flag("quiet");
     let deployed = Services::fetch(clients, scope).await?;
     let stack_record = clients.master.find_stacks(&scope.stack).await?.and_then(|mut records| records.pop());
     let secret = stack_record.as_ref().and_then(|record| record.settings.pull_secret.as_ref());
-    let lookups = image_lookups(project, scope, &deployed, secret);
+    let eligible = Box::pin(pull_agents::by_service(&clients.master, project, scope, &deployed)).await;
+    let images = services_by_image(project, scope, matches.get_flag("ignore_buildable"));
+    let lookups = image_lookups(images, scope, &deployed, &eligible, secret);
     let apps = kept_images::fetch_apps(clients, &scope.stack).await?;
     let mut pinned_images =
         stack_record.as_ref().map(|record| record.settings.images.clone()).unwrap_or_default();
@@ -114,24 +113,41 @@ async fn pull(
     Ok(failures)
 }
 
-/// For each image of the project, a request that resolves it on the agents of its services, or on all if none runs.
-fn image_lookups(
-    project: &Project,
+/// The names of the selected services, by their images.
+fn services_by_image<'a>(
+    project: &'a Project,
     scope: &Scope,
-    deployed: &Services,
-    secret: Option<&String>,
-) -> Vec<PullRequest> {
+    skips_builds: bool,
+) -> BTreeMap<&'a str, BTreeSet<String>> {
     let mut services_by_image = BTreeMap::<&str, BTreeSet<String>>::new();
     for (name, service) in &project.services {
-        if let Some(image) = service.text("image") {
+        let is_skipped = skips_builds && service.get("build").is_some();
+        if let Some(image) = service.text("image")
+            && scope.has(name)
+            && !is_skipped
+        {
             services_by_image.entry(image).or_default().insert(name.clone());
         }
     }
+    services_by_image
+}
+
+/// For each image, a request that resolves it on the agents that run its services, or else on those that can.
+fn image_lookups(
+    services_by_image: BTreeMap<&str, BTreeSet<String>>,
+    scope: &Scope,
+    deployed: &Services,
+    eligible: &BTreeMap<String, BTreeSet<String>>,
+    secret: Option<&String>,
+) -> Vec<PullRequest> {
     let mut lookups = Vec::new();
     for (image, services) in services_by_image {
         let apps = deployed.apps.iter().filter(|app| services.contains(&scope.name_of(&app.id)));
         let mut agents: BTreeSet<String> =
             apps.flat_map(|app| &app.tasks).map(|instance| instance.slave_id.clone()).collect();
+        if agents.is_empty() {
+            agents.extend(services.iter().filter_map(|name| eligible.get(name)).flatten().cloned());
+        }
         if agents.is_empty() {
             agents.insert(ALL_AGENTS.to_owned());
         }
