@@ -3,10 +3,12 @@
 use std::ffi::{OsStr, OsString};
 use std::process::ExitCode;
 
+use anyhow::bail;
 use clap::{Arg, ArgMatches, Command, value_parser};
 use command_line::connection::with_master;
 use command_line::flags::Flags;
 use command_line::invocation::{CommandResult, usage};
+use command_line::print::visible;
 use compose::Options;
 
 use super::project::Scope;
@@ -48,6 +50,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     with_master(flags, async |master| {
         scope.check_origin(&master).await?;
         let tasks = master.tasks().await?;
+        let is_running = scope.tasks(&tasks).values().flatten().any(|task| !task.is_terminal());
+        if !is_running && !is_upload {
+            bail!(visible(&format!(
+                "the service {service} is not running; to read a file of its volumes, run `tepui compose run -T \
+                 --no-deps --entrypoint cat {service} {path}`"
+            )));
+        }
         if !is_upload {
             return download(&master, &select_one(&scope, &tasks, &service, matches)?.id, path, local).await;
         }

@@ -80,6 +80,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         scope.check_origin(&master).await?;
         let tasks = master.tasks().await?;
         let task = select_one(&scope, &tasks, &service, matches)?;
+        scope.warn_about_outdated_files(&master, std::slice::from_ref(task)).await;
         if matches.get_flag("detach") {
             let task = find_running(&master, &task.id).await?;
             task.containers().launch_detached(&task.nested_id()?, command, workdir).await?;

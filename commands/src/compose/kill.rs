@@ -41,7 +41,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     }
     with_clients(flags, async |clients| {
         scope.check_origin(&clients.master).await?;
-        check_delivery(signal_all(&clients.master, &scope, signal).await?)
+        let tasks = clients.master.tasks().await?;
+        let failures = signal_all(&clients.master, &scope, &tasks, signal).await;
+        scope.warn_about_outdated_files(&clients.master, &tasks).await;
+        check_delivery(failures)
     })?;
     Ok(ExitCode::SUCCESS)
 }
@@ -54,7 +57,7 @@ pub(super) async fn stop(
     signal: u32,
 ) -> anyhow::Result<()> {
     // The signal comes first: scaling down begins with the service's stop signal.
-    let failures = signal_all(&clients.master, scope, signal).await?;
+    let failures = signal_all(&clients.master, scope, &clients.master.tasks().await?, signal).await;
     let mut stopping = Vec::new();
     for app in &services.apps {
         if let Some(change) = stop_change(app) {
@@ -70,10 +73,9 @@ pub(super) async fn stop(
 }
 
 /// Sends the signal to each replica, and returns the number of those that didn't get it.
-async fn signal_all(master: &Master, scope: &Scope, signal: u32) -> anyhow::Result<usize> {
-    let tasks = master.tasks().await?;
+async fn signal_all(master: &Master, scope: &Scope, tasks: &[Task], signal: u32) -> usize {
     let mut named_replicas: Vec<(String, &Task)> = Vec::new();
-    for (service, service_tasks) in scope.tasks(&tasks) {
+    for (service, service_tasks) in scope.tasks(tasks) {
         named_replicas.extend(
             (1..)
                 .zip(replicas(&service_tasks))
@@ -95,7 +97,7 @@ async fn signal_all(master: &Master, scope: &Scope, signal: u32) -> anyhow::Resu
             }
         }
     }
-    Ok(failures)
+    failures
 }
 
 fn check_delivery(failures: usize) -> anyhow::Result<()> {

@@ -1,6 +1,7 @@
 //! Maps the names of a project's services to the apps, jobs and tasks of its stack.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use anyhow::{anyhow, bail};
 use api::{InstanceId, PathId};
@@ -17,7 +18,7 @@ use security::access::PATH_LABEL;
 use serde_json::{Value, json};
 
 use super::invalid;
-use crate::stack::origin;
+use crate::stack::{origin, outdated_files};
 use crate::task::names::JOB_PREFIX;
 
 /// A stack, and the services of it that a command is about.
@@ -36,6 +37,8 @@ pub(crate) struct Scope {
     pub counts: BTreeMap<String, Value>,
     /// `None` if the stack was named instead of its files.
     origin: Option<Origin>,
+    /// The project that [`Scope::select`] has loaded.
+    project: Option<Arc<compose::Project>>,
 }
 
 impl Scope {
@@ -96,7 +99,21 @@ impl Scope {
             scope.add(&selected);
             return Ok(Scope { selected, ..scope });
         }
-        Scope::of_project(&compose::load(options).map_err(invalid).map_err(failed)?, selected)
+        let project = compose::load(options).map_err(invalid).map_err(failed)?;
+        let scope = Scope::of_project(&project, selected)?;
+        Ok(Scope { project: Some(Arc::new(project)), ..scope })
+    }
+
+    /// Warns about the selected services whose last active task in `tasks` has older files than the project.
+    pub(super) async fn warn_about_outdated_files(&self, master: &Master, tasks: &[Task]) {
+        let Some(project) = &self.project else { return };
+        let mut newest = BTreeMap::new();
+        for (service, service_tasks) in self.tasks(tasks) {
+            if let Some(task) = service_tasks.into_iter().rfind(|task| !task.is_terminal()) {
+                newest.insert(service, task);
+            }
+        }
+        Box::pin(outdated_files::warn_about(master, project, newest)).await;
     }
 
     /// Whether the project was read, instead of only named.

@@ -180,7 +180,11 @@ pub(super) async fn change(
         match kind {
             Change::Stop => stop(clients, scope, &services).await?,
             Change::Kill(signal) => super::kill::stop(clients, scope, &services, signal).await?,
-            Change::Start => start(clients, scope, &services, None).await?,
+            Change::Start => {
+                start(clients, scope, &services, None).await?;
+                let tasks = clients.master.tasks().await.unwrap_or_default();
+                scope.warn_about_outdated_files(&clients.master, &tasks).await;
+            }
             Change::Restart(_) => start(clients, scope, &services, Some(&edited)).await?,
         }
         match release {

@@ -35,6 +35,7 @@ pub mod native;
 mod networks;
 pub(crate) mod one_off;
 pub(crate) mod origin;
+pub(crate) mod outdated_files;
 mod outdated_secrets;
 mod pack;
 mod placement;

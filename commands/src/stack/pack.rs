@@ -22,6 +22,9 @@ const MAX_UNSPLIT_BYTES: u64 = 16 << 20;
 /// The sizes that divide files into small, medium and large ones.
 const SIZE_CLASSES: [u64; 2] = [64 << 10, 8 << 20];
 const LAYERS_PER_CLASS: u8 = 8;
+/// The limits up to which [`has_changed`] reads a directory's files.
+const MAX_COMPARED_BYTES: u64 = 8 << 20;
+const MAX_COMPARED_ENTRIES: usize = 2000;
 
 /// By relative path, so each directory is before its content.
 type Entries = BTreeMap<PathBuf, Metadata>;
@@ -175,6 +178,25 @@ pub(super) fn fingerprint(directory: &LargeDirectory) -> anyhow::Result<String> 
         }
     }
     compute(true)
+}
+
+/// Whether a directory differs from the `image` that a container got at `since`, in seconds of Unix time. Above the limits
+/// for reading its files, their modification times decide. Blocks.
+pub(super) fn has_changed(directory: &LargeDirectory, image: &str, since: f64) -> anyhow::Result<bool> {
+    let entries = list(directory)?;
+    let bytes: u64 = entries.values().map(Metadata::len).sum();
+    if bytes > MAX_COMPARED_BYTES || entries.len() > MAX_COMPARED_ENTRIES {
+        let is_newer = |metadata: &Metadata| {
+            let age =
+                metadata.modified().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+            age.is_some_and(|age| age.as_secs_f64() > since)
+        };
+        return Ok(entries.values().any(is_newer));
+    }
+    // The image may be from an earlier release.
+    let directory =
+        LargeDirectory { deployed: Some(image.to_owned()), is_of_earlier_release: true, ..directory.clone() };
+    Ok(!image.contains(&format!(":{}@", fingerprint(&directory)?)))
 }
 
 /// The relative path of each file with its SHA-256, and of each symlink with its target. Blocks.

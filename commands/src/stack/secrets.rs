@@ -87,7 +87,7 @@ pub(super) fn hash(content: &[u8]) -> String {
 }
 
 /// Asks the master for keyed digests. A plain hash in a name would expose a weak password.
-async fn digests(master: &Master, stack: &Stack) -> anyhow::Result<Vec<String>> {
+pub(super) async fn digests(master: &Master, stack: &Stack) -> anyhow::Result<Vec<String>> {
     if stack.secrets.is_empty() {
         return Ok(Vec::new());
     }

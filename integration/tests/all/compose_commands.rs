@@ -17,6 +17,7 @@ services:
     network_mode: host
     restart: always
     scale: 2
+    volumes: ["./conf:/conf:ro"]
   seed:
     image: IMAGE
     command: [sh, -c, 'cat /proc/sys/kernel/random/uuid']
@@ -44,10 +45,20 @@ fn runbook_commands_act_on_the_replicas_of_a_service() {
         run(&dev, &format!("compose {verb} {master} {rest}"), code)
     };
     let count_in_logs = |word: &str| compose("logs app", 0).stdout.matches(word).count();
+    fs::create_dir(file("conf")).or_fail("conf");
+    fs::write(file("conf/site"), "old").or_fail("site");
     compose("up -d", 0);
     eventually("both replicas have set their traps", || (count_in_logs("ready") == 2).then_some(()));
 
-    compose("kill -s HUP app", 0);
+    assert_eq!(compose("exec -T app pwd", 0).stdout, "/\n");
+    assert!(!compose("exec -T app true", 0).stderr.contains("older"));
+    fs::write(file("conf/site"), "new").or_fail("site");
+    let warning = ["copy of /conf/site is older", "tepui compose up -d app"];
+    let read = compose("exec -T app cat /conf/site", 0);
+    assert_eq!(read.stdout, "old");
+    assert_contains(&read.stderr, &warning);
+    assert!(!run(&dev, &format!("compose -p tools exec {master} -T app true"), 0).stderr.contains("older"));
+    assert_contains(&compose("kill -s HUP app", 0).stderr, &warning);
     eventually("both replicas reload", || (count_in_logs("reloaded") == 2).then_some(()));
 
     fs::write(file("in"), "content").or_fail("in");
@@ -74,6 +85,7 @@ fn runbook_commands_act_on_the_replicas_of_a_service() {
     compose("kill app", 0);
     assert_contains(&compose("ps -a app", 0).stdout, &["Stopped"]);
     assert_eq!(count_in_logs("terminated"), 0);
+    assert_contains(&compose("cp app:/conf/site .", 1).stderr, &["--entrypoint cat app /conf/site"]);
 
     // Searches cover the instances that have ended.
     let both_runs = format!("{before}{after}");

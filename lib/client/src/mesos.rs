@@ -92,7 +92,11 @@ api::responses! {
         network_infos: Vec<Network>,
         mesos: MesosInfo,
         tty_info: Option<IgnoredAny>,
+        volumes: Vec<TaskVolume>,
     }
+    struct TaskVolume { container_path: String, image: Image, source: TaskVolumeSource }
+    struct TaskVolumeSource { secret: TaskSecret }
+    struct TaskSecret { reference: NameOnly }
     struct MesosInfo { image: Image }
     struct Image { docker: NameOnly }
     /// A `NetworkInfo`, or a `DockerInfo`, which also names the image.
