@@ -3,6 +3,7 @@
 
 mod addresses;
 mod images;
+mod networks_and_mounts;
 mod one_host;
 mod shared_ports;
 mod shop;
@@ -54,12 +55,19 @@ impl Comparison {
         Comparison { hosts, registry, site }
     }
 
-    /// Runs a scenario on both sides, each in a copy of its directory, with additional variables.
+    /// Starts Docker, and compares a scenario with it.
     #[track_caller]
     fn run(&self, scenario: &str, variables: &str) {
+        let docker =
+            Docker::start(&self.site.network.host(DOCKER_HOST), &["--insecure-registry", &self.registry]);
+        self.compare(&docker, scenario, variables);
+    }
+
+    /// Runs a scenario on both sides, each in a copy of its directory, with additional variables.
+    #[track_caller]
+    fn compare(&self, docker: &Docker, scenario: &str, variables: &str) {
         let Comparison { hosts, registry, site } = self;
         let docker_host = site.network.host(DOCKER_HOST);
-        let docker = Docker::start(&docker_host, &["--insecure-registry", registry]);
         let sides = [
             ("docker", docker.compose_words().join(" "), docker_host.ip),
             ("tepui", "tepui compose".to_owned(), hosts[0].network.ip),
@@ -67,7 +75,7 @@ impl Comparison {
         let patience = testkit::timeout_secs(OBSERVATION_SECONDS).as_secs();
         let runs = sides.map(|(side, compose, host)| {
             site.user.spawn(&format!(
-                "cp -r '{}' {side} && cd {side}/{scenario} && COMPOSE='{compose}' HOST={host} IMAGES=$HOME/images \
+                "cp -rT '{}' {side} && cd {side}/{scenario} && COMPOSE='{compose}' HOST={host} IMAGES=$HOME/images \
                  REGISTRY={registry}/{side} PATIENCE={patience} {variables} ./steps.sh",
                 scripts().display()
             ))
