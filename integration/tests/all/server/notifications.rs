@@ -20,7 +20,8 @@ pub struct Notifications<'a> {
     webhook: Webhook,
 }
 
-fn kill(host: &FreshHost) {
+/// Kills the process of a [`stoppable`] line.
+pub fn kill(host: &FreshHost) {
     host.run("kill -KILL $(cat pid); while kill -0 $(cat pid); do sleep 0.1; done");
 }
 

@@ -8,6 +8,7 @@ mod docker;
 mod image_sharing;
 mod invited_viewer;
 mod many_tasks;
+mod network_separation;
 mod revocation;
 mod rolling_upgrade;
 mod server_image_sharing;

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use integration::{FreshHost, OrFail};
 
+use super::network_separation::assert_separation_holds;
 use crate::server::authentication::{assert_agent_is_closed, assert_server_is_closed};
 use crate::server::notifications::Notifications;
 use crate::server::settings::stoppable;
@@ -22,7 +23,8 @@ fn seven_commands_make_a_cluster_that_survives_the_loss_of_all_servers() {
     let printed = start_first_server(&mut first, &Notifications::server_command("tepui server"));
     let server_line = Notifications::server_command(&printed.server);
     let mut servers = vec![first, site.host_with(2, &server_line), site.host_with(3, &server_line)];
-    let agent_line = stoppable(&format!("{} --hostname=$(hostname)", printed.agent));
+    let local_images = format!("--local_image_dirs={}", site.user.path("").display());
+    let agent_line = stoppable(&format!("{} --hostname=$(hostname) {local_images}", printed.agent));
     let mut agents = [4, 5, 6].map(|number| site.host_with(number, &agent_line));
     site.user.run(&printed.login);
     site.wait_until_healthy(Size { servers: 3, agents: 3 });
@@ -30,6 +32,8 @@ fn seven_commands_make_a_cluster_that_survives_the_loss_of_all_servers() {
 
     notifications.assert_outages_are_reported(&mut servers, &mut agents[0], &agent_line);
     site.wait_until_healthy(Size { servers: 3, agents: 3 });
+
+    assert_separation_holds(&site, &mut servers, &mut agents, &agent_line);
 
     let shop = Shop::deploy(&site, &servers[0]);
     for server in &servers {
