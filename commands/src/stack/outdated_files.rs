@@ -8,7 +8,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use client::{Master, Task};
-use command_line::print::visible;
 use compose::Project;
 use compose::build::{BuildOptions, LargeDirectory, packed_repository};
 use compose::stack::Stack;
@@ -118,10 +117,10 @@ pub(crate) async fn warn_about(master: &Master, project: &Project, mut tasks: BT
         } else {
             String::new()
         };
-        warn(visible(&format!(
+        warn(format_args!(
             "{service}: the container's copy of {names}{more} is older than the project's, or from another checkout; \
              `tepui compose up -d {service}` sends your files"
-        )));
+        ));
     }
 }
 
