@@ -12,7 +12,7 @@ use std::{env, fs};
 use api::definition::Definition;
 use compose::build::BuildOptions;
 use compose::stack::{Kind, Stack};
-use compose::translate::{Earlier, Options, translate};
+use compose::translate::{ADDITIONS, Earlier, Options, translate};
 use model::image_pull::{ImageHealthcheck, ImageInfo};
 use serde_json::{Value, json};
 
@@ -51,6 +51,9 @@ fn translate_project(
     if let Some(rules) = [Earlier::FirstFormat, Earlier::SecondFormat].get(usize::from(format) - 1) {
         options.earlier = project.services.keys().map(|name| (name.clone(), *rules)).collect();
     }
+    // As `tepui apply` decides for unchanged services that a release has deployed.
+    let additions = ADDITIONS.map(|addition| addition.behaviour);
+    options.lacking = project.services.keys().map(|name| (name.clone(), additions.into())).collect();
     let mut stack = translate(&project, &options).unwrap();
     for set in 0..stack.placement_sets.len() {
         stack.pin(set, "m1");
