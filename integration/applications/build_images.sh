@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the images in images/ from Debian's packages, directly into the storage of a docker-registry.
+# Builds the images in images/ from packages of Debian and conda-forge, directly into the storage of a docker-registry.
 # Usage: build_images.sh DIRECTORY NAME…      The registry's root directory is DIRECTORY/registry.
 #
 # An image is the layer of images/base and one layer of its own. To save CPU time, packages are unpacked without running
@@ -65,6 +65,13 @@ add_packages() {
     done
 }
 
+# For recipes: add_conda_program NAME VERSION installs a program of conda-forge that needs no library but the base's.
+add_conda_program() {
+    micromamba create --quiet --yes --prefix "$SCRATCH/conda" --override-channels --channel conda-forge --no-deps "$1=$2" ||
+        die "failed to install $1 from conda-forge, which needs micromamba"
+    install "$SCRATCH/conda/bin/$1" "$ROOT/usr/local/bin/"
+}
+
 # For recipes: add_user NAME ID HOME [DIRECTORY…] adds a user and a group that own these directories.
 add_user() {
     local directory
@@ -112,6 +119,7 @@ build_layer() {
         cp "$CACHE/base/packages" "$SCRATCH/inherited"
         cp "$CACHE"/base/{passwd,group} "$ROOT/etc/"
     fi
+    touch "$SCRATCH/packages"
     cd "$ROOT"
     # shellcheck source=/dev/null
     . "$HERE/images/$name/recipe.sh"

@@ -9,6 +9,8 @@ hostname "$name"
 mount -t tmpfs -o mode=755 tmpfs /run
 mount -t tmpfs tmpfs /dev/shm
 mount --bind "$WORK/$name/srv" /srv
+[ -z "${HIDDEN_DIRECTORY:-}" ] || mount -t tmpfs tmpfs "$HIDDEN_DIRECTORY"
+cd /
 
 mkdir -p /run/boot/{upper,work}
 mount -t overlay overlay -o lowerdir=/etc,upperdir=/run/boot/upper,workdir=/run/boot/work /etc

@@ -57,8 +57,9 @@ describe_failure() {
 
 trap '[ $? -eq 0 ] || describe_failure' EXIT
 begin boot
-cp -r "$HERE/projects/$PROJECT" "$WORK/"
-cd "$WORK/$PROJECT"
+mkdir "$WORK/projects"
+cp -r "$HERE/projects/$PROJECT" "$WORK/projects/"
+cd "$WORK/projects/$PROJECT"
 start_network
 start_registry "$IMAGES/registry"
 start_engine

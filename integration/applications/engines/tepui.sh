@@ -8,9 +8,10 @@ compose() {
     limited "$BINARY" compose "$@"
 }
 
-# boot_tepui HOST ARGUMENT…
+# boot_tepui HOST ARGUMENT…: the client is another machine, so the host doesn't see the projects.
 boot_tepui() {
-    boot_host "$1" "$BINARY" "${@:2}" --ip="$(address_of "$1")" --work_dir="$WORK/$1/tepui" \
+    mkdir -p "$WORK/projects"
+    HIDDEN_DIRECTORY=$WORK/projects boot_host "$1" "$BINARY" "${@:2}" --ip="$(address_of "$1")" --work_dir="$WORK/$1/tepui" \
         --cgroups_root="$CGROUP_PREFIX-$1" --registry_mirrors="docker.io=http://$REGISTRY"
 }
 
@@ -24,7 +25,7 @@ has_two_agents() {
 }
 
 start_engine() {
-    boot_tepui host1 server --agent
+    boot_tepui host1 server --agent ${CLUSTER_DNS_PORT:+"--dns_port=$CLUSTER_DNS_PORT"}
     await "the server prints the token for agents" join_token agent
     boot_tepui host2 agent --join="$(join_token agent)"
     if [ -z "${IS_LOGGED_IN:-}" ]; then

@@ -10,9 +10,10 @@ if [ "$(id -u)" -eq 0 ]; then
 fi
 if [ ! -s "$PGDATA/PG_VERSION" ]; then
     password_file=$(mktemp)
-    cat "$POSTGRES_PASSWORD_FILE" >"$password_file"
-    initdb --no-sync --auth-local=trust --auth-host=scram-sha-256 --pwfile="$password_file"
+    echo "${POSTGRES_PASSWORD:-$(cat "$POSTGRES_PASSWORD_FILE")}" >"$password_file"
+    initdb --username="${POSTGRES_USER:-postgres}" --no-sync --auth-local=trust --auth-host=scram-sha-256 --pwfile="$password_file"
     rm "$password_file"
+    [ -z "${POSTGRES_DB:-}" ] || echo "CREATE DATABASE \"$POSTGRES_DB\"" | postgres --single postgres
     echo 'host all all all scram-sha-256' >>"$PGDATA/pg_hba.conf"
 fi
 exec "$@"
