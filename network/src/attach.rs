@@ -23,7 +23,8 @@ use crate::plugin::{self, Setup};
 use crate::port_filter::ContainerPorts;
 use crate::ports::PortMapping;
 use crate::request::{Mode, Request};
-use crate::services::Member;
+use crate::separation::Separation;
+use crate::services::{Member, Membership};
 
 /// Context of errors while attaching a container.
 const CONNECT: &str = "Can't connect the task to its networks";
@@ -78,6 +79,8 @@ struct PlannedInterface {
     lease: Option<Lease>,
     /// The network as the task describes it, which CNI plugins receive.
     info: v1::NetworkInfo,
+    /// It decides the MAC address in an overlay network.
+    separation: Option<Separation>,
 }
 
 /// An interface that was created.
@@ -183,6 +186,7 @@ impl NetworkManager {
     ) -> Result<Attachment, Error> {
         let overlay = &self.0.overlay;
         let ports = request.ports_by_network(requested)?;
+        let membership = Membership::of(request)?;
         let in_overlays: Vec<_> = requested
             .iter()
             .filter(|interface| !overlay.is_cni_network(&interface.network))
@@ -192,6 +196,12 @@ impl NetworkManager {
             leases = overlay.lease(request.container, &in_overlays) => leases.context(CONNECT)?,
             _ = cancelled => return Err(Error::Cancelled),
         };
+        let mut separation = None;
+        if let Some(membership) = membership {
+            let waited =
+                self.blocking(move |networks| networks.services.wait_for_peers(networks, membership));
+            separation = waited.await?.context(CONNECT)?;
+        }
         let interfaces =
             requested.iter().zip(interface_names(requested)).zip(ports).map(|((interface, name), ports)| {
                 PlannedInterface {
@@ -199,6 +209,7 @@ impl NetworkManager {
                     ports,
                     lease: leases.remove(&interface.network),
                     info: request.network_info(&interface.network),
+                    separation: separation.clone(),
                 }
             });
         let plan = Plan {
@@ -209,18 +220,19 @@ impl NetworkManager {
         };
         let attachment =
             self.blocking(move |networks| networks.create_namespace(plan)).await?.context(CONNECT)?;
-        self.add_services(request, attachment).await.context(CONNECT)
+        self.add_services(request, separation, attachment).await.context(CONNECT)
     }
 
-    /// Gives the container of a Compose service the service addresses and the resolver.
+    /// Gives the container of a Compose service the service addresses and the resolver, and separates it.
     async fn add_services(
         &self,
         request: &Request<'_>,
+        separation: Option<Separation>,
         mut attachment: Attachment,
     ) -> Result<Attachment, Error> {
         let Network::Attached(network) = &attachment.network else { return Ok(attachment) };
         // Other containers stay as they are.
-        let Some((member, resolv_conf)) = Member::of(request, &network.resolv_conf) else {
+        let Some((member, resolv_conf)) = Member::of(request, separation, &network.resolv_conf) else {
             return Ok(attachment);
         };
         let container = request.container.clone();
@@ -351,8 +363,14 @@ impl Networks {
         let Some(Lease { network, address }) = planned.lease else {
             return self.connect_cni(container, namespace, planned);
         };
-        let PlannedInterface { name, ports, .. } = planned;
-        let device = OverlayInterface { name: name.clone(), address, is_default_route, ports: ports.clone() };
+        let PlannedInterface { name, ports, separation, .. } = planned;
+        let device = OverlayInterface {
+            name: name.clone(),
+            address,
+            is_default_route,
+            ports: ports.clone(),
+            separation,
+        };
         let connected = self.overlay.connect(container, namespace, &network, device);
         let outer_address = connected.context(format_args!("network '{}'", network.name))?;
         // The host forwards each port unchanged to the overlay's namespace, which maps it to the container's port.

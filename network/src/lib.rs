@@ -53,6 +53,7 @@ mod ports;
 mod range;
 mod records;
 mod request;
+mod separation;
 mod services;
 mod stale_tables;
 #[cfg(test)]

@@ -289,7 +289,14 @@ impl NetworkManager {
     /// Tries whether ports such as `3000/tcp,53/udp` can be published on this host. None under an older master.
     pub async fn check_ports(&self, list: &str) -> Result<Option<PortReport>, Error> {
         let list = list.to_owned();
-        self.blocking(move |networks| networks.services.check_ports(networks, &list)).await?
+        let checked = self.blocking(move |networks| {
+            let Some(mut report) = networks.services.check_ports(networks, &list)? else { return Ok(None) };
+            let problem = networks.services.separation_problem();
+            report.separates_networks = problem.is_none();
+            problem.unwrap_or_default().clone_into(&mut report.separation_problem);
+            Ok::<Option<PortReport>, Error>(Some(report))
+        });
+        checked.await?
     }
 
     /// Applies changes of what isolated containers may reach, and of the cluster's hosts.

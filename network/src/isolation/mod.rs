@@ -32,6 +32,7 @@ use crate::error::Error;
 use crate::ports::{Protocol, TransportAddress};
 use crate::records::RecordDir;
 use cluster::ClusterAddresses;
+pub(crate) use rules::interface_key;
 pub(crate) use table::{IsolationRules, IsolationTable};
 
 /// Timeout for the addresses of the cluster.

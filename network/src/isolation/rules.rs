@@ -156,7 +156,7 @@ fn containers(rules: &IsolationRules) -> BTreeSet<Ipv4Addr> {
 }
 
 /// The name of the outer end of a container's interface, padded to `IFNAMSIZ`.
-fn interface_key(container: Ipv4Addr) -> Vec<u8> {
+pub(crate) fn interface_key(container: Ipv4Addr) -> Vec<u8> {
     let mut name = device_name(container).into_bytes();
     name.resize(16, 0);
     name

@@ -22,6 +22,7 @@ use crate::error::{Context as _, Error};
 use crate::isolation::Isolation;
 use crate::kernel::links::interface_mtu;
 use crate::plugin;
+use crate::separation::Separation;
 
 /// Prefix of the ids of networks' own containers, before the network's number.
 const PREFIX: &str = "network-";
@@ -120,6 +121,8 @@ impl Overlay {
         let starting = Some((container, interface.address));
         // Fast path: isolate and connect. The network is repaired only if it isn't open yet, or the connection fails.
         devices.isolate(&self.isolation, network, starting)?;
+        // The rules of a former container with this address would drop the new one's frames.
+        devices.separate(network)?;
         let address = match devices.open.as_ref().map(connect) {
             Some(Ok(address)) => address,
             failed => {
@@ -131,6 +134,27 @@ impl Overlay {
         };
         devices.interfaces.insert(container.clone(), interface);
         Ok(address)
+    }
+
+    /// Changes whom a container is separated from, in all of its networks. Blocks.
+    pub(crate) fn separate(&self, container: &ContainerId, separation: &Separation) -> Result<(), Error> {
+        let interfaces = self.connections.get(container).unwrap_or_default().interfaces;
+        let networks = self.networks();
+        for vni in interfaces.iter().filter_map(|interface| interface.vni) {
+            let network = networks.iter().find(|network| network.vni == vni).ok_or_else(|| {
+                Error::Unavailable(format!(
+                    "can't separate a container in the unknown network with VNI {vni}"
+                ))
+            })?;
+            let devices = self.devices_of(vni);
+            let mut devices = lock(&devices);
+            if let Some(interface) = devices.interfaces.get_mut(container) {
+                interface.separation = Some(separation.clone());
+            }
+            // A network that a restarted agent hasn't opened yet gets the rules with its first repair.
+            devices.separate(network)?;
+        }
+        Ok(())
     }
 
     /// Removes the interface of a container. Blocks.
@@ -220,7 +244,8 @@ impl Overlay {
         let maintained = open.switch.maintain(network, open.mtu, &interfaces);
         devices.open = Some(open);
         // Write the isolation rules before any container is connected to a new namespace.
-        devices.isolate(&self.isolation, network, starting)?;
+        let isolated = devices.isolate(&self.isolation, network, starting);
+        devices.separate(network).and(isolated)?;
         maintained.map(|()| devices.open.as_ref().expect("it was set above"))
     }
 
@@ -275,6 +300,12 @@ impl Overlay {
 }
 
 impl Devices {
+    /// Writes the separation rules for the network's containers.
+    fn separate(&mut self, network: &OverlayNetwork) -> Result<(), Error> {
+        let Some(open) = &mut self.open else { return Ok(()) };
+        open.switch.separate(network, self.interfaces.values())
+    }
+
     /// Writes the isolation rules for the network's containers, and for one that is about to get an interface.
     pub(super) fn isolate(
         &mut self,
@@ -291,7 +322,13 @@ impl Devices {
 /// The device of the interface at a position in its container.
 pub(super) fn device(position: usize, interface: &Interface) -> Option<OverlayInterface> {
     let Interface { name, ports, .. } = interface.clone();
-    Some(OverlayInterface { name, address: interface.ipv4()?, is_default_route: position == 0, ports })
+    Some(OverlayInterface {
+        name,
+        address: interface.ipv4()?,
+        is_default_route: position == 0,
+        ports,
+        separation: None,
+    })
 }
 
 /// Removes a container's interface and ports. A failure is only logged.

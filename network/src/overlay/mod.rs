@@ -87,10 +87,12 @@ impl Overlay {
         let mut ipam = Ipam::new(endpoint.unwrap_or(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0)));
         let mut devices: BTreeMap<u32, Arc<Mutex<Devices>>> = BTreeMap::new();
         for (container, connection) in connections.all().iter() {
+            let separation = connection.service.as_ref().and_then(|member| member.separation.as_ref());
             for (position, interface) in connection.interfaces.iter().enumerate() {
                 let Some((vni, device)) = interface.vni.zip(devices::device(position, interface)) else {
                     continue;
                 };
+                let device = OverlayInterface { separation: separation.cloned(), ..device };
                 ipam.restore(container, &interface.network, device.address);
                 lock(devices.entry(vni).or_default()).interfaces.insert(container.clone(), device);
             }

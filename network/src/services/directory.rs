@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use model::endpoints::EndpointStatus;
 use model::networks::Subnet;
 use model::services::Publication;
+use model::stack_networks::StackNetworks;
 use wire::link::{self, ServiceInstance};
 
 use super::member::Member;
@@ -67,11 +68,29 @@ impl Visible<'_> {
     }
 }
 
+/// The Compose networks of an instance, if its task has them in a label.
+fn stack_networks(instance: &ServiceInstance) -> Option<StackNetworks> {
+    if instance.stack_networks.is_empty() {
+        return None;
+    }
+    StackNetworks::parse(&instance.stack_networks).ok()
+}
+
+/// Whether a container and an instance belong to one stack, but share none of its Compose networks.
+fn is_separated(member: &Member, instance: &ServiceInstance) -> bool {
+    let Some(separation) = &member.separation else { return false };
+    instance.stack == member.stack
+        && stack_networks(instance).is_some_and(|other| !separation.networks.shares_network_with(&other))
+}
+
 /// The interface by which a container reaches an instance. Across stacks, one side must have the network as external.
 fn common_interface<'a>(
     member: &Member,
     instance: &'a ServiceInstance,
 ) -> Option<&'a link::ServiceInterface> {
+    if is_separated(member, instance) {
+        return None;
+    }
     let is_same_stack = instance.stack == member.stack;
     instance.interfaces.iter().find(|interface| {
         member
@@ -127,6 +146,26 @@ impl Directory {
 
     pub(super) fn instances(&self) -> impl Iterator<Item = &ServiceInstance> {
         self.instances.values()
+    }
+
+    /// The Compose networks of each instance of a stack that has them in a label.
+    pub(super) fn networks_in(&self, stack: &str) -> impl Iterator<Item = StackNetworks> {
+        self.instances().filter(move |instance| instance.stack == stack).filter_map(stack_networks)
+    }
+
+    /// The Compose networks of the running instance with an address in an overlay network.
+    pub(super) fn networks_at(&self, network: &str, address: Ipv4Addr) -> Option<StackNetworks> {
+        let is_at_address = |interface: &link::ServiceInterface| {
+            interface.address == address.to_bits() && interface.network == network
+        };
+        let mut running = self.instances().filter(|instance| status(instance) != EndpointStatus::Down);
+        running.find(|instance| instance.interfaces.iter().any(is_at_address)).and_then(stack_networks)
+    }
+
+    /// Whether a name belongs to a service of a container's stack that it shares no Compose network with.
+    pub(super) fn hides(&self, member: &Member, name: &str) -> bool {
+        let mut named = self.instances().filter(|instance| instance.names.iter().any(|alias| alias == name));
+        named.any(|instance| is_separated(member, instance))
     }
 
     /// Whether a port is published only by earlier instances of the service at `path`, and by those of its stack that
@@ -292,6 +331,7 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::separation::Separation;
 
     /// An instance at 10.0.0.NUMBER in each network. All but the first are external.
     fn instance(number: u8, path: &str, networks: &[&str], status: EndpointStatus) -> ServiceInstance {
@@ -338,6 +378,32 @@ mod tests {
         assert_eq!(resolve("tasks.api").unwrap(), "[10.0.0.3]");
         assert_eq!(resolve("peer").unwrap(), "[10.0.0.5]");
         assert_eq!(resolve("db"), None);
+    }
+
+    #[test]
+    fn names_of_a_stack_resolve_only_in_a_common_compose_network() {
+        let joining = |number, path, networks: &str| ServiceInstance {
+            stack_networks: networks.to_owned(),
+            ..instance(number, path, &["team", "edge"], EndpointStatus::Ready)
+        };
+        let directory = Directory::from_snapshot(message(vec![
+            joining(1, "/shop/app", "back,front"),
+            joining(2, "/shop/db", "back;internal"),
+            joining(3, "/shop/old", ""),
+            joining(4, "/blog/api", "back"),
+        ]));
+        let separation = Separation::new("shop", StackNetworks::parse("front").unwrap());
+        let proxy = Member { separation: Some(separation), ..member() };
+        for (name, is_visible) in [("app", true), ("db", false), ("old", true), ("api", true)] {
+            assert_eq!(directory.resolve(&proxy, name).is_some(), is_visible, "{name}");
+            assert_eq!(directory.hides(&proxy, name), !is_visible, "{name}");
+            assert!(
+                directory.resolve(&member(), name).is_some(),
+                "a container without the label sees {name}"
+            );
+        }
+        assert_eq!(directory.find_name(&proxy, Ipv4Addr::new(10, 0, 0, 2)), None);
+        assert_eq!(directory.networks_in("shop").count(), 2);
     }
 
     #[test]

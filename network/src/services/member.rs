@@ -23,6 +23,7 @@ use crate::kernel::netlink::Netlink;
 use crate::kernel::nftables::{self, Hook, IPV4, Transaction, Verdict};
 use crate::ports::Protocol;
 use crate::request::Request;
+use crate::separation::Separation;
 
 const TABLE: &str = "tepui-services";
 /// Queries are redirected here, so that the container can run a DNS server of its own.
@@ -40,6 +41,9 @@ pub(crate) struct Member {
     pub upstreams: Vec<IpAddr>,
     /// The name servers that its network provides, which know the cluster's names.
     pub cluster_servers: Vec<IpAddr>,
+    /// Set if its task has its Compose networks in a label.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub separation: Option<Separation>,
 }
 
 /// Whether a container's `resolv.conf` names the embedded resolver, and has its DNS parameters already.
@@ -49,8 +53,17 @@ pub fn has_resolver(network: &Network) -> bool {
 }
 
 impl Member {
+    /// Whether all of its networks are internal.
+    pub(super) fn is_internal(&self) -> bool {
+        self.separation.as_ref().is_some_and(|separation| separation.networks.is_internal())
+    }
+
     /// The member and its `resolv.conf`, given that of its network; none unless the container is a service's.
-    pub(crate) fn of(request: &Request<'_>, resolv_conf: &str) -> Option<(Member, String)> {
+    pub(crate) fn of(
+        request: &Request<'_>,
+        separation: Option<Separation>,
+        resolv_conf: &str,
+    ) -> Option<(Member, String)> {
         let stack = stack_of(request.labels, request.info)?;
         // The task's `dns*` parameters take precedence over the network's resolv.conf.
         let requested = dns_parameters(request)?;
@@ -63,7 +76,7 @@ impl Member {
         for (index, interface) in wanted(request.info).into_iter().enumerate() {
             networks.insert(interface.network, is_external_network(request.labels, index));
         }
-        let member = Member { stack: stack.to_owned(), networks, upstreams, cluster_servers };
+        let member = Member { stack: stack.to_owned(), networks, upstreams, cluster_servers, separation };
         Some((member, dns::resolv_conf(&[RESOLVER], &[("search", &search), ("options", &options)])))
     }
 }

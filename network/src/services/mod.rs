@@ -9,6 +9,7 @@ mod port_table;
 mod published;
 mod queries;
 pub(crate) mod resolver;
+mod separated;
 
 use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
@@ -36,6 +37,7 @@ use member::OpenMember;
 pub use member::has_resolver;
 use published::Publisher;
 use resolver::{Command, Resolver};
+pub(crate) use separated::Membership;
 
 /// The file with the instances, in the runtime directory.
 const INSTANCES: &str = "service_instances";
@@ -56,6 +58,8 @@ struct State {
     /// None until a master has sent instances. Those of earlier versions never do.
     directory: Option<Directory>,
     is_unsaved: bool,
+    /// Whether the last message came from a master that is too old to send the instances' Compose networks.
+    master_omits_networks: bool,
     members: BTreeMap<ContainerId, OpenMember>,
     /// Whether `members` has the containers of an earlier agent process. Until then, its resolver must keep serving them.
     is_recovered: bool,
@@ -122,7 +126,7 @@ impl Services {
         &self,
         networks: &Networks,
         container: &ContainerId,
-        member: Member,
+        mut member: Member,
         namespace: &NetworkNamespace,
     ) -> Result<bool, Error> {
         let mut open = OpenMember::open(member.clone(), namespace).context("can't listen at 127.0.0.11")?;
@@ -130,6 +134,13 @@ impl Services {
         self.update_directory(&mut state)?;
         let Some(directory) = &state.directory else { return Ok(false) };
         open.write(directory).map_err(Error::of_nftables)?;
+        if let Some(separation) = &mut member.separation {
+            *separation = separated::extended(separation, &member.stack, directory);
+            if separation.needs_rules() {
+                networks.overlay.separate(container, separation)?;
+            }
+        }
+        open.member = member.clone();
         if let Some(mut connection) = networks.connections.get(container) {
             connection.service = Some(member);
             networks.connections.save(container, &connection)?;
@@ -156,11 +167,16 @@ impl Services {
         let mut state = lock(&self.state);
         // Every step runs even after a failure; `outcome` keeps the first error.
         let mut outcome = self.update_directory(&mut state).and(self.maintain_resolver(networks, &mut state));
+        if let State { directory: Some(directory), members, .. } = &mut *state {
+            for (container, open) in members {
+                outcome = outcome.and(separated::update(networks, container, &mut open.member, directory));
+            }
+        }
+        let mut problems = separated::problems(networks, &state);
         let containers: Vec<ContainerId> = state.members.keys().cloned().collect();
         let with_ports = state.directory.as_ref().map(Directory::with_ports).unwrap_or_default();
         drop(state);
-        let mut problems = Vec::new();
-        outcome = outcome.and(publisher.maintain(networks, &with_ports).map(|found| problems = found));
+        outcome = outcome.and(publisher.maintain(networks, &with_ports).map(|found| problems.extend(found)));
         let mut stale = Vec::new();
         for container in containers {
             let State { directory: Some(directory), members, .. } = &mut *lock(&self.state) else { break };
@@ -191,6 +207,7 @@ impl Services {
         let now = Instant::now();
         let messages = std::mem::take(&mut *lock(&self.messages));
         for message in messages {
+            state.master_omits_networks = !message.has_stack_networks;
             state.directory.get_or_insert_default().apply(message, now);
             state.is_unsaved = true;
         }

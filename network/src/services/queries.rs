@@ -179,18 +179,25 @@ impl Client {
 
     /// Resolves a name that isn't a service's: in the stack's group first, then at the name servers. SERVFAIL if none answers.
     fn forward(&self, question: Question) -> Option<Vec<u8>> {
+        let is_cluster_name = matches!(question.name.rsplit_once('.'), Some((_, "mesos")));
+        let servers = if is_cluster_name { &self.member.cluster_servers } else { &self.member.upstreams };
+        // An internal container can't reach the cluster's servers. One in its `dns` may be a peer.
+        if self.member.is_internal() && *servers == self.member.cluster_servers {
+            return failure(question.message);
+        }
         if let Some(addresses) = self.find_in_group(&question) {
             // A service that has started meanwhile must not be known by the address of an instance.
             return self.answer_locally(&question).or_else(|| question.answer(addresses));
         }
-        let is_internal = matches!(question.name.rsplit_once('.'), Some((_, "mesos")));
-        let servers = if is_internal { &self.member.cluster_servers } else { &self.member.upstreams };
         ask(servers, &question.bytes, question.is_tcp).or_else(|| failure(question.message))
     }
 
     /// Looks a bare name up among the other apps in the stack's group, such as those on the host's network.
     fn find_in_group(&self, question: &Question) -> Option<Vec<Ipv4Addr>> {
         let name = Some(&question.name).filter(|name| !name.is_empty() && !name.contains('.'))?;
+        if self.member.is_internal() || lock(&self.directory).hides(&self.member, name) {
+            return None;
+        }
         let name = Name::from_ascii(format!("{name}.{}.", stack_domain(&self.member.stack))).ok()?;
         let mut query = question.message.clone();
         query.queries = vec![Query::query(name, RecordType::A)];

@@ -116,6 +116,7 @@ kinds! {
     SecretMissing = "secret_missing",
     SecretOutdated = "secret_outdated",
     SecretsUnreadable = "secrets_unreadable",
+    SeparationMissing = "separation_missing",
     ServerDown = "server_down",
     ServiceRouting = "service_routing",
     StorageDegraded = "storage_degraded",

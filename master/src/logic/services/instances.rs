@@ -8,6 +8,7 @@ use model::networks::{WantedInterface, wanted};
 use model::services::{
     ENDPOINT_MODE_LABEL, Publication, SOLE_INSTANCE_LABEL, STACK_LABEL, is_external_network, label, stack_of,
 };
+use model::stack_networks::StackNetworks;
 use routing::claims::Claim;
 use routing::dns_labels::{ALIASES_LABEL, parse_aliases};
 use wire::{link, v1};
@@ -56,6 +57,7 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<link::ServiceInsta
         names.extend(path.rsplit('/').next().map(|name| name.replace('.', "-")));
         names.extend(parse_aliases(label(labels, ALIASES_LABEL).unwrap_or_default()).unwrap_or_default());
     }
+    let stack_networks = StackNetworks::of_task(labels).ok().flatten();
     Some(link::ServiceInstance {
         id: id_of(key),
         stack: stack.unwrap_or_default().to_owned(),
@@ -68,6 +70,7 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<link::ServiceInsta
         is_rank_assumed: is_assumed,
         has_health_check: task.info.health_check.is_some(),
         is_round_robin: label(labels, ENDPOINT_MODE_LABEL) == Some("dnsrr"),
+        stack_networks: stack_networks.map(|networks| networks.to_string()).unwrap_or_default(),
     })
 }
 

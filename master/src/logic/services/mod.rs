@@ -31,7 +31,8 @@ pub(super) struct Services {
     touched: BTreeSet<TaskKey>,
     /// Rows that changed since the last round.
     unsent: BTreeSet<TaskKey>,
-    /// Agents that start an instance, which must find its dependencies. They don't wait for the round.
+    /// Agents that start an instance, which must find its dependencies and be separated from others. They don't wait for
+    /// the round.
     urgent: BTreeSet<AgentId>,
     subscribers: BTreeMap<AgentId, LinkId>,
     /// Subscribers whose snapshot only added.
@@ -63,7 +64,12 @@ impl Services {
 
     /// A message with all instances. With `replaces` the agent drops those that are not in it.
     fn snapshot(&self, replaces: bool) -> link::Services {
-        link::Services { instances: self.rows.values().cloned().collect(), removed: Vec::new(), replaces }
+        link::Services {
+            instances: self.rows.values().cloned().collect(),
+            removed: Vec::new(),
+            replaces,
+            has_stack_networks: true,
+        }
     }
 
     fn changes(&self) -> link::Services {
@@ -71,6 +77,7 @@ impl Services {
             instances: self.unsent.iter().filter_map(|key| self.rows.get(key)).cloned().collect(),
             removed: self.unsent.iter().filter(|key| !self.contains(key)).map(instances::id_of).collect(),
             replaces: false,
+            has_stack_networks: true,
         }
     }
 }

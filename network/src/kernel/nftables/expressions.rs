@@ -231,6 +231,26 @@ impl Expressions<'_, '_> {
         self.payload(payload::MAC_DESTINATION, NFT_REG_1).compare(false, &mac)
     }
 
+    /// Loads the sender's MAC address into register 1.
+    pub(crate) fn source_mac(&mut self) -> &mut Self {
+        self.payload(payload::MAC_SOURCE, NFT_REG_1)
+    }
+
+    /// Loads the receiver's MAC address into register 1.
+    pub(crate) fn destination_mac(&mut self) -> &mut Self {
+        self.payload(payload::MAC_DESTINATION, NFT_REG_1)
+    }
+
+    /// Matches if the MAC address in register 1 and the incoming interface are an element of a set.
+    pub(crate) fn with_input_in(&mut self, set: &str) -> &mut Self {
+        self.meta(NFT_META_IIFNAME, NFT_REG32_02).lookup(set)
+    }
+
+    /// Matches if the MAC address in register 1 and the outgoing interface are an element of a set.
+    pub(crate) fn with_output_in(&mut self, set: &str) -> &mut Self {
+        self.meta(NFT_META_OIFNAME, NFT_REG32_02).lookup(set)
+    }
+
     /// Matches broadcast and multicast frames.
     pub(crate) fn sent_to_mac_group(&mut self) -> &mut Self {
         self.payload(payload::MAC_DESTINATION, NFT_REG_1).mask(&GROUP_BIT).compare(true, &[0; 6])
@@ -464,7 +484,7 @@ impl Expressions<'_, '_> {
     }
 
     /// Clears the other bits of register 1.
-    fn mask(&mut self, bits: &[u8]) -> &mut Self {
+    pub(crate) fn mask(&mut self, bits: &[u8]) -> &mut Self {
         let zeros = vec![0; bits.len()];
         self.push("bitwise", |to| {
             to.big(NFTA_BITWISE_SREG, NFT_REG_1)

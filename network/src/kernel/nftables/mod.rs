@@ -38,6 +38,7 @@ pub(crate) enum Part {
     Number = 4,
     Ipv4Address = 7,
     Ipv6Address = 8,
+    MacAddress = 9,
     Protocol = 12,
     Port = 13,
     InterfaceName = 41,
@@ -397,16 +398,16 @@ fn joined(parts: &[Part]) -> u32 {
 
 /// The size in bytes of a key or value with these parts, each padded to whole 32-bit registers.
 fn length(parts: &[Part]) -> u32 {
-    parts
-        .iter()
-        .map(|part| {
-            if matches!(part, Part::Ipv6Address | Part::InterfaceName) {
-                NFT_REG_SIZE
-            } else {
-                NFT_REG32_SIZE
-            }
-        })
-        .sum()
+    // A MAC address by itself is not padded.
+    if matches!(parts, [Part::MacAddress]) {
+        return 6;
+    }
+    let padded = |part: &Part| match part {
+        Part::Ipv6Address | Part::InterfaceName => NFT_REG_SIZE,
+        Part::MacAddress => 2 * NFT_REG32_SIZE,
+        _ => NFT_REG32_SIZE,
+    };
+    parts.iter().map(padded).sum()
 }
 
 /// An address with a port, each padded to a multiple of four bytes.

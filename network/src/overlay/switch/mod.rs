@@ -17,6 +17,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
+use model::networks::Subnet;
 use runtime::{NetworkNamespace, wait_until};
 use rustix::io::Errno;
 use rustix::net::netdevice::name_to_index;
@@ -33,6 +34,8 @@ use crate::kernel::nftables::{self, INET};
 use crate::kernel::routes;
 use crate::nat;
 use crate::ports::{PortMapping, Published};
+use crate::separation::table::{SeparationRules, SeparationTable};
+use crate::separation::{Mac, Separation};
 
 /// Name of the bridge. The rules for interfaces of containers apply to it, because of its prefix.
 const BRIDGE: &str = "tepui-bridge";
@@ -67,9 +70,19 @@ pub(crate) struct OverlayInterface {
     pub is_default_route: bool,
     /// From ports of the host, which reach the network's namespace under the same number, to those of the container.
     pub ports: Vec<PortMapping>,
+    /// Set for a Compose service that has its networks in a label.
+    pub separation: Option<Separation>,
 }
 
 impl OverlayInterface {
+    /// Its MAC address in the container.
+    fn mac(&self, subnet: Subnet) -> Mac {
+        match &self.separation {
+            Some(separation) => separation.mac(subnet, self.address),
+            None => mac_address(self.address),
+        }
+    }
+
     /// Its port mappings in the network's namespace.
     fn published(&self) -> Published<'_> {
         let addresses = vec![IpAddr::V4(self.address)];
@@ -83,18 +96,38 @@ impl OverlayInterface {
 pub(crate) struct Switch {
     namespace: NetworkNamespace,
     isolation: IsolationTable,
+    separation: SeparationTable,
 }
 
 impl Switch {
     /// Uses the namespace of the network's own container, which has an address of the bridge network.
     pub(crate) fn new(namespace: NetworkNamespace) -> Self {
-        Self { namespace, isolation: IsolationTable::new(ISOLATION_TABLE.to_owned()) }
+        Self {
+            namespace,
+            isolation: IsolationTable::new(ISOLATION_TABLE.to_owned()),
+            separation: SeparationTable::default(),
+        }
     }
 
     /// Sets what the isolated containers of this network may reach. Their interfaces need not exist yet.
     pub(crate) fn isolate(&mut self, network: &OverlayNetwork, rules: IsolationRules) -> Result<(), Error> {
         let open_socket = || run_in(&self.namespace, filter_socket);
         self.isolation.write(open_socket, Some(network.subnet), rules)
+    }
+
+    /// Separates these interfaces from the services of their stacks with which they share no Compose network.
+    pub(crate) fn separate<'a>(
+        &mut self,
+        network: &OverlayNetwork,
+        interfaces: impl IntoIterator<Item = &'a OverlayInterface>,
+    ) -> Result<(), Error> {
+        let mut rules = SeparationRules::default();
+        for interface in interfaces {
+            if let Some(separation) = &interface.separation {
+                rules.add(network.subnet, interface.address, separation);
+            }
+        }
+        self.separation.write(|| run_in(&self.namespace, filter_socket), network.subnet, rules)
     }
 
     /// Creates missing parts, at first or after another program has removed them, and updates the addresses of other
@@ -115,7 +148,7 @@ impl Switch {
             change_settings().map_err(Error::of("turn on forwarding for a network"))?;
             let socket = route_socket()?;
             let bridge = restore_bridge(&socket, network, mtu)?;
-            restore_ports(&socket, bridge, interfaces)
+            restore_ports(&socket, bridge, network.subnet, interfaces)
                 .map_err(Error::of("restore the interfaces of containers"))?;
             restore_table(interfaces)?;
             vxlan::Tunnel { network, host: &host, inside: &socket, namespace: self.namespace.as_fd(), mtu }
@@ -136,8 +169,8 @@ impl Switch {
         let socket = run_in(&self.namespace, route_socket)?;
         let mtu = inner_mtu(mtu);
         let bridge = restore_bridge(&socket, network, mtu)?;
-        create_interface(&socket, interface, mtu, container)?;
-        let connected = attach_interface(&socket, bridge, interface, container_id)
+        create_interface(&socket, network.subnet, interface, mtu, container)?;
+        let connected = attach_interface(&socket, bridge, network.subnet, interface, container_id)
             .and_then(|()| set_up_interface(&socket, network, interface, container))
             .map_err(Error::of("set up the interface of a container"))
             .and_then(|()| self.publish(interface));
@@ -265,20 +298,25 @@ fn restore_gateway(socket: &Netlink, bridge: u32, network: &OverlayNetwork) -> R
 }
 
 /// Restores the network's end of existing interfaces.
-fn restore_ports(socket: &Netlink, bridge: u32, interfaces: &[OverlayInterface]) -> Result<(), Errno> {
+fn restore_ports(
+    socket: &Netlink,
+    bridge: u32,
+    subnet: Subnet,
+    interfaces: &[OverlayInterface],
+) -> Result<(), Errno> {
     let mut neighbours = Batch::default();
     for interface in interfaces {
         if let Some(device) = Device::find(socket, &device_name(interface.address))? {
             device.restore(socket, device.mtu, bridge)?;
-            add_container(&mut neighbours, bridge, interface);
+            add_container(&mut neighbours, bridge, subnet, interface);
         }
     }
     socket.request(neighbours).map(drop)
 }
 
 /// Lets the gateway send to a container without asking for its MAC address.
-fn add_container(batch: &mut Batch, bridge: u32, interface: &OverlayInterface) {
-    links::add_neighbour(batch, bridge, interface.address.into(), mac_address(interface.address));
+fn add_container(batch: &mut Batch, bridge: u32, subnet: Subnet, interface: &OverlayInterface) {
+    links::add_neighbour(batch, bridge, interface.address.into(), interface.mac(subnet));
 }
 
 /// Creates the table with the ports of these interfaces in the calling thread's namespace, if it is missing.
@@ -312,19 +350,19 @@ fn withdraw_ports(interface: &OverlayInterface) -> io::Result<()> {
 /// Creates a container's interface, and its other end in the network's namespace.
 fn create_interface(
     socket: &Netlink,
+    subnet: Subnet,
     interface: &OverlayInterface,
     mtu: u32,
     container: &NetworkNamespace,
 ) -> Result<(), Error> {
-    let inside_mac = mac_address(interface.address);
-    // The outer end has the container's MAC address, but with 1 as its second byte.
-    let [first, _, a, b, c, d] = inside_mac;
+    // The outer end has the plain MAC address of a container, but with 1 as its second byte.
+    let [first, _, a, b, c, d] = mac_address(interface.address);
     let pair = Pair {
         name: &device_name(interface.address),
         mac: [first, 1, a, b, c, d],
         namespace: container.as_fd(),
         inside_name: &interface.name,
-        inside_mac,
+        inside_mac: interface.mac(subnet),
         mtu,
     };
     pair.create(socket).map_err(|errno| match errno {
@@ -337,6 +375,7 @@ fn create_interface(
 fn attach_interface(
     socket: &Netlink,
     bridge: u32,
+    subnet: Subnet,
     interface: &OverlayInterface,
     container_id: &str,
 ) -> io::Result<()> {
@@ -346,7 +385,7 @@ fn attach_interface(
     batch.add(NEW_LINK, 0, &link_header(index, UP), |link| {
         _ = link.native(links::IFLA_MASTER, bridge).text(20, container_id);
     });
-    add_container(&mut batch, bridge, interface);
+    add_container(&mut batch, bridge, subnet, interface);
     socket.request(batch)?;
     Ok(())
 }
@@ -382,9 +421,9 @@ fn set_up_interface(
     let _ = wait_until(FORWARDING_TIMEOUT, || devices.iter().all(is_forwarding).then_some(()));
     let mut batch = Batch::default();
     // The address is announced again, now that the packet passes the bridge. Otherwise other agents would go on to send
-    // to the host on which another container had this address.
+    // to the host on which another container had this address, and peers to that container's MAC address.
     batch.add(NEW_LINK, 0, &link_header(index, 0), |link| {
-        _ = link.bytes(links::IFLA_ADDRESS, &mac_address(address));
+        _ = link.bytes(links::IFLA_ADDRESS, &interface.mac(network.subnet));
     });
     links::add_neighbour(&mut batch, index, network.gateway.into(), GATEWAY_MAC);
     if interface.is_default_route {

@@ -5,10 +5,10 @@ use crate::isolation::table::IsolatedTeam;
 
 /// Addresses of the namespace behind an uplink.
 const HOST: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 1);
-const OUTSIDE: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 2);
+pub(super) const OUTSIDE: Ipv4Addr = Ipv4Addr::new(198, 51, 100, 2);
 
 /// Connects a router to a new namespace with the addresses `HOST` and `OUTSIDE`. Returns it with a server on port 80.
-fn add_uplink(router: &NetworkNamespace) -> UdpSocket {
+pub(super) fn add_uplink(router: &NetworkNamespace) -> UdpSocket {
     let beyond = NetworkNamespace::create().unwrap();
     ip(router, &format!("link add name wan type veth peer name wan netns {}", beyond.path().display()));
     ip(router, "address add 198.51.100.9/24 dev wan");
@@ -21,7 +21,7 @@ fn add_uplink(router: &NetworkNamespace) -> UdpSocket {
 }
 
 /// Whether one of some packets from an address of a container arrives.
-fn arrives(
+pub(super) fn arrives(
     container: &NetworkNamespace,
     from: &str,
     to: impl Into<IpAddr>,

@@ -10,6 +10,7 @@ use crate::testing::{exchange, on_another_host, socket};
 use crate::vip::table::{Instances, VipChanges, VipTable};
 
 mod isolation;
+mod separation;
 
 const MTU: u32 = 1500;
 
@@ -88,6 +89,7 @@ impl Container {
             address: Ipv4Addr::new(10, 0, 0, address),
             is_default_route,
             ports: vec![port],
+            separation: None,
         };
         let namespace = NetworkNamespace::create().unwrap();
         let server = namespace.run(|| socket(80)).unwrap();
