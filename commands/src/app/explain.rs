@@ -2,7 +2,7 @@
 
 use api::PathId;
 use clap::{ArgMatches, Command};
-use client::{App, Details, Queue, Queued};
+use client::{App, Details, Marathon, Queue, Queued};
 use command_line::connection::{Connection, MarathonClientFlags};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
@@ -11,6 +11,8 @@ use sdk::explanation::Explanation;
 use serde_json::{Value, json};
 
 use super::{app_argument, app_or_service, listeners, offers, reported, status, traffic};
+use crate::network::separation;
+use crate::stack::watch::Feed;
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 
@@ -59,8 +61,16 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         explained.remedies.extend(problems);
         explained.remedies.extend(traffic::describe(&app, requests.as_ref()));
+        explained.remedies.extend(Box::pin(describe_separation(&marathon, &app)).await);
         Ok(print_explanation(&id, &explained)?)
     })
+}
+
+/// What the Compose networks of a service keep it from reaching, which may be why it fails.
+async fn describe_separation(marathon: &Marathon, app: &App) -> Option<String> {
+    let networks = separation::networks_of_app(app)?;
+    let stack = app.labels.get(model::services::STACK_LABEL)?;
+    separation::describe(&networks, &Feed::new(marathon, stack).next().await.ok()?.apps)
 }
 
 /// An explanation for an app of a Marathon other than tepui's, made from its state and the queue.

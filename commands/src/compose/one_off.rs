@@ -5,6 +5,7 @@ use compose::stack::Object;
 use model::named_volumes::NamedVolume;
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
 use model::secrets::{FileMode, SecretUse};
+use model::stack_networks::NETWORKS_LABEL;
 use model::{Milli, Resource};
 use sdk::launch::{Command, CommandTask, TaskDescription, image_volume, volume};
 use serde_json::Value;
@@ -14,7 +15,7 @@ use wire::v1::volume::Mode;
 use wire::v1::{ContainerInfo, NetworkInfo};
 
 /// The labels that affect a container. Others would give it the service's names and traffic.
-const KEPT_LABELS: [&str; 3] = [compose::stack::LABEL, COPIED_LABEL, OWNERS_LABEL];
+const KEPT_LABELS: [&str; 4] = [NETWORKS_LABEL, compose::stack::LABEL, COPIED_LABEL, OWNERS_LABEL];
 
 /// The service as a job, which has all fields that a single run needs.
 pub(super) fn as_job(service: &Object) -> JobDefinition {

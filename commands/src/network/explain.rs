@@ -15,9 +15,10 @@ use http::StatusCode;
 use hyper::body::Bytes;
 use model::overview::{ContainerInterface, ContainerNetwork, NetworkTest};
 use sdk::http::HttpRequest;
-use serde_json::Value;
+use serde_json::{Value, json};
 use wire::media;
 
+use super::separation;
 use crate::task::{find_running, task_argument, task_of};
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<connection::MasterClientFlags>();
@@ -71,7 +72,14 @@ async fn fetch(master: &Master, target: &str, server: Option<&str>) -> anyhow::R
         );
     }
     let answer = serde_json::from_slice(&reply.body);
-    let answer = answer.with_context(|| format!("the answer of agent {agent} is not JSON"))?;
+    let mut answer: Value = answer.with_context(|| format!("the answer of agent {agent} is not JSON"))?;
+    if separation::networks_of(&task.description).is_some()
+        && let Ok(ContainerNetwork { mut tests, .. }) = serde_json::from_value(answer.clone())
+        && tests.iter().any(|test| test.state == "failed")
+    {
+        separation::explain(&mut tests, &task.description, &master.tasks().await?);
+        answer["tests"] = json!(tests);
+    }
     Ok((task.id, answer))
 }
 
@@ -126,8 +134,6 @@ fn remedies(tests: &[NetworkTest]) -> Vec<&str> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

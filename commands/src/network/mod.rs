@@ -4,6 +4,7 @@ mod create;
 mod delete;
 mod explain;
 mod list;
+pub(crate) mod separation;
 mod show;
 
 use clap::{Arg, ArgMatches, Command};

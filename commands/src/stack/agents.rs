@@ -32,6 +32,8 @@ pub(super) struct AgentState {
     pub platform: Option<String>,
     /// See [`PortReport::keeps_files`]; `None` if it is unreachable.
     pub keeps_files: Option<bool>,
+    /// Why it doesn't separate services by their networks; `None` if it does, or is unreachable.
+    pub separation_problem: Option<String>,
     /// See [`PortReport::mounts_subpaths`]; `None` if it is unreachable.
     pub mounts_subpaths: Option<bool>,
 }
@@ -101,6 +103,12 @@ async fn ask(master: &Master, agent: &Agent, records: &Records) -> AgentState {
         matches!(ports, Err(client::Error::Refused { status, .. }) if status == http::StatusCode::NOT_FOUND);
     state.mounts_subpaths =
         ports.as_ref().ok().map(|report| report.mounts_subpaths).or(state.is_old.then_some(false));
+    state.separation_problem = match &ports {
+        Ok(report) if report.separates_networks => None,
+        Ok(report) if !report.separation_problem.is_empty() => Some(report.separation_problem.clone()),
+        Err(_) if !state.is_old => None,
+        _ => Some("it or its master is too old; upgrade them".to_owned()),
+    };
     state.keeps_files = ports.map(|report| report.keeps_files).ok().or(state.is_old.then_some(false));
     state
 }

@@ -129,6 +129,7 @@ pub(super) fn after_apply(plan: &Plan) -> StackSettings {
     let is_applied = |object: &Object| !plan.skipped.contains(&object.id);
     let objects = &plan.stack.objects;
     let mut settings = plan.settings.clone();
+    settings.separation = plan.separation.result;
     settings.images.retain(|id, _| !objects.iter().any(|object| object.id == *id && is_applied(object)));
     // A name stays marked as pulled until all objects that use it have been applied.
     settings.pulled.retain(|name| {

@@ -57,6 +57,7 @@ mod rollout;
 mod routes;
 mod schedules;
 mod secrets;
+mod separation;
 mod services;
 mod snapshot;
 mod subnet;

@@ -21,6 +21,8 @@ use super::project_files::FileChanges;
 use super::removal::{Removal, Stop};
 use super::schedules::ScheduleChange;
 use super::secrets::NewSecret;
+use super::separation::Transition;
+use super::separation::widening::Widening;
 use super::snapshot::{Key, Snapshot};
 use super::succession::Predecessor;
 use crate::app::status;
@@ -67,6 +69,7 @@ pub(super) struct Plan {
     pub schedules: Vec<ScheduleChange>,
     pub secrets: Vec<NewSecret>,
     pub new_claim: Option<NewClaim>,
+    pub separation: Transition,
     /// The ports of the ingress that reach each app through a default route, by its id.
     pub default_routes: BTreeMap<String, Vec<u16>>,
     /// Whether a deployment of the stack is running already. It is awaited, or replaced if its definitions change.
@@ -126,6 +129,7 @@ impl Plan {
         lines.extend(self.schedules.iter().map(ScheduleChange::describe));
         lines.extend(self.secrets.iter().map(|secret| format!("+ secret {}", secret.path)));
         lines.extend(self.new_claim.iter().map(NewClaim::describe));
+        lines.extend(self.separation.widenings.iter().map(Widening::describe));
         lines.extend(self.former_kinds.iter().map(|key| format!("- {key}")));
         for (object, action) in self.steps() {
             let key = Key::of(object);

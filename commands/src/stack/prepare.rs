@@ -348,6 +348,7 @@ async fn validate(
     Box::pin(succession::note_volumes(master, &plan.stack, &snapshot, fetched_records, &mut findings)).await;
     super::namesakes::note(source, &plan.stack, &records, &mut findings);
     plan::check_deployments(&plan, &snapshot, &mut findings);
+    super::separation::complete(&mut plan, &snapshot, &agents, &mut findings);
     super::routes::check(&plan, &snapshot, &mut findings);
     Box::pin(shadowing::check(clients, &plan, &snapshot, &mut findings)).await;
     Box::pin(privileges::check(master, &plan, &agents, &mut findings)).await;
@@ -439,6 +440,9 @@ async fn draft(
     snapshot.check_jobs(&stack, options.prune)?;
     plan::check_ownership(&stack, snapshot, options.adopt, &mut findings);
     plan::keep_counts(&mut stack, snapshot);
+    if let Some(project) = source.project() {
+        super::separation::assign(&mut stack, snapshot, project, &options.selection)?;
+    }
     if matches!(source, Source::Native(_)) {
         unrecognized::keep_generations(&mut stack, snapshot);
     }

@@ -16,7 +16,7 @@ use command_line::print::{self, visible};
 use command_line::process::forbid_core_files;
 use model::history::short_commit;
 use model::releases::ReleaseSummary;
-use model::stacks::{StackChange, StackRecord};
+use model::stacks::{StackChange, StackRecord, StackSettings};
 
 use super::arguments::{self, args};
 use super::files::{self, Source};
@@ -351,9 +351,8 @@ impl Rollback {
             }
             result => result.with_context(|| format!("the rollback to release {number} has failed"))?,
         };
-        lease
-            .update(StackChange::Begin { origin: restored.final_origin(), settings: plan.settings.clone() })
-            .await?;
+        let settings = StackSettings { separation: plan.separation.result, ..plan.settings.clone() };
+        lease.update(StackChange::Begin { origin: restored.final_origin(), settings }).await?;
         Box::pin(release::keep_restored(lease, restored, outcome)).await;
         let verb = if *stays { "still runs" } else { "rolled back to" };
         Ok(format!("{verb} release {number}"))

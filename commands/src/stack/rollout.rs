@@ -92,6 +92,7 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
             .await
             .with_context(|| format!("failed to stop {}", app.key))?;
     }
+    Box::pin(super::separation::widening::run(marathon, plan)).await;
     let mut predecessors: Vec<&Predecessor> = plan.predecessors.iter().collect();
     let early = early_starters(plan);
     let phases: BTreeSet<usize> = selected(plan).map(|(object, _)| object.phase).collect();
@@ -268,7 +269,8 @@ async fn deploy(
     let phase_steps = || selected(plan).filter(move |(object, _)| object.phase == phase);
     let changed =
         |kind| phase_steps().filter(move |(object, action)| object.kind == kind && action.is_change());
-    let force = plan.is_resumed;
+    // A widening that has failed leaves its deployment behind.
+    let force = plan.is_resumed || !plan.separation.widenings.is_empty();
     let mut started = BTreeMap::new();
     let unchanged_ids: BTreeSet<&String> =
         phase_steps().filter(|(_, action)| !action.is_change()).map(|(object, _)| &object.id).collect();

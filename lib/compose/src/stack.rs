@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use api::definition::Definition;
+use model::stack_networks::StackNetworks;
 
 use crate::build::{Build, LargeDirectory};
 use crate::{Location, Problem};
@@ -43,6 +44,8 @@ pub struct Stack {
     pub large_directories: Vec<LargeDirectory>,
     /// The fixed host ports.
     pub fixed_host_ports: Vec<FixedHostPort>,
+    /// The Compose networks of the services on overlay networks, by id. Their definitions don't have the label yet.
+    pub networks: BTreeMap<String, StackNetworks>,
     /// Whether services find each other by name, for which agents need `--dns`.
     pub needs_dns: bool,
     /// Settings that don't have their usual effect. They are errors with `--strict`.

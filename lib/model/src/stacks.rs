@@ -150,6 +150,24 @@ pub struct StackSettings {
     /// The release to which the last command has rolled back. If that command did not succeed, the next rollback resumes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback_target: Option<u64>,
+    /// `None` until a version that separates services has applied the stack.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub separation: Option<Separation>,
+}
+
+/// How far the services of a stack are separated by their [Compose networks](crate::stack_networks).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Separation {
+    /// Not at all: it was deployed without separation, and no command has completed that since.
+    Open,
+    /// Some services don't have the networks of the files.
+    Partial,
+    /// As the files say.
+    Complete,
+    /// Its networks forbid nothing. Also stands for the states of newer versions.
+    #[serde(other)]
+    Unneeded,
 }
 
 /// The right of one command to change a stack.

@@ -19,7 +19,7 @@ use super::format::{
 };
 use crate::stack::plan::{self, Action, Plan};
 use crate::stack::snapshot::{Deployed, Key, Snapshot};
-use crate::stack::{addresses, ports};
+use crate::stack::{addresses, ports, separation};
 
 /// The present state of a stack.
 #[derive(Debug, Default)]
@@ -60,6 +60,7 @@ impl Restored {
         let current = &*current;
         if release.is_compose {
             ports::keep_deployed(&mut stack, &current.snapshot);
+            separation::keep_deployed(&mut stack, &current.snapshot, current.record.settings.separation);
         }
         addresses::keep_deployed(&mut stack, &current.snapshot);
         let mut notes = Vec::new();

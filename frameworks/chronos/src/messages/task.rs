@@ -3,6 +3,7 @@
 use api::labels::ROOT_WORKDIR_LABEL;
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
 use model::services::{EXTERNAL_NETWORK_LABEL, STACK_LABEL};
+use model::stack_networks::NETWORKS_LABEL;
 use scheduling::milli::decimal;
 use scheduling::{has_port_variables, task_labels};
 use sdk::launch::{Command, CommandTask, TaskDescription};
@@ -66,6 +67,7 @@ fn service_labels(launch: &Launch) -> impl Iterator<Item = (String, String)> {
         COPIED_LABEL,
         OWNERS_LABEL,
         EXTERNAL_NETWORK_LABEL,
+        NETWORKS_LABEL,
     ]
     .map(copy)
     .into_iter()

@@ -369,8 +369,6 @@ fn settings_without_effect_get_one_warning_with_their_line() {
         let is_expected = |at: usize| warnings[at].message.contains(words) && warnings[at].at.line == 3;
         assert!(warnings.len() == 1 && is_expected(0), "{keys}: {warnings:?}");
     }
-    let isolated = stack("services: {a: {image: x, networks: [back]}, b: {image: x}}\nnetworks: {back: }");
-    assert!(isolated.warnings[0].message.contains("not isolated from a"));
 }
 
 #[test]
