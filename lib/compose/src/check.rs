@@ -5,8 +5,8 @@ use std::path::Path;
 use crate::interpolate::Variables;
 use crate::node::Tag;
 use crate::problem::{Report, quote};
-use crate::schema::Shape;
-use crate::{Location, Map, Node, Problem, Value, files, units};
+use crate::shape::{Row, Shape, has_word};
+use crate::{Location, Map, Node, Problem, Value, files, pasted, units};
 
 /// Limit of the names of services, networks, volumes, secrets and configs.
 const MAX_NAME_LENGTH: usize = 255;
@@ -66,7 +66,7 @@ impl Checker<'_> {
     /// Rewrites a value to the form of `shape`. Returns an error about the value itself; errors of children go to the report.
     fn convert(&mut self, node: &mut Node, shape: &Shape) -> Result<(), Problem> {
         match shape {
-            Shape::Any => {}
+            Shape::Any | Shape::Unchecked(_) => {}
             Shape::Required(shape) => self.convert(node, shape)?,
             Shape::Before(rewrite, shape) => {
                 rewrite(self, node)?;
@@ -90,7 +90,7 @@ impl Checker<'_> {
             Shape::Record(_) | Shape::Named(_) if node.as_map().is_none() => {
                 return Err(expected("a mapping", node));
             }
-            Shape::Record(fields) => self.record(node, fields),
+            Shape::Record(rows) => self.record(node, rows),
             Shape::Named(shape) => self.named(node.make_map(), shape),
             _ => node.value = self.scalar(node, shape)?,
         }
@@ -130,13 +130,13 @@ impl Checker<'_> {
     }
 
     /// Checks a mapping with fixed keys: first each key that it has, then whether a required one is missing.
-    fn record(&mut self, node: &mut Node, fields: &[(&'static str, Shape)]) {
+    fn record(&mut self, node: &mut Node, rows: &[Row]) {
         let mut checked = Map::new();
         for (key, mut child) in std::mem::take(node.make_map()) {
-            match fields.iter().find(|(keys, _)| has_word(keys, &key)) {
-                Some((_, shape)) => {
+            match rows.iter().find(|row| has_word(row.keys, &key)) {
+                Some(row) => {
                     self.keys.push(key.clone());
-                    self.field(&key, &mut child, shape);
+                    self.field(&key, &mut child, &row.shape);
                     self.keys.pop();
                     // A plain null counts as absent. A tagged one stays: it resets an earlier value, or marks an error.
                     if !child.is_null() || child.tag != Tag::Merge {
@@ -145,10 +145,12 @@ impl Checker<'_> {
                 }
                 None if key.starts_with("x-") => {}
                 None => {
-                    let similar =
-                        most_similar(&key, &mut fields.iter().flat_map(|(keys, _)| keys.split(' ')));
-                    let advice =
-                        similar.map(|known| format!("; did you mean {known:?}?")).unwrap_or_default();
+                    let similar = most_similar(&key, &mut rows.iter().flat_map(|row| row.keys.split(' ')));
+                    let advice = match (pasted::key_advice(&key), similar) {
+                        (Some(advice), _) => format!("; {advice}"),
+                        (None, Some(known)) => format!("; did you mean {known:?}?"),
+                        (None, None) => String::new(),
+                    };
                     self.error(&child.at, &format!("unknown key {}{advice}", quote(&key)));
                     child.clear(Tag::Invalid);
                     // The invalid entry takes the suggested key, so that this key isn't also reported as missing.
@@ -156,8 +158,8 @@ impl Checker<'_> {
                 }
             }
         }
-        let required = fields.iter().filter(|(_, shape)| matches!(shape, Shape::Required(_)));
-        for key in required.flat_map(|(keys, _)| keys.split(' ')) {
+        let required = rows.iter().filter(|row| matches!(row.shape, Shape::Required(_)));
+        for key in required.flat_map(|row| row.keys.split(' ')) {
             if checked.get(key).is_none_or(|child| child.is_null() && child.tag != Tag::Invalid) {
                 self.error(&node.at, &format!("{key:?} is missing or empty"));
                 checked.insert(key.to_owned(), Node { tag: Tag::Invalid, ..Node::default() });
@@ -213,12 +215,8 @@ pub(crate) fn expected(description: &str, node: &Node) -> Problem {
         Value::Map(_) => "a mapping".to_owned(),
         _ => quote(&node.scalar().unwrap_or_default()),
     };
-    node.at.problem(format!("expected {description}, found {actual}"))
-}
-
-/// Whether a space-separated list has this word. `contains` is only a quick first test.
-fn has_word(words: &str, word: &str) -> bool {
-    words.contains(word) && words.split(' ').any(|known| known == word)
+    let advice = node.as_str().and_then(pasted::value_advice).map(|advice| format!("; {advice}"));
+    node.at.problem(format!("expected {description}, found {actual}{}", advice.unwrap_or_default()))
 }
 
 fn parse_flag(word: &str) -> Option<bool> {

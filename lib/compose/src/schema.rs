@@ -1,235 +1,325 @@
-//! The keys of the Compose specification and the shape of their values, as a table for [`crate::check`].
+//! The table of all keys of the Compose specification, each with the shape of its value and what tepui does with it.
+//!
+//! [`crate::check`] accepts only these keys, the translation reports those that don't work, and
+//! `docs/reference/compose-keys.md` is generated from them. `tests/key_samples.txt` proves each outcome.
 
-use Shape::{
+use crate::shape::Shape::{
     After, Any, Before, Choice, Duration, Flag, Integer, List, Mode, Named, Number, OneOrList, Path, Record,
-    Required, Size, Text,
+    Required, Size, Text, Unchecked,
 };
-
-use crate::check::Checker;
-use crate::{Node, Problem, short, short_mounts, short_ports};
-
-/// Rewrites a value in place.
-pub(crate) type Rewrite = fn(&mut Checker<'_>, &mut Node) -> Result<(), Problem>;
-
-/// What a value must look like. Scalars are also accepted as strings, because variables expand to strings.
-pub(crate) enum Shape {
-    /// Not checked, because it has no meaning here.
-    Any,
-    Text,
-    /// A path, which is made absolute.
-    Path,
-    Flag,
-    Integer,
-    Number,
-    Size,
-    Duration,
-    /// File permissions, which become an octal string.
-    Mode,
-    /// One of some words, separated by spaces.
-    Choice(&'static str),
-    List(&'static Shape),
-    OneOrList(&'static Shape),
-    /// A mapping with fixed keys. Those of the same shape are separated by spaces.
-    Record(&'static [(&'static str, Shape)]),
-    /// A key that a record must have.
-    Required(&'static Shape),
-    /// A mapping from names to values of one shape.
-    Named(&'static Shape),
-    /// A value that is rewritten, usually from its short syntax, and then checked.
-    Before(Rewrite, &'static Shape),
-    /// A value that is rewritten if it passes its check.
-    After(&'static Shape, Rewrite),
-}
+use crate::shape::{Row, Shape, covered, error, extension, note, silent, warning, works};
+use crate::{short, short_mounts, short_ports};
 
 const TEXTS: Shape = List(&Text);
 const LABELS: Shape = Before(short::labels, &Any);
 const COMMAND: Shape = Before(short::command, &TEXTS);
 const HOSTS: Shape = Before(short::extra_hosts, &TEXTS);
+const ULIMITS: Shape = Named(&Before(short::ulimit, &Unchecked(&ULIMIT)));
+
+const UNUSED: &str = "Docker Compose doesn't use it either";
+const NOT_FOR_JOBS: &str = "a note for a one-shot job";
+const NO_SWAP: &str = "containers never swap";
+const NO_IPV6: &str = "networks have only IPv4";
+const NO_GPU_OPTIONS: &str = "the agent's CDI spec decides what comes with a GPU";
 
 /// A whole file.
 pub(crate) const FILE: Shape = Record(&[
-    ("version models", Any),
-    ("name", Text),
-    ("include", List(&Before(short::path, &INCLUDE))),
-    ("services", Named(&SERVICE)),
-    ("networks", Named(&Before(short::external, &NETWORK))),
-    ("volumes", Named(&Before(short::external, &After(&VOLUME, short_mounts::bound_volume)))),
-    ("secrets", Named(&Before(short::external, &SECRET))),
-    ("configs", Named(&Before(short::external, &CONFIG))),
+    silent("version", Any).remark(UNUSED),
+    silent("models", Any).remark("only a service's `models` uses them"),
+    works("name", Text),
+    works("include", List(&Before(short::path, &INCLUDE))),
+    works("services", Named(&SERVICE)),
+    works("networks", Named(&Before(short::external, &NETWORK))),
+    works("volumes", Named(&Before(short::external, &After(&VOLUME, short_mounts::bound_volume)))),
+    works("secrets", Named(&Before(short::external, &SECRET))),
+    works("configs", Named(&Before(short::external, &CONFIG))),
 ]);
 
 const LOCAL_FILE: Shape = Before(short::refuse_url, &Path);
 const INCLUDE: Shape = Record(&[
-    ("path", Required(&OneOrList(&LOCAL_FILE))),
-    ("env_file", OneOrList(&Path)),
-    ("project_directory", Path),
+    works("path", Required(&OneOrList(&LOCAL_FILE))).remark("an error for a URL"),
+    works("env_file", OneOrList(&Path)),
+    works("project_directory", Path),
 ]);
 
 /// A service.
 pub(crate) const SERVICE: Shape = Before(short::mesos_compose, &Record(SERVICE_KEYS));
 
-const SERVICE_KEYS: &[(&str, Shape)] = &[
-    (
-        "image container_name hostname domainname user working_dir restart stop_signal network_mode platform",
-        Text,
-    ),
-    (
-        "cgroup cgroup_parent cpuset ipc isolation mac_address pid pull_refresh_after runtime userns_mode uts",
-        Text,
-    ),
-    ("attach init oom_kill_disable privileged read_only stdin_open tty use_api_socket", Flag),
-    ("scale cpu_count cpu_period cpu_quota cpu_shares mem_swappiness oom_score_adj pids_limit", Integer),
-    ("cpus cpu_percent", Number),
-    ("mem_limit mem_reservation memswap_limit shm_size", Size),
-    ("stop_grace_period", Duration),
-    ("cap_add cap_drop device_cgroup_rules dns_opt expose external_links group_add links profiles", TEXTS),
-    ("security_opt volumes_from", TEXTS),
-    ("dns dns_search tmpfs", OneOrList(&Text)),
-    ("labels annotations sysctls", LABELS),
-    ("environment", Before(short::environment, &Any)),
-    ("command entrypoint", COMMAND),
-    ("extra_hosts", HOSTS),
-    ("pull_policy", After(&Text, short::pull_policy)),
-    ("env_file label_file", OneOrList(&Before(short::path, &ENV_FILE))),
-    ("extends", Before(short::extends, &Record(&[("service", Required(&Text)), ("file", LOCAL_FILE)]))),
-    ("build", Before(short::build, &BUILD)),
-    ("depends_on", Before(short::depends_on, &Named(&DEPENDENCY))),
-    ("deploy", DEPLOY),
-    ("devices", List(&Before(short_mounts::device, &DEVICE))),
-    ("healthcheck", HEALTHCHECK),
-    ("logging", Record(&[("driver", Text), ("options", LABELS)])),
-    ("networks", Before(short::names, &Named(&ATTACHMENT))),
-    ("ports", Before(short_ports::expand, &List(&PORT))),
-    ("secrets", List(&Before(short_mounts::secret, &FILE_MOUNT))),
-    ("configs", List(&Before(short_mounts::config, &FILE_MOUNT))),
-    ("ulimits", Named(&Before(short::ulimit, &Any))),
-    ("volumes", List(&Before(short_mounts::volume, &After(&MOUNT, short_mounts::resolve)))),
-    (
-        "blkio_config cpu_rt_period cpu_rt_runtime credential_spec develop gpus models provider storage_opt",
-        Any,
-    ),
-    ("pre_start post_start pre_stop", Any),
+const SERVICE_KEYS: &[Row] = &[
+    works("image domainname user working_dir stop_signal cpuset", Text),
+    works("container_name", Text).remark("it is a DNS name; commands take the service's name"),
+    works("hostname", Text).remark("a warning for Swarm's templates"),
+    works("restart", Text).remark(NOT_FOR_JOBS),
+    works("network_mode ipc pid", Text).remark("an error for another container's namespace"),
+    works("runtime", Text).remark("an error for others than `runc`, `crun` and `nvidia`"),
+    works("platform", Text).remark("a warning unless the image is built"),
+    works("init privileged read_only stdin_open tty", Flag),
+    works("scale cpu_period cpu_quota pids_limit", Integer),
+    works("oom_score_adj", Integer).remark("a warning if it is negative"),
+    works("cpus", Number),
+    works("mem_limit mem_reservation shm_size", Size),
+    works("stop_grace_period", Duration),
+    works("cap_add cap_drop dns_opt group_add links profiles", TEXTS),
+    works("expose", TEXTS).remark("it opens nothing, and only tells the ingress a port"),
+    works("security_opt", TEXTS)
+        .remark("a warning for AppArmor and seccomp profiles, and a note for SELinux labels"),
+    works("dns dns_search", OneOrList(&Text)),
+    works("tmpfs", OneOrList(&Text)).remark("a warning for options such as `uid`"),
+    works("labels sysctls", LABELS),
+    works("environment", Before(short::environment, &Any)).remark("a warning for Swarm's templates"),
+    works("command entrypoint", COMMAND),
+    works("extra_hosts", HOSTS),
+    works("pull_policy", After(&Text, short::pull_policy)).remark("a warning for `never` and for intervals"),
+    works("env_file label_file", OneOrList(&Before(short::path, &ENV_FILE))),
+    works("extends", Before(short::extends, &EXTENDS)),
+    works("build", Before(short::build, &BUILD)),
+    works("depends_on", Before(short::depends_on, &Named(&DEPENDENCY))),
+    works("deploy", DEPLOY),
+    works("devices", List(&Before(short_mounts::device, &DEVICE))),
+    works("gpus", Unchecked(&List(&GPU_REQUEST))).remark("`all` gives one GPU, and a warning"),
+    works("healthcheck", HEALTHCHECK).remark(NOT_FOR_JOBS),
+    works("networks", Before(short::names, &Named(&ATTACHMENT))),
+    works("ports", Before(short_ports::expand, &List(&PORT))).remark("a warning for a one-shot job"),
+    works("secrets", List(&Before(short_mounts::secret, &FILE_MOUNT))),
+    works("configs", List(&Before(short_mounts::config, &FILE_MOUNT))),
+    works("ulimits", ULIMITS),
+    works("volumes", List(&Before(short_mounts::volume, &After(&MOUNT, short_mounts::resolve)))),
+    note("attach", Flag).defaults("true").remark("`up` shows the output of all services"),
+    warning("logging", LOGGING).remark("output is kept in the task's sandbox; see `tepui app logs`"),
+    warning("memswap_limit", Size).remark(NO_SWAP),
+    warning("mem_swappiness", Integer).defaults("0 -1").remark(NO_SWAP),
+    warning("cpu_shares", Integer)
+        .defaults("0 1024")
+        .remark("CPU shares are derived from deploy.resources.reservations.cpus"),
+    warning("cgroup", Text).defaults("private"),
+    warning("isolation", Text).defaults("default"),
+    warning("cgroup_parent mac_address pull_refresh_after userns_mode uts", Text),
+    warning("oom_kill_disable", Flag),
+    warning("cpu_count", Integer),
+    warning("cpu_percent", Number),
+    warning("device_cgroup_rules external_links", TEXTS),
+    warning("annotations", LABELS),
+    warning("blkio_config cpu_rt_period cpu_rt_runtime credential_spec develop models storage_opt", Any),
+    warning("pre_start post_start pre_stop", Any).remark("hooks are not run"),
+    error("volumes_from", TEXTS).remark("mount the same named volumes in both services"),
+    error("use_api_socket", Flag).remark("agents run no Docker daemon"),
+    error("provider", Any).remark("run the service from an image"),
 ];
 
 /// Both limits of a ulimit.
-pub(crate) const ULIMIT: Shape = Record(&[("soft hard", Required(&Integer))]);
+pub(crate) const ULIMIT: Shape = Record(&[works("soft hard", Required(&Integer))]);
 
-const ENV_FILE: Shape = Record(&[("path", Required(&Path)), ("required", Flag), ("format", Choice("raw"))]);
-const DEVICE: Shape = Record(&[("source", Required(&Text)), ("target permissions", Text)]);
-const FILE_MOUNT: Shape = Record(&[("source", Required(&Text)), ("target uid gid", Text), ("mode", Mode)]);
+const EXTENDS: Shape =
+    Record(&[works("service", Required(&Text)), works("file", LOCAL_FILE).remark("an error for a URL")]);
+const ENV_FILE: Shape =
+    Record(&[works("path", Required(&Path)), works("required", Flag), works("format", Choice("raw"))]);
+const DEVICE: Shape = Record(&[works("source", Required(&Text)), works("target permissions", Text)]);
+const FILE_MOUNT: Shape =
+    Record(&[works("source", Required(&Text)), works("target uid gid", Text), works("mode", Mode)]);
+const LOGGING: Shape = Record(&[covered("driver", Text).defaults("json-file"), covered("options", LABELS)]);
 
-const BUILD: Shape = Record(&[
-    ("context", After(&Text, short::build_context)),
-    ("dockerfile dockerfile_inline isolation network target", Text),
-    ("args", Before(short::environment, &Any)),
-    ("labels", LABELS),
-    ("no_cache privileged pull", Flag),
-    ("additional_contexts", Before(short::labels, &Named(&After(&Text, short::additional_context)))),
-    ("entitlements no_cache_filter platforms", OneOrList(&Text)),
-    ("extra_hosts", HOSTS),
-    ("shm_size", Size),
-    ("ulimits", Named(&Before(short::ulimit, &Any))),
-    ("cache_from cache_to provenance sbom secrets ssh tags", Any),
+const GPU_REQUEST: Shape = Record(&[
+    works("count", Any),
+    note("device_ids", Any).defaults("").remark("the agent chooses the GPUs, and only their number counts"),
+    note("driver", Any).defaults("nvidia").remark(NO_GPU_OPTIONS),
+    note("capabilities", Any).defaults("gpu compute utility").remark(NO_GPU_OPTIONS),
+    note("options", Any).remark(NO_GPU_OPTIONS),
 ]);
 
+const BUILD: Shape = Record(&[
+    works("context", After(&Text, short::build_context)),
+    works("dockerfile dockerfile_inline network target", Text),
+    works("args", Before(short::environment, &Any)),
+    works("labels", LABELS),
+    works("no_cache privileged pull", Flag),
+    works("additional_contexts", Before(short::labels, &Named(&After(&Text, short::additional_context))))
+        .remark("an error for `service:NAME`"),
+    works("entitlements no_cache_filter", OneOrList(&Text)),
+    works("platforms", OneOrList(&Text)).remark("only the agents' platform is built"),
+    works("extra_hosts", HOSTS),
+    works("shm_size", Size),
+    works("ulimits", ULIMITS),
+    works("ssh", Any),
+    works("secrets", Unchecked(&List(&BUILD_SECRET))),
+    warning("isolation", Text).defaults("default"),
+    warning("cache_from cache_to provenance sbom tags", Any),
+]);
+
+const BUILD_SECRET: Shape =
+    Record(&[works("source target", Any), silent("uid gid mode", Any).remark(UNUSED)]);
+
 const DEPENDENCY: Shape = Record(&[
-    ("condition", Choice("service_started service_healthy service_completed_successfully")),
-    ("restart required", Flag),
+    works("condition", Choice("service_started service_healthy service_completed_successfully")),
+    works("restart", Flag),
+    works("required", Flag).remark("a note if `false` is meant to tolerate a failed condition"),
 ]);
 
 const HEALTHCHECK: Shape = Record(&[
-    ("test", Before(short::health_test, &TEXTS)),
-    ("interval timeout start_period start_interval", Duration),
-    ("retries", Integer),
-    ("disable", Flag),
+    works("test", Before(short::health_test, &TEXTS)),
+    works("interval timeout start_period start_interval", Duration),
+    works("retries", Integer),
+    works("disable", Flag),
 ]);
 
-const ATTACHMENT: Shape = Record(&[
-    ("aliases link_local_ips", TEXTS),
-    ("interface_name ipv4_address ipv6_address mac_address", Text),
-    ("priority gw_priority", Integer),
-    ("driver_opts", LABELS),
+/// An entry of a service's `networks`.
+pub(crate) const ATTACHMENT: Shape = Record(&[
+    works("aliases", TEXTS).remark(NOT_FOR_JOBS),
+    works("ipv4_address", Text).remark("a warning without a subnet"),
+    warning("ipv6_address", Text).remark(NO_IPV6),
+    warning("link_local_ips", TEXTS),
+    warning("interface_name mac_address", Text),
+    warning("priority gw_priority", Integer),
+    warning("driver_opts", LABELS),
 ]);
 
 const PORT: Shape = After(
-    &Record(&[("target", Required(&Integer)), ("name mode host_ip published protocol app_protocol", Text)]),
+    &Record(&[
+        works("target", Required(&Integer)),
+        works("mode", Text),
+        works("published", Text).remark("a warning for a range with a single target"),
+        works("host_ip", Text).remark("a warning for IPv6"),
+        works("protocol", Text).remark("an error for `sctp`"),
+        silent("name app_protocol", Text).remark(UNUSED),
+    ]),
     short_ports::complete,
 );
 
 const MOUNT: Shape = Record(&[
-    ("type", Required(&Choice("bind volume tmpfs cluster npipe image"))),
-    ("target", Required(&Text)),
-    ("source consistency", Text),
-    ("read_only", Flag),
-    (
-        "bind",
-        Record(&[("propagation recursive", Text), ("selinux", Choice("z Z")), ("create_host_path", Flag)]),
-    ),
-    ("volume", Record(&[("nocopy", Flag), ("subpath", Text), ("labels", LABELS)])),
-    ("tmpfs", Record(&[("size", Size), ("mode", Integer)])),
-    ("image", Record(&[("subpath", Text)])),
+    works("type", Required(&Choice("bind volume tmpfs cluster npipe image")))
+        .remark("an error for `cluster` and `npipe`"),
+    works("target", Required(&Text)),
+    works("source", Text).remark("an error for the Docker socket"),
+    works("read_only", Flag),
+    silent("consistency", Text).remark("Docker doesn't use it on Linux"),
+    works("bind", BIND_OPTIONS),
+    works("volume", Record(&[works("nocopy", Flag), works("subpath", Text), note("labels", LABELS)])),
+    works("tmpfs", Record(&[works("size", Size), works("mode", Integer)])),
+    works("image", Record(&[error("subpath", Text).defaults("").remark("mount the whole image")])),
+]);
+
+const BIND_OPTIONS: Shape = Record(&[
+    works("create_host_path", Flag).remark("a note for a host path"),
+    warning("propagation", Text).defaults("private rprivate"),
+    note("recursive", Text).defaults("enabled").remark("the mounts below the source are always included"),
+    note("selinux", Choice("z Z")).remark("containers have no SELinux labels, so :z and :Z relabel nothing"),
 ]);
 
 const DEPLOY: Shape = Record(&[
-    ("mode endpoint_mode", Text),
-    ("replicas", Integer),
-    ("labels", LABELS),
-    ("update_config rollback_config", UPDATE),
-    ("resources", Record(&[("limits reservations", RESOURCES)])),
-    ("restart_policy", Record(&[("condition", Text), ("delay window", Duration), ("max_attempts", Integer)])),
-    ("placement", PLACEMENT),
+    works("mode", Text).remark("an error for `global-job`, and for `global` with a named volume"),
+    works("endpoint_mode", Text),
+    works("replicas", Integer),
+    works("labels", LABELS),
+    works("update_config", UPDATE),
+    works("resources", Record(&[works("limits", LIMITS), works("reservations", RESERVATIONS)])),
+    works("restart_policy", RESTART_POLICY),
+    works("placement", PLACEMENT),
+    warning("rollback_config", UPDATE),
 ]);
 
 const UPDATE: Shape = Record(&[
-    ("parallelism", Integer),
-    ("delay monitor", Duration),
-    ("failure_action", Text),
-    ("max_failure_ratio", Number),
-    ("order", Choice("start-first stop-first")),
+    works("parallelism", Integer),
+    works("monitor", Duration),
+    works("failure_action", Text),
+    works("order", Choice("start-first stop-first")),
+    warning("delay", Duration),
+    warning("max_failure_ratio", Number),
 ]);
 
-const RESOURCES: Shape = Record(&[
-    ("cpus", Number),
-    ("memory", Before(short::megabytes, &Size)),
-    ("pids", Integer),
-    ("devices", List(&Before(short::device_count, &DEVICE_REQUEST))),
-    ("generic_resources", Any),
+const RESTART_POLICY: Shape = Record(&[
+    works("condition", Text).remark(NOT_FOR_JOBS),
+    works("delay window", Duration),
+    works("max_attempts", Integer),
 ]);
 
-const DEVICE_REQUEST: Shape =
-    Record(&[("capabilities device_ids", TEXTS), ("count", Integer), ("driver", Text), ("options", LABELS)]);
+const MEMORY: Shape = Before(short::megabytes, &Size);
+const DEVICE_REQUESTS: Shape = List(&Before(short::device_count, &DEVICE_REQUEST));
+const ONLY_RESERVED: &str = "it belongs under reservations";
+
+const LIMITS: Shape = Record(&[
+    works("cpus", Number),
+    works("memory", MEMORY),
+    works("pids", Integer),
+    note("devices", DEVICE_REQUESTS).remark(ONLY_RESERVED),
+    note("generic_resources", Any).remark(ONLY_RESERVED),
+]);
+
+const RESERVATIONS: Shape = Record(&[
+    works("cpus", Number),
+    works("memory", MEMORY),
+    works("devices", DEVICE_REQUESTS),
+    warning("pids", Integer),
+    warning("generic_resources", Any),
+]);
+
+const DEVICE_REQUEST: Shape = Record(&[
+    works("capabilities", TEXTS).remark("an error for other devices than GPUs and those of CDI"),
+    works("device_ids", TEXTS).remark("a warning for GPUs, which the agent chooses"),
+    works("count", Integer).remark("`all` gives one GPU, and a warning"),
+    works("driver", Text),
+    note("options", LABELS).remark(NO_GPU_OPTIONS),
+]);
 
 const PLACEMENT: Shape = Record(&[
-    ("constraints", TEXTS),
-    ("preferences", List(&Record(&[("spread", Text)]))),
-    ("max_replicas_per_node", Integer),
+    works("constraints", TEXTS).remark("a warning for others than `node.hostname` and labels"),
+    works("preferences", List(&Record(&[works("spread", Text)]))),
+    works("max_replicas_per_node", Integer),
 ]);
 
-const NETWORK: Shape = Record(&[
-    ("name driver", Text),
-    ("external internal attachable enable_ipv4 enable_ipv6", Flag),
-    ("labels driver_opts", LABELS),
-    ("ipam", Record(&[("driver", Text), ("options", LABELS), ("config", List(&POOL))])),
+/// An entry of the top-level `networks`.
+pub(crate) const NETWORK: Shape = Record(&[
+    works("name", Text).remark("a note without `external`"),
+    works("external", Flag).remark("a warning if the network doesn't exist"),
+    works("internal", Flag),
+    works("ipam", IPAM),
+    silent("attachable", Flag).remark("containers can attach to Docker's bridge networks without it"),
+    note("driver", Text)
+        .defaults("bridge overlay")
+        .remark("it is an overlay network; to be in the host's own network, use network_mode: host"),
+    note("enable_ipv4", Flag).defaults("true").remark(NO_IPV6),
+    warning("enable_ipv6", Flag).remark(NO_IPV6),
+    warning("labels driver_opts", LABELS),
 ]);
 
-const POOL: Shape = Record(&[("subnet ip_range gateway", Text), ("aux_addresses", LABELS)]);
-const VOLUME: Shape = Record(&[
-    ("name driver", Text),
-    ("external", Flag),
-    ("labels driver_opts", LABELS),
-    ("x-tepui-backup", Record(&[("every max_pause", Text), ("keep keep_daily", Integer)])),
+const IPAM: Shape = Record(&[
+    works("config", List(&POOL)),
+    note("driver", Text).defaults("default"),
+    note("options", LABELS),
 ]);
 
-const SECRET: Shape = Record(&[
-    ("name environment driver template_driver", Text),
-    ("file", Path),
-    ("external", Flag),
-    ("labels driver_opts", LABELS),
+const POOL: Shape = Record(&[
+    works("subnet", Text).remark("a note for all but the first IPv4 subnet"),
+    works("ip_range gateway", Text),
+    note("aux_addresses", LABELS).remark("to keep addresses free, leave them out of ip_range"),
 ]);
 
-const CONFIG: Shape = Record(&[
-    ("name environment content template_driver", Text),
-    ("file", Path),
-    ("external", Flag),
-    ("labels", LABELS),
+/// An entry of the top-level `volumes`.
+pub(crate) const VOLUME: Shape = Record(&[
+    works("name", Text).remark("it is a name within the stack"),
+    works("external", Flag),
+    works("driver", Text).remark("an error for others than `local`"),
+    works("driver_opts", LABELS)
+        .remark("an error for anything but a bind mount, and a note for its other options"),
+    note("labels", LABELS),
+    extension("x-tepui-backup", BACKUP),
+]);
+
+const BACKUP: Shape = Record(&[extension("every max_pause", Text), extension("keep keep_daily", Integer)]);
+
+/// An entry of the top-level `secrets`.
+pub(crate) const SECRET: Shape = Record(&[
+    works("name environment", Text),
+    works("file", Path),
+    works("external", Flag),
+    silent("labels", LABELS).remark(UNUSED),
+    warning("driver template_driver", Text),
+    warning("driver_opts", LABELS),
+]);
+
+/// An entry of the top-level `configs`.
+pub(crate) const CONFIG: Shape = Record(&[
+    works("name environment content", Text),
+    works("file", Path),
+    works("external", Flag),
+    silent("labels", LABELS).remark(UNUSED),
+    warning("template_driver", Text),
 ]);

@@ -3,8 +3,8 @@
 use crate::check::{Checker, expected};
 use crate::node::{NODE_SIZE, Tag};
 use crate::problem::quote;
-use crate::schema::{self, Shape};
-use crate::{Map, Node, Problem, Value};
+use crate::shape::Shape;
+use crate::{Map, Node, Problem, Value, schema};
 
 /// A number of bytes below this is no usable amount of memory.
 const MIN_MEMORY: i64 = 1 << 20;

@@ -9,7 +9,7 @@ use serde_saphyr::granit_parser::{
 
 use crate::node::{MAP_SIZE, NODE_SIZE, Tag};
 use crate::problem::{MAX_DEPTH, Report, quote};
-use crate::{Location, Map, Node, Problems, Value, files};
+use crate::{Location, Map, Node, Problems, Value, files, pasted};
 
 /// Limit of the bytes that are parsed again after [`repair`], in all.
 const MAX_REPAIRED_SIZE: usize = 2 << 20;
@@ -43,7 +43,9 @@ pub(crate) fn parse_documents(file: &Location, bytes: &[u8], report: &mut Report
             let content = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
             let has_tab = content.trim_start_matches(' ').starts_with('\t');
             let advice = if has_tab { "; indent with spaces, not tabs" } else { "" };
-            report.abandon(file.with_line(line).problem(format!("invalid syntax: {}{advice}", error.info())));
+            let at = file.with_line(line);
+            let problem = at.problem(format!("invalid syntax: {}{advice}", error.info()));
+            report.abandon(pasted::syntax_cause(&text, &at).unwrap_or(problem));
             return None;
         }
     }

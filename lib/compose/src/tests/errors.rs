@@ -74,6 +74,24 @@ fn each_mistake_gives_one_message() {
     }
 }
 
+#[test]
+fn no_break_spaces_and_json_comments_are_named_as_the_cause() {
+    for (text, part) in [
+        ("services:\n  a:\u{a0}\n    image: a", ":2: invalid syntax: a no-break space"),
+        ("services:\u{a0}\n\n  a:\n    image: a", ":1: invalid syntax: a no-break space"),
+        ("services:\n  a:\n    user: b\n    image:\u{202f}a", ":4: invalid syntax: a no-break space"),
+        ("services:\n  a:\n    image:\u{a0}a", "; a no-break space"),
+        ("services:\n  a:\n    image\u{a0}: a", "; a no-break space"),
+        ("// a\n{\"services\": {}}", ":1: invalid syntax: JSON has no comments"),
+        ("{\n\"services\": {} // a\n}", ":2: invalid syntax: JSON has no comments"),
+        ("{\"services\": {},\n/* a */\n\"name\": \"a\"}", "; JSON has no comments"),
+        // Neither is the cause here.
+        ("x-a: 'a:\u{a0}b // c'\nservices: a: b", ":2: invalid syntax: mapping values"),
+    ] {
+        assert_one_error(&Case::new(text), part);
+    }
+}
+
 fn lines(count: usize, line: fn(usize, usize) -> String) -> String {
     (0..count).map(|index| line(index, index + 1) + "\n").collect()
 }

@@ -1,6 +1,7 @@
 //! Loads small projects from temporary directories. The expected values are those of Docker Compose 5.
 
 mod errors;
+mod keys;
 mod merging;
 mod syntax;
 

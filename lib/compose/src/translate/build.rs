@@ -5,14 +5,10 @@ use std::path::Path;
 
 use model::cluster_images::HOST;
 
-use super::keys::others;
 use super::service::{Context, Service, Services, app_segment, scalar, texts};
+use super::{ignored_values, keys};
 use crate::build::{Build, BuildInputs, is_in};
 use crate::{Node, Project};
-
-/// The translated keys of `build`. The others, such as `cache_from` and `tags`, don't change the content of a Linux image.
-const HANDLED: &str = "additional_contexts args context dockerfile dockerfile_inline entitlements extra_hosts labels \
-                       network no_cache no_cache_filter platforms privileged pull secrets shm_size ssh target ulimits";
 
 fn repository(context: &Context<'_>, service: &str) -> String {
     let registry = context.options.build.registry.as_deref().unwrap_or(HOST);
@@ -106,11 +102,12 @@ fn read(service: &Service<'_>) -> Option<Build> {
     let context = service.context;
     let node = service.node.get("build")?;
     if !is_built(context, service.name, service.node) {
+        if let Some(platform) = service.node.get("platform") {
+            service.note(platform, ignored_values::PLATFORM);
+        }
         return None;
     }
-    for (key, value) in others(node, HANDLED) {
-        service.warn(value, &format!("build.{key} has no effect"));
-    }
+    keys::check_build(service, node);
     let inputs = read_inputs(service, node);
     let build = Build {
         service: service.name.to_owned(),

@@ -54,7 +54,6 @@ impl<'a> Workload<'a> {
         storage: &mut Storage,
     ) -> Workload<'a> {
         keys::check(service);
-        deploy::check_keys(service);
         let node = service.node;
         let deploy_labels = node.get("deploy").into_iter().flat_map(|deploy| deploy.map("labels"));
         let labels: Labels<'a> = node.map("labels").chain(deploy_labels).collect();

@@ -5,7 +5,6 @@ use api::definition::{Field, UpgradeStrategy};
 use api::labels::{INSTANCES_LABEL, STOPPED_LABEL};
 
 use super::behaviours::Behaviour;
-use super::keys::warn_about_others;
 use super::service::{Service, quoted, texts};
 use crate::Node;
 use crate::stack::escape_regex;
@@ -65,22 +64,6 @@ fn was_global(service: &Service<'_>) -> bool {
     service
         .deployed()
         .is_some_and(|app| [INSTANCES_LABEL, STOPPED_LABEL].iter().any(|key| app.label(key) == Some("all")))
-}
-
-/// Warns about the keys of `deploy` that have no effect.
-pub(super) fn check_keys(service: &Service<'_>) {
-    let handled = "mode replicas labels update_config resources restart_policy placement endpoint_mode";
-    warn_about_others(service, &["deploy"], handled);
-    warn_about_others(service, &["deploy", "update_config"], "parallelism order failure_action monitor");
-    warn_about_others(service, &["deploy", "restart_policy"], "condition delay max_attempts window");
-    warn_about_others(service, &["deploy", "resources", "reservations"], "cpus memory devices");
-    if let Some(mode) = service
-        .node
-        .find(&["deploy", "endpoint_mode"])
-        .filter(|mode| !matches!(mode.as_str(), Some("dnsrr" | "vip")))
-    {
-        service.warn(mode, "deploy.endpoint_mode has no effect: it must be vip or dnsrr");
-    }
 }
 
 /// The constraints in Marathon's form.

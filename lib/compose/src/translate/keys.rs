@@ -1,80 +1,109 @@
-//! Reports the keys of a service that have no effect or can't work.
+//! Reports the keys that have no effect or can't work, as [`crate::schema`] lists them.
 
-use super::service::Service;
+use super::ignored_values;
+use super::service::{Context, Service};
+use crate::schema::{ATTACHMENT, CONFIG, NETWORK, SECRET, SERVICE, VOLUME};
+use crate::shape::{Outcome, Shape};
 use crate::{Node, Value};
 
-/// The keys of a service that are translated, or that change nothing on a cluster. Keys that become Docker parameters
-/// unchanged are in [`super::parameters`].
-const HANDLED: &str = "attach build command configs container_name cpus depends_on deploy devices dns dns_search entrypoint \
-    environment expose extends gpus healthcheck hostname image init ipc labels links mem_limit mem_reservation \
-    network_mode networks oom_score_adj pid ports privileged profiles pull_policy restart runtime scale secrets \
-    security_opt stdin_open stop_grace_period sysctls tmpfs ulimits volumes";
-
-/// Keys that can't work, with advice.
-const REFUSED: [(&str, &str); 3] = [
-    ("volumes_from", "mount the same named volumes in both services"),
-    ("use_api_socket", "agents run no Docker daemon"),
-    ("provider", "run the service from an image"),
-];
-
-/// Keys without effect for which there is a specific reason.
-const REASONS: [(&str, &str); 4] = [
-    ("logging", "output is kept in the task's sandbox; see `tepui app logs`"),
-    ("platform", "each agent pulls the image for its own platform"),
-    ("memswap_limit", "containers never swap"),
-    ("cpu_shares", "CPU shares are derived from deploy.resources.reservations.cpus"),
-];
-
-/// Refuses the keys of a service that can't work, and warns about those without effect.
+/// Checks a service, and the volumes, secrets and configs that it mounts.
 pub(super) fn check(service: &Service<'_>) {
     let node = service.node;
+    let context = service.context;
     let has_image = node.text("image").is_some_and(|image| !image.is_empty());
-    let has_build = node.get("build").is_some();
-    if !has_image && !has_build {
+    if !has_image && node.get("build").is_none() {
         service.refuse(node, "it needs image or build");
     }
-    for (key, value) in others(node, HANDLED) {
-        let is_for_build = key == "platform" && has_build;
-        if !super::parameters::is_copied(key) && !is_for_build {
-            report_unhandled(service, key, value);
+    let reporter = Reporter::new(context, "service", service.name);
+    // These two are checked only where they apply.
+    for (key, value) in node.entries().filter(|(key, _)| !matches!(*key, "build" | "networks")) {
+        reporter.check_entry(&SERVICE, "", key, value);
+    }
+    for item in node.list("volumes").iter().filter(|item| item.text("type") == Some("volume")) {
+        if let Some((key, volume)) =
+            item.text("source").and_then(|key| context.project.volumes.get_key_value(key))
+        {
+            Reporter::new(context, "volume", key).check_below(&VOLUME, "", volume);
+            ignored_values::check_volume(context, key, volume);
         }
     }
-    if let Some(policy) = node.get("pull_policy") {
-        let has_effect = match policy.as_str() {
-            Some("always" | "missing" | "if_not_present") => true,
-            Some("build") => has_build,
-            _ => false,
+    for (kind, definitions, shape) in
+        [("secret", &context.project.secrets, &SECRET), ("config", &context.project.configs, &CONFIG)]
+    {
+        let sources = node.list(&format!("{kind}s")).iter().filter_map(|item| item.text("source"));
+        for (key, definition) in sources.filter_map(|key| definitions.get_key_value(key)) {
+            Reporter::new(context, kind, key).check_below(shape, "", definition);
+        }
+    }
+    ignored_values::check_service(service);
+}
+
+/// Checks the `build` of a service whose image is built.
+pub(super) fn check_build(service: &Service<'_>, build: &Node) {
+    Reporter::new(service.context, "service", service.name).check_entry(&SERVICE, "", "build", build);
+}
+
+/// Checks an entry of a service's `networks`, and that network unless it is external.
+pub(super) fn check_network(service: &Service<'_>, key: &str) {
+    let context = service.context;
+    if let Some(attachment) = service.node.find(&["networks", key]) {
+        let prefix = format!("networks.{key}.");
+        Reporter::new(context, "service", service.name).check_below(&ATTACHMENT, &prefix, attachment);
+    }
+    if let Some(network) = context.project.networks.get(key).filter(|network| !network.flag("external")) {
+        Reporter::new(context, "network", key).check_below(&NETWORK, "", network);
+        ignored_values::check_network(context, key, network);
+    }
+}
+
+/// Walks the keys of one service, network, volume, secret or config.
+struct Reporter<'a> {
+    context: &'a Context<'a>,
+    /// The start of each message, such as `service web`.
+    subject: String,
+}
+
+impl<'a> Reporter<'a> {
+    fn new(context: &'a Context<'a>, kind: &str, name: &str) -> Reporter<'a> {
+        Reporter { context, subject: format!("{kind} {name}") }
+    }
+
+    /// Checks all keys below a value. `prefix` is its path with a final dot, or empty.
+    fn check_below(&self, shape: &Shape, prefix: &str, node: &Node) {
+        match shape.loaded() {
+            Shape::List(shape) | Shape::OneOrList(shape) => {
+                node.items().iter().for_each(|item| self.check_below(shape, prefix, item));
+            }
+            Shape::Named(shape) => {
+                for (name, child) in node.entries() {
+                    self.check_below(shape, &format!("{prefix}{name}."), child);
+                }
+            }
+            Shape::Record(_) => {
+                node.entries().for_each(|(key, value)| self.check_entry(shape, prefix, key, value));
+            }
+            _ => {}
+        }
+    }
+
+    /// Checks one entry of a record.
+    fn check_entry(&self, record: &Shape, prefix: &str, key: &str, value: &Node) {
+        let Some(row) = record.row(key) else { return };
+        let message = |verdict: &str| {
+            let separator = if row.remark.is_empty() { "" } else { ": " };
+            format!("{}: {prefix}{key} {verdict}{separator}{}", self.subject, row.remark)
         };
-        if !has_effect {
-            service.warn(policy, "this pull_policy has no effect: an agent pulls the image if it is missing");
+        match row.outcome {
+            Outcome::AsOnDocker | Outcome::Extension => {
+                self.check_below(&row.shape, &format!("{prefix}{key}."), value);
+            }
+            Outcome::Silent | Outcome::Covered => {}
+            _ if row.is_default(value) => {}
+            Outcome::Note => self.context.note(value, &message("has no effect")),
+            Outcome::Warning => self.context.warn(value, &message("has no effect")),
+            Outcome::Error => self.context.refuse(value, &message("is not supported")),
         }
     }
-    let values = node.map("environment").map(|(_, value)| value).chain(node.get("hostname"));
-    for value in values.filter(|value| value.as_str().is_some_and(has_template)) {
-        service.warn(value, "Swarm's templates such as {{.Task.Slot}} are not expanded");
-    }
-}
-
-fn report_unhandled(service: &Service<'_>, key: &str, value: &Node) {
-    if let Some((_, advice)) = REFUSED.iter().find(|(name, _)| *name == key) {
-        service.refuse(value, &format!("{key} is not supported: {advice}"));
-    } else if let Some((_, reason)) = REASONS.iter().find(|(name, _)| *name == key) {
-        service.warn(value, &format!("{key} has no effect: {reason}"));
-    } else {
-        service.warn(value, &format!("{key} has no effect"));
-    }
-}
-
-/// Warns about the keys of the mapping at a path, except for the handled ones, which are separated by spaces.
-pub(super) fn warn_about_others(service: &Service<'_>, path: &[&str], handled: &str) {
-    for (key, value) in service.node.find(path).into_iter().flat_map(|node| others(node, handled)) {
-        service.warn(value, &format!("{}.{key} has no effect", path.join(".")));
-    }
-}
-
-/// The entries that ask for something, except for the handled ones, which are separated by spaces.
-pub(super) fn others<'n>(node: &'n Node, handled: &'n str) -> impl Iterator<Item = (&'n str, &'n Node)> {
-    node.entries().filter(move |(key, value)| is_set(value) && !handled.split(' ').any(|known| known == *key))
 }
 
 /// Whether a value is neither false nor empty.

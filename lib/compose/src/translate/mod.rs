@@ -10,6 +10,7 @@ mod definition;
 mod deploy;
 mod files;
 mod health;
+mod ignored_values;
 mod keys;
 mod large_directory;
 mod lifecycle;

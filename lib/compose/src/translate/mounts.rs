@@ -173,12 +173,7 @@ impl Builder<'_> {
                 .refuse(node, &format!("the mount point {} is not an absolute path", quoted(target)));
         }
         let mount = Mount { node, target, is_writable: !node.flag("read_only") };
-        if let Some(propagation) = node.find(&["bind", "propagation"])
-            && !matches!(propagation.as_str(), Some("private" | "rprivate"))
-        {
-            service.warn(propagation, "mount propagation has no effect");
-        }
-        if let Some(subpath) = node.find(&["volume", "subpath"]).or(node.find(&["image", "subpath"])) {
+        if let Some(subpath) = node.find(&["volume", "subpath"]) {
             return service.refuse(subpath, "subpath is not supported; use a separate volume");
         }
         match (node.text("type").unwrap_or_default(), node.text("source").filter(|source| !source.is_empty()))

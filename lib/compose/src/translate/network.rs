@@ -10,7 +10,7 @@ use model::networks::IP_ADDRESS;
 use super::behaviours::Behaviour;
 use super::definition::Workload;
 use super::deploy::Replicas;
-use super::keys::{has_template, is_set, others, warn_about_others};
+use super::keys::{check_network, has_template, is_set};
 use super::parameters::Parameters;
 use super::service::{Context, Service, app_segment, quoted, texts};
 use super::subnets;
@@ -50,13 +50,10 @@ impl Network {
         let mut names = vec![context.options.network.clone().unwrap_or_else(|| context.network())];
         let mut with_subnets = Vec::new();
         for (key, _) in service.node.map("networks") {
-            warn_about_others(service, &["networks", key], "aliases ipv4_address");
+            check_network(service, key);
             let Some(network) = context.project.networks.get(key) else { continue };
             let name = network.text("name").unwrap_or(key);
             if !network.flag("external") {
-                for (setting, value) in others(network, "name driver attachable ipam") {
-                    context.warn(value, &format!("network {key}: {setting} has no effect"));
-                }
                 let ipam = network.get("ipam").unwrap_or(network);
                 match subnets::network(context, key) {
                     Some(Ok(subnet_network)) if service.has(Behaviour::StaticAddresses) => {

@@ -37,11 +37,6 @@ impl Parameters {
     }
 }
 
-/// Whether a key's value becomes a Docker parameter unchanged.
-pub(super) fn is_copied(key: &str) -> bool {
-    COPIED.iter().any(|(known, _)| *known == key)
-}
-
 pub(super) fn read(service: &Service<'_>) -> Parameters {
     let node = service.node;
     let mut parameters = Parameters::default();

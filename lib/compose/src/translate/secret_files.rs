@@ -61,11 +61,6 @@ impl Builder<'_> {
         let context = self.service.context;
         let key = item.text("source").unwrap_or_default();
         let access = self.read_access(item);
-        for (setting, value) in
-            super::keys::others(definition, "name external file content environment labels")
-        {
-            context.warn(value, &format!("{key}: {setting} has no effect"));
-        }
         if definition.flag("external") {
             let path = format!("/{}/{}", context.stack, definition.text("name").unwrap_or(key));
             let reference = Reference { path: path.clone(), location: item.at.clone() };

@@ -49,6 +49,11 @@ impl<'a> Context<'a> {
     pub fn warn(&self, node: &Node, message: &str) {
         self.warnings.borrow_mut().insert(node.at.problem(message));
     }
+
+    /// A warning that `--strict` accepts.
+    pub fn note(&self, node: &Node, message: &str) {
+        self.notes.borrow_mut().insert(node.at.problem(message));
+    }
 }
 
 /// The services of a project by their names.
@@ -101,7 +106,7 @@ impl Service<'_> {
 
     /// A warning that `--strict` accepts.
     pub fn note(&self, node: &Node, message: &str) {
-        self.context.notes.borrow_mut().insert(node.at.problem(format!("service {}: {message}", self.name)));
+        self.context.note(node, &format!("service {}: {message}", self.name));
     }
 }
 

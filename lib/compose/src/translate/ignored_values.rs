@@ -1,0 +1,145 @@
+//! Reports the cases in which a supported key has no effect. The remarks in [`crate::schema`] name them.
+
+use std::path::Path;
+
+use super::keys::has_template;
+use super::service::{Context, Service, quoted, scalar, texts};
+use crate::Node;
+
+/// Why `platform` has no effect for an image that isn't built.
+pub(super) const PLATFORM: &str = "platform has no effect: each agent pulls the image for its own platform";
+
+pub(super) fn check_service(service: &Service<'_>) {
+    let node = service.node;
+    check_image(service);
+    check_deploy(service);
+    check_host_paths(service);
+    if service.is_job {
+        check_job(service);
+    }
+    let values = node.map("environment").map(|(_, value)| value).chain(node.get("hostname"));
+    for value in values.filter(|value| value.as_str().is_some_and(has_template)) {
+        service.warn(value, "Swarm's templates such as {{.Task.Slot}} are not expanded");
+    }
+    for (option, item) in texts(node, "security_opt") {
+        if let Some(("label", label)) = option.split_once(['=', ':'])
+            && label != "disable"
+        {
+            let reason = "containers have no SELinux labels";
+            service.note(item, &format!("security_opt {} has no effect: {reason}", quoted(option)));
+        }
+    }
+    for (name, dependency) in node.map("depends_on") {
+        let can_fail = dependency.text("condition") != Some("service_started");
+        if can_fail && !dependency.flag("required") && service.context.project.services.contains_key(name) {
+            let message =
+                format!("required: false has no effect: {name} is enabled, so it must meet its condition");
+            service.note(dependency, &message);
+        }
+    }
+}
+
+fn check_image(service: &Service<'_>) {
+    let has_build = service.node.get("build").is_some();
+    if let Some(platform) = service.node.get("platform")
+        && !has_build
+    {
+        service.warn(platform, PLATFORM);
+    }
+    if let Some(policy) = service.node.get("pull_policy") {
+        let has_effect = match policy.as_str() {
+            Some("always" | "missing") => true,
+            Some("build") => has_build,
+            _ => false,
+        };
+        if !has_effect {
+            service.warn(policy, "this pull_policy has no effect: an agent pulls the image if it is missing");
+        }
+    }
+}
+
+fn check_deploy(service: &Service<'_>) {
+    if let Some(mode) = service.node.find(&["deploy", "endpoint_mode"])
+        && !matches!(mode.as_str(), Some("dnsrr" | "vip"))
+    {
+        service.warn(mode, "deploy.endpoint_mode has no effect: it must be vip or dnsrr");
+    }
+    if let Some(mode) = service.node.find(&["deploy", "mode"])
+        && !matches!(mode.as_str(), Some("replicated" | "replicated-job" | "global" | "global-job"))
+    {
+        service.note(mode, "deploy.mode has no effect: it must be replicated, replicated-job or global");
+    }
+}
+
+fn check_host_paths(service: &Service<'_>) {
+    let directory = &service.context.project.directory;
+    for mount in service.node.list("volumes").iter().filter(|mount| mount.text("type") == Some("bind")) {
+        let source = Path::new(mount.text("source").unwrap_or_default());
+        let is_host_path = !mount.flag("relative") && !source.starts_with(directory);
+        if let Some(create) = mount.find(&["bind", "create_host_path"])
+            && create.as_bool() == Some(false)
+            && is_host_path
+        {
+            let reason = "the agent's settings decide whether a missing one is created";
+            service.note(create, &format!("create_host_path has no effect for a host path: {reason}"));
+        }
+    }
+}
+
+/// Notes the keys that only apps have.
+fn check_job(service: &Service<'_>) {
+    let node = service.node;
+    let note =
+        |value: &Node, key: &str| service.note(value, &format!("{key} has no effect for a one-shot job"));
+    if let Some(check) = node.get("healthcheck")
+        && !check.flag("disable")
+        && texts(check, "test").next().is_none_or(|(form, _)| form != "NONE")
+    {
+        note(check, "healthcheck");
+    }
+    if let Some(policy) = node.find(&["deploy", "restart_policy", "condition"]).or(node.get("restart"))
+        && !matches!(scalar(policy).trim().to_ascii_lowercase().as_str(), "no" | "none" | "false")
+    {
+        note(policy, "a restart policy");
+    }
+    for (_, attachment) in node.map("networks") {
+        if let Some(alias) = attachment.list("aliases").first() {
+            note(alias, "aliases");
+        }
+    }
+}
+
+/// Checks a network that the stack creates.
+pub(super) fn check_network(context: &Context<'_>, key: &str, network: &Node) {
+    let unremarkable_names = [format!("{}_{key}", context.project.name), context.network()];
+    if let Some(name) = network.get("name").filter(|name| !unremarkable_names.contains(&scalar(name))) {
+        let advice = "to share a network with other stacks, use `tepui network create` and external: true";
+        context.note(name, &format!("network {key}: name has no effect; {advice}"));
+    }
+    let pools = network.get("ipam").into_iter().flat_map(|ipam| ipam.list("config"));
+    let mut has_ipv4 = false;
+    for subnet in pools.filter_map(|pool| pool.get("subnet")) {
+        let text = scalar(subnet);
+        let is_ipv4 = !text.contains(':');
+        if has_ipv4 || !is_ipv4 {
+            let reason = "only the first IPv4 subnet is used";
+            context.note(
+                subnet,
+                &format!("network {key}: the subnet {} has no effect: {reason}", quoted(&text)),
+            );
+        }
+        has_ipv4 |= is_ipv4;
+    }
+}
+
+/// Checks a volume whose `driver_opts` describe a bind mount. It becomes a plain host path.
+pub(super) fn check_volume(context: &Context<'_>, key: &str, volume: &Node) {
+    let Some(options) = volume.find(&["driver_opts", "o"]) else { return };
+    let words = options.as_str().unwrap_or_default().split(',').map(str::trim);
+    for word in words.filter(|word| !matches!(*word, "" | "bind" | "rw" | "defaults")) {
+        context.note(options, &format!("volume {key}: the mount option {} has no effect", quoted(word)));
+    }
+    if let Some(backup) = volume.get("x-tepui-backup") {
+        context.note(backup, &format!("volume {key}: x-tepui-backup has no effect for a host path"));
+    }
+}
