@@ -69,7 +69,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 /// What the Compose networks of a service keep it from reaching, which may be why it fails.
 async fn describe_separation(marathon: &Marathon, app: &App) -> Option<String> {
     let networks = separation::networks_of_app(app)?;
-    let stack = app.labels.get(model::services::STACK_LABEL)?;
+    let stack = app.labels.get(model::services::STACK_LABEL)?.as_str()?;
     separation::describe(&networks, &Feed::new(marathon, stack).next().await.ok()?.apps)
 }
 

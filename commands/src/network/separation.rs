@@ -67,7 +67,7 @@ pub(super) fn explain(tests: &mut [NetworkTest], client: &Task, tasks: &[Task]) 
 
 /// The networks of an app; `None` if it is not separated.
 pub(crate) fn networks_of_app(app: &App) -> Option<StackNetworks> {
-    StackNetworks::parse(app.labels.get(NETWORKS_LABEL)?).ok()
+    StackNetworks::parse(app.labels.get(NETWORKS_LABEL)?.as_str()?).ok()
 }
 
 /// A sentence about what an app with these networks doesn't reach, if there is anything. `apps` are those of its stack.

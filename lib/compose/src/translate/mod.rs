@@ -28,6 +28,7 @@ mod ports;
 mod process;
 mod resources;
 mod secret_files;
+mod separation;
 mod service;
 mod subnets;
 #[cfg(test)]
@@ -150,6 +151,7 @@ fn assemble(context: &Context<'_>) -> Stack {
         }));
     }
     stack.builds = build::read_all(&services);
+    stack.networks = separation::networks(&workloads, &stack.objects);
     stack.objects.extend(network::objects(context, &workloads));
     stack.host_users = (0..workloads.len()).filter(|index| workloads[*index].uses_host()).collect();
     stack.needs_dns = workloads.iter().filter(|workload| workload.network.is_overlay()).count() > 1;

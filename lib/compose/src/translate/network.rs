@@ -1,4 +1,5 @@
-//! Translates networks, host names and DNS settings. All services of a project share one overlay network.
+//! Translates networks, host names and DNS settings. All services of a project share one overlay network, in which
+//! agents [separate](super::separation) them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -18,8 +19,6 @@ use crate::stack::{Kind, LABEL, Object};
 
 /// Maximum length of a host name.
 const MAX_HOSTNAME: usize = 63;
-/// Maximum number of distinct sets of networks that are searched for lost isolation.
-const MAX_COMPARED: usize = 256;
 
 /// The networks of a service.
 #[derive(PartialEq, Eq)]
@@ -247,11 +246,10 @@ fn add_hostname(service: &Service<'_>, network: &Network, sets_names: bool, para
     parameters.add("hostname", &name);
 }
 
-/// The objects for the stack's own networks, without those that no service joins. Also checks isolation and static addresses.
+/// The objects for the stack's own networks, without those that no service joins. Also checks static addresses.
 pub(super) fn objects(context: &Context<'_>, workloads: &[Workload<'_>]) -> Vec<Object> {
     let members: Vec<&Workload<'_>> =
         workloads.iter().filter(|workload| workload.network.is_overlay()).collect();
-    check_isolation(&Vec::from_iter(members.iter().map(|workload| workload.service)));
     check_addresses(&members);
     let default_network =
         NetworkDefinition { name: context.network().into(), ..NetworkDefinition::default() };
@@ -286,24 +284,6 @@ fn check_addresses(members: &[&Workload<'_>]) {
                     &format!("it and {other_service} both have the address {address}"),
                 );
             }
-        }
-    }
-}
-
-/// Warns about the first two services that can't reach each other under Docker.
-fn check_isolation(members: &[&Service<'_>]) {
-    let mut seen: Vec<(&str, BTreeSet<&str>)> = Vec::new();
-    for service in members {
-        let Some(networks) = service.node.get("networks") else { continue };
-        let joined: BTreeSet<&str> = networks.entries().map(|(name, _)| name).collect();
-        if let Some((other, _)) = seen.iter().find(|(_, other_networks)| other_networks.is_disjoint(&joined))
-        {
-            let message =
-                format!("it is not isolated from {other}, since all services of a stack share one network");
-            return service.warn(networks, &message);
-        }
-        if seen.len() < MAX_COMPARED && seen.iter().all(|(_, other_networks)| *other_networks != joined) {
-            seen.push((service.name, joined));
         }
     }
 }

@@ -7,35 +7,13 @@ use std::collections::BTreeMap;
 use model::stack_networks::{MAX_NAME, StackNetworks};
 
 use super::definition::Workload;
-use super::service::{Context, Service, quoted, texts};
+use super::service::{Context, Service};
 use crate::stack::Object;
 
 /// The networks of the services on the stack's overlay network, by id. `objects` starts with those of the `workloads`.
 pub(super) fn networks(workloads: &[Workload<'_>], objects: &[Object]) -> BTreeMap<String, StackNetworks> {
-    let mut by_id = BTreeMap::new();
-    let mut alias_owners: BTreeMap<String, (&str, StackNetworks)> = BTreeMap::new();
-    for (workload, object) in workloads.iter().zip(objects) {
-        let service = workload.service;
-        if !workload.network.is_overlay() {
-            continue;
-        }
-        let Some(networks) = read(service) else { continue };
-        for (alias, node) in service.node.map("networks").flat_map(|(_, network)| texts(network, "aliases")) {
-            let (owner, owner_networks) = alias_owners
-                .entry(alias.to_ascii_lowercase())
-                .or_insert_with(|| (service.name, networks.clone()));
-            if !owner_networks.shares_network_with(&networks) {
-                let message = format!(
-                    "{owner} has the alias {} too; an alias applies in all networks of a stack, so a client may get \
-                     the service that it can't reach",
-                    quoted(alias)
-                );
-                service.note(node, &message);
-            }
-        }
-        by_id.insert(object.id.clone(), networks);
-    }
-    by_id
+    let members = workloads.iter().zip(objects).filter(|(workload, _)| workload.network.is_overlay());
+    members.filter_map(|(workload, object)| Some((object.id.clone(), read(workload.service)?))).collect()
 }
 
 fn read(service: &Service<'_>) -> Option<StackNetworks> {
@@ -85,7 +63,7 @@ fn is_internal(context: &Context<'_>, name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use crate::translate::Options;
-    use crate::translate::tests::{Shop, stack};
+    use crate::translate::tests::Shop;
 
     #[test]
     fn networks_are_named_as_docker_names_them() {
@@ -118,17 +96,5 @@ networks:
             assert_eq!(labels, expected);
             assert!(stack.warnings.iter().all(|warning| !warning.message.contains("internal")));
         }
-    }
-
-    #[test]
-    fn an_alias_of_two_separated_services_gets_a_note() {
-        let note_count = |network: &str| {
-            let yaml = format!(
-                "services:\n  a: {{image: x, networks: {{blue: {{aliases: [db]}}}}}}\n  \
-                 b: {{image: x, networks: {{{network}: {{aliases: [DB]}}}}}}\nnetworks: {{blue: {{}}, red: {{}}}}"
-            );
-            stack(&yaml).notes.iter().filter(|note| note.message.contains("has the alias")).count()
-        };
-        assert_eq!([note_count("blue"), note_count("red")], [0, 1]);
     }
 }
