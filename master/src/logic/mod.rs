@@ -52,6 +52,7 @@ mod reregistration;
 mod restore;
 mod roles;
 mod secrets;
+mod separation_problems;
 mod services;
 mod stacks;
 mod state;

@@ -17,6 +17,8 @@ impl State {
             super::agent_problems::of_drains,
             super::volumes::problems,
             super::claims::shared_names,
+            super::separation_problems::of_stacks,
+            super::separation_problems::of_old_agents,
             super::agent_problems::of_stranded_workloads,
             super::teams::restrict::problems,
             super::limits::problems,

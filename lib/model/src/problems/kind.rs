@@ -119,6 +119,7 @@ kinds! {
     SeparationMissing = "separation_missing",
     ServerDown = "server_down",
     ServiceRouting = "service_routing",
+    StackNotSeparated = "stack_not_separated",
     StorageDegraded = "storage_degraded",
     TargetLacksCluster = "target_lacks_cluster",
     TaskCutOff = "task_cut_off",

@@ -72,6 +72,13 @@ pub struct AgentNeeds {
     conflicts: BTreeSet<String>,
 }
 
+impl AgentNeeds {
+    /// Whether the agent's version separates the services of a stack.
+    pub(super) fn knows_stack_networks(&self) -> bool {
+        self.message.knows_stack_networks
+    }
+}
+
 type Refusals = BTreeMap<String, Vec<link::NetworkRefusal>>;
 
 impl AgentNeeds {

@@ -217,6 +217,7 @@ impl Ipam {
             isolation: self.isolation.clone().map(Box::new),
             held: Vec::new(),
             wants_services: true,
+            knows_stack_networks: true,
         };
         if needs == self.sent {
             return None;
