@@ -48,12 +48,27 @@ pub struct CopiedDirectory {
     /// Its empty subdirectories.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub empty: BTreeSet<String>,
+    /// For the mount of a subpath, that path. The rest of the volume is left to other mounts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub only: Option<String>,
 }
 
 impl CopiedDirectory {
     /// Whether another mount covers a relative path.
     pub fn is_covered(&self, path: &str) -> bool {
-        self.except.iter().any(|other| Path::new(path).starts_with(other))
+        let path = Path::new(path);
+        self.except.iter().any(|other| path.starts_with(other))
+            || self.only.as_ref().is_some_and(|only| !path.starts_with(only))
+    }
+
+    /// Where a container that mounts this directory at `target` sees the file with this relative path.
+    pub fn container_path(&self, target: &str, file: &str) -> String {
+        let inner = self.only.as_ref().and_then(|only| file.strip_prefix(only.as_str()));
+        match inner {
+            Some(inner) => format!("{target}{inner}"),
+            None if file == SINGLE_FILE => target.to_owned(),
+            None => format!("{target}/{file}"),
+        }
     }
 
     /// The relative path of a secret file, if it is copied into this directory at `target`.

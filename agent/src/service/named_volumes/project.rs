@@ -204,12 +204,12 @@ impl Locked {
         }
         changes.removed.iter().try_for_each(|path| tree.remove(path))?;
         self.record.files.retain(|path, copied| {
-            copied.is_kept = changes.kept.contains(path);
-            if copied.is_kept {
-                exists(path)
-            } else {
-                entries.files.contains_key(path) || copy.about.is_covered(path)
+            // Another mount decides about the files that this one doesn't see.
+            if copy.about.is_covered(path) && !entries.files.contains_key(path) {
+                return true;
             }
+            copied.is_kept = changes.kept.contains(path);
+            if copied.is_kept { exists(path) } else { entries.files.contains_key(path) }
         });
         for (path, (content, new)) in
             entries.files.iter().filter(|(path, _)| !changes.conflicts.contains(*path))

@@ -138,7 +138,8 @@ impl External {
     ///
     /// The files of a project are described as for a mount of the *whole* volume at the same mount point: secret files,
     /// the labels of [`model::project_files`] and the image at its `SOURCE_PREFIX` are relative to the volume's top. They
-    /// are copied before the subpath is resolved. Of several mounts of one volume in a task, one carries them.
+    /// are copied before the subpath is resolved. A mount brings [only](model::project_files::CopiedDirectory::only) the
+    /// files of its subpath.
     ///
     /// Older schedulers and agents refuse the option, and newer agents refuse it from an older master. Clients find out
     /// from `mounts_subpaths` in [`model::services::PortReport`] and [`model::volumes::VolumeList`].

@@ -190,7 +190,11 @@ impl Setup<'_> {
         if let Some(layers) = take_project_image(mounts, target) {
             data = store.open(path, |into| extract_project(&layers, into))?;
             let except = self.covered_paths(path, mount);
-            copy(ProjectSource::Image(layers), CopiedDirectory { except, ..CopiedDirectory::default() })?;
+            let only = mount.subpath.clone();
+            copy(
+                ProjectSource::Image(layers),
+                CopiedDirectory { except, only, ..CopiedDirectory::default() },
+            )?;
             mounts.owned_trees.push(data.clone());
         } else {
             // A relative target is in the sandbox.
