@@ -147,6 +147,9 @@ pub struct StackSettings {
     /// outlast the stack if its data does, since that may have the addresses of peers.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub addresses: BTreeMap<String, String>,
+    /// Where the mounts of a Compose project's paths have their data. It outlasts the services, as that data does.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub mounts: Vec<RecordedMount>,
     /// The release to which the last command has rolled back. If that command did not succeed, the next rollback resumes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback_target: Option<u64>,
@@ -168,6 +171,41 @@ pub enum Separation {
     /// Its networks forbid nothing. Also stands for the states of newer versions.
     #[serde(other)]
     Unneeded,
+}
+
+/// Where the mount of a project's path has its data.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MountPlace {
+    /// In a read-only copy that no other mount shares.
+    #[default]
+    Copy,
+    /// At the same path on its agent.
+    Host,
+    /// In a named volume.
+    Volume {
+        /// The volume's path.
+        volume: String,
+        /// The relative path in it; empty for the whole volume.
+        subpath: String,
+    },
+}
+
+/// A mount of a path in a Compose project.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecordedMount {
+    /// The name of its service.
+    pub service: String,
+    /// Its source as seen from the project's directory, such as `./data`.
+    pub name: String,
+    /// Its source if that is written as an absolute path, and otherwise empty.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub path: String,
+    /// Whether the service may write to it.
+    pub is_writable: bool,
+    /// Where its data is.
+    pub place: MountPlace,
 }
 
 /// The right of one command to change a stack.

@@ -291,14 +291,15 @@ fn renew_or_take_lease(
 
 /// The settings that outlive a deleted stack: its volumes, images and hosts, and what belongs to those.
 fn surviving_settings(settings: StackSettings) -> StackSettings {
-    let StackSettings { volumes, images, mut pulled, hosts, mut addresses, .. } = settings;
+    let StackSettings { volumes, images, mut pulled, hosts, mut addresses, mut mounts, .. } = settings;
     if volumes.is_empty() && hosts.is_empty() {
         addresses.clear();
+        mounts.clear();
     }
     if images.is_empty() {
         pulled.clear();
     }
-    StackSettings { volumes, pulled, images, hosts, addresses, ..StackSettings::default() }
+    StackSettings { volumes, pulled, images, hosts, addresses, mounts, ..StackSettings::default() }
 }
 
 /// An empty record for a new stack, if its name is valid and its top-level path has room or can make it.
