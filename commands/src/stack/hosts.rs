@@ -86,7 +86,7 @@ impl Hosts {
 }
 
 /// Asks an agent what it has at these host paths, and returns that with its id. `None` if it is away or too old.
-async fn locate(
+pub(super) async fn locate(
     master: &Master,
     state: &AgentState,
     stack: &str,

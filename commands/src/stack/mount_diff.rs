@@ -1,6 +1,7 @@
 //! Shows the changed mounts of a service by their targets, and its container options by their names. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use api::definition::{Definition, External, SecretFile};
 use compose::build::packed_repository;
@@ -78,7 +79,10 @@ fn mounts(definition: &Definition) -> BTreeMap<String, Entry> {
         let access = if volume.mode.as_str() == "RO" { " (read-only)" } else { "" };
         let plain = |text| Entry { text, source: String::new() };
         let entry = match (volume.external_name(), volume.image.get()) {
-            (Some(name), _) => plain(format!("volume {name}{access}")),
+            (Some(name), _) => match volume.external.get().and_then(External::subpath) {
+                Some(subpath) => plain(format!("{subpath} in volume {name}{access}")),
+                None => plain(format!("volume {name}{access}")),
+            },
             (_, Some(image)) if packed_repository(image).is_some() => {
                 Entry { text: "large project files".to_owned(), source: image.clone() }
             }
@@ -90,6 +94,7 @@ fn mounts(definition: &Definition) -> BTreeMap<String, Entry> {
         mounts.insert(copied.unwrap_or_else(|| format!("mount {path}")), entry);
     }
     let owners = definition.file_owners();
+    let copies = definition.copied_directories();
     for (path, secret) in definition.secret_files() {
         let mut entry = file(secret);
         if let Some(owner) = owners.get(&path) {
@@ -97,7 +102,17 @@ fn mounts(definition: &Definition) -> BTreeMap<String, Entry> {
         }
         let target = path.strip_suffix(SINGLE_FILE).map(|target| target.trim_end_matches('/'));
         entry.text += if target.is_some() { ", writable" } else { "" };
-        mounts.insert(format!("mount {}", target.unwrap_or(&path)), entry);
+        let mut subpaths = copies.iter().filter(|(_, copy)| copy.only.is_some());
+        let in_subpath = subpaths.find_map(|(target, copy)| {
+            Some((target, copy.container_path(target, copy.path_of(target, Path::new(&path))?)))
+        });
+        let field = match in_subpath {
+            // The volume has an entry at its mount point.
+            Some((target, seen)) if seen == *target => format!("file {seen}"),
+            Some((_, seen)) => format!("mount {seen}"),
+            None => format!("mount {}", target.unwrap_or(&path)),
+        };
+        mounts.insert(field, entry);
     }
     mounts
 }

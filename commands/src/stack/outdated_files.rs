@@ -1,7 +1,7 @@
 //! Warns if a container has other copies of mounted files than the project. On Docker it would see an edit at once, so
 //! a reload would succeed here and change nothing.
 //!
-//! The comparison is with the task, not with its definition. It costs one request, and never fails a command.
+//! The comparison is with the task, not with its definition. It costs two requests, and never fails a command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,7 +11,7 @@ use client::{Master, Task};
 use compose::Project;
 use compose::build::{BuildOptions, LargeDirectory, packed_repository};
 use compose::stack::Stack;
-use compose::translate::{self, ids};
+use compose::translate::{self, MountFacts, ids, stack_name};
 use model::project_files::{SINGLE_FILE, SOURCE_PREFIX};
 use model::secrets::copies::without_digest;
 
@@ -78,7 +78,16 @@ fn outdated_paths(project: &Project, stack: &Stack, service: &str, task: &Task) 
     let local = copies(files.map(|(path, file)| (path, file.source)));
     let mounts = project.services.get(service).into_iter().flat_map(|node| node.list("volumes"));
     let directories: Vec<&str> = mounts.filter_map(|mount| mount.text("target")).collect();
-    let mut paths = differences(&copies_in(task), &local, &directories);
+    let copied = object.map(|object| object.definition.copied_directories()).unwrap_or_default();
+    // The files of a subpath are listed by their paths in its volume.
+    let as_seen = |path: String| {
+        let seen = copied.iter().find_map(|(target, copy)| {
+            Some(copy.container_path(target, copy.path_of(target, Path::new(&path))?))
+        });
+        seen.unwrap_or(path)
+    };
+    let mut paths: BTreeSet<String> =
+        differences(&copies_in(task), &local, &directories).into_iter().map(as_seen).collect();
     for directory in &stack.large_directories {
         if directory.service == service && is_outdated(directory, task) {
             paths.insert(directory.target.clone());
@@ -92,6 +101,16 @@ fn has_project_files(task: &Task) -> bool {
     !copies_in(task).is_empty() || images.any(|image| packed_repository(image).is_some())
 }
 
+/// What the stack's record tells about the places of its mounts; nothing if it can't be read.
+async fn fetch_mount_facts(master: &Master, stack: &str) -> MountFacts {
+    let Ok(Ok(Some(mut records))) = tokio::time::timeout(REQUEST_TIMEOUT, master.find_stacks(stack)).await
+    else {
+        return MountFacts::default();
+    };
+    let settings = records.pop().unwrap_or_default().settings;
+    MountFacts { recorded: settings.mounts, volumes: settings.volumes, ..MountFacts::default() }
+}
+
 /// Warns about each service whose task has outdated files. `tasks` has one for each service, by its name.
 pub(crate) async fn warn_about(master: &Master, project: &Project, mut tasks: BTreeMap<String, &Task>) {
     tasks.retain(|_, task| has_project_files(task));
@@ -99,7 +118,9 @@ pub(crate) async fn warn_about(master: &Master, project: &Project, mut tasks: BT
         return;
     }
     let build = BuildOptions { has_cluster_registry: true, ..BuildOptions::default() };
-    let mut stack = translate::draft(project, &translate::Options { build, ..translate::Options::default() });
+    let mounts = fetch_mount_facts(master, &stack_name(&project.name)).await;
+    let options = translate::Options { build, mounts, ..translate::Options::default() };
+    let mut stack = translate::draft(project, &options);
     // Without digests, as for a user who may not change secrets, only large directories are compared.
     if let Ok(Ok(digests)) = tokio::time::timeout(REQUEST_TIMEOUT, secrets::digests(master, &stack)).await {
         for (entry, digest) in digests.iter().enumerate() {

@@ -53,7 +53,11 @@ fn list(directory: &LargeDirectory) -> anyhow::Result<Entries> {
         for entry in fs::read_dir(&absolute).with_context(|| format!("can't read {}", absolute.display()))? {
             let entry = entry?;
             let path = parent.join(entry.file_name());
-            if directory.except.contains(&path) || path == Path::new(SINGLE_FILE) {
+            let is_beside = |only: &PathBuf| !path.starts_with(only) && !only.starts_with(&path);
+            if directory.only.as_ref().is_some_and(is_beside)
+                || directory.except.contains(&path)
+                || path == Path::new(SINGLE_FILE)
+            {
                 continue;
             }
             ensure!(

@@ -10,14 +10,12 @@ use client::{Permissions, escape};
 use command_line::flags::Flags;
 use command_line::invocation::CommandError;
 use command_line::print::visible;
-use compose::build::BuildOptions;
 use compose::stack::{Kind, Stack};
 use compose::translate::{self, Earlier, EarlierServices, LackingBehaviours, stack_name, translate};
 use compose::{Location, Node, Project};
 use model::overview::FieldChange;
 use model::secrets::SecretPath;
 use model::stacks::StackSettings;
-use security::access::Rule;
 
 use super::access;
 use super::agents::{self, AgentState};
@@ -35,8 +33,6 @@ use super::{Clients, Findings, PlanFlags, invalid, networks, placement, secrets,
 use super::{capacity, earlier_rules, mount_diff, origin, privileges, subnet, unrecognized, volume_owners};
 use crate::scheduler::definition::parse_amount;
 use crate::volume::named::Records;
-
-const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 
 /// The values of [`PlanFlags`], and `--volumes`.
 #[derive(Clone, Debug, Default)]
@@ -65,6 +61,8 @@ pub(super) struct Options {
     pub lacking: LackingBehaviours,
     /// The cluster is too old for the current format of the translation.
     pub is_old_cluster: bool,
+    /// See [`translate::MountFacts::lacks_subpaths`].
+    pub lacks_subpaths: bool,
 }
 
 /// The settings that the command line overrides.
@@ -179,50 +177,16 @@ pub(super) async fn define(
         }
     };
     let name = stack_name(&project.name);
-    let Permissions { policy, roles, .. } =
+    let permissions: Permissions =
         clients.master.get(&format!("/access/may?path=/{}", escape(&name))).await?;
-    let forbids = |rule| policy.as_ref().is_some_and(|policy| !policy.restrictions().allows(rule));
-    let mut allowed =
-        agents.iter().flat_map(|state| TIME_ZONE_FILES.map(|path| state.allows_host_path(path)));
-    // At least one agent's settings are known, and none forbids the time zone files.
-    let has_time_zones = allowed.clone().any(|is_allowed| is_allowed.is_some())
-        && allowed.all(|is_allowed| is_allowed != Some(false));
-    let networks = &snapshot.networks;
-    let mut translation = translate::Options {
-        default_memory_limit: options.settings.default_memory_limit,
-        earlier: options.earlier.clone(),
-        lacking: options.lacking.clone(),
-        deployed: earlier_rules::deployed(project, snapshot),
-        dynamic_ports: options.settings.dynamic_ports,
-        has_old_agents: agents.iter().any(|state| state.is_old),
-        is_host_forbidden: forbids(Rule::HostNetwork),
-        networks: networks
-            .networks
-            .iter()
-            .map(|network| &network.name)
-            .chain(&networks.cni)
-            .cloned()
-            .collect(),
-        images: Default::default(),
-        time_zone_files: has_time_zones && !forbids(Rule::HostPaths),
-        network: policy.as_ref().and_then(|policy| policy.policy.networks.first().cloned()),
-        limits_are_requests: forbids(Rule::BeyondQuota),
-        build: BuildOptions {
-            builds_all: options.building.is_wanted == Some(true),
-            pulls: options.pull,
-            registry: options.settings.build_registry.clone(),
-            has_cluster_registry: clients.registry.is_some(),
-            kept: options.settings.images.clone(),
-            made: options.building.made.clone().unwrap_or_default(),
-            ..BuildOptions::default()
-        },
-    };
+    let inputs = super::translation::Inputs { project, snapshot, options, agents, permissions: &permissions };
+    let mut translation = Box::pin(super::translation::options(clients, inputs)).await;
     if !options.is_old_cluster {
         earlier_rules::drop_refused(project, &mut translation);
     }
     let mut stack = translate(project, &translation).map_err(|problems| invalid(problems.0))?;
     // This warning is printed now, not with the findings, since the first refused request ends the command.
-    access::advise(&name, roles.as_deref().unwrap_or_default()).into_iter().for_each(warn);
+    access::advise(&name, permissions.roles.as_deref().unwrap_or_default()).into_iter().for_each(warn);
     let mut findings = Findings::default();
     let images = loop {
         let inputs = images::Inputs { project, draft: &stack, translation: &translation, agents, options };
@@ -338,7 +302,9 @@ async fn validate(
         command_line::print::note(visible(&text));
     }
     record.settings.rollback_target = None;
-    let mut options = Options { is_old_cluster, ..options.with_stored(record.settings) };
+    let lacks_subpaths =
+        !records.list.mounts_subpaths || agents.iter().any(|state| state.mounts_subpaths == Some(false));
+    let mut options = Options { is_old_cluster, lacks_subpaths, ..options.with_stored(record.settings) };
     snapshot.volumes = records.all().map(|record| record.path.clone()).collect();
     let (mut plan, mut findings) =
         Box::pin(choose_rules(clients, source, &mut options, &mut snapshot, &agents, &records)).await?;
@@ -355,7 +321,11 @@ async fn validate(
     Box::pin(capacity::check(clients, &plan, &agents, &mut findings)).await?;
     Box::pin(super::replica_volumes::check_scheduler(&clients.marathon, &plan, &mut findings)).await;
     Box::pin(super::outdated_secrets::check_newer(clients, &plan, &mut findings)).await;
+    super::mount_points::check(&plan.stack, &mut findings);
     plan.origin = origin;
+    if let Some(mounts) = &plan.stack.mounts {
+        plan.settings.mounts.clone_from(mounts);
+    }
     plan.schedules = super::schedules::plan(&plan.stack, records.list.backups.as_ref(), &mut findings);
     for volume in plan.stack.placement_sets.iter().flat_map(|set| &set.volumes) {
         if volume.external {

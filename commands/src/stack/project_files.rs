@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use anyhow::Context as _;
-use api::definition::Definition;
+use api::definition::{Definition, Volume};
 use client::{Agent, Master, json_request, parse};
 use compose::build::LargeDirectory;
 use compose::stack::{Object, Stack};
@@ -45,7 +45,7 @@ impl Directory {
 
     /// The path of one of its files in the container.
     fn path_of(&self, file: &str) -> String {
-        if file == SINGLE_FILE { self.target.clone() } else { format!("{}/{file}", self.target) }
+        self.listing.directory.container_path(&self.target, file)
     }
 }
 
@@ -84,17 +84,30 @@ pub(super) fn list(stack: &Stack, project: Option<&Project>) -> Vec<Directory> {
 /// The [`Directory`] for a large directory. `None` if it is read-only, and so has no volume.
 fn of_large(stack: &Stack, large: &LargeDirectory) -> Option<Directory> {
     let definition = &stack.objects[large.object].definition;
-    let mounts = definition.volumes().iter().map(|volume| volume.container_path.text());
+    let volume = volume_at(definition, &large.target)?;
+    let is_part = |mount: &&Volume| {
+        mount
+            .external
+            .get()
+            .is_some_and(|part| part.subpath().is_some() && part.name.as_str() == &volume[1..])
+    };
+    let mounts =
+        definition.volumes().iter().filter(|mount| !is_part(mount)).map(|mount| mount.container_path.text());
     let inside = mounts
         .chain(definition.secret_files().into_keys())
         .filter_map(|path| Some(Path::new(&path).strip_prefix(&large.target).ok()?.to_str()?.to_owned()));
-    let except = inside.filter(|path| !path.is_empty()).collect();
-    let directory = CopiedDirectory { except, ..CopiedDirectory::default() };
+    let top = large.only.clone().unwrap_or_default();
+    let except = inside
+        .filter(|path| !path.is_empty())
+        .map(|path| top.join(path).to_string_lossy().into_owned())
+        .collect();
+    let only = large.only.as_ref().map(|only| only.to_string_lossy().into_owned());
+    let directory = CopiedDirectory { except, only, ..CopiedDirectory::default() };
     Some(Directory {
         object: large.object,
         service: large.service.clone(),
         target: large.target.clone(),
-        volume: volume_at(definition, &large.target)?,
+        volume,
         listing: Listing { directory, is_large: true, ..Listing::default() },
         large: Some(large.clone()),
     })

@@ -112,6 +112,8 @@ pub struct LargeDirectory {
     pub project_uid: u32,
     /// The relative paths that are left out.
     pub except: BTreeSet<PathBuf>,
+    /// For the mount of a volume's subpath, the only relative path that is packed. `source` is then the volume's top.
+    pub only: Option<PathBuf>,
     /// Where it is mounted.
     pub location: Location,
 }

@@ -34,6 +34,8 @@ pub struct Stack {
     pub unlimited: Option<(Problem, Vec<usize>)>,
     /// All named volumes by path, including those with a copy on each agent, which are in no set.
     pub volumes: BTreeMap<String, Volume>,
+    /// See [`model::stacks::StackSettings::mounts`]. `None` unless it is translated from Compose files.
+    pub mounts: Option<Vec<model::stacks::RecordedMount>>,
     /// The files that travel through the secret store. Each must be [named](Stack::name_secret).
     pub secrets: Vec<SecretEntry>,
     /// The secrets that must exist already.

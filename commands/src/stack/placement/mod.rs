@@ -385,6 +385,17 @@ impl<'a> Placer<'a> {
                     note(format!("{id}: {host} has no {path}, so an empty directory is mounted"));
                 }
             }
+            for path in member.definition.written_host_paths() {
+                let has_files = |agent: &&AgentState| self.hosts.find(agent, path) == Some(HostPath::Present);
+                if matches!(self.hosts.find(state, path), Some(HostPath::Missing | HostPath::Empty))
+                    && let Some(other) = self.agents.iter().find(has_files)
+                {
+                    note(format!(
+                        "{id}: {path} is empty on {host}, where it runs, but has files on {}",
+                        other.agent.hostname
+                    ));
+                }
+            }
             if home != host && cluster.snapshot.find(member).is_none() {
                 note(format!("{id} runs on {host}, apart from the services that use the host {home}"));
             }

@@ -8,6 +8,7 @@ use model::cluster_images::HOST;
 
 use super::behaviours::Behaviour;
 use super::mounts::Mount;
+use super::project_mounts::Payload;
 use super::service::{Service, app_segment};
 use crate::build::{LargeDirectory, UNKNOWN_DIGEST, is_in};
 
@@ -21,9 +22,8 @@ pub(super) fn describe(
     service: &Service<'_>,
     object: usize,
     mount: Mount<'_>,
-    source: &Path,
+    payload: Payload<'_>,
     covered: &BTreeSet<String>,
-    is_copied: bool,
 ) -> LargeDirectory {
     let number = mount_number(mount.target);
     // This can't collide with a service's repository, because ids of services have no underscores.
@@ -32,31 +32,47 @@ pub(super) fn describe(
     let deployed = images.find(|image| is_in(image, &repository)).cloned();
     let known_image = service.context.options.build.made.get(&repository).or(deployed.as_ref());
     let image = known_image.cloned().unwrap_or_else(|| format!("{repository}@{UNKNOWN_DIGEST}"));
-    let mut except = secrets_in(service, source);
+    let mut except = secrets_in(service, payload.path);
     except.extend(covered.iter().map(PathBuf::from));
     // `.git` may contain credentials, and changes with each fetch.
     except.insert(".git".into());
+    let only = payload.subpath.map(PathBuf::from);
+    if let Some(only) = &only {
+        except = except.iter().map(|path| only.join(path)).collect();
+    }
     LargeDirectory {
         object,
         service: service.name.to_owned(),
         repository,
         image,
         deployed,
-        source: source.to_owned(),
+        source: top_of(payload).unwrap_or_default(),
         target: mount.target.to_owned(),
         except,
-        is_copied,
+        only,
+        is_copied: payload.volume.is_some(),
         project_uid: super::files::uid_of(&service.context.project.directory),
         is_of_earlier_release: !service.has(Behaviour::FileOwners),
         location: mount.node.at.clone(),
     }
 }
 
+/// The path on this machine that corresponds to the top of the image. `None` if a symlink on the way to a subpath has
+/// changed since that was chosen.
+fn top_of(payload: Payload<'_>) -> Option<PathBuf> {
+    let Some(subpath) = payload.subpath.map(Path::new) else { return Some(payload.path.to_owned()) };
+    let real = payload.path.canonicalize().ok().filter(|real| real.ends_with(subpath))?;
+    real.ancestors().nth(subpath.components().count()).map(Path::to_owned)
+}
+
 /// Whether a file or directory may travel as an image.
-pub(super) fn is_possible(service: &Service<'_>, source: &Path) -> bool {
+pub(super) fn is_possible(service: &Service<'_>, payload: Payload<'_>) -> bool {
     let context = service.context;
-    let is_secret = context.project.secret_files.iter().any(|secret| source.starts_with(secret));
-    context.options.build.has_cluster_registry && service.has(Behaviour::ProjectDirectories) && !is_secret
+    let is_secret = context.project.secret_files.iter().any(|secret| payload.path.starts_with(secret));
+    context.options.build.has_cluster_registry
+        && service.has(Behaviour::ProjectDirectories)
+        && !is_secret
+        && top_of(payload).is_some()
 }
 
 /// The relative paths of the files that stay in the secret store, since viewers may download an image.

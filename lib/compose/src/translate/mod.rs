@@ -17,6 +17,13 @@ mod lifecycle;
 #[cfg(test)]
 mod link_tests;
 mod middlewares;
+mod mount_places;
+#[cfg(test)]
+mod mount_places_tests;
+mod mount_sources;
+mod mount_spelling;
+#[cfg(test)]
+mod mount_tests;
 mod mounts;
 mod network;
 #[cfg(test)]
@@ -26,6 +33,7 @@ mod parameters;
 mod placement;
 mod ports;
 mod process;
+mod project_mounts;
 mod resources;
 mod secret_files;
 mod separation;
@@ -38,10 +46,12 @@ mod tmpfs;
 use std::collections::BTreeSet;
 
 use crate::stack::{FixedHostPort, Kind, Object, Stack};
-use crate::{Problems, Project};
+use crate::{Problem, Problems, Project};
 
 pub use behaviours::{ADDITIONS, Addition, Behaviour, LackingBehaviours};
 use definition::Workload;
+use mount_sources::Sources;
+pub use mount_sources::{MountFacts, paths_to_locate};
 use mounts::Storage;
 use service::Context;
 
@@ -84,6 +94,8 @@ pub struct Options {
     pub time_zone_files: bool,
     /// What the image of each service declares, if that is known.
     pub images: std::collections::BTreeMap<String, model::image_pull::ImageInfo>,
+    /// What decides about the sources of mounts, besides `deployed`.
+    pub mounts: MountFacts,
     /// How built images and large directories are named.
     pub build: crate::build::BuildOptions,
 }
@@ -104,21 +116,36 @@ pub fn ids(stack: &str, service: &str) -> [String; 2] {
 /// # Errors
 /// All settings that can't work on a cluster, each with advice.
 pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems> {
-    let context = Context::new(project, options);
-    let stack = assemble(&context);
-    finish(&context, stack)
+    let attempt = |is_literal: bool| {
+        let context = Context::new(project, options);
+        let stack = assemble(&context, is_literal);
+        finish(&context, stack)
+    };
+    attempt(false).or_else(|Problems(errors)| {
+        // Copying an absolute path, or sharing a volume, can fail where host paths and separate volumes work.
+        let mut stack = attempt(true)?;
+        let explain = |error: &Problem| {
+            let what =
+                "new mounts get separate volumes and host paths, since resolving them as on Docker fails";
+            error.at.problem(format!("{what}: {}", error.message))
+        };
+        stack.notes.extend(errors.iter().map(explain));
+        Ok(stack)
+    })
 }
 
 /// Translates as much of a project as is valid, for commands that only look at the result. Never deploy it.
 pub fn draft(project: &Project, options: &Options) -> Stack {
-    assemble(&Context::new(project, options))
+    assemble(&Context::new(project, options), false)
 }
 
-/// Translates all services, and leaves their problems in the context.
-fn assemble(context: &Context<'_>) -> Stack {
+/// Translates all services, and leaves their problems in the context. See [`Sources::resolve`] for `is_literal`.
+fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
     let services = order::services(context);
     let mut stack = Stack { name: context.stack.clone(), ..Stack::default() };
-    let mut storage = Storage::new(&services);
+    let sources = Sources::resolve(context, &services, is_literal);
+    stack.mounts = Some(sources.record.clone());
+    let mut storage = Storage::new(sources);
     // The index of a service is that of its object.
     let mut workloads: Vec<Workload<'_>> = services
         .values()

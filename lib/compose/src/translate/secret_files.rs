@@ -8,6 +8,7 @@ use model::project_files::{Owner, SINGLE_FILE};
 use super::behaviours::Behaviour;
 use super::files::{Content, FileError};
 use super::mounts::{Builder, Mount, is_name_char, relative_path};
+use super::project_mounts::Payload;
 use super::service::{quoted, scalar};
 use crate::Node;
 use crate::stack::{Reference, SecretEntry};
@@ -72,7 +73,8 @@ impl Builder<'_> {
         }
         if let Some(file) = definition.text("file").map(Path::new) {
             let shown = quoted(&relative_path(file, &context.project.directory));
-            self.add_content(Mount { node: item, target, is_writable: false }, file, &shown, access);
+            let payload = Payload { path: file, shown: &shown, volume: None, subpath: None };
+            self.add_content(Mount { node: item, target, is_writable: false }, payload, access);
             return;
         }
         let variable = definition.text("environment").unwrap_or_default();

@@ -1,0 +1,77 @@
+//! Collects what the cluster knows about the sources of a Compose project's mounts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use client::Master;
+use compose::Project;
+use compose::translate::{MountFacts, paths_to_locate, stack_name};
+use futures_util::future::join_all;
+use model::stacks::{HostPath, MAX_LOCATED_PATHS};
+
+use super::MAX_PARALLEL;
+use super::agents::AgentState;
+use super::hosts::locate;
+use super::prepare::Options;
+use super::snapshot::Snapshot;
+
+/// What an agent has at the paths that the stack may mount there; `None` if it didn't answer.
+type Answer = Option<BTreeMap<String, HostPath>>;
+
+/// Asks the agents only if an absolute source is in the project, or has files on this machine.
+pub(super) async fn fetch_facts(
+    master: &Master,
+    project: &Project,
+    snapshot: &Snapshot,
+    options: &Options,
+    agents: &[AgentState],
+) -> MountFacts {
+    let stack = stack_name(&project.name);
+    let open_paths = paths_to_locate(project);
+    let paths: BTreeSet<&str> = open_paths.iter().take(MAX_LOCATED_PATHS).map(String::as_str).collect();
+    let mut answers = Vec::new();
+    if !paths.is_empty() {
+        for agents in agents.chunks(MAX_PARALLEL) {
+            let located = join_all(agents.iter().map(|state| locate(master, state, &stack, &paths))).await;
+            answers.extend(located.into_iter().map(|answer| answer.map(|(_, found)| found)));
+        }
+    }
+    MountFacts {
+        recorded: options.settings.mounts.clone(),
+        volumes: &snapshot.volumes | &options.settings.volumes,
+        written_host_paths: options.settings.hosts.keys().cloned().collect(),
+        on_agents: paths
+            .iter()
+            .filter_map(|path| Some(((*path).to_owned(), find_most(path, &answers)?)))
+            .collect(),
+        lacks_subpaths: options.lacks_subpaths,
+    }
+}
+
+/// The most that an agent has at a path. `None` if one that didn't answer may have more.
+fn find_most(path: &str, answers: &[Answer]) -> Option<HostPath> {
+    // An agent leaves out the paths that it doesn't let the stack mount.
+    let most =
+        answers.iter().flatten().map(|found| found.get(path).copied().unwrap_or(HostPath::Missing)).max()?;
+    (most == HostPath::Present || answers.iter().all(Option::is_some)).then_some(most)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn path_is_on_no_agent_only_if_all_have_answered() {
+        let has = |found: HostPath| Some(BTreeMap::from([("/x".to_owned(), found)]));
+        let forbids = || Some(BTreeMap::new());
+        for (answers, expected) in [
+            (vec![], None),
+            (vec![has(HostPath::Missing), None], None),
+            (vec![has(HostPath::Empty), None], None),
+            (vec![None, has(HostPath::Present)], Some(HostPath::Present)),
+            (vec![forbids(), has(HostPath::Empty)], Some(HostPath::Empty)),
+            (vec![forbids()], Some(HostPath::Missing)),
+        ] {
+            assert_eq!(find_most("/x", &answers), expected, "{answers:?}");
+        }
+    }
+}
