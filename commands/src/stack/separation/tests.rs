@@ -149,6 +149,22 @@ fn instances_that_run_together_share_a_network_if_both_files_say_so() {
 }
 
 #[test]
+fn a_database_restarts_once_if_its_clients_wait_for_it() {
+    let widened = |dependencies: &[&str]| {
+        let with_dependency = |labels: &[&str]| {
+            let mut apps = apps(labels);
+            apps[0]["dependencies"] = json!(dependencies);
+            apps
+        };
+        let snapshot = snapshot(with_dependency(&FLAT));
+        let planned = Planned::new(stack(with_dependency(&TIERS)), &snapshot, &scope(&IDS, &[]), None);
+        Vec::from_iter(planned.plan.separation.widenings.into_iter().map(|widening| widening.id))
+    };
+    assert_eq!(widened(&["/db"]), ["/app", "/proxy"]);
+    assert_eq!(widened(&[]), IDS);
+}
+
+#[test]
 fn a_rollback_undoes_only_a_separation_that_has_failed() {
     let roll_back = |recorded| {
         let snapshot = snapshot(apps(&TIERS));

@@ -1,13 +1,14 @@
 //! Keeps services connected while they move to other networks together.
 //!
 //! An instance has its networks for life, so a new instance in a new network wouldn't reach the old instances of its
-//! peers. Such peers are first restarted as they are, but in their old and new networks.
+//! peers. Such peers are first restarted as they are, but in their old and new networks. That is left out where
+//! the order of the update makes it needless, as for a database that its clients depend on.
 
 use std::collections::BTreeMap;
 
 use api::definition::Scalars;
 use client::Marathon;
-use compose::stack::Kind;
+use compose::stack::{Kind, Object};
 use http::Method;
 use model::stack_networks::{NETWORKS_LABEL, StackNetworks};
 use serde_json::json;
@@ -42,8 +43,22 @@ pub(super) fn join(wanted: &StackNetworks, old: &StackNetworks) -> StackNetworks
 /// A workload whose definition is replaced, with its networks before and after.
 struct Move<'a> {
     key: &'a Key,
+    object: &'a Object,
     old: &'a StackNetworks,
     new: StackNetworks,
+}
+
+/// Whether the old instances of an app are gone before a peer gets its new definition.
+fn is_replaced_before(plan: &Plan, app: &Object, peer: &Object) -> bool {
+    // The apps of a phase with jobs are awaited before those jobs and the next phase.
+    let is_awaited = plan
+        .steps()
+        .any(|(job, _)| job.kind == Kind::Job && job.phase == app.phase && !plan.skipped.contains(&job.id));
+    if peer.phase != app.phase || peer.kind == Kind::Job {
+        return is_awaited && peer.phase >= app.phase;
+    }
+    // Marathon holds a dependent back until all instances are new.
+    peer.definition.app().is_some_and(|peer| peer.dependencies.items().contains(&app.id))
 }
 
 /// The apps whose old instances would be cut off from a peer that they have both before and after the plan.
@@ -57,18 +72,19 @@ pub(super) fn plan(
         if let Some((key, Some(old))) = deployed.get_key_value(&Key::of(object))
             && let Some(new) = networks_of(&object.definition)
         {
-            moves.push(Move { key, old, new });
+            moves.push(Move { key, object, old, new });
         }
     }
     let mut widenings = Vec::new();
     for app in moves.iter().filter(|app| app.key.kind == Kind::App) {
+        let running = &snapshot.objects[app.key];
         let is_cut_off = moves.iter().any(|peer| {
             peer.key != app.key
                 && peer.old.shares_network_with(app.old)
                 && peer.new.shares_network_with(&app.new)
                 && !peer.new.shares_network_with(app.old)
+                && !is_replaced_before(plan, app.object, peer.object)
         });
-        let running = &snapshot.objects[app.key];
         if is_cut_off && !running.is_stopped() {
             let mut definition = running.definition.clone();
             definition.set_label(NETWORKS_LABEL, &join(&app.new, app.old).to_string());
