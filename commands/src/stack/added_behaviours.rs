@@ -1,8 +1,8 @@
 //! Finds out why a service has a key that its deployed definition doesn't show. No I/O.
 //!
 //! Either an earlier release ignored the key, and the service stays as it is, or the user has just added it. The stack's
-//! record tells which: for each of the [`ADDITIONS`], it lists the apps and jobs whose key may have been ignored. The list
-//! starts with all that are deployed when the first client that knows the behaviour comes along, and then only shrinks.
+//! record tells which: for the [`ADDITIONS`] with a name, it lists the apps and jobs whose key may have been ignored. A
+//! list starts with all that are deployed when the first client that knows the behaviour comes along, and then only shrinks.
 //! It is part of [`model::stacks::StackSettings::legacy`], since earlier masters and clients would drop a new field.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -40,8 +40,8 @@ pub(super) fn find_missing(
     let mut missing = Missing::default();
     for addition in &ADDITIONS {
         // No service has a `/` in its name.
-        let key = format!("/{}", addition.name);
-        let mut listed: BTreeSet<&str> = match record.get(&key) {
+        let key = addition.name.map(|name| format!("/{name}"));
+        let mut listed: BTreeSet<&str> = match key.as_ref().and_then(|key| record.get(key)) {
             Some(list) => list.split(',').filter_map(|id| all_ids.get(id).copied()).collect(),
             None => all_ids.clone(),
         };
@@ -54,7 +54,9 @@ pub(super) fn find_missing(
                 missing.edited.insert(name.clone());
             }
         }
-        record.insert(key, Vec::from_iter(listed).join(","));
+        if let Some(key) = key {
+            record.insert(key, Vec::from_iter(listed).join(","));
+        }
     }
     missing
 }

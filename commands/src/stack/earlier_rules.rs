@@ -241,6 +241,13 @@ mod tests {
     }
 
     #[test]
+    fn a_command_that_an_earlier_client_deploys_later_keeps_its_working_directory() {
+        let mut options = Options::default();
+        candidates(&project("init: false"), &Snapshot::default(), &mut options);
+        assert_eq!(lacking("command: sh", &plain_cluster(), &mut options), [Behaviour::RootWorkdir]);
+    }
+
+    #[test]
     fn a_deployed_definition_shows_its_behaviours_without_a_record() {
         for (keys, _) in REQUESTS {
             let snapshot = cluster(&project(keys), &translate::Options::default());

@@ -79,8 +79,8 @@ pub type LackingBehaviours = BTreeMap<String, BTreeSet<Behaviour>>;
 pub struct Addition {
     /// What the translator asks for.
     pub behaviour: Behaviour,
-    /// Its name in the records of stacks.
-    pub name: &'static str,
+    /// Its name in the records of stacks. `None` if every edit that asks for it changes the definition anyway.
+    pub name: Option<&'static str>,
     is_requested: fn(&Node) -> bool,
     is_applied: fn(&Definition) -> bool,
 }
@@ -89,19 +89,19 @@ pub struct Addition {
 pub const ADDITIONS: [Addition; 3] = [
     Addition {
         behaviour: Behaviour::OpenStdin,
-        name: "open-stdin",
+        name: Some("open-stdin"),
         is_requested: |service| service.flag("stdin_open"),
         is_applied: |deployed| deployed.label(model::task_input::LABEL.0).is_some(),
     },
     Addition {
         behaviour: Behaviour::ReadOnlyTmpfs,
-        name: "read-only-tmpfs",
+        name: Some("read-only-tmpfs"),
         is_requested: requests_read_only_tmpfs,
         is_applied: |deployed| parameter_values(deployed, "tmpfs").any(super::tmpfs::is_read_only),
     },
     Addition {
         behaviour: Behaviour::RootWorkdir,
-        name: "root-workdir",
+        name: None,
         is_requested: super::process::may_start_in_sandbox,
         is_applied: |deployed| deployed.label(api::labels::ROOT_WORKDIR_LABEL).is_some(),
     },
