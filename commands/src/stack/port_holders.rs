@@ -20,7 +20,7 @@ impl Obstacle {
     }
 
     pub fn app(id: &str) -> Obstacle {
-        let remedy = format!("remove it from that app, or run `tepui app delete {id}`");
+        let remedy = format!("remove it from {id}");
         Obstacle { cause: format!("is taken by {id}"), remedy: Some(remedy) }
     }
 }
