@@ -44,9 +44,9 @@ fn advise(record: &StackRecord, now: f64) -> Option<Problem> {
             format!("run `{up}` in its directory, for all profiles"),
         ),
         None if has_services => (
-            "an earlier version has deployed it, so any separate or internal networks restrict nothing",
+            "an earlier version has applied it, so if it has separate or internal networks, they may restrict nothing",
             format!(
-                "run `{up}` in its directory to check that, or add --force_recreate to separate its services"
+                "run `{up}` in its directory, which checks its networks and restarts no unchanged service"
             ),
         ),
         _ => return None,
