@@ -52,7 +52,7 @@ impl LocalServer {
             master,
             ports: member.view.settings.ports,
             client,
-            view: Box::new(member.view.clone()),
+            view: Box::new(member.view),
         })
     }
 }

@@ -118,7 +118,7 @@ pub(super) fn problems(networks: &Networks, state: &State) -> Vec<Problem> {
         let Member { stack, separation, .. } = &open.member;
         match separation {
             Some(separation) if separation.needs_rules() && !is_supported() => {
-                _ = without_rules.insert(stack)
+                _ = without_rules.insert(stack);
             }
             None if lacks_tag(networks, container, stack, directory) => _ = without_tag.insert(stack),
             _ => {}
