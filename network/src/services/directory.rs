@@ -79,8 +79,13 @@ fn stack_networks(instance: &ServiceInstance) -> Option<StackNetworks> {
 /// Whether a container and an instance belong to one stack, but share none of its Compose networks.
 fn is_separated(member: &Member, instance: &ServiceInstance) -> bool {
     let Some(separation) = &member.separation else { return false };
-    instance.stack == member.stack
-        && stack_networks(instance).is_some_and(|other| !separation.networks.shares_network_with(&other))
+    // Most labels are a single common network. They aren't parsed, since each query checks every instance.
+    if instance.stack != member.stack
+        || separation.networks.names().any(|name| name == instance.stack_networks)
+    {
+        return false;
+    }
+    stack_networks(instance).is_some_and(|other| !separation.networks.shares_network_with(&other))
 }
 
 /// The interface by which a container reaches an instance. Across stacks, one side must have the network as external.
@@ -148,9 +153,13 @@ impl Directory {
         self.instances.values()
     }
 
-    /// The Compose networks of each instance of a stack that has them in a label.
+    /// The distinct sets of Compose networks among the labelled instances of a stack.
     pub(super) fn networks_in(&self, stack: &str) -> impl Iterator<Item = StackNetworks> {
-        self.instances().filter(move |instance| instance.stack == stack).filter_map(stack_networks)
+        let mut by_label = BTreeMap::new();
+        for instance in self.instances().filter(|instance| instance.stack == stack) {
+            by_label.insert(instance.stack_networks.as_str(), instance);
+        }
+        by_label.into_values().filter_map(stack_networks)
     }
 
     /// The Compose networks of the running instance with an address in an overlay network.
@@ -391,10 +400,13 @@ mod tests {
             joining(2, "/shop/db", "back;internal"),
             joining(3, "/shop/old", ""),
             joining(4, "/blog/api", "back"),
+            joining(5, "/shop/web", "front"),
+            joining(6, "/shop/web", "front"),
         ]));
         let separation = Separation::new("shop", StackNetworks::parse("front").unwrap());
         let proxy = Member { separation: Some(separation), ..member() };
-        for (name, is_visible) in [("app", true), ("db", false), ("old", true), ("api", true)] {
+        for (name, is_visible) in [("app", true), ("db", false), ("old", true), ("api", true), ("web", true)]
+        {
             assert_eq!(directory.resolve(&proxy, name).is_some(), is_visible, "{name}");
             assert_eq!(directory.hides(&proxy, name), !is_visible, "{name}");
             assert!(
@@ -403,7 +415,7 @@ mod tests {
             );
         }
         assert_eq!(directory.find_name(&proxy, Ipv4Addr::new(10, 0, 0, 2)), None);
-        assert_eq!(directory.networks_in("shop").count(), 2);
+        assert_eq!(directory.networks_in("shop").count(), 3);
     }
 
     #[test]
