@@ -182,7 +182,11 @@ impl Setup<'_> {
         let Setup { store, start, image, .. } = self;
         let target = &mount.target;
         let copied: CopiedDirectories = read_label(start.task.labels.as_ref(), COPIED_LABEL);
-        let owners: Owners = read_label(start.task.labels.as_ref(), OWNERS_LABEL);
+        let mut owners: Owners = read_label(start.task.labels.as_ref(), OWNERS_LABEL);
+        if let Some(subpath) = &mount.subpath {
+            // Other paths below the mount point belong to other mounts, and would name directories beside the subpath.
+            owners.retain(|owned, _| Path::new(owned).starts_with(target.join(subpath)));
+        }
         let copy = |source, about| {
             store.copy_project(path, ProjectCopy { source, about, keeps_owners: image.is_root })
         };
