@@ -7,7 +7,6 @@ use images::SnapshotError;
 use model::named_volumes::{NamedVolume, VolumePath, home, named_source};
 use model::project_files::{
     COPIED_LABEL, CopiedDirectories, CopiedDirectory, OWNERS_LABEL, Owners, SINGLE_FILE, SOURCE_PREFIX,
-    is_project_volume,
 };
 use model::replicas::replica_of;
 use model::secrets::FileMode;
@@ -216,7 +215,7 @@ impl Setup<'_> {
                     paths_with_ancestors.filter(|path| !path.as_os_str().is_empty()).map(Path::to_owned);
                 mounts.copied.entry(data.clone()).or_default().extend(copied_paths);
                 copy(ProjectSource::Files(files), about.clone())?;
-            } else if !is_project_volume(path.relative()) {
+            } else {
                 store.fill_if_empty(path, seed)?;
             }
         }
