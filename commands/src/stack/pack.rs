@@ -22,9 +22,11 @@ const MAX_UNSPLIT_BYTES: u64 = 16 << 20;
 /// The sizes that divide files into small, medium and large ones.
 const SIZE_CLASSES: [u64; 2] = [64 << 10, 8 << 20];
 const LAYERS_PER_CLASS: u8 = 8;
-/// The limits up to which [`has_changed`] reads a directory's files.
+/// The limits up to which [`has_changed`] always reads a directory's files.
 const MAX_COMPARED_BYTES: u64 = 8 << 20;
 const MAX_COMPARED_ENTRIES: usize = 2000;
+/// The size up to which it reads them if their times suggest a change.
+const MAX_CONFIRMED_BYTES: u64 = 64 << 20;
 
 /// By relative path, so each directory is before its content.
 type Entries = BTreeMap<PathBuf, Metadata>;
@@ -184,8 +186,8 @@ pub(super) fn fingerprint(directory: &LargeDirectory) -> anyhow::Result<String> 
     compute(true)
 }
 
-/// Whether a directory differs from the `image` that a container got at `since`, in seconds of Unix time. Above the limits
-/// for reading its files, their modification times decide. Blocks.
+/// Whether a directory differs from the `image` that a container got at `since`, in seconds of Unix time. The modification
+/// times decide whether a larger one is read, and replace reading for the largest. Blocks.
 pub(super) fn has_changed(directory: &LargeDirectory, image: &str, since: f64) -> anyhow::Result<bool> {
     let entries = list(directory)?;
     let bytes: u64 = entries.values().map(Metadata::len).sum();
@@ -195,7 +197,14 @@ pub(super) fn has_changed(directory: &LargeDirectory, image: &str, since: f64) -
                 metadata.modified().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
             age.is_some_and(|age| age.as_secs_f64() > since)
         };
-        return Ok(entries.values().any(is_newer));
+        let newer_count = entries.values().filter(|metadata| is_newer(metadata)).count();
+        if newer_count == 0 {
+            return Ok(false);
+        }
+        if bytes > MAX_CONFIRMED_BYTES || entries.len() > MAX_COMPARED_ENTRIES {
+            // In a fresh checkout everything is newer, whatever its content.
+            return Ok(newer_count < entries.len());
+        }
     }
     // The image may be from an earlier release.
     let directory =
@@ -265,6 +274,22 @@ mod tests {
         let mut new = image(&directory, "", root.path()).unwrap().blobs;
         new.retain(|digest, _| !old.contains_key(digest));
         assert!((1..10_000).contains(&new.values().map(|blob| blob.size).sum::<u64>()));
+    }
+
+    #[test]
+    fn new_times_of_a_fresh_checkout_are_not_a_change() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = LargeDirectory { source: root.path().to_owned(), ..LargeDirectory::default() };
+        let video = File::create(root.path().join("video")).unwrap();
+        video.set_len(MAX_COMPARED_BYTES + 1).unwrap();
+        let image = format!("files:{}@digest", fingerprint(&directory).unwrap());
+        assert!(!has_changed(&directory, &image, 1.0).unwrap());
+        fs::write(root.path().join("page"), "new").unwrap();
+        assert!(has_changed(&directory, &image, 1.0).unwrap());
+        video.set_len(MAX_CONFIRMED_BYTES + 1).unwrap();
+        assert!(!has_changed(&directory, &image, 1.0).unwrap());
+        video.set_modified(std::time::UNIX_EPOCH).unwrap();
+        assert!(has_changed(&directory, &image, 1.0).unwrap());
     }
 
     #[test]
