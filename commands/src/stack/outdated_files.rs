@@ -7,11 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use api::definition::Definition;
 use client::{Master, Task};
-use compose::Project;
 use compose::build::{BuildOptions, LargeDirectory, packed_repository};
 use compose::stack::Stack;
 use compose::translate::{self, MountFacts, ids, stack_name};
+use compose::{Node, Project};
+use model::named_volumes::SUBPATH_OPTION;
 use model::project_files::{SINGLE_FILE, SOURCE_PREFIX};
 use model::secrets::copies::without_digest;
 
@@ -24,12 +26,26 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The secrets that carry the project's files, by their paths in the container.
 type Copies = BTreeMap<String, String>;
 
+/// The subpaths of the volumes that a container mounts, by their mount points.
+type Subpaths<'a> = BTreeMap<&'a str, &'a str>;
+
+/// Where a container sees a secret file. That of a subpath is listed as if the volume's top were at the mount point.
+fn visible_path(listed: &str, subpaths: &Subpaths<'_>) -> String {
+    let listed = Path::new(listed.trim_end_matches(SINGLE_FILE));
+    // In reverse order, inner mount points come before those around them.
+    let moved = subpaths.iter().rev().find_map(|(target, subpath)| {
+        let target = Path::new(target);
+        Some(target.join(listed.strip_prefix(target.join(subpath)).ok()?))
+    });
+    moved.as_deref().unwrap_or(listed).to_string_lossy().trim_end_matches('/').to_owned()
+}
+
 /// Takes the paths of mounts, each with the name of its secret.
-fn copies(mounts: impl Iterator<Item = (String, String)>) -> Copies {
+fn copies(mounts: impl Iterator<Item = (String, String)>, subpaths: &Subpaths<'_>) -> Copies {
     let mut copies = Copies::new();
     for (path, secret) in mounts {
         if without_digest(&secret).is_some() {
-            copies.insert(path.trim_end_matches(SINGLE_FILE).trim_end_matches('/').to_owned(), secret);
+            copies.insert(visible_path(&path, subpaths), secret);
         }
     }
     copies
@@ -37,7 +53,40 @@ fn copies(mounts: impl Iterator<Item = (String, String)>) -> Copies {
 
 fn copies_in(task: &Task) -> Copies {
     let volumes = task.container.volumes.iter();
-    copies(volumes.map(|volume| (volume.container_path.clone(), volume.source.secret.reference.name.clone())))
+    let mounts =
+        volumes.map(|volume| (volume.container_path.clone(), volume.source.secret.reference.name.clone()));
+    copies(mounts, &subpaths_in(task))
+}
+
+fn subpaths_in(task: &Task) -> Subpaths<'_> {
+    let mut subpaths = Subpaths::new();
+    for volume in &task.container.volumes {
+        let options = &volume.source.docker_volume.driver_options.parameter;
+        if let Some(option) = options.iter().find(|option| option.key == SUBPATH_OPTION) {
+            subpaths.insert(volume.container_path.as_str(), option.value.as_str());
+        }
+    }
+    subpaths
+}
+
+fn subpaths_of(definition: &Definition) -> Subpaths<'_> {
+    let volumes = definition.volumes().iter();
+    volumes
+        .filter_map(|volume| Some((volume.container_path.as_str(), volume.external.get()?.subpath()?)))
+        .collect()
+}
+
+/// Whether a path is that of a secret or config without a file. Its text may depend on the variables of this shell, and
+/// Docker doesn't update it either.
+fn is_generated(project: &Project, service: &Node, path: &str) -> bool {
+    [("configs", &project.configs), ("secrets", &project.secrets)].into_iter().any(|(key, definitions)| {
+        service.list(key).iter().any(|item| {
+            let source = item.text("source").unwrap_or_default();
+            let target = item.text("target").filter(|target| !target.is_empty()).unwrap_or(source);
+            Path::new(path).ends_with(target)
+                && definitions.get(source).is_some_and(|definition| definition.text("file").is_none())
+        })
+    })
 }
 
 /// The paths whose content differs, and those that only one side has in one of the `directories`. A directory counts only
@@ -74,20 +123,18 @@ fn is_outdated(directory: &LargeDirectory, task: &Task) -> bool {
 fn outdated_paths(project: &Project, stack: &Stack, service: &str, task: &Task) -> BTreeSet<String> {
     let service_ids = ids(&stack.name, service);
     let object = stack.objects.iter().find(|object| service_ids.contains(&object.id));
-    let files = object.into_iter().flat_map(|object| object.definition.secret_files());
-    let local = copies(files.map(|(path, file)| (path, file.source)));
-    let mounts = project.services.get(service).into_iter().flat_map(|node| node.list("volumes"));
-    let directories: Vec<&str> = mounts.filter_map(|mount| mount.text("target")).collect();
-    let copied = object.map(|object| object.definition.copied_directories()).unwrap_or_default();
-    // The files of a subpath are listed by their paths in its volume.
-    let as_seen = |path: String| {
-        let seen = copied.iter().find_map(|(target, copy)| {
-            Some(copy.container_path(target, copy.path_of(target, Path::new(&path))?))
-        });
-        seen.unwrap_or(path)
-    };
-    let mut paths: BTreeSet<String> =
-        differences(&copies_in(task), &local, &directories).into_iter().map(as_seen).collect();
+    let (Some(object), Some(node)) = (object, project.services.get(service)) else { return BTreeSet::new() };
+    let subpaths = subpaths_of(&object.definition);
+    let files = object.definition.secret_files().into_iter();
+    let local = copies(files.map(|(path, file)| (path, file.source)), &subpaths);
+    let directories: Vec<&str> =
+        node.list("volumes").iter().filter_map(|mount| mount.text("target")).collect();
+    let mut paths = differences(&copies_in(task), &local, &directories);
+    paths.retain(|path| !is_generated(project, node, path));
+    // A deployed mount may keep another place than a new one would get, and then the same files give another image.
+    if subpaths != subpaths_in(task) {
+        return paths;
+    }
     for directory in &stack.large_directories {
         if directory.service == service && is_outdated(directory, task) {
             paths.insert(directory.target.clone());
@@ -153,7 +200,19 @@ mod tests {
         let mount = |(path, digit): &(&str, char)| {
             ((*path).to_owned(), format!("/shop/stack-file-{}", digit.to_string().repeat(16)))
         };
-        copies(versions.iter().map(mount))
+        copies(versions.iter().map(mount), &Subpaths::new())
+    }
+
+    #[test]
+    fn files_of_subpaths_are_compared_where_the_container_sees_them() {
+        let subpaths = Subpaths::from([("/films", "media/films"), ("/app.ini", "conf/app.ini")]);
+        for (listed, expected) in [
+            ("/films/media/films/a", "/films/a"),
+            ("/app.ini/conf/app.ini", "/app.ini"),
+            ("/data/a", "/data/a"),
+        ] {
+            assert_eq!(visible_path(listed, &subpaths), expected);
+        }
     }
 
     #[test]

@@ -95,7 +95,10 @@ api::responses! {
         volumes: Vec<TaskVolume>,
     }
     struct TaskVolume { container_path: String, image: Image, source: TaskVolumeSource }
-    struct TaskVolumeSource { secret: TaskSecret }
+    struct TaskVolumeSource { secret: TaskSecret, docker_volume: TaskNamedVolume }
+    struct TaskNamedVolume { driver_options: DriverOptions }
+    struct DriverOptions { parameter: Vec<DriverOption> }
+    struct DriverOption { key: String, value: String }
     struct TaskSecret { reference: NameOnly }
     struct MesosInfo { image: Image }
     struct Image { docker: NameOnly }

@@ -22,7 +22,8 @@ const MAX_QUOTED: usize = 200;
 const CREATE_OPTION: &str = "create";
 const COPY_OPTION: &str = "copy";
 const FILE_OPTION: &str = "file";
-const SUBPATH_OPTION: &str = "subpath";
+/// The driver option with [`NamedVolume::subpath`].
+pub const SUBPATH_OPTION: &str = "subpath";
 /// Maximum length of a subpath, in bytes.
 const MAX_SUBPATH_LENGTH: usize = 1024;
 /// Maximum length of a file's name on Linux, in bytes.
