@@ -25,10 +25,13 @@ use crate::service::volume_dirs::DESTROYED;
 
 /// Has the hashes of the files that win their next conflict, by their paths.
 const FORCED_FILE: &str = "forced";
-/// In that file, the key of [`Listing::removal`].
-const FORCED_REMOVAL: &str = "";
 
 type Forced = BTreeMap<String, String>;
+
+/// In that file, the key of a mount's [`Listing::removal`]. Unlike the paths of files, it is empty or absolute.
+fn removal_key(about: &CopiedDirectory) -> String {
+    about.only.as_ref().map(|only| format!("/{only}")).unwrap_or_default()
+}
 
 /// What a launch wants in a volume.
 pub(crate) struct ProjectCopy {
@@ -158,8 +161,9 @@ impl Locked {
         let mut dropped = copied.compare(&project, about);
         // A forced removal names exactly this set of dropped files by its hash. Otherwise the comparison is repeated after
         // checking for a container's writes, which is expensive.
-        if !dropped.is_empty() && forced.get(FORCED_REMOVAL) == Some(&hash(dropped.text().as_bytes())?) {
-            forced.remove(FORCED_REMOVAL);
+        let removal = removal_key(about);
+        if !dropped.is_empty() && forced.get(&removal) == Some(&hash(dropped.text().as_bytes())?) {
+            forced.remove(&removal);
             dropped.removed.append(&mut dropped.kept);
         } else if !dropped.removed.is_empty() {
             copied.is_written = self.is_written(about);
@@ -321,9 +325,16 @@ impl NamedVolumes {
     ) -> Result<BTreeSet<String>, NamedVolumeError> {
         self.with_project(path, |volume| {
             let conflicts = volume.find_conflicts(listing)?;
-            let mut forced: Forced = listing.files.clone();
-            forced.retain(|file, _| conflicts.contains(file));
-            forced.extend(listing.removal.clone().map(|digest| (FORCED_REMOVAL.to_owned(), digest)));
+            let removal = removal_key(&listing.directory);
+            // What was allowed for the mounts of other parts of the volume stays.
+            let mut forced: Forced = load(&volume.directory, FORCED_FILE)?;
+            forced.retain(|key, _| {
+                let is_removal = key.is_empty() || key.starts_with('/');
+                if is_removal { *key != removal } else { listing.directory.is_covered(key) }
+            });
+            let conflicting = listing.files.iter().filter(|(file, _)| conflicts.contains(*file));
+            forced.extend(conflicting.map(|(file, hash)| (file.clone(), hash.clone())));
+            forced.extend(listing.removal.clone().map(|digest| (removal, digest)));
             if !forced.is_empty() {
                 store(&volume.directory, FORCED_FILE, &forced).map_err(io::Error::other)?;
             }

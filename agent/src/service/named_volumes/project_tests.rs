@@ -117,6 +117,19 @@ fn nothing_is_removed_from_a_directory_that_a_container_has_written_to() {
 }
 
 #[test]
+fn overwrite_for_a_subpath_keeps_what_was_allowed_for_the_whole_volume() {
+    let volume = Fixture::new(false);
+    volume.copy("top=1 dropped=1 in/file=1");
+    volume.write("top", "mine");
+    volume.write("in/file", "mine");
+    volume.allow("top=2 in/file=2");
+    let directory = CopiedDirectory { only: Some("in".to_owned()), ..CopiedDirectory::default() };
+    volume.volumes.allow_overwrite(&volume.path, &Listing { directory, ..listing("in/file=2") }).unwrap();
+    volume.copy("top=2 in/file=2");
+    assert_eq!(["top", "dropped", "in/file"].map(|path| volume.read(path)), ["2", "-", "2"]);
+}
+
+#[test]
 fn clone_with_only_a_placeholder_removes_nothing() {
     let mut volume = Fixture::new(true);
     volume.copy(".gitkeep= a=1 b=1");
