@@ -155,6 +155,19 @@ fn mounts_keep_their_places_after_an_upgrade_and_after_down() {
 }
 
 #[test]
+fn deployed_copy_stays_if_its_absolute_source_is_missing() {
+    for mount in ["${PWD}/conf/a:/x:ro", "${PWD}/conf/a:/x", "${PWD}/conf:/x:ro"] {
+        let shop = Shop::with(&[("conf/a", "1")]);
+        let yaml = services(&[mount]);
+        let stack = shop.translate(&yaml, &Options::default()).unwrap();
+        std::fs::remove_dir_all(shop.0.path().join("conf")).unwrap();
+        let again = shop.translate(&yaml, &after(&stack, true)).unwrap();
+        assert_eq!(again.objects, stack.objects, "{mount}");
+        assert!(has_note(&again, "the deployed copy stays"), "{mount}");
+    }
+}
+
+#[test]
 fn directory_that_cannot_be_copied_stays_a_host_path() {
     let shop = Shop::with(&[("data/large", &"x".repeat(300 << 10))]);
     let options = agents_with(HostPath::Missing, &[&shop.0.path().join("data")]);

@@ -43,6 +43,9 @@ impl Builder<'_> {
         if source.is_as_spelled {
             return self.add_copy(mount, source);
         }
+        if !source.path.exists() && self.has_deployed_content(mount.target) {
+            return self.keep_deployed_copy(mount, source);
+        }
         // Earlier releases accept this mount with `--strict`, so its warnings become notes.
         let context = self.service.context;
         let others = context.warnings.take();
@@ -223,6 +226,49 @@ impl Builder<'_> {
             .secret_files()
             .keys()
             .any(|path| path == target || (is_directory && Path::new(path).starts_with(target)))
+    }
+
+    /// Keeps the deployed file or read-only directory for a source that is missing here, and notes that.
+    fn keep_deployed_copy(&mut self, mount: Mount<'_>, source: &ProjectPath) {
+        let service = self.service;
+        let Some(deployed) = service.deployed() else { return };
+        let target = mount.target;
+        let staged = format!("{SOURCE_PREFIX}{target}");
+        for volume in deployed.volumes() {
+            let mount_point = volume.container_path.as_str();
+            if mount_point != target && mount_point != staged {
+                continue;
+            }
+            if let Some(external) = volume.external.get() {
+                self.mounts
+                    .volumes
+                    .push(definition::Volume { external: external.clone().into(), ..mount.volume() });
+                if !external.is_provisional() {
+                    let path = format!("/{}", external.name.as_str());
+                    let location = mount.node.at.clone();
+                    self.mounts.named.push(Volume { path, backup: None, external: false, location });
+                }
+            } else if volume.image.is_set() {
+                let image = volume.image.clone();
+                self.mounts
+                    .volumes
+                    .push(definition::Volume { image, ..definition::Volume::at(mount_point, false) });
+            }
+        }
+        let tmpfs_prefix = format!("{target}:mode=");
+        let tmpfs = deployed.parameters().iter().filter(|parameter| {
+            parameter.key.as_str() == "tmpfs" && parameter.value.as_str().starts_with(&tmpfs_prefix)
+        });
+        self.mounts.tmpfs.extend(tmpfs.map(|parameter| parameter.value.as_str().to_owned()));
+        let copy = CopiedDirectory { except: below(&self.targets, target), ..CopiedDirectory::default() };
+        let is_inside = |path: &str| path == target || copy.path_of(target, Path::new(path)).is_some();
+        self.mounts.owners.extend(deployed.file_owners().into_iter().filter(|(path, _)| is_inside(path)));
+        self.mounts.files.extend(deployed.secret_files().into_iter().filter(|(path, _)| is_inside(path)));
+        self.mounts.copied.extend(deployed.copied_directories().remove_entry(target));
+        service.note(
+            mount.node,
+            &format!("{} doesn't exist here, so the deployed copy stays", quoted(&source.name)),
+        );
     }
 
     /// Takes the files of a directory from the deployed service. Other checkouts lack a directory that git ignores.
