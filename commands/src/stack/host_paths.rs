@@ -44,6 +44,7 @@ pub(super) async fn fetch_facts(
             .filter_map(|path| Some(((*path).to_owned(), find_most(path, &answers)?)))
             .collect(),
         lacks_subpaths: options.lacks_subpaths,
+        is_literal: options.has_literal_mounts,
     }
 }
 

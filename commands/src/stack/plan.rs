@@ -65,6 +65,8 @@ pub(super) struct Plan {
     pub volumes: Vec<PlacedVolume>,
     /// The volumes of replicas that start over.
     pub given_up: Vec<VolumeRecord>,
+    /// Whether no agent suits all members of a placement set.
+    pub lacks_agent: bool,
     pub files: Vec<FileChanges>,
     pub schedules: Vec<ScheduleChange>,
     pub secrets: Vec<NewSecret>,

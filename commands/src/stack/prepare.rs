@@ -63,6 +63,8 @@ pub(super) struct Options {
     pub is_old_cluster: bool,
     /// See [`translate::MountFacts::lacks_subpaths`].
     pub lacks_subpaths: bool,
+    /// See [`translate::MountFacts::is_literal`].
+    pub has_literal_mounts: bool,
 }
 
 /// The settings that the command line overrides.
@@ -307,7 +309,7 @@ async fn validate(
     let mut options = Options { is_old_cluster, lacks_subpaths, ..options.with_stored(record.settings) };
     snapshot.volumes = records.all().map(|record| record.path.clone()).collect();
     let (mut plan, mut findings) =
-        Box::pin(choose_rules(clients, source, &mut options, &mut snapshot, &agents, &records)).await?;
+        Box::pin(choose_mounts(clients, source, &mut options, &mut snapshot, &agents, &records)).await?;
     volume_owners::spare_foreign(master, &mut plan.removal, &plan.stack, &snapshot, &records).await?;
     note_unlimited(&plan, &options, &mut findings);
     let fetched_records = needs_agents.then_some(&records);
@@ -337,6 +339,31 @@ async fn validate(
     let work =
         source.project().map(|project| Work::select(&plan.stack, project, &options, &agents, &mut findings));
     Ok((plan, findings, work.transpose()?.unwrap_or_default()))
+}
+
+/// The plan in which nested mounts share a volume, unless their services can be placed only without that.
+async fn choose_mounts(
+    clients: &Clients,
+    source: &Source,
+    options: &mut Options,
+    snapshot: &mut Snapshot,
+    agents: &[AgentState],
+    records: &Records,
+) -> anyhow::Result<(Plan, Findings)> {
+    let (plan, findings) =
+        Box::pin(choose_rules(clients, source, options, snapshot, agents, records)).await?;
+    if plan.lacks_agent && source.project().is_some() {
+        let mut literal = Options { has_literal_mounts: true, ..options.clone() };
+        let retried = Box::pin(choose_rules(clients, source, &mut literal, snapshot, agents, records)).await;
+        if let Ok((plan, mut remaining)) = retried
+            && remaining.errors.is_empty()
+        {
+            remaining.notes.extend(findings.errors.iter().map(translate::explain_literal_mounts));
+            *options = literal;
+            return Ok((plan, remaining));
+        }
+    }
+    Ok((plan, findings))
 }
 
 /// The plan in which only the services that are replaced anyway get the current rules.
@@ -443,6 +470,7 @@ async fn draft(
         stack,
         volumes: placed.volumes,
         given_up: placed.given_up,
+        lacks_agent: placed.lacks_agent,
         secrets,
         passwords,
         default_routes: assignment.ports,

@@ -131,6 +131,8 @@ pub(super) struct Placed {
     pub given_up: Vec<VolumeRecord>,
     /// See [`model::stacks::StackSettings::hosts`].
     pub hosts: BTreeMap<String, String>,
+    /// Whether no agent suits all members of a set.
+    pub lacks_agent: bool,
     /// The objects that are pinned only because they were deployed so, each with its definition without the pin.
     needless_pins: Vec<(usize, Definition)>,
 }
@@ -236,6 +238,12 @@ pub(super) fn place(stack: &mut Stack, cluster: Cluster<'_>, force: bool, findin
                 continue;
             }
             Err(error) => {
+                placed.lacks_agent |= matches!(
+                    error,
+                    PlacementError::Scattered(_)
+                        | PlacementError::Excluded(_)
+                        | PlacementError::NoAgent { .. }
+                );
                 findings.errors.push(set.location.problem(error.describe(records)));
                 continue;
             }

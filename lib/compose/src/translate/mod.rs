@@ -121,17 +121,18 @@ pub fn translate(project: &Project, options: &Options) -> Result<Stack, Problems
         let stack = assemble(&context, is_literal);
         finish(&context, stack)
     };
-    attempt(false).or_else(|Problems(errors)| {
+    attempt(options.mounts.is_literal).or_else(|Problems(errors)| {
         // Copying an absolute path, or sharing a volume, can fail where host paths and separate volumes work.
         let mut stack = attempt(true)?;
-        let explain = |error: &Problem| {
-            let what =
-                "new mounts get separate volumes and host paths, since resolving them as on Docker fails";
-            error.at.problem(format!("{what}: {}", error.message))
-        };
-        stack.notes.extend(errors.iter().map(explain));
+        stack.notes.extend(errors.iter().map(explain_literal_mounts));
         Ok(stack)
     })
+}
+
+/// The note for an error that is avoided by taking new mounts [literally](MountFacts::is_literal).
+pub fn explain_literal_mounts(error: &Problem) -> Problem {
+    let what = "new mounts get separate volumes and host paths, since resolving them as on Docker fails";
+    error.at.problem(format!("{what}: {}", error.message))
 }
 
 /// Translates as much of a project as is valid, for commands that only look at the result. Never deploy it.

@@ -35,6 +35,8 @@ pub struct MountFacts {
     pub on_agents: BTreeMap<String, HostPath>,
     /// Whether a server or an agent is too old to mount a subdirectory of a volume.
     pub lacks_subpaths: bool,
+    /// Whether only its spelling decides about a new mount, because the services couldn't be placed otherwise.
+    pub is_literal: bool,
 }
 
 /// What a mount shows.
