@@ -17,32 +17,44 @@ use super::snapshot::Snapshot;
 /// What an agent has at the paths that the stack may mount there; `None` if it didn't answer.
 type Answer = Option<BTreeMap<String, HostPath>>;
 
-/// Asks the agents only if an absolute source is in the project, or has files on this machine.
+/// Asks the agents only if an absolute source is in the project or has files on this machine, and the stack's policy
+/// allows host paths.
 pub(super) async fn fetch_facts(
     master: &Master,
     project: &Project,
     snapshot: &Snapshot,
     options: &Options,
     agents: &[AgentState],
+    forbids_host_paths: bool,
 ) -> MountFacts {
     let stack = stack_name(&project.name);
     let open_paths = paths_to_locate(project);
     let paths: BTreeSet<&str> = open_paths.iter().take(MAX_LOCATED_PATHS).map(String::as_str).collect();
     let mut answers = Vec::new();
-    if !paths.is_empty() {
+    if forbids_host_paths {
+        // Every agent would give this answer.
+        answers.push(Some(BTreeMap::new()));
+    } else if !paths.is_empty() {
         for agents in agents.chunks(MAX_PARALLEL) {
             let located = join_all(agents.iter().map(|state| locate(master, state, &stack, &paths))).await;
             answers.extend(located.into_iter().map(|answer| answer.map(|(_, found)| found)));
         }
     }
+    let on_agents: BTreeMap<String, HostPath> =
+        paths.iter().filter_map(|path| Some(((*path).to_owned(), find_most(path, &answers)?))).collect();
+    let has_data =
+        |state: &AgentState| options.settings.hosts.values().any(|host| *host == state.agent.hostname);
+    let relevant = agents.iter().zip(answers).filter(|(state, _)| state.volumes.is_some() || has_data(state));
+    let relevant: Vec<Answer> = relevant.map(|(_, answer)| answer).collect();
+    let unknown = paths.into_iter().filter(|path| !on_agents.contains_key(*path));
+    let not_on_reachable_agents =
+        unknown.filter(|path| find_most(path, &relevant).is_some()).map(str::to_owned).collect();
     MountFacts {
         recorded: options.settings.mounts.clone(),
         volumes: &snapshot.volumes | &options.settings.volumes,
         written_host_paths: options.settings.hosts.keys().cloned().collect(),
-        on_agents: paths
-            .iter()
-            .filter_map(|path| Some(((*path).to_owned(), find_most(path, &answers)?)))
-            .collect(),
+        on_agents,
+        not_on_reachable_agents,
         lacks_subpaths: options.lacks_subpaths,
         is_literal: options.has_literal_mounts,
     }

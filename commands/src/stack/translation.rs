@@ -25,9 +25,17 @@ pub(super) struct Inputs<'a> {
 /// The options of the translation, before its images are known.
 pub(super) async fn options(clients: &Clients, inputs: Inputs<'_>) -> translate::Options {
     let Inputs { project, snapshot, options, agents, permissions } = inputs;
-    let mounts = host_paths::fetch_facts(&clients.master, project, snapshot, options, agents).await;
     let policy = &permissions.policy;
     let forbids = |rule| policy.as_ref().is_some_and(|policy| !policy.restrictions().allows(rule));
+    let mounts = host_paths::fetch_facts(
+        &clients.master,
+        project,
+        snapshot,
+        options,
+        agents,
+        forbids(Rule::HostPaths),
+    )
+    .await;
     let mut allowed =
         agents.iter().flat_map(|state| TIME_ZONE_FILES.map(|path| state.allows_host_path(path)));
     // At least one agent's settings are known, and none forbids the time zone files.

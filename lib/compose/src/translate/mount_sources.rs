@@ -33,6 +33,8 @@ pub struct MountFacts {
     pub written_host_paths: BTreeSet<String>,
     /// The most that an agent has at each of the [`paths_to_locate`]. A path is left out if that is unknown.
     pub on_agents: BTreeMap<String, HostPath>,
+    /// Those left out of `on_agents` only because of unreachable agents that have no data of the stack's host paths.
+    pub not_on_reachable_agents: BTreeSet<String>,
     /// Whether a server or an agent is too old to mount a subdirectory of a volume.
     pub lacks_subpaths: bool,
     /// Whether only its spelling decides about a new mount, because the services couldn't be placed otherwise.
@@ -129,6 +131,7 @@ impl Sources {
                 let is_as_spelled = layout.by_spelling(decided.mount) == decided.place;
                 sources.add(decided.bind, Source::Project(project_path(decided, &all, is_as_spelled)));
                 note_left_host_path(service, decided.bind);
+                note_unreachable_agents(service, decided);
             }
             note_separation(service, decided, &all);
         }
@@ -209,7 +212,10 @@ fn candidate(
     if bind.name.is_none() && kept.is_none() {
         return None;
     }
-    let on_agents = facts.on_agents.get(&bind.host_path()).copied();
+    let mut on_agents = facts.on_agents.get(&bind.host_path()).copied();
+    if ignores_unreachable_agents(facts, bind) {
+        on_agents = Some(HostPath::Missing);
+    }
     let would_be_copied =
         bind.looks_like_host_path && on_agents.is_some_and(|found| found != HostPath::Present);
     Some(Candidate {
@@ -228,6 +234,11 @@ fn candidate(
         kept,
         on_agents,
     })
+}
+
+/// As a host path, it would be an empty directory on a reachable agent, in place of the files here.
+fn ignores_unreachable_agents(facts: &MountFacts, bind: &Bind<'_>) -> bool {
+    bind.local.has_files() && facts.not_on_reachable_agents.contains(&bind.host_path())
 }
 
 fn is_global(service: &Service<'_>) -> bool {
@@ -416,6 +427,19 @@ fn note_left_host_path(service: &Service<'_>, bind: &Bind<'_>) {
         service.note(
             bind.node,
             &format!("{path} is now a copy; what the service has written stays on its agent"),
+        );
+    }
+}
+
+/// Notes a new copy of an absolute path that an unreachable agent may have.
+fn note_unreachable_agents(service: &Service<'_>, decided: &Decided<'_>) {
+    let Decided { bind, mount, .. } = decided;
+    let facts = &service.context.options.mounts;
+    if mount.kept.is_none() && bind.looks_like_host_path && ignores_unreachable_agents(facts, bind) {
+        let path = quoted(&bind.host_path());
+        service.note(
+            bind.node,
+            &format!("{path} is copied from here, although an unreachable agent may have it"),
         );
     }
 }

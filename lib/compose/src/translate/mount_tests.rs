@@ -168,6 +168,17 @@ fn deployed_copy_stays_if_its_absolute_source_is_missing() {
 }
 
 #[test]
+fn unreachable_agent_does_not_make_a_directory_with_files_an_empty_host_path() {
+    let shop = Shop::with(&[("data/a", "1")]);
+    let mut options = Options::default();
+    options.mounts.not_on_reachable_agents =
+        ["data", "absent"].map(|name| shop.0.path().join(name).display().to_string()).into();
+    let stack = shop.translate(&services(&["${PWD}/data:/x", "${PWD}/absent:/x"]), &options).unwrap();
+    assert_eq!(sources(&stack), ["shop/bind.data whole", "host"]);
+    assert!(has_note(&stack, "an unreachable agent may have it"));
+}
+
+#[test]
 fn directory_that_cannot_be_copied_stays_a_host_path() {
     let shop = Shop::with(&[("data/large", &"x".repeat(300 << 10))]);
     let options = agents_with(HostPath::Missing, &[&shop.0.path().join("data")]);
