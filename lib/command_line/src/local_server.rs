@@ -48,11 +48,6 @@ impl LocalServer {
         let host = member.view.storage.embedded_server().unwrap_or(member.address).to_string();
         let master = HostPort { host, port: member.view.settings.ports.master };
         let client = member.client().ok()?;
-        Some(LocalServer {
-            master,
-            ports: member.view.settings.ports,
-            client,
-            view: Box::new(member.view),
-        })
+        Some(LocalServer { master, ports: member.view.settings.ports, client, view: Box::new(member.view) })
     }
 }
