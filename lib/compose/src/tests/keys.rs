@@ -132,7 +132,8 @@ fn observe(case: &Case, document: &str) -> Observation {
             let notes = messages(&stack.notes);
             let stack = Stack { warnings: Vec::new(), notes: Vec::new(), ..stack };
             // It makes no difference which of the two documents a value comes from.
-            let translation = format!("{stack:?}").replace("line: 3", "line: 1");
+            let contents: Vec<&Vec<u8>> = stack.secrets.iter().map(|secret| &secret.content).collect();
+            let translation = format!("{stack:?} {contents:?}").replace("line: 3", "line: 1");
             Observation { translation, errors: BTreeSet::new(), warnings, notes }
         }
     }
