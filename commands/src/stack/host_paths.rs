@@ -1,6 +1,7 @@
 //! Collects what the cluster knows about the sources of a Compose project's mounts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, UdpSocket};
 
 use client::Master;
 use compose::Project;
@@ -57,6 +58,19 @@ pub(super) async fn fetch_facts(
         not_on_reachable_agents,
         lacks_subpaths: options.lacks_subpaths,
         is_literal: options.has_literal_mounts,
+        is_remote_client: !agents.iter().any(|state| is_this_machine(&state.agent.hostname)),
+    }
+}
+
+/// Whether an agent's name is this machine's host name, or one of its addresses.
+fn is_this_machine(hostname: &str) -> bool {
+    match hostname.parse::<IpAddr>() {
+        Ok(address) => UdpSocket::bind((address, 0)).is_ok(),
+        Err(_) => {
+            let short_name = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
+            let name = short_name(hostname);
+            name == "localhost" || name == short_name(&rustix::system::uname().nodename().to_string_lossy())
+        }
     }
 }
 
@@ -71,6 +85,13 @@ fn find_most(path: &str, answers: &[Answer]) -> Option<HostPath> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn this_machine_is_known_by_name_and_by_address() {
+        let name = rustix::system::uname().nodename().to_string_lossy().to_uppercase();
+        assert!(is_this_machine(&format!("{name}.example")) && is_this_machine("127.0.0.1"));
+        assert!(!is_this_machine(&format!("other-{name}")) && !is_this_machine("203.0.113.9"));
+    }
 
     #[test]
     fn path_is_on_no_agent_only_if_all_have_answered() {

@@ -149,7 +149,7 @@ fn advise_on_successor(old_path: &str, new_path: &str, holdings: &Holdings) -> S
         String::new()
     } else {
         format!(
-            ". To carry it over, stop the service and run `tepui run -v {old_path}:/old:ro -v {new_path}:/new busybox cp \
+            ". To carry it over, stop the service and run `tepui run --user=root -v {old_path}:/old:ro -v {new_path}:/new busybox cp \
              -a /old/. /new`, after emptying /new if the service has only initialized it"
         )
     }

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use api::definition::Definition;
 use model::project_files::{SINGLE_FILE, is_project_volume};
+use model::stack_networks::NETWORKS_LABEL;
 use model::stacks::{HostPath, MountPlace, RecordedMount};
 
 use super::behaviours::Behaviour;
@@ -39,6 +40,8 @@ pub struct MountFacts {
     pub lacks_subpaths: bool,
     /// Whether only its spelling decides about a new mount, because the services couldn't be placed otherwise.
     pub is_literal: bool,
+    /// Whether this machine is none of the agents' hosts, so that a host path never has this machine's files.
+    pub is_remote_client: bool,
 }
 
 /// What a mount shows.
@@ -130,9 +133,9 @@ impl Sources {
             } else {
                 let is_as_spelled = layout.by_spelling(decided.mount) == decided.place;
                 sources.add(decided.bind, Source::Project(project_path(decided, &all, is_as_spelled)));
-                note_left_host_path(service, decided.bind);
                 note_unreachable_agents(service, decided);
             }
+            note_left_host_path(service, decided);
             note_separation(service, decided, &all);
         }
         sources.record = record(context, &all);
@@ -169,9 +172,13 @@ impl Sources {
     fn add_host_path(&mut self, service: &Service<'_>, bind: &Bind<'_>) {
         let is_deployed = deployed_host_path(service, bind) == Some(bind.spelled.as_path());
         self.add(bind, Source::Host(if is_deployed { bind.spelled.clone() } else { bind.path.clone() }));
-        let found = service.context.options.mounts.on_agents.get(&bind.host_path());
-        let finding = match found {
+        let facts = &service.context.options.mounts;
+        let finding = match facts.on_agents.get(&bind.host_path()) {
             _ if !may_arrive_empty(bind) => return,
+            // The agent's files may be only those that the service has written into an empty directory.
+            Some(HostPath::Present) if facts.is_remote_client && bind.name.is_some() => {
+                "but the service gets its agent's files at that path instead"
+            }
             Some(HostPath::Present) => return,
             Some(_) => "but on no agent, so the service starts without them",
             None if is_deployed => return,
@@ -268,8 +275,10 @@ fn deployed_place(
 ) -> Option<MountPlace> {
     let deployed = service.deployed()?;
     if let Some(path) = deployed_host_path(service, bind) {
-        // The project may have been deployed from another directory.
-        let is_same = path == bind.spelled || path.ends_with(name.trim_start_matches("./"));
+        // The project may have been deployed from another directory. Since the networks label, the record tells that.
+        let may_be_unrecorded = deployed.label(NETWORKS_LABEL).is_none();
+        let is_same =
+            path == bind.spelled || (may_be_unrecorded && path.ends_with(name.trim_start_matches("./")));
         return (is_same && !bind.is_relative).then_some(MountPlace::Host);
     }
     let mut volumes =
@@ -420,14 +429,18 @@ fn note_other_spelling(service: &Service<'_>, bind: &Bind<'_>, binds: &[Bind<'_>
     }
 }
 
-/// Notes that a mount was respelled from a host path to a project path.
-fn note_left_host_path(service: &Service<'_>, bind: &Bind<'_>) {
-    if bind.is_writable && deployed_host_path(service, bind) == Some(bind.path.as_path()) {
-        let path = quoted(&bind.host_path());
-        service.note(
-            bind.node,
-            &format!("{path} is now a copy; what the service has written stays on its agent"),
+/// Notes that a mount no longer shows its host path, because it was respelled or the project has moved.
+fn note_left_host_path(service: &Service<'_>, decided: &Decided<'_>) {
+    let bind = decided.bind;
+    let Some(old_path) = deployed_host_path(service, bind) else { return };
+    let is_kept = decided.place == MountPlace::Host && (old_path == bind.spelled || old_path == bind.path);
+    if bind.is_writable && !is_kept {
+        let message = format!(
+            "{} no longer shows the host path {}; what the service has written there stays on its agent",
+            quoted(bind.target),
+            quoted(&old_path.to_string_lossy())
         );
+        service.note(bind.node, &message);
     }
 }
 
@@ -483,8 +496,11 @@ fn note_separation(service: &Service<'_>, inner: &Decided<'_>, all: &[Decided<'_
             let is_file = inner.mount.local == Local::File;
             let entry = if is_file && from.is_empty() { SINGLE_FILE } else { "." };
             format!(
-                "to merge them, run `tepui compose down`, `tepui run -v {old}:/old:ro -v {volume}:/new busybox cp -a {} {}`, \
-                 `tepui volume delete {old}` once all of its data is copied, and `up`",
+                "to merge them, run `tepui compose -p {} down`, \
+                 `tepui run --user=root -v {old}:/old:ro -v {volume}:/new busybox cp -a {} {} && tepui volume delete {old}`, \
+                 which replaces files of the same name, and `up`. If the volumes are on different agents, first bring them \
+                 together with `tepui volume move`",
+                context.stack,
                 quoted(&Path::new("/old").join(from).join(entry).to_string_lossy()),
                 quoted(&Path::new("/new").join(subpath).to_string_lossy()),
             )

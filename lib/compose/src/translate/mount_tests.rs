@@ -108,6 +108,32 @@ fn host_path_with_files_only_here_gets_a_note() {
 }
 
 #[test]
+fn project_directory_that_an_agent_has_gets_a_note_on_another_machine() {
+    let shop = Shop::with(&[("conf/a", "1")]);
+    let path = shop.0.path().join("conf");
+    for is_remote_client in [false, true] {
+        let mut options = agents_with(HostPath::Present, &[&path]);
+        options.mounts.is_remote_client = is_remote_client;
+        let stack = shop.translate(&services(&[&format!("{}:/x", path.display())]), &options).unwrap();
+        assert_eq!(sources(&stack), ["host"]);
+        assert_eq!(has_note(&stack, "write the source as './conf'"), is_remote_client);
+    }
+}
+
+#[test]
+fn host_path_that_is_left_for_another_checkout_gets_a_note() {
+    let [first, second] = [(); 2].map(|()| Shop::with(&[("conf/a", "1")]));
+    let translate = |shop: &Shop, options: &Options| {
+        let mount = format!("{}/conf:/x", shop.0.path().display());
+        shop.translate(&services(&[&mount]), options).unwrap()
+    };
+    let stack = translate(&first, &agents_with(HostPath::Present, &[&first.0.path().join("conf")]));
+    let deployed = after(&stack, true);
+    assert!(!has_note(&translate(&first, &deployed), "no longer shows"));
+    assert!(has_note(&translate(&second, &deployed), "no longer shows"));
+}
+
+#[test]
 fn inner_mounts_share_an_agent_and_bring_only_their_own_files() {
     let shop = Shop::with(&[("data/top", "1"), ("data/in/film", "2"), ("data/app.conf", "3")]);
     let yaml = services(&["./data:/x", "./data/in:/x:ro", "./data/app.conf:/x"]);

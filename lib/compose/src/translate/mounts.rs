@@ -220,7 +220,9 @@ impl Builder<'_> {
         };
         let (mut supported, unsupported): (Vec<&str>, Vec<&str>) =
             options.split(',').map(str::trim).partition(is_supported);
-        if !unsupported.is_empty() {
+        if unsupported == ["ro"] {
+            self.service.warn_until_update(node, "the tmpfs option ro");
+        } else if !unsupported.is_empty() {
             self.service
                 .warn(node, &format!("the tmpfs options {} have no effect", quoted(&unsupported.join(","))));
         }
