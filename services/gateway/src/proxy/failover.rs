@@ -23,7 +23,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 #[derive(Clone, Debug)]
 pub(crate) struct Failover {
     pub leader: watch::Receiver<Option<Leader>>,
-    /// Whether the upstream answers with 502 and 503 only while there is no leader.
+    /// Whether the upstream answers with 502 to 504 only while there is no leader, or it still forwards to a lost one.
     pub retries_unavailable: bool,
 }
 
@@ -41,9 +41,9 @@ impl Failover {
     }
 
     fn is_retried(&self, answer: &Answer) -> bool {
-        let status = answer.response.status();
-        self.retries_unavailable
-            && matches!(status, StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE)
+        let statuses =
+            [StatusCode::BAD_GATEWAY, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
+        self.retries_unavailable && statuses.contains(&answer.response.status())
     }
 }
 
@@ -89,7 +89,7 @@ impl ReverseProxy {
 mod tests {
     use std::net::SocketAddr;
     use std::sync::Arc;
-    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
     use coordination::HostPort;
     use serving::responses::text;
@@ -117,10 +117,11 @@ mod tests {
 
     #[tokio::test]
     async fn read_request_survives_leader_failover() {
-        let has_recovered = Arc::new(AtomicBool::new(false));
+        let statuses = [StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT, StatusCode::OK];
+        let requests = Arc::new(AtomicUsize::new(0));
         let next = start_server(move |_, _| {
-            let is_ready = has_recovered.swap(true, Ordering::Relaxed);
-            async move { text(if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, "next") }
+            let status = statuses[requests.fetch_add(1, Ordering::Relaxed).min(2)];
+            async move { text(status, "next") }
         });
         let silent = TcpListener::bind(("127.0.0.2", next.port())).await.unwrap();
         let lost = silent.local_addr().unwrap();
