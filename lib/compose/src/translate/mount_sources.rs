@@ -69,6 +69,8 @@ pub(super) struct ProjectPath {
     pub is_shared: bool,
     /// Whether its spelling alone gives it this place.
     pub is_as_spelled: bool,
+    /// The subpaths inside it whose mounts keep their deployed files, because they have none here.
+    pub kept_subpaths: BTreeSet<String>,
 }
 
 /// The resolved sources of a project.
@@ -130,9 +132,11 @@ impl Sources {
             let service = &services[decided.bind.service];
             if decided.place == MountPlace::Host {
                 sources.add_host_path(service, decided.bind);
+                note_unanswered_host_path(service, decided);
             } else {
                 let is_as_spelled = layout.by_spelling(decided.mount) == decided.place;
-                sources.add(decided.bind, Source::Project(project_path(decided, &all, is_as_spelled)));
+                let path = project_path(decided, &all, services, is_as_spelled);
+                sources.add(decided.bind, Source::Project(path));
                 note_unreachable_agents(service, decided);
             }
             note_left_host_path(service, decided);
@@ -373,7 +377,25 @@ impl Decided<'_> {
     }
 }
 
-fn project_path(decided: &Decided<'_>, all: &[Decided<'_>], is_as_spelled: bool) -> ProjectPath {
+/// The subpath of a mount inside `outer` that has no files here, while its deployed service has some.
+fn kept_subpath(inner: &Decided<'_>, outer: &Decided<'_>, services: &Services<'_>) -> Option<String> {
+    let MountPlace::Volume { volume, subpath } = &inner.place else { return None };
+    let is_inside = outer.volume() == Some(volume.as_str())
+        && inner.mount.real != outer.mount.real
+        && inner.mount.real.starts_with(&outer.mount.real);
+    if !is_inside || inner.mount.local.has_files() {
+        return None;
+    }
+    let deployed = services[inner.bind.service].deployed()?;
+    deployed.copied_directories().contains_key(inner.bind.target).then(|| subpath.clone())
+}
+
+fn project_path(
+    decided: &Decided<'_>,
+    all: &[Decided<'_>],
+    services: &Services<'_>,
+    is_as_spelled: bool,
+) -> ProjectPath {
     let Decided { bind, mount, place } = decided;
     let volume = decided.volume();
     let subpath = match place {
@@ -388,6 +410,7 @@ fn project_path(decided: &Decided<'_>, all: &[Decided<'_>], is_as_spelled: bool)
         is_written: volume.is_some() && !decided.is_placeholder(all),
         is_shared: all.iter().any(|other| other.bind.service != bind.service && other.volume() == volume),
         is_as_spelled,
+        kept_subpaths: all.iter().filter_map(|inner| kept_subpath(inner, decided, services)).collect(),
     }
 }
 
@@ -439,6 +462,20 @@ fn note_left_host_path(service: &Service<'_>, decided: &Decided<'_>) {
             "{} no longer shows the host path {}; what the service has written there stays on its agent",
             quoted(bind.target),
             quoted(&old_path.to_string_lossy())
+        );
+        service.note(bind.node, &message);
+    }
+}
+
+/// Notes a new mount without files here that becomes a host path only because an agent hasn't answered.
+fn note_unanswered_host_path(service: &Service<'_>, decided: &Decided<'_>) {
+    let Decided { bind, mount, .. } = decided;
+    if mount.kept.is_none() && mount.on_agents.is_none() && !bind.is_relative && !may_arrive_empty(bind) {
+        let message = format!(
+            "{} becomes a host path, because not every agent has answered whether it has it; for a volume, write the \
+             source as {}",
+            quoted(&bind.host_path()),
+            quoted(&mount.name)
         );
         service.note(bind.node, &message);
     }

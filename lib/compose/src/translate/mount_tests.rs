@@ -134,6 +134,27 @@ fn host_path_that_is_left_for_another_checkout_gets_a_note() {
 }
 
 #[test]
+fn outer_mount_leaves_the_files_of_an_inner_one_that_this_checkout_lacks() {
+    let shop = Shop::with(&[("data/top", "1"), ("data/in/film", "2")]);
+    let yaml = services(&["./data:/x", "./data/in:/x"]);
+    let exceptions = |stack: &Stack| stack.objects[0].definition.copied_directories()["/x"].except.clone();
+    let stack = shop.translate(&yaml, &Options::default()).unwrap();
+    assert!(exceptions(&stack).is_empty());
+    std::fs::remove_dir_all(shop.0.path().join("data/in")).unwrap();
+    let stack = shop.translate(&yaml, &after(&stack, true)).unwrap();
+    assert_eq!(exceptions(&stack), ["in".to_owned()].into());
+}
+
+#[test]
+fn new_host_path_gets_a_note_if_an_agent_has_not_answered() {
+    let shop = Shop::with(&[]);
+    let yaml = services(&[&format!("{}/state:/x", shop.0.path().display())]);
+    let stack = shop.translate(&yaml, &Options::default()).unwrap();
+    assert_eq!(sources(&stack), ["host"]);
+    assert!(has_note(&stack, "not every agent has answered"));
+}
+
+#[test]
 fn inner_mounts_share_an_agent_and_bring_only_their_own_files() {
     let shop = Shop::with(&[("data/top", "1"), ("data/in/film", "2"), ("data/app.conf", "3")]);
     let yaml = services(&["./data:/x", "./data/in:/x:ro", "./data/app.conf:/x"]);

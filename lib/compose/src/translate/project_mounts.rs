@@ -78,11 +78,13 @@ impl Builder<'_> {
                 self.mounts.owners.append(&mut self.reader.directories);
             }
             if service.has(Behaviour::ProjectDirectories) && !is_large {
-                let copy = CopiedDirectory { only: source.subpath.clone(), ..CopiedDirectory::default() };
-                self.mounts.copied.insert(mount.target.to_owned(), copy);
+                let mut copy = CopiedDirectory { only: source.subpath.clone(), ..CopiedDirectory::default() };
                 if self.mounts.files.len() == file_count_before {
                     self.keep_files_of_empty_directory(mount, &shown);
+                } else {
+                    copy.except.clone_from(&source.kept_subpaths);
                 }
+                self.mounts.copied.insert(mount.target.to_owned(), copy);
             }
         } else if !path.is_dir() {
             if mount.is_writable && is_made_for_writing(path) {
@@ -300,7 +302,7 @@ impl Builder<'_> {
     /// Completes `copied` once all mounts are known, and drops the directories that have nothing to copy.
     pub fn describe_copies(&mut self) {
         self.mounts.copied.retain(|target, copy| {
-            copy.except = below(&self.targets, target);
+            copy.except.append(&mut below(&self.targets, target));
             copy.empty =
                 below(&self.reader.empty, target).into_iter().filter(|path| !copy.is_covered(path)).collect();
             !copy.empty.is_empty()
