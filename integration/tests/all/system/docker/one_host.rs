@@ -29,7 +29,7 @@ const HOSTS: &str = "services:
     image: IMAGE
     command: httpd -f -h /etc
     volumes: ['DATA:/data']
-    networks: {fixed: {ipv4_address: 172.28.0.254}}
+    networks: {fixed: {ipv4_address: 172.28.0.254}, default: {}}
   hub: {image: IMAGE, command: httpd -f -p 8123, network_mode: host}
   peer: {image: IMAGE, command: httpd -f -h /etc}
   pool: {image: IMAGE, command: sleep 1000, scale: 2, labels: {TEPUI_DRAIN_DELAY: 0, TEPUI_READY_DELAY: 0}}
