@@ -9,7 +9,7 @@
 //! always locked, even if one of the two processes exits in between.
 use std::fs::OpenOptions;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -40,14 +40,14 @@ fn lock(kind: libc::c_int, byte: i64) -> libc::flock {
 /// # Errors
 /// The log is locked already, or the file system doesn't support locks.
 pub fn mark_starting(log: impl AsFd) -> io::Result<()> {
-    fcntl(log.as_fd().as_raw_fd(), FcntlArg::F_OFD_SETLK(&lock(libc::F_WRLCK, START_BYTE)))?;
+    fcntl(log, FcntlArg::F_OFD_SETLK(&lock(libc::F_WRLCK, START_BYTE)))?;
     Ok(())
 }
 
 /// Takes the keeper's lock until this process exits, and releases the caller's. `log` and its duplicates must
 /// stay open, and no other descriptor of the file may be closed.
 pub(crate) fn mark_alive(log: impl AsFd) -> io::Result<()> {
-    let log = log.as_fd().as_raw_fd();
+    let log = log.as_fd();
     fcntl(log, FcntlArg::F_SETLK(&lock(libc::F_WRLCK, ALIVE_BYTE)))?;
     fcntl(log, FcntlArg::F_OFD_SETLK(&lock(libc::F_UNLCK, START_BYTE)))?;
     Ok(())
@@ -69,8 +69,8 @@ pub(crate) fn keeper_state(path: &Path) -> KeeperState {
     let Ok(file) = OpenOptions::new().read(true).write(true).open(path) else { return KeeperState::Gone };
     // Query the start lock first, as the keeper takes the alive lock before it releases the start lock.
     let (mut start, mut alive) = (lock(libc::F_WRLCK, START_BYTE), lock(libc::F_WRLCK, ALIVE_BYTE));
-    let queried = fcntl(file.as_raw_fd(), FcntlArg::F_OFD_GETLK(&mut start))
-        .and_then(|_| fcntl(file.as_raw_fd(), FcntlArg::F_GETLK(&mut alive)));
+    let queried = fcntl(&file, FcntlArg::F_OFD_GETLK(&mut start))
+        .and_then(|_| fcntl(&file, FcntlArg::F_GETLK(&mut alive)));
     // A query overwrites its argument with the conflicting lock, or with `F_UNLCK` if there is none.
     let is_held = |lock: &libc::flock| queried.is_ok() && i32::from(lock.l_type) != libc::F_UNLCK;
     match (is_held(&alive), is_held(&start)) {

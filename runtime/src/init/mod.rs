@@ -130,7 +130,7 @@ fn become_init(
     // kernel would discard them for a PID 1 without handlers.
     let old_mask = SigSet::thread_get_mask();
     let blocked = SigSet::all().thread_block();
-    let Err(errno) = nix::unistd::fexecve(image.as_raw_fd(), &argv, env);
+    let Err(errno) = nix::unistd::fexecve(image, &argv, env);
     if let (Ok(old_mask), Ok(())) = (old_mask, blocked) {
         let _ = old_mask.thread_set_mask();
     }

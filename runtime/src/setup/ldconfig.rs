@@ -103,5 +103,5 @@ fn execute(
     alarm::set(TIMEOUT_SECONDS);
     // Errors are ignored: the cache works without the config file, and images with musl lack the directory.
     let _ = list_directories(directories);
-    Ok(fexecve::<CString, CString>(program.as_raw_fd(), args, &[])?)
+    Ok(fexecve::<_, CString, CString>(program, args, &[])?)
 }

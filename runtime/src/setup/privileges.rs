@@ -27,7 +27,10 @@ use crate::outcome::{Failure, OrFailure, Stage};
 /// The socket on which libcontainer's init would wait for `youki start`. The init requires one, although
 /// [`Continuation`] takes over before it is used. It needs a file, so a keeper creates it once: a health check must not
 /// depend on a writable disk.
-pub(crate) struct NotifySocket(NotifyListener);
+///
+/// Each forked process takes the listener out of its own copy of the cell. `NotifyListener::clone` would panic in a
+/// joiner, which has closed the keeper's descriptors.
+pub(crate) struct NotifySocket(Cell<Option<NotifyListener>>);
 
 impl NotifySocket {
     /// Binds the socket in `dir` and removes its file again.
@@ -36,7 +39,7 @@ impl NotifySocket {
         let what = "failed to create libcontainer's socket";
         let listener = NotifyListener::new(&path).or_failure(Stage::Prepare, what)?;
         std::fs::remove_file(path).or_failure(Stage::Prepare, what)?;
-        Ok(Self(listener))
+        Ok(Self(Cell::new(Some(listener))))
     }
 }
 
@@ -50,7 +53,7 @@ pub(super) fn drop_and_run(oci: Spec, socket: &NotifySocket, run: impl Fn() -> F
         (Err(error), _) | (_, Err(error)) => return failed(&error),
     };
     let continuation = Continuation { run: Rc::new(run), failure: Rc::default() };
-    // Never dropped: the copy of the listener doesn't own its descriptor, and the process exits after a failure.
+    // Never dropped: the listener's descriptor may be closed already, and the process exits after a failure.
     let args = ManuallyDrop::new(ContainerArgs {
         // For a process that joins a container, libcontainer leaves the root filesystem alone.
         container_type: ContainerType::TenantContainer { exec_notify_fd: -1 },
@@ -58,7 +61,7 @@ pub(super) fn drop_and_run(oci: Spec, socket: &NotifySocket, run: impl Fn() -> F
         spec: Rc::new(oci),
         rootfs: PathBuf::new(),
         console_socket: None,
-        notify_listener: socket.0.clone(),
+        notify_listener: socket.0.take().expect("a process drops its privileges once"),
         preserve_fds: 0,
         container: None,
         user_ns_config: None,
