@@ -87,6 +87,7 @@ impl Api {
     /// Creates or replaces a job, or only reports what that would change.
     async fn put_job(&self, request: &ApiRequest, is_dry_run: bool) -> Result<Response, Refusal> {
         let mut body = read_body(&request.body)?;
+        super::schema::extensions::remove_empty(&mut body);
         let view = request.leader.view();
         let admission = request.admission(&view);
         // Clients of the original Chronos don't send the group back. The secrets of a job depend on it, so it is added

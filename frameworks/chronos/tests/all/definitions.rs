@@ -285,3 +285,21 @@ fn stored_containers_keep_their_format() {
     let container: chronos::logic::spec::Container = serde_json::from_value(stored.clone()).unwrap();
     assert_eq!(json!(container), stored);
 }
+
+#[test]
+fn empty_values_are_ignored_in_fields_that_chronos_lacks() {
+    let spec = |fields: Value| read(&fields).unwrap().spec;
+    let with_volume = |image: &Value| {
+        let volume = json!({"containerPath": "/a", "hostPath": "/b", "image": image});
+        spec(json!({"container": {"image": "busybox", "volumes": [volume]}}))
+    };
+    for empty in [json!({}), json!([]), json!(""), json!(false)] {
+        for name in ["group", "labels", "lostAfter", "maxCompletionTime", "resourceLimits", "secrets"] {
+            assert_eq!(spec(json!({name: empty})), spec(json!({})), "{name}: {empty}");
+        }
+        assert_eq!(with_volume(&empty), with_volume(&Value::Null));
+    }
+    assert_eq!(spec(json!({"lostAfter": 0, "secrets": 0})).lost_after, Some(std::time::Duration::ZERO));
+    assert!(read(&json!({"secrets": {"db": {"source": "/db"}}})).is_err());
+    assert!(read(&json!({"cpus": {}})).is_err());
+}

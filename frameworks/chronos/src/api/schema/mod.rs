@@ -2,6 +2,7 @@
 //! of each invalid value.
 
 mod container;
+pub(super) mod extensions;
 mod job;
 mod secrets;
 
@@ -38,7 +39,9 @@ pub fn read_body(bytes: &[u8]) -> Result<Value, Refusal> {
 
 /// Reads a job. A schedule without a start begins `now`. The error names each invalid part.
 pub fn read_job(body: &Value, defaults: &Defaults, now: Time) -> Result<(JobName, Definition), Refusal> {
-    json::validate(body, |field| job::read(field, defaults, now))?
+    let mut body = body.clone();
+    extensions::remove_empty(&mut body);
+    json::validate(&body, |field| job::read(field, defaults, now))?
         .ok_or_else(|| Refusal::bad("a job must be a JSON object"))
 }
 
