@@ -94,7 +94,7 @@ impl JobState {
     }
 
     /// The first run in `from..end`, and the number of runs there; `None` if there is none.
-    fn runs_between(&self, from: u64, end: u64) -> Option<(u64, u64)> {
+    pub(super) fn runs_between(&self, from: u64, end: u64) -> Option<(u64, u64)> {
         let Trigger::Schedule(schedule) = &self.spec.trigger else {
             return (from < end).then(|| (from, end - from));
         };

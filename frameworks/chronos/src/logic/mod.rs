@@ -30,6 +30,7 @@ mod stored_container;
 mod survivors;
 mod tasks;
 mod time;
+mod upstream;
 mod zone;
 
 use std::sync::Arc;
@@ -189,7 +190,9 @@ impl State {
         let next = job.next_run(now, due);
         let delay = next.and_then(|(run, _)| self.delayed_until(run));
         let wakeup = self.job_wakeup(now, due, &job).into_iter().chain(delay).min();
-        let may_launch = next.is_some() && delay.is_none() && !self.is_held(name, &job);
+        self.wake_descendants(now, name, &job);
+        let must_wait = self.wait_for_upstream(now, name, &job, next.map(|(run, _)| run));
+        let may_launch = next.is_some() && !must_wait && delay.is_none() && !self.is_held(name, &job);
         let priority = job.spec.high_priority;
         if job.record.history_length != stored_job.record.history_length {
             self.save(now, name, job, out);

@@ -187,6 +187,7 @@ impl State {
         self.jobs.remove(name);
         self.update_children(name, Some(&deleted.spec), None);
         self.children.remove(name);
+        self.upstream.forget(name);
         self.set_waiting(now, name, false, false);
         self.timers.set(name, None);
         self.dirty.remove(name);

@@ -322,6 +322,7 @@ pub struct State {
     /// The job of each task.
     pub(super) tasks: BTreeMap<TaskId, JobName>,
     pub(super) children: BTreeMap<JobName, BTreeSet<JobName>>,
+    pub(super) upstream: super::upstream::Upstream,
     /// When each job is next reconciled.
     pub(super) timers: JobTimes,
     /// Jobs with a run to be launched.

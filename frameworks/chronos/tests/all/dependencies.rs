@@ -113,3 +113,69 @@ fn dependency_cycles_are_rejected() {
     assert_eq!(refused("d", &["d"]), "these jobs form a dependency cycle: d -> d");
     assert_eq!(refused("d", &["x", "a"]), RequestError::UnknownParents("x".to_owned()).to_string());
 }
+
+/// Runs `start`, and returns the tasks of its two children in the order of their names.
+fn start_round(chronos: &mut Scheduler) -> [model::TaskId; 2] {
+    run(chronos, "start", TaskState::Finished);
+    let mut launches = chronos.offer();
+    launches.sort_by_key(|launch| launch.job.clone());
+    launches.into_iter().map(|launch| launch.task).collect::<Vec<_>>().try_into().unwrap()
+}
+
+#[test]
+fn after_a_failure_the_end_of_a_diamond_waits_for_the_slow_branch() {
+    for branch in [&["start", "slow"][..], &["start", "slow", "slower", "slowest"]] {
+        let mut chronos = Scheduler::new();
+        chronos.put("start", json!({"schedule": LATER}));
+        chronos.put("fast", json!({"parents": ["start"]}));
+        for pair in branch.windows(2) {
+            chronos.put(pair[1], json!({"parents": [pair[0]]}));
+        }
+        chronos.put("report", json!({"parents": ["fast", branch.last()]}));
+        for (round, end) in
+            [TaskState::Failed, TaskState::Finished, TaskState::Finished].into_iter().enumerate()
+        {
+            let [fast, slow] = start_round(&mut chronos);
+            chronos.report(&fast, end);
+            if round == 2 {
+                chronos.fail_over();
+            }
+            assert!(chronos.offer().is_empty());
+            chronos.report(&slow, TaskState::Finished);
+            for _ in &branch[2..] {
+                chronos.run();
+            }
+            if end == TaskState::Finished {
+                chronos.run();
+            }
+            assert_eq!(chronos.outcomes("report").len(), round);
+        }
+    }
+}
+
+#[test]
+fn a_due_job_waits_for_a_queued_parent_however_that_ends() {
+    for end in [TaskState::Finished, TaskState::Failed, TaskState::Killed] {
+        let mut chronos = Scheduler::new();
+        chronos.put("parent", json!({"schedule": LATER}));
+        chronos.put("child", json!({"parents": ["parent"]}));
+        run(&mut chronos, "parent", TaskState::Finished);
+        chronos.request(Request::Run(job("parent"), None)).0.unwrap();
+        let parent = chronos.launch();
+        chronos.report(&parent.task, end);
+        assert_eq!(chronos.launch().job, job("child"));
+    }
+}
+
+#[test]
+fn a_parent_that_is_never_idle_does_not_starve_its_child() {
+    let mut chronos = Scheduler::new();
+    chronos.put("parent", json!({"schedule": LATER}));
+    chronos.put("child", json!({"parents": ["parent"]}));
+    chronos.request(Request::Run(job("parent"), None)).0.unwrap();
+    for _ in 0..2 {
+        chronos.request(Request::Run(job("parent"), None)).0.unwrap();
+        chronos.run();
+    }
+    assert!(chronos.offer().iter().any(|launch| launch.job == job("child")));
+}
