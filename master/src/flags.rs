@@ -42,6 +42,8 @@ model::flags! {
         zk: Option<String>,
         /// ZooKeeper session timeout. Another master takes over if the leader loses contact for this long.
         zk_session_timeout: Duration = "10secs",
+        /// Go on without the records that ZooKeeper has lost. It applies once: remove it after that start.
+        accept_empty_store: bool,
         cluster: shared::Cluster,
         /// How long to wait for an agent's answer to a ping, 1secs to 15mins.
         agent_ping_timeout | slave_ping_timeout: Duration = "15secs",

@@ -42,7 +42,9 @@ impl MasterPart {
     pub fn new(config: master::Config) -> MasterPart {
         let election: Arc<dyn Coordination> = match config.zk.clone() {
             None => Arc::new(Standalone::new()),
-            Some(url) => Arc::new(ZooKeeper::start(url, config.zk_session_timeout)),
+            Some(url) => {
+                Arc::new(ZooKeeper::start_guarded(url, config.zk_session_timeout, config.store_guard()))
+            }
         };
         MasterPart { config, election }
     }

@@ -8,18 +8,37 @@ use serving::responses::Encoders;
 use serving::server::ConnectionHandle;
 
 use crate::leader_proxy::LeaderProxy;
-use crate::{ApiError, LeadershipHandle, MasterClient, Permissions};
+use crate::{ApiError, LeadershipHandle, MasterClient, Permissions, RequestTarget};
 
 /// What request handlers need from the process. `H` is their handle to the scheduler on the leader.
 pub struct ApiContext<H> {
     pub leadership: LeadershipHandle<H>,
     pub permissions: Permissions,
     pub master: MasterClient,
+    /// The name of the scheduler's store.
+    pub(crate) store: &'static str,
     pub(crate) proxy: LeaderProxy,
     pub(crate) encoders: Encoders,
 }
 
 impl<H: Clone> ApiContext<H> {
+    /// Waits for a leader; `None` after a timeout. Fails while ZooKeeper has lost the records.
+    pub async fn request_target(&self) -> Result<Option<RequestTarget<H>>, ApiError> {
+        self.require_store()?;
+        let target = self.leadership.request_target().await;
+        if target.is_none() {
+            self.require_store()?;
+        }
+        Ok(target)
+    }
+
+    fn require_store(&self) -> Result<(), ApiError> {
+        match serving::problems::empty_store(self.store) {
+            Some(problem) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, problem.details())),
+            None => Ok(()),
+        }
+    }
+
     /// Proxies a request to the leader.
     pub async fn forward(
         &self,

@@ -6,7 +6,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordination::{BadUrl, FileStore, Leader, MasterLocator, MasterLocatorError, ZooKeeperUrl};
+use coordination::{
+    BadUrl, FileStore, Leader, MasterLocator, MasterLocatorError, StoreExpectation, ZooKeeperUrl,
+};
 use model::flags::{BadFlag, Setting};
 use model::{FrameworkId, Role};
 use sdk::http::HttpClient;
@@ -30,6 +32,7 @@ pub struct ServiceConfig {
     /// The ZooKeeper ensemble for the leader election and the records; `None` if there is only one process.
     pub zk: Option<ZooKeeperUrl>,
     pub zk_session_timeout: Duration,
+    pub store_expectation: StoreExpectation,
     /// The directory for the records if there is no ZooKeeper.
     pub work_dir: Option<PathBuf>,
     /// The file in that directory, if this process has opened it already.
@@ -96,6 +99,10 @@ impl ServiceConfig {
             principal,
             zk,
             zk_session_timeout: duration_flag(flags.zk_session_timeout, Duration::from_millis(1))?,
+            store_expectation: StoreExpectation::OnceSeen {
+                work_dir: work_dir.clone(),
+                accept_empty: flags.accept_empty_store.get()?,
+            },
             work_dir,
             open_store: None,
             hostname: flags.http.host.hostname.non_empty().map(str::to_owned),

@@ -11,6 +11,8 @@ model::shared_flags! {
     /// ZooKeeper session timeout. Another process takes over if the leader loses contact for this long. Plain numbers
     /// are milliseconds.
     pub ZkSessionTimeout: Duration = "10secs",
+    /// Go on without the records that ZooKeeper has lost. It applies once: remove it after that start.
+    pub AcceptEmptyStore: bool,
     /// How long the master keeps tasks running while there is no leader. Plain numbers are seconds.
     pub FailoverTimeout: Duration = "1weeks",
     /// Not supported: use --ssl_cert_file and --ssl_key_file.
@@ -29,6 +31,7 @@ pub struct ServiceFlags<'a> {
     /// The path of the records in the ensemble of `zk_hosts`.
     pub zk_path: &'a Setting<String>,
     pub zk_session_timeout: &'a Setting<Duration>,
+    pub accept_empty_store: &'a Setting<bool>,
     pub framework_name: &'a Setting<String>,
     pub mesos_role: &'a Setting<String>,
     pub mesos_user: &'a Setting<String>,

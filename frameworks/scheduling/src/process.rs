@@ -8,7 +8,8 @@ use std::sync::Arc;
 use axum::Router;
 use background::JoinSet;
 use coordination::{
-    CandidateInfo, FileStore, HostPort, Leader, LeaderContender, LeaderDetector, Standalone, ZooKeeper,
+    CandidateInfo, FileStore, HostPort, Leader, LeaderContender, LeaderDetector, Standalone, StoreGuard,
+    ZooKeeper,
 };
 use http::HeaderName;
 use sdk::grants::GrantsCopy;
@@ -53,7 +54,7 @@ impl SchedulerProcess {
         service: S,
         router: impl FnOnce(ApiContext<S::Handle>) -> Router + Send,
     ) -> Result<SchedulerProcess, SchedulerError> {
-        let (contender, leader) = election(config);
+        let (contender, leader) = election(config, S::NAME);
         let (state, current_state) = watch::channel(LeadershipState::Standby);
         let detector = config.master.detector(config.zk_session_timeout);
         let leadership = LeadershipHandle::new(current_state.clone(), leader);
@@ -62,6 +63,7 @@ impl SchedulerProcess {
         let via =
             HeaderName::try_from(format!("x-{}-via", S::NAME)).expect("scheduler names are lower-case words");
         let api = ApiContext {
+            store: S::NAME,
             leadership: leadership.clone(),
             permissions: Permissions { grants: grants.clone(), requires_authentication },
             master: MasterClient { client: config.client.clone(), leader: detector.leader() },
@@ -133,7 +135,10 @@ impl SchedulerProcess {
 }
 
 /// Joins the leader election, and watches for the current leader.
-fn election(config: &ServiceConfig) -> (Arc<dyn LeaderContender>, watch::Receiver<Option<Leader>>) {
+fn election(
+    config: &ServiceConfig,
+    store: &str,
+) -> (Arc<dyn LeaderContender>, watch::Receiver<Option<Leader>>) {
     match config.zk.clone() {
         None => {
             let alone = Arc::new(Standalone::new());
@@ -141,7 +146,9 @@ fn election(config: &ServiceConfig) -> (Arc<dyn LeaderContender>, watch::Receive
             (alone, leader)
         }
         Some(url) => {
-            let ensemble = Arc::new(ZooKeeper::start(url, config.zk_session_timeout));
+            let guard =
+                StoreGuard::new(store, config.store_expectation.clone(), serving::problems::set_empty_store);
+            let ensemble = Arc::new(ZooKeeper::start_guarded(url, config.zk_session_timeout, Some(guard)));
             let leader = ensemble.leader();
             (ensemble, leader)
         }

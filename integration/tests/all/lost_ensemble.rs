@@ -1,5 +1,5 @@
 //! Agents and commands that can't learn from the ensemble which master leads: they find the leader another way, or stay
-//! connected to it.
+//! connected to it. And masters whose records the ensemble has lost.
 
 use std::fs;
 
@@ -59,4 +59,22 @@ fn an_agent_that_loses_the_ensemble_stays_with_the_leader() {
     assert_eq!(cluster.agent_id(), id);
     assert_eq!(read_log().matches("connected to the master").count(), 1, "{}", read_log());
     assert!(!read_log().contains("lost the connection to the master"), "{}", read_log());
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_restarted_master_refuses_an_ensemble_without_its_registry() {
+    needs!("java");
+    let dir = tempfile::tempdir().unwrap();
+    let mut masters = Masters::start(1, &[&format!("--work_dir={}", dir.path().display())]);
+    eventually("the registry is remembered", || dir.path().join("registry.seen").exists().then_some(()));
+    masters.kill(0);
+    let url = masters.url();
+    let (_, path) = url.trim_start_matches("zk://").split_once('/').unwrap();
+    masters.ensemble.with_client(|client| client.remove(&format!("/{path}/tepui_registry"))).unwrap();
+    masters.resume(0);
+    eventually("the master names the remedy", || {
+        let reply = Request::new("GET", "/state").send(masters.address(0)).ok()?;
+        (reply.status == 503 && reply.text().contains("--accept_empty_store")).then_some(())
+    });
 }

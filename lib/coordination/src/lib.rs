@@ -16,7 +16,8 @@
 //! 4. `master/src/service/leader_election.rs` contends, leads for one term, then drops the whole state and contends
 //!    again.
 //!
-//! No candidate leads while a master of Mesos is in the same election: see `mesos_masters.rs`.
+//! No candidate leads while a master of Mesos is in the same election: see `mesos_masters.rs`. Nor does one whose store
+//! ZooKeeper has lost: see `store_guard`.
 //!
 //! # Four fences
 //!
@@ -70,6 +71,7 @@ mod master_locator;
 mod mesos_masters;
 mod standalone;
 pub mod store;
+mod store_guard;
 mod url;
 mod zookeeper;
 
@@ -83,6 +85,7 @@ pub use master_locator::{MasterLocator, MasterLocatorError, NoLeaderError};
 pub use mesos_masters::{Eligibility, MesosMaster, is_mesos_master};
 pub use standalone::Standalone;
 pub use store::{FencedStore, FencedStoreError, FileStore, MemoryStore, RecordChange, StoreContents};
+pub use store_guard::{ReportLoss, StoreExpectation, StoreGuard};
 pub use url::{BadUrl, ZooKeeperUrl};
 pub use zookeeper::store::ZooKeeperStore;
 pub use zookeeper::{NoSession, Session, ZooKeeper, connect_to_zookeeper, is_zookeeper_connected};

@@ -33,6 +33,24 @@ pub fn clear(source: &str) {
     set(source, None);
 }
 
+/// Reports that ZooKeeper has lost a store, such as `marathon`, or without a cause that it is back.
+pub fn set_empty_store(store: &str, cause: Option<&str>, remedy: &str) {
+    let subject = Subject::new("store", store);
+    set(
+        &store_source(store),
+        cause.map(|cause| Problem::critical(ProblemKind::StoreEmpty, subject, cause, remedy)),
+    );
+}
+
+/// The problem that [`set_empty_store`] has reported.
+pub fn empty_store(store: &str) -> Option<Problem> {
+    locking::lock(&BY_SOURCE).get(&store_source(store))?.first().cloned()
+}
+
+fn store_source(store: &str) -> String {
+    format!("records of {store}")
+}
+
 /// The problems of all sources.
 pub fn current() -> ProblemList {
     BY_SOURCE.lock().unwrap_or_else(PoisonError::into_inner).values().flatten().cloned().collect()

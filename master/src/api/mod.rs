@@ -347,7 +347,8 @@ impl Api {
     fn redirect(&self, path: &str) -> Response<Body> {
         let leader = self.leader.borrow().clone();
         let Some(leader) = leader else {
-            return match crate::service::mesos_masters::problem() {
+            let empty_store = serving::problems::empty_store(crate::service::registry_store::NAME);
+            return match crate::service::mesos_masters::problem().or(empty_store) {
                 Some(problem) => unavailable(&format!("No leader elected: {}", problem.details())),
                 None => unavailable("No leader elected"),
             };

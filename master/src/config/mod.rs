@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordination::{BadUrl, FileStore, ZooKeeperUrl};
+use coordination::{BadUrl, FileStore, StoreExpectation, StoreGuard, ZooKeeperUrl};
 use futures_util::future::BoxFuture;
 use model::MasterId;
 use model::flags::{BadFlag, FlagValue, FlagValues, Setting};
@@ -101,6 +101,8 @@ pub struct Config {
     pub zk: Option<ZooKeeperUrl>,
     /// ZooKeeper session timeout. Mesos: 10 s.
     pub zk_session_timeout: Duration,
+    /// How this master knows that ZooKeeper should have its registry.
+    pub store_expectation: StoreExpectation,
     pub registry: RegistryBackend,
     /// The file of [`RegistryBackend::File`], if this process has opened it already.
     pub open_registry: Option<Arc<FileStore>>,
@@ -141,6 +143,15 @@ pub struct Config {
 }
 
 impl Config {
+    /// The guard of the registry, if that is in ZooKeeper.
+    pub fn store_guard(&self) -> Option<StoreGuard> {
+        if self.registry != RegistryBackend::Ensemble {
+            return None;
+        }
+        let name = crate::service::registry_store::NAME;
+        Some(StoreGuard::new(name, self.store_expectation.clone(), serving::problems::set_empty_store))
+    }
+
     /// Parses and validates the flags of [`Flags`]. An error names the invalid flag and a valid value.
     pub fn from_flags(values: &FlagValues) -> Result<Config, BadFlag> {
         refuse_unsupported(values)?;
@@ -178,6 +189,10 @@ impl Config {
             authenticate_agents,
             agent_credentials: flags.agent_credentials.path(),
             registry: registry(flags, zk.is_some())?,
+            store_expectation: StoreExpectation::OnceSeen {
+                work_dir: work_dir.clone(),
+                accept_empty: flags.accept_empty_store.get()?,
+            },
             open_registry: None,
             secrets_key_file: flags.secrets_key_file.path().or_else(|| Some(work_dir?.join("secrets.key"))),
             names_secrets_key: flags.secrets_key_file.non_empty().is_some(),

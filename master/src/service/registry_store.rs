@@ -23,6 +23,8 @@ use super::registry_vips::{self, VipRecord};
 use super::registry_volumes;
 use crate::logic::{Identity, LostAgent, MaintenanceChange, NetworkTable, RegistryOperation, RegistryState};
 
+/// Name of the store for its guard: that of its ZooKeeper node, without the prefix.
+pub const NAME: &str = "registry";
 /// Name of the registry file in `--work_dir`.
 pub const FILE: &str = "registry.redb";
 /// Name of the ZooKeeper node below the path of `--zk`. It doesn't end in a number, so that Mesos' detectors don't take

@@ -63,6 +63,7 @@ pub const DERIVED: &[Derived] = &[
          quorum_listen_on_all_ips",
         "the server sets it from --ip; --tls_names adds host names",
     ),
+    Derived("accept_empty_store", "a server can't run without its records; run `tepui restore` with a backup"),
     Derived("data_dir state_file work_dir", "the server sets it from --work_dir"),
     Derived(
         "chronos dns ensemble id marathon master masters servers",

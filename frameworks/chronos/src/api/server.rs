@@ -70,7 +70,7 @@ impl Api {
             self.context.permissions.admit(subject, check).await?;
             return response;
         }
-        let leader = match self.context.leadership.request_target().await {
+        let leader = match self.context.request_target().await? {
             Some(RequestTarget::Local(leader)) => leader,
             Some(RequestTarget::Remote(leader)) => {
                 return Ok(self.context.forward(&leader, &client, request).await?);

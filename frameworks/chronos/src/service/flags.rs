@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use model::shared_flags as shared;
-use scheduling::flags::{FailoverTimeout, ServiceFlags, SslKeystorePath, WebuiUrl, ZkSessionTimeout};
+use scheduling::flags::{
+    AcceptEmptyStore, FailoverTimeout, ServiceFlags, SslKeystorePath, WebuiUrl, ZkSessionTimeout,
+};
 use security::flags::ConnectionFlags;
 use serving::audit::AuditFlags;
 use serving::client_limits::RateLimitFlags;
@@ -24,6 +26,7 @@ model::flags! {
         /// ZooKeeper path to use with --zk_hosts.
         zk_path: String = "/chronos",
         zk_session_timeout | zk_timeout: ZkSessionTimeout,
+        accept_empty_store: AcceptEmptyStore,
         host: HostFlags,
         audit: AuditFlags,
         rate_limit: RateLimitFlags,
@@ -78,6 +81,7 @@ impl Flags {
             zk_hosts: &self.zk_hosts,
             zk_path: &self.zk_path,
             zk_session_timeout: &self.zk_session_timeout,
+            accept_empty_store: &self.accept_empty_store,
             framework_name: &self.framework_name,
             mesos_role: &self.mesos_role,
             mesos_user: &self.mesos_user,

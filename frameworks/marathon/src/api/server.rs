@@ -104,7 +104,7 @@ impl Api {
             return response;
         }
         let is_proxied = request.headers().contains_key("x-forwarded-for");
-        let leader = match self.context.leadership.request_target().await {
+        let leader = match self.context.request_target().await? {
             Some(RequestTarget::Local(leader)) => leader,
             // Marathon: event streams are not forwarded. But the clients of a gateway can't reach the leader's port.
             Some(RequestTarget::Remote(leader)) if route == Route::Events && !is_proxied => {

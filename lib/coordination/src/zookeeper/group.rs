@@ -10,7 +10,8 @@ use super::{ElectionRequest, LeadershipPublisher, Session};
 use crate::election::{Candidate, Election, ElectionResult, LABEL};
 use crate::lease::{BootInstant, Lease};
 use crate::mesos_masters::MesosMasters;
-use crate::{CandidateInfo, Eligibility, LeaderTerm, Leadership};
+use crate::store_guard::StoreLoss;
+use crate::{CandidateInfo, Eligibility, LeaderTerm, Leadership, StoreGuard, ZooKeeperStore};
 
 /// Pause after a failed reading.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -19,6 +20,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const MAX_QUICK_RETRIES: u32 = 3;
 /// Interval between readings without a lease. A watch reports changes earlier.
 const IDLE_READ_INTERVAL: Duration = Duration::from_secs(60);
+/// Interval between readings while the store is lost. The watch misses an import into an existing store.
+const LOST_STORE_READ_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of readings within one session timeout while leading.
 const READS_PER_TIMEOUT: u32 = 8;
 const MIN_READ_INTERVAL: Duration = Duration::from_millis(50);
@@ -39,6 +42,7 @@ pub(super) struct Group<'a> {
     election: Election,
     /// Only known to a candidate.
     mesos_masters: MesosMasters,
+    guard: Option<&'a mut StoreGuard>,
     requests: &'a mut watch::Receiver<ElectionRequest>,
     publisher: &'a LeadershipPublisher,
     watch: Option<NodeWatch>,
@@ -57,6 +61,7 @@ impl<'a> Group<'a> {
         requests: &'a mut watch::Receiver<ElectionRequest>,
         publisher: &'a LeadershipPublisher,
         former_node: &'a mut Option<String>,
+        guard: Option<&'a mut StoreGuard>,
     ) -> Group<'a> {
         let timeout = session.client.session_timeout();
         Group {
@@ -64,6 +69,7 @@ impl<'a> Group<'a> {
             former_node,
             election: Election::new(timeout),
             mesos_masters: MesosMasters::default(),
+            guard,
             requests,
             publisher,
             watch: None,
@@ -82,6 +88,7 @@ impl<'a> Group<'a> {
             let pause = match self.read_within_lease().await {
                 Ok(()) => match self.lease {
                     Some(_) => (self.timeout / READS_PER_TIMEOUT).max(MIN_READ_INTERVAL),
+                    None if self.store_loss().is_some() => LOST_STORE_READ_INTERVAL,
                     None => IDLE_READ_INTERVAL,
                 },
                 Err(error) => {
@@ -158,12 +165,20 @@ impl<'a> Group<'a> {
         Ok(())
     }
 
-    /// Joins the election if necessary and acts on its result, unless a Mesos master is a candidate.
+    /// Joins the election if necessary and acts on its result, unless a Mesos master is a candidate or the store is lost.
     async fn contend(&mut self, mut result: ElectionResult, contender: &CandidateInfo) -> Result<(), Error> {
         let is_refused = matches!(*self.publisher.eligibility.borrow(), Eligibility::Refused(_));
+        let may_join = !is_refused && self.mesos_masters.first().is_none();
         if result == ElectionResult::Absent {
             self.step_down("its znode was deleted");
-            if !is_refused && self.mesos_masters.first().is_none() {
+        }
+        if may_join {
+            self.check_store().await?;
+            if matches!(self.store_loss(), Some(StoreLoss::Replaced { .. })) {
+                if result != ElectionResult::Absent {
+                    self.leave().await;
+                }
+            } else if result == ElectionResult::Absent {
                 self.join(contender).await?;
                 result = self.list_candidates().await?;
             }
@@ -180,7 +195,9 @@ impl<'a> Group<'a> {
             previous != *eligibility
         });
         if !self.publisher.is_blocked() {
-            self.apply_result(result);
+            if self.store_loss().is_none() {
+                self.apply_result(result);
+            }
             return Ok(());
         }
         self.step_down("a Mesos master is a candidate");
@@ -190,6 +207,20 @@ impl<'a> Group<'a> {
             self.leave().await;
         }
         Ok(())
+    }
+
+    /// Steps down if the store is lost.
+    async fn check_store(&mut self) -> Result<(), Error> {
+        let Some(guard) = &mut self.guard else { return Ok(()) };
+        ZooKeeperStore::new(self.session.clone(), &guard.node()).show_to(guard).await?;
+        if self.store_loss().is_some() {
+            self.step_down("its records are gone");
+        }
+        Ok(())
+    }
+
+    fn store_loss(&self) -> Option<&StoreLoss> {
+        self.guard.as_ref()?.loss()
     }
 
     /// Reads the nodes of new candidates, to find those of Mesos.
@@ -312,7 +343,8 @@ impl<'a> Group<'a> {
             }
         }
         // A blocked master must redirect its clients neither to Mesos nor to another blocked one.
-        self.publisher.leader(if self.publisher.is_blocked() { None } else { self.election.leader() });
+        let is_blocked = self.publisher.is_blocked() || self.store_loss().is_some();
+        self.publisher.leader(if is_blocked { None } else { self.election.leader() });
         Ok(())
     }
 
@@ -421,6 +453,9 @@ impl<'a> Group<'a> {
         let text = error.to_string();
         if self.last_warning.as_ref() != Some(&text) {
             let advice = match error {
+                Error::NoAuth if self.session.has_credentials() => {
+                    "; the user or password in the URL is wrong for its nodes"
+                }
                 Error::NoAuth => "; its nodes belong to another user: give user and password in the URL",
                 _ => "",
             };

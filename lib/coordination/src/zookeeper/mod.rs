@@ -21,7 +21,7 @@ use zookeeper_client::{Client, Connector, CreateMode, Error};
 
 use crate::lease::BootInstant;
 use crate::url::ZooKeeperUrl;
-use crate::{CandidateInfo, Eligibility, Leader, LeaderContender, LeaderDetector, Leadership};
+use crate::{CandidateInfo, Eligibility, Leader, LeaderContender, LeaderDetector, Leadership, StoreGuard};
 use group::Group;
 use status::SessionStatus;
 
@@ -213,10 +213,19 @@ pub struct ZooKeeper {
 impl ZooKeeper {
     /// Starts to detect the leader. Must be called within a tokio runtime.
     pub fn start(url: ZooKeeperUrl, session_timeout: Duration) -> ZooKeeper {
+        ZooKeeper::start_guarded(url, session_timeout, None)
+    }
+
+    /// Like [`ZooKeeper::start`]. While the guard misses its store, this process neither leads nor knows a leader.
+    pub fn start_guarded(
+        url: ZooKeeperUrl,
+        session_timeout: Duration,
+        guard: Option<StoreGuard>,
+    ) -> ZooKeeper {
         let (request, requests) = watch::channel(ElectionRequest::Watch);
         let (leader, leadership) = (watch::Sender::new(None), watch::Sender::new(Leadership::Standby));
         let publisher = LeadershipPublisher { leader, leadership, eligibility: watch::Sender::default() };
-        let task = background::spawn(run_sessions(url, session_timeout, requests, publisher.clone()));
+        let task = background::spawn(run_sessions(url, session_timeout, requests, publisher.clone(), guard));
         ZooKeeper { request, publisher, task }
     }
 }
@@ -300,6 +309,7 @@ async fn run_sessions(
     timeout: Duration,
     mut requests: watch::Receiver<ElectionRequest>,
     publisher: LeadershipPublisher,
+    mut guard: Option<StoreGuard>,
 ) {
     let (mut last_contact, mut last_error, mut former_node) = (BootInstant::now(), None, None);
     let status = SessionStatus::new();
@@ -311,7 +321,9 @@ async fn run_sessions(
                 tracing::info!(ensemble = %url, session = %client.session_id(), "opened a ZooKeeper session");
                 status.set(Some(client.state_watcher()));
                 let session = Session::new(client, &url);
-                let ended = Group::new(session, &mut requests, &publisher, &mut former_node).run().await;
+                let ended = Group::new(session, &mut requests, &publisher, &mut former_node, guard.as_mut())
+                    .run()
+                    .await;
                 publisher.stand_by();
                 status.set(None);
                 let Some(error) = ended else { return };

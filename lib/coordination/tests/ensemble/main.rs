@@ -7,5 +7,6 @@ mod mesos_masters;
 mod older;
 mod quorum;
 mod sessions;
+mod store_guard;
 mod stores;
 mod zookeeper_store;

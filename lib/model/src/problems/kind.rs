@@ -121,6 +121,7 @@ kinds! {
     ServiceRouting = "service_routing",
     StackNotSeparated = "stack_not_separated",
     StorageDegraded = "storage_degraded",
+    StoreEmpty = "store_empty",
     TargetLacksCluster = "target_lacks_cluster",
     TaskCutOff = "task_cut_off",
     TeamDisk = "team_disk",

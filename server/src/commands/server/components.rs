@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cluster::{ClusterView, Defaults, Handle, KeyFile, Membership};
 use command_line::invocation::CommandError;
-use coordination::{HostPort, Leader};
+use coordination::{HostPort, Leader, StoreExpectation};
 use gateway::{ClusterServer, ClusterStore};
 use model::flags::{BadFlag, FlagGroup, FlagValues};
 use model::volumes::backups::ClusterTarget;
@@ -165,6 +165,7 @@ impl<'a> Components<'a> {
         config.servers = Some(join::server_addresses(self.handle.view()));
         config.secret_history = Some(self.history.clone());
         config.open_registry = records.file(Component::Master);
+        config.store_expectation = StoreExpectation::Always;
         config.raise_loop_priority = Some(runtime::set_realtime_priority);
         config.console = Some(self.console(config.port, flags.cluster.text()).merge(self.sso.clone()));
         Ok(MasterPart::new(config))
@@ -183,6 +184,7 @@ impl<'a> Components<'a> {
             Some(SERVER_PRINCIPAL.to_owned()),
         )?;
         config.service.open_store = records.file(Component::Marathon);
+        config.service.store_expectation = StoreExpectation::Always;
         config.settings.is_rehearsal = self.is_rehearsal();
         config.image_registry = Some(self.history.clone());
         let ingress = self.flags_of::<gateway::Flags>(&GATEWAY).ingress;
@@ -204,6 +206,7 @@ impl<'a> Components<'a> {
             Some(SERVER_PRINCIPAL.to_owned()),
         )?;
         config.service.open_store = records.file(Component::Chronos);
+        config.service.store_expectation = StoreExpectation::Always;
         if self.is_rehearsal() {
             config.make_rehearsal();
         }

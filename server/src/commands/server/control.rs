@@ -17,7 +17,7 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow};
 use cluster::{Backend, ClusterError, Service, Storage};
 use command_line::invocation::{CommandError, failed};
-use coordination::ZooKeeper;
+use coordination::{StoreExpectation, StoreGuard, ZooKeeper};
 
 use super::components::{Components, Records};
 use super::ensemble::Access;
@@ -135,13 +135,18 @@ impl<'a> Control<'a> {
 
     /// Switches the cluster service to ZooKeeper, where it runs for leader and follows the masters' election.
     async fn join_election(&mut self) -> Result<(), CommandError> {
-        let election = |component| {
+        let election = |component, guard| {
             let url = self.access.url(component).context("the cluster has no ZooKeeper ensemble");
-            url.map(|url| Arc::new(ZooKeeper::start(url, SESSION_TIMEOUT))).map_err(failed)
+            url.map(|url| Arc::new(ZooKeeper::start_guarded(url, SESSION_TIMEOUT, guard))).map_err(failed)
         };
+        let guard = StoreGuard::new(
+            Component::Cluster.name(),
+            StoreExpectation::Always,
+            serving::problems::set_empty_store,
+        );
         let backend = Backend::ZooKeeper {
-            election: election(Component::Cluster)?,
-            master: election(Component::Master)?,
+            election: election(Component::Cluster, Some(guard))?,
+            master: election(Component::Master, None)?,
         };
         self.service.set_backend(backend).await;
         Ok(())

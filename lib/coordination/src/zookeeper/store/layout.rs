@@ -17,12 +17,22 @@ pub(crate) struct Head {
     /// Whether only the writer's user can read all records. Versions that left them readable remove this mark.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) private: bool,
+    /// When an elected leader created the store, in Unix milliseconds. Imports and earlier versions remove this mark.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) started_empty: Option<u64>,
 }
 
 impl Head {
     /// The first head of a new leader.
     pub(super) fn new(epoch: u64, writer: &str) -> Head {
-        Head { format: FORMAT, epoch, serial: 0, writer: writer.to_owned(), private: false }
+        Head {
+            format: FORMAT,
+            epoch,
+            serial: 0,
+            writer: writer.to_owned(),
+            private: false,
+            started_empty: None,
+        }
     }
 
     /// The head of a store that no leader has taken over yet.

@@ -14,6 +14,7 @@
 
 pub(crate) mod layout;
 mod parts;
+mod presence;
 mod reading;
 mod transaction;
 
@@ -112,6 +113,12 @@ impl ZooKeeperStore {
         let epoch = next_epoch(previous.as_ref().map_or(0, |known| known.head.epoch), least_epoch);
         let mut head = Head::new(epoch, writer);
         head.private = previous.as_ref().is_some_and(|known| known.head.private);
+        if self.session.own_node.is_some() {
+            head.started_empty = match &previous {
+                Some(known) if known.head != Head::unwritten() => known.head.started_empty,
+                _ => Some(presence::unix_millis()),
+            };
+        }
         let written = self.write_head(&head, previous.map(|known| known.version.version)).await?;
         Ok(written.map(|version| KnownHead { head, version }))
     }
