@@ -153,7 +153,7 @@ impl State {
             status.set_state(lost.state.into());
             status.reason = lost.reason.map(Into::into);
             status.message = lost.message;
-            status.executor_id = None;
+            status.executor_id = Some((&run.executor).into());
         }
         status.container_status =
             Some(self.container_status_of_executor(&run, status.container_status.take()));

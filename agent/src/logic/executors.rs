@@ -226,6 +226,8 @@ impl State {
         executor: &ExecutorId,
         status: Option<i32>,
     ) {
+        // Mesos: an agent that leaves causes one FAILURE, and none for its executors. The master sends none without a status.
+        let status = if self.is_leaving() { None } else { status };
         let message = link::ExecutorEnded {
             framework_id: framework.as_str().to_owned(),
             executor_id: executor.as_str().to_owned(),

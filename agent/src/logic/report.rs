@@ -96,8 +96,10 @@ impl State {
         if let (Source::Executor, Some(check)) = (status.source(), &task.info.check) {
             status.check_status.get_or_insert_with(|| checks::status_info(check, None));
         }
-        // Mesos: the master writes the statuses of a removed agent's tasks, without an executor.
-        if status.reason() != v1::task_status::Reason::AgentRemoved {
+        // Mesos: the master writes the statuses of a removed agent's tasks, and knows no executor of a command task.
+        let is_command_task =
+            task.info.executor.is_none() && run.executor.as_str() == task.info.task_id.value;
+        if status.reason() != v1::task_status::Reason::AgentRemoved || !is_command_task {
             status.executor_id = Some((&run.executor).into());
         }
         status.container_status = container_status;

@@ -48,11 +48,15 @@ impl State {
         record.is_some_and(|record| !record.is_of_client() && !record.has_ended())
     }
 
+    /// Whether the agent is shutting down in order to unregister.
+    pub(super) fn is_leaving(&self) -> bool {
+        self.shutdown.as_ref().is_some_and(|shutdown| shutdown.unregister)
+    }
+
     /// The status that replaces a task's terminal state because the agent leaves the cluster. Mesos: such tasks are LOST,
     /// so that schedulers don't count them as failures. Here they are reported only after they have exited.
     pub(super) fn lost_by_leaving(&self, key: &TaskKey, state: TaskState) -> Option<StatusDraft> {
-        let is_leaving = self.shutdown.as_ref().is_some_and(|shutdown| shutdown.unregister);
-        let is_stopped = is_leaving && matches!(state, TaskState::Killed | TaskState::Failed);
+        let is_stopped = self.is_leaving() && matches!(state, TaskState::Killed | TaskState::Failed);
         let is_caused_by_shutdown =
             is_stopped && self.task(key)?.kill.as_ref().is_none_or(|kill| kill.by == BY);
         is_caused_by_shutdown.then(|| {

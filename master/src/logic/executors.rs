@@ -69,7 +69,7 @@ pub(super) fn on_ended(
         return;
     }
     state.log_executor_end(&key, status);
-    // An executor that never ran causes no FAILURE event: its tasks have a status that explains it.
+    // An executor that never ran, or whose agent is leaving, causes no FAILURE event: its tasks' statuses explain it.
     if let Some(status) = status {
         let event = SchedulerEvent::Failure { agent, executor: Some((key.id, status)) };
         state.send_to_framework(framework, event);

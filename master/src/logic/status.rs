@@ -47,16 +47,14 @@ pub(super) fn master_status(
     status
 }
 
-/// Builds a status of a known task. Mesos: with the id of its executor, unless it is a command task or was
-/// lost because its agent left.
+/// Builds a status of a known task. Mesos: with the id of its executor, unless it is a command task.
 pub(super) fn task_status(
     now: Timestamp,
     framework: &Framework,
     task: &Task,
     update: StatusUpdate,
 ) -> v1::TaskStatus {
-    let has_left = update.state == TaskState::Lost && update.reason == Reason::AgentRemoved;
-    let executor_id = if has_left { None } else { task.info.executor_id.clone() };
+    let executor_id = task.info.executor_id.clone();
     v1::TaskStatus { executor_id, ..master_status(now, framework, &task.id, Some(&task.agent), update) }
 }
 

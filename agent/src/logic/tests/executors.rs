@@ -408,7 +408,7 @@ fn recovering_a_finished_executor_keeps_the_frameworks_other_executors() {
 }
 
 #[test]
-fn tasks_lost_with_a_leaving_agent_name_no_executor() {
+fn a_leaving_agent_names_the_executor_of_lost_tasks_and_reports_no_exit_status() {
     for is_reported_by_executor in [false, true] {
         let mut world = subscribed();
         world.acknowledge_all();
@@ -419,6 +419,9 @@ fn tasks_lost_with_a_leaving_agent_name_no_executor() {
         world.end("x", signal(9, true));
         world.acknowledge_all();
         let status = world.sent.last().unwrap().status.as_ref().unwrap();
-        assert_eq!((status.state(), &status.executor_id), (v1::TaskState::TaskLost, &None));
+        assert_eq!(status.state(), v1::TaskState::TaskLost);
+        assert_eq!(status.executor_id.as_ref().unwrap().value, "x");
+        let log = world.take_log();
+        assert!(log.contains("send end of x status -\n"), "{log}");
     }
 }
