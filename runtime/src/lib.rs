@@ -85,6 +85,8 @@ pub use host_user::HostUser;
 pub use isolators::rlimits::check_rlimits;
 pub use keeper::output_times::OUTPUT_TIMES;
 pub use keeper::supervise_main;
+#[doc(hidden)]
+pub use kernel::bpf::load_seccomp_filter;
 pub use kernel::heap::disable_delayed_purge;
 pub use kernel::linux::restore_sigchld;
 pub use kernel::priority::set_realtime_priority;

@@ -248,3 +248,41 @@ fn the_environment_of_pid_1_is_readable_but_the_init_stays_closed() {
         assert_eq!(world.stdout(user), format!("DATABASE=a b\n400 {uid}\n"));
     }
 }
+
+#[test]
+#[ignore = "needs root"]
+fn k11_a_failure_to_set_no_new_privileges_fails_the_start() {
+    testkit::require_root();
+    // Keepers inherit the filter from the thread that creates their runtime.
+    let launcher = std::thread::spawn(|| {
+        deny_no_new_privileges();
+        let world = world();
+        let failure = world.refused(&world.script("with", "echo ran"));
+        assert!(failure.message.contains("failed to drop the command's privileges"), "{failure}");
+        assert_eq!(world.stdout("with"), "");
+        let mut spec = world.script("without", "echo ran");
+        spec.isolation.no_new_privileges = false;
+        world.run(&spec);
+        assert_eq!(world.stdout("without"), "ran\n");
+    });
+    launcher.join().unwrap();
+}
+
+/// Makes `prctl(PR_SET_NO_NEW_PRIVS)` fail in the calling thread and its children.
+fn deny_no_new_privileges() {
+    const LOAD: u32 = libc::BPF_LD | libc::BPF_W | libc::BPF_ABS;
+    const SKIP_UNLESS_EQUAL: u32 = libc::BPF_JMP | libc::BPF_JEQ;
+    // Offsets in `seccomp_data`.
+    const NUMBER: u32 = 0;
+    const FIRST_ARGUMENT: u32 = 16;
+    let instruction = |code: u32, k, jf| libc::sock_filter { code: code.try_into().unwrap(), jt: 0, jf, k };
+    let program = [
+        instruction(LOAD, NUMBER, 0),
+        instruction(SKIP_UNLESS_EQUAL, libc::SYS_prctl.try_into().unwrap(), 3),
+        instruction(LOAD, FIRST_ARGUMENT, 0),
+        instruction(SKIP_UNLESS_EQUAL, libc::PR_SET_NO_NEW_PRIVS.cast_unsigned(), 1),
+        instruction(libc::BPF_RET, libc::SECCOMP_RET_ERRNO | libc::EPERM.cast_unsigned(), 0),
+        instruction(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0),
+    ];
+    runtime::load_seccomp_filter(&program).unwrap();
+}

@@ -16,7 +16,7 @@
 //! | K8 | /dev/console | `k08_host_console_and_terminals_are_inaccessible` |
 //! | K9 | writes to /proc are redirected | `k09_an_image_cannot_replace_proc` |
 //! | K10 | files and directories are created on the host | `k10_symlinked_dns_files_resolve_inside_the_rootfs`, `k10_image_cannot_create_files_on_the_host` |
-//! | K11 | capabilities that are inherited | `k11_privileges_are_bounded_for_root_and_others`, `k11_exec_has_the_containers_restrictions` |
+//! | K11 | capabilities that are inherited | `k11_privileges_are_bounded_for_root_and_others`, `k11_exec_has_the_containers_restrictions`, `k11_a_failure_to_set_no_new_privileges_fails_the_start` |
 //! | K12 | cgroups are written from inside | `k12_cgroups_cannot_be_changed_from_inside` |
 //! | K13 | kernel settings are injected | `k13_no_setting_of_the_kernel_can_be_changed` |
 //! | K14 | the system call filter is bypassed | `k14_denied_native_syscalls_fail`, `k14_the_filter_covers_32_bit_calls`, `k14_x32_calls_are_denied`, `k14_only_usual_socket_families_can_be_opened`, `k14_namespaces_cannot_be_made` |
@@ -36,6 +36,7 @@
 mod canary;
 mod checks;
 mod endings;
+mod filesystems;
 mod hostile_images;
 mod isolation;
 mod kills;

@@ -315,3 +315,15 @@ fn volumes_get_the_sandbox_the_networks_files_and_the_working_directory() {
     spec.volumes = vec![volume("/etc", host(&directory(&world)), true)];
     assert_eq!(output(&world, &spec), "file\ninner\n");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_volume_can_cover_a_log_that_links_to_stdout() {
+    let world = world();
+    let file = directory(&world).join("file");
+    let mut spec = world.script("t", "echo logged >> /access.log; echo printed");
+    world.add_layer(&mut spec, |layer| symlink("/dev/stdout", layer.join("access.log")).unwrap());
+    spec.volumes = vec![volume("/access.log", host(&file), false)];
+    assert_eq!(output(&world, &spec), "printed\n");
+    assert_eq!(fs::read_to_string(file).unwrap(), "file\nlogged\n");
+}
