@@ -31,9 +31,6 @@ pub(crate) const MASKED: [&str; 13] = [
 pub(crate) const READONLY: [&str; 5] =
     ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
-/// The devices that every container has in `/dev`, with their major and minor numbers.
-pub(crate) const DEVICES: [(&str, u32, u32); 6] =
-    [("full", 1, 7), ("null", 1, 3), ("random", 1, 8), ("tty", 5, 0), ("urandom", 1, 9), ("zero", 1, 5)];
 /// Links in `/dev`, with their targets.
 pub(crate) const LINKS: [(&str, &str); 6] = [
     ("fd", "/proc/self/fd"),

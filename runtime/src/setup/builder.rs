@@ -165,7 +165,7 @@ impl Builder<'_> {
         })?;
         let mut nodes = hosts_devices(spec)?;
         nodes.extend(volume_devices);
-        devices::make(root, nodes, spec.user_namespace.map_or(0, |ids| ids.base))?;
+        devices::make(root, &nodes, spec.user_namespace.map_or(0, |ids| ids.base))?;
         // Only if tepui's init becomes PID 1, whose real `/proc/1/environ` is unreadable in the container.
         if !spec.own_init && rustix::process::getpid().is_init() {
             let owner = stdio::on_host(spec, &identity);

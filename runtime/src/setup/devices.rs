@@ -1,18 +1,25 @@
-//! Creates the device nodes and links in a container's `/dev`, through descriptors.
+//! Creates the device nodes and links in a container's `/dev`.
+//!
+//! libcontainer creates the nodes. It creates links only together with its mounts, before a volume could take the place
+//! of one, so those are created here.
 use std::fs;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use libcontainer::rootfs::Device as DeviceCreator;
+use libcontainer::rootfs::utils::default_devices;
+use oci_spec::runtime::{LinuxDevice, LinuxDeviceType};
 use rustix::fs::{
-    Access, AtFlags, FileType, Mode, ResolveFlags, accessat, fstat, major, makedev, minor, mknodat, symlinkat,
+    Access, AtFlags, FileType, Mode, ResolveFlags, accessat, fstat, major, minor, statat, symlinkat,
 };
 use rustix::io::Errno;
+use rustix::process::{chroot, fchdir};
 
 use super::directories::{self, Top};
-use crate::isolators::filesystem::{CONTAINER_ENTRIES, DEVICES, LINKS};
-use crate::kernel::{O_DIRECTORY, O_PATH, chown, openat2};
+use crate::isolators::filesystem::{CONTAINER_ENTRIES, LINKS};
+use crate::kernel::{O_DIRECTORY, O_PATH, chown, open_dir, openat2};
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::spec::Device;
 
@@ -45,27 +52,30 @@ impl DeviceNode {
         is_device.then(|| Self { path, mode: metadata.mode(), number: metadata.rdev(), owner })
     }
 
-    /// Creates the node and its parent directories below `dev`. `root_user` is the host's id of the container's root.
-    fn make(&self, dev: BorrowedFd<'_>, root_user: u32) -> io::Result<()> {
-        let inside = self.path.strip_prefix("/dev").map_err(io::Error::other)?;
-        let (Some(above), Some(name)) = (inside.parent(), inside.file_name()) else {
-            return Err(io::ErrorKind::InvalidInput.into());
+    /// The node in libcontainer's format. `root_user` is the host's id of the container's root.
+    fn to_oci(&self, root_user: u32) -> LinuxDevice {
+        let kind = match FileType::from_raw_mode(self.mode) {
+            FileType::BlockDevice => LinuxDeviceType::B,
+            FileType::Fifo => LinuxDeviceType::P,
+            _ => LinuxDeviceType::C,
         };
-        let made;
-        let directory = if above.as_os_str().is_empty() {
-            dev
-        } else {
-            let found = directories::make(Top::directory(dev), above, None);
-            made = found
-                .map_err(|_| io::Error::other("a volume has a conflicting file at that path"))?
-                .directory;
-            made.as_fd()
-        };
-        let (kind, permissions) = (FileType::from_raw_mode(self.mode), Mode::from_raw_mode(self.mode));
-        mknodat(directory, name, kind, permissions, self.number)?;
         let on_host = |id| if id == 0 { root_user } else { id };
-        chown(directory, name, (on_host(self.owner.0), on_host(self.owner.1)))
+        let mut device = LinuxDevice::default();
+        device
+            .set_path(self.path.clone())
+            .set_typ(kind)
+            .set_major(major(self.number).into())
+            .set_minor(minor(self.number).into())
+            .set_file_mode(Some(Mode::from_raw_mode(self.mode).bits()))
+            .set_uid(Some(on_host(self.owner.0)))
+            .set_gid(Some(on_host(self.owner.1)));
+        device
     }
+}
+
+/// Whether every container has a device at this path.
+pub(super) fn is_default(path: &Path) -> bool {
+    default_devices().iter().any(|device| device.path() == path)
 }
 
 /// All device nodes in a directory of the host and below it; the directory is `/dev` except in tests.
@@ -97,28 +107,50 @@ fn collect(directory: &Path, container_path: &Path, devices: &mut Vec<DeviceNode
 
 /// Creates these nodes, the missing default ones, and the links in the `/dev` below `root`, which has nothing but
 /// mounts yet. Nodes of root belong to `root_user`, the host's id of root in the container.
-pub(super) fn make(root: BorrowedFd<'_>, mut nodes: Vec<DeviceNode>, root_user: u32) -> Result<(), Failure> {
-    add_default_nodes(&mut nodes);
+pub(super) fn make(root: BorrowedFd<'_>, nodes: &[DeviceNode], root_user: u32) -> Result<(), Failure> {
+    let mut devices: Vec<_> = nodes.iter().map(|node| node.to_oci(root_user)).collect();
+    for mut device in default_devices() {
+        if !nodes.iter().any(|node| node.path == *device.path()) {
+            device.set_uid(Some(root_user)).set_gid(Some(root_user));
+            devices.push(device);
+        }
+    }
     let dev = openat2(root, "dev", O_DIRECTORY, Mode::empty(), INSIDE);
     let dev = dev.map_err(|errno| not_created(Path::new("/dev"), &errno.into()))?;
-    // The permissions must not be reduced by the umask.
-    let mask = rustix::process::umask(Mode::empty());
-    let made = nodes.iter().try_for_each(|node| {
-        node.make(dev.as_fd(), root_user).map_err(|error| not_created(&node.path, &error))
-    });
-    rustix::process::umask(mask);
-    made?;
+    for device in &devices {
+        make_node(dev.as_fd(), device).map_err(|error| not_created(device.path(), &error))?;
+    }
     make_links(root, &dev, root_user)
 }
 
-fn add_default_nodes(nodes: &mut Vec<DeviceNode>) {
-    for (name, major, minor) in DEVICES {
-        let path = Path::new("/dev").join(name);
-        if !nodes.iter().any(|node| node.path == path) {
-            let mode = FileType::CharacterDevice.as_raw_mode() | 0o666;
-            nodes.push(DeviceNode { path, mode, number: makedev(major, minor), owner: (0, 0) });
-        }
+/// Creates a node and its parent directories below `dev`.
+///
+/// libcontainer works with paths, which another container could redirect, so it is confined to the node's directory.
+/// For a path with a directory it would also mount a procfs of its own, which slows the start.
+fn make_node(dev: BorrowedFd<'_>, device: &LinuxDevice) -> io::Result<()> {
+    let inside = device.path().strip_prefix("/dev").map_err(io::Error::other)?;
+    let (Some(above), Some(name)) = (inside.parent(), inside.file_name()) else {
+        return Err(io::ErrorKind::InvalidInput.into());
+    };
+    let parent = directories::make(Top::directory(dev), above, None)
+        .map_err(|_| io::Error::other("a volume has a conflicting file at that path"))?;
+    // libcontainer would follow a link of that name.
+    if statat(&parent.directory, name, AtFlags::SYMLINK_NOFOLLOW).is_ok() {
+        return Err(Errno::EXIST.into());
     }
+    let root = Path::new("/");
+    let mut device = device.clone();
+    device.set_path(root.join(name));
+    let original_root = open_dir(root)?;
+    chroot_to(&parent.directory)?;
+    let created = DeviceCreator::new().create_devices(root, [&device], false);
+    chroot_to(&original_root)?;
+    created.map_err(io::Error::other)
+}
+
+fn chroot_to(directory: &OwnedFd) -> io::Result<()> {
+    fchdir(directory)?;
+    Ok(chroot(".")?)
 }
 
 fn make_links(root: BorrowedFd<'_>, dev: &OwnedFd, root_user: u32) -> Result<(), Failure> {
@@ -159,6 +191,9 @@ mod tests {
     use std::fs::File;
     use std::os::unix::fs::symlink;
 
+    use nix::sched::{CloneFlags, unshare};
+    use rustix::fs::makedev;
+
     use super::*;
     use crate::outcome::FailureKind;
 
@@ -183,6 +218,8 @@ mod tests {
     #[ignore = "needs root"]
     fn devices_of_volumes_replace_default_ones() {
         testkit::require_root();
+        // Other tests must keep their root directory.
+        unshare(CloneFlags::CLONE_FS).unwrap();
         let dir = tempfile::tempdir().unwrap();
         for name in ["dev", "proc"] {
             fs::create_dir(dir.path().join(name)).unwrap();
@@ -197,7 +234,7 @@ mod tests {
             owner,
         };
         let root = File::open(dir.path()).unwrap();
-        make(root.as_fd(), vec![node("/dev/null", 5, (0, 0)), node("/dev/more/deep", 7, (1, 2))], 9).unwrap();
+        make(root.as_fd(), &[node("/dev/null", 5, (0, 0)), node("/dev/more/deep", 7, (1, 2))], 9).unwrap();
         let found = |name: &str| {
             let found = fs::symlink_metadata(dir.path().join("dev").join(name)).unwrap();
             (found.mode() & 0o777, minor(found.rdev()), found.uid(), found.gid())
@@ -211,8 +248,10 @@ mod tests {
         let mut names: Vec<_> =
             fs::read_dir(dir.path().join("dev")).unwrap().map(|entry| entry.unwrap().file_name()).collect();
         names.sort();
-        assert_eq!(names.len(), DEVICES.len() + LINKS.len() + 1, "{names:?}");
+        assert_eq!(names.len(), default_devices().len() + LINKS.len() + 1, "{names:?}");
         let failure = find_null(root.as_fd()).unwrap_err();
         assert_eq!(failure.kind, FailureKind::Refused, "{failure}");
+        let failure = make(root.as_fd(), &[node("/dev/stdin", 5, (0, 0))], 9).unwrap_err();
+        assert!(failure.message.contains("/dev/stdin: File exists"), "{failure}");
     }
 }

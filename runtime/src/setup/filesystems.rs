@@ -5,6 +5,10 @@
 //! |---|---|---|
 //! | `/proc/1/fd` | the command's output, as `1` and `2` | images whose cron jobs log there (PID 1 is inaccessible) |
 //! | `/sys/fs/cgroup` | the files with the container's limits | Java, Node.js and others, which adapt to them |
+//!
+//! libcontainer's `Mount::setup_mount` could make the same mounts, but takes a type that version 0.8 doesn't export. Its
+//! only public route is `RootFS::mount_to_rootfs`, which first reads the host's mount table in
+//! `make_parent_mount_private`. Even with that table hidden by a chroot, it slows a start by more than a tenth.
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};

@@ -2,8 +2,7 @@
 //!
 //! The init starts a session and applies the user, umask, capabilities and no-new-privileges of
 //! [`crate::plan::oci_spec`]. The usual entry point of libcontainer (`ContainerBuilder`) takes two more processes, and
-//! files for its state. The root filesystem is prepared before, because libcontainer would read the host's whole mount
-//! table for that.
+//! files for its state. The root filesystem is prepared before; [`super::filesystems`] says why.
 //!
 //! libcontainer's own executor refuses mode 0750 even for root and hands files without a header to `/bin/sh`, so
 //! [`Continuation`] replaces it.

@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, openat, readlinkat};
 use rustix::io::Errno;
 
-use super::devices::DeviceNode;
+use super::devices::{self, DeviceNode};
 use super::directories::{self, Top};
 use super::rootfs::{CGROUPS, RootfsMounter};
 use super::userns::UserNamespace;
 use super::{network_files, ownership, stdio};
-use crate::isolators::filesystem::{DEVICES, LINKS, is_in_dev};
+use crate::isolators::filesystem::{LINKS, is_in_dev};
 use crate::isolators::lies_in;
 use crate::kernel::{
     Mounts, NODEV, NODEV_NOSUID_NOEXEC, NOSUID, O_DIRECTORY, O_PATH, RDONLY, chown, file_type, find,
@@ -106,7 +106,7 @@ impl VolumeMounter<'_> {
                 .or_failure(Stage::Rootfs, "can't chown the sandbox to the container's root")?;
         }
         volumes.sort_by_key(|volume| volume.target.components().count());
-        let is_device = |volume: &ReadyVolume| is_in_dev(&volume.target, DEVICES.map(|(name, ..)| name));
+        let is_device = |volume: &ReadyVolume| devices::is_default(&volume.target);
         let (devices, volumes): (Vec<_>, Vec<_>) = volumes.into_iter().partition(is_device);
         let is_image = self.spec.rootfs.is_image();
         let has_network_files = |volume: &ReadyVolume| {

@@ -5,6 +5,8 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use libcontainer::syscall::Syscall;
+use libcontainer::syscall::linux::LinuxSyscall;
 use nix::sched::CloneFlags;
 use rustix::fs::CWD;
 use rustix::io::Errno;
@@ -51,10 +53,7 @@ impl Linux {
 /// Makes a mount the root of the calling process' mount namespace, and unmounts the old root with all mounts below it.
 pub(crate) fn change_root(to: BorrowedFd<'_>) -> io::Result<()> {
     rustix::process::fchdir(to)?;
-    // This stacks the old root on top of the new one, so that `.` refers to the old root (pivot_root(2)).
-    rustix::process::pivot_root(".", ".")?;
-    unmount(".", UnmountFlags::DETACH)?;
-    Ok(rustix::process::chdir("/")?)
+    LinuxSyscall.pivot_rootfs(Path::new(".")).map_err(io::Error::other)
 }
 
 impl Mounts for Linux {
