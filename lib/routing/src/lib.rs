@@ -8,3 +8,4 @@ pub mod claims;
 pub mod default_route;
 pub mod dns_labels;
 pub mod labels;
+pub mod route_check;

@@ -95,6 +95,7 @@ const GATEWAY: &[(&str, &str)] = &[
     ("SignOut", "/logout"),
     ("Providers", "/acs/api/v1/auth/providers"),
     ("Version", "/dcos-metadata/dcos-version.json"),
+    ("IngressCheck", "/ingress/check"),
     ("UiConfig", "/dcos-metadata/ui-config.json"),
     ("Metadata", "/metadata"),
     ("BuildInfo", "/pkgpanda/active.buildinfo.full.json"),

@@ -29,6 +29,7 @@ pub(crate) mod outcomes;
 mod problems;
 #[cfg(test)]
 mod protocol_tests;
+mod route_check;
 mod routes;
 mod servers;
 mod settings;
@@ -79,6 +80,7 @@ pub(crate) use labels::AllowedNetwork;
 pub(crate) use load::{OpenRequest, UpstreamLoad};
 pub(crate) use middlewares::UserHeaders;
 pub(crate) use problems::report_lost_master;
+pub(crate) use route_check::RouteChecker;
 pub use settings::{IngressSettings, check_dns_hook};
 pub(crate) use stopped::MarathonAddress;
 
@@ -128,6 +130,7 @@ pub(crate) struct Ingress {
     /// The ports that containers can reach.
     pub(crate) listeners: Listeners,
     pub(crate) metrics: IngressMetrics,
+    pub(crate) route_checker: RouteChecker,
     pub(crate) stopped_hosts: StoppedHosts,
     pub(crate) default_router: Arc<DefaultRouter>,
     /// For the operators' port; none without HTTPS.
@@ -186,14 +189,14 @@ impl Ingress {
         let mut parts = JoinSet::new();
         let tls = https.is_some().then(|| start_tls(&settings, relay, &routes, &mut parts)).transpose()?;
         let console_certificates = tls.as_ref().map(|tls| tls.console.clone());
-        let mut builder = TableBuilder::new(settings.group);
+        let mut builder = TableBuilder::new(settings.group.clone());
         let outcomes = builder.outcomes.clone();
         parts.spawn(problems::report_failing_apps(routes.clone(), Monitor::new(outcomes.clone())));
         let access_log = settings.access_log.map(AccessLog::new);
         if let Some(log) = &access_log {
             parts.spawn(log.clone().run());
         }
-        builder.allowed_ports = settings.tcp_ports;
+        builder.allowed_ports = settings.tcp_ports.clone();
         let local_addresses = serving::address::own_addresses();
         let ports = settings.http_port.into_iter().chain(settings.https_port);
         builder.own_listeners = ports
@@ -230,6 +233,14 @@ impl Ingress {
         let tcp = TcpPorts::new(settings.ip, shared.clone());
         let fixed = addresses.iter().flatten().map(SocketAddr::port).collect();
         let mut listeners = Listeners { ip: settings.ip, fixed, app_ports: tcp.open_ports() };
+        let route_checker = RouteChecker {
+            routes: routes.clone(),
+            group: settings.group,
+            ip: settings.ip,
+            addresses,
+            allowed_ports: settings.tcp_ports,
+            open_ports: tcp.open_ports(),
+        };
         servers.spawn(tcp.run(stopped.clone()));
         // Containers can't reach a loopback address, so HTTP and the apps' ports are also opened at a second one.
         let mut second_http = None;
@@ -250,6 +261,7 @@ impl Ingress {
             addresses,
             listeners,
             metrics,
+            route_checker,
             stopped_hosts,
             default_router,
             console_certificates,

@@ -25,7 +25,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longer than an election.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Most instances that are probed at a time.
-const MAX_PROBES: usize = 100;
+pub(super) const MAX_PROBES: usize = 100;
 
 pub(crate) async fn report_lost_master(directory: Arc<DirectoryWatch>) {
     let mut last_connected = Instant::now();
@@ -70,7 +70,7 @@ fn suspects(table: &RoutingTable, failures: &BTreeMap<SocketAddr, ErrorKind>) ->
 }
 
 /// Tries to connect. Returns the address with the cause of the failure, or `None` if it works.
-async fn probe(address: SocketAddr) -> Option<(SocketAddr, ErrorKind)> {
+pub(super) async fn probe(address: SocketAddr) -> Option<(SocketAddr, ErrorKind)> {
     match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
         Ok(connected) => Some((address, connected.err()?.kind())),
         Err(_) => Some((address, ErrorKind::TimedOut)),

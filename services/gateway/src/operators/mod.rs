@@ -17,6 +17,7 @@ mod pages;
 mod permissions;
 mod registry;
 mod revocation;
+mod route_check;
 mod routes;
 mod servers;
 mod services;
@@ -45,6 +46,7 @@ use tokio::sync::watch;
 use wire::media::JSON;
 
 use crate::config::Config;
+use crate::ingress::RouteChecker;
 use crate::metrics::Metrics;
 use crate::paths;
 use crate::proxy::{FailureCause, ReverseProxy, Upstream};
@@ -70,6 +72,8 @@ pub(crate) struct Parts {
     /// Proxy for tasks and web pages of frameworks.
     pub services: ReverseProxy,
     pub metrics: Metrics,
+    /// None without an ingress.
+    pub route_checker: Option<RouteChecker>,
     /// The gateway's own address for others.
     pub address: String,
 }
@@ -108,6 +112,7 @@ pub(crate) struct Operators {
     authorities: Option<PathBuf>,
     address: String,
     metrics: Metrics,
+    route_checker: Option<RouteChecker>,
     budget: ResponseBudget,
 }
 
@@ -153,6 +158,7 @@ impl Operators {
             authorities: config.tls.and_then(|tls| tls.ca_file),
             address: parts.address,
             metrics: parts.metrics,
+            route_checker: parts.route_checker,
             budget: ResponseBudget::default(),
         }
     }
@@ -270,6 +276,7 @@ impl Operators {
             Route::Login => sign_in::log_in(&self.logins, exchange.request, connection).await,
             Route::SignOut => Ok(sign_in::sign_out(&self.logins, exchange.request.headers(), client)),
             Route::BuildInfo => self.build_info(&exchange.user, uri).await,
+            Route::IngressCheck => Box::pin(self.check_routes(exchange)).await,
             Route::AddSlash => Ok(add_slash(uri)),
             other => self.page(other).await,
         }

@@ -3,7 +3,7 @@
 
 use http::{Method, StatusCode};
 use sdk::grants::UnknownGrants;
-use security::access::Action::{ManageServers, UseService, ViewServers};
+use security::access::Action::{ManageServers, UseService, ViewApp, ViewServers};
 use security::access::{AccessPolicy, Check, Denied, Object};
 use serving::ErrorResponse;
 
@@ -27,6 +27,7 @@ impl Route<'_> {
             Route::Home | Route::Metadata | Route::BuildInfo => Check::Login,
             Route::AddSlash | Route::Unavailable(_) | Route::Unknown => Check::Login,
             Route::Metrics | Route::Prometheus => Check::Gate(&[ViewServers]),
+            Route::IngressCheck => Check::Objects(&[ViewApp]),
             Route::Console => Check::PassedOn,
             Route::Service(_) => Check::Objects(&[UseService]),
             Route::Server(route) => match route.server {
@@ -79,7 +80,10 @@ impl Operators {
     }
 
     /// The policy, or 503 if it is unknown. A gateway without authentication uses the default one until a master answers.
-    fn or_open(&self, policy: Result<AccessPolicy, UnknownGrants>) -> Result<AccessPolicy, ErrorResponse> {
+    pub(super) fn or_open(
+        &self,
+        policy: Result<AccessPolicy, UnknownGrants>,
+    ) -> Result<AccessPolicy, ErrorResponse> {
         match policy {
             Err(UnknownGrants::NoAnswer(_)) if !self.logins.is_required => Ok(AccessPolicy::default()),
             other => {

@@ -30,6 +30,8 @@ pub(super) enum Route<'a> {
     Health,
     Metrics,
     Prometheus,
+    /// `/ingress/check`
+    IngressCheck,
     /// A server of the cluster.
     Server(ServerRoute<'a>),
     /// The rest after `/service/`.
@@ -82,6 +84,7 @@ const PATHS: &[(&str, Route<'static>)] = &[
     ("/metadata", Route::Metadata),
     ("/pkgpanda/active.buildinfo.full.json", Route::BuildInfo),
     ("/ca/dcos-ca.crt", Route::Authorities),
+    (routing::route_check::ROUTE_CHECK_PATH, Route::IngressCheck),
     ("/health", Route::Health),
     ("/metrics", Route::Prometheus),
     ("/metrics/snapshot", Route::Metrics),

@@ -111,6 +111,7 @@ async fn start_with(master: SocketAddr, flags: &[(&str, &str)], server: Option<C
         servers,
         services: ReverseProxy::new(ProxySettings::default()),
         metrics,
+        route_checker: None,
         address: "127.0.0.1".to_owned(),
     };
     let operators = Arc::new(Operators::new(config, parts));

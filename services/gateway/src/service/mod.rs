@@ -143,6 +143,7 @@ impl Gateway {
             servers,
             services,
             metrics,
+            route_checker: ingress.as_ref().map(|ingress| ingress.route_checker.clone()),
             address: advertised_ip(address.ip()).to_string(),
         };
         let operators = Arc::new(Operators::new(config, parts));

@@ -13,7 +13,7 @@ use std::time::Instant;
 use serving::problems::{Problem, ProblemKind, Subject};
 
 use super::instances::{Instance, Instances};
-use super::labels::{HostPattern, PathPattern, RouteOptions};
+use super::labels::{HostPattern, PathPattern, RouteAddress, RouteOptions};
 use super::outcomes::AppCounters;
 
 pub(super) use builder::TableBuilder;
@@ -81,6 +81,17 @@ impl RoutingTable {
     pub(super) fn find(&self, is_encrypted: bool, host: &str, path: &str) -> Option<&Arc<Route>> {
         let table = if is_encrypted { &self.https } else { &self.http };
         table.find(&host_name(host), path)
+    }
+
+    /// The route with exactly these patterns.
+    pub(super) fn at(&self, address: &RouteAddress) -> Option<&Arc<Route>> {
+        let table = if address.is_encrypted { &self.https } else { &self.http };
+        let routes = match &address.host {
+            HostPattern::Exact(name) => table.exact.get(name)?,
+            HostPattern::Below(domain) => table.below.get(domain)?,
+            HostPattern::Any => &table.any,
+        };
+        routes.iter().find(|(path, _)| *path == address.path).map(|(_, route)| route)
     }
 
     /// Whether an HTTPS route names this lower-case host, exactly or by a pattern for its domain.
