@@ -44,6 +44,9 @@ struct Content {
     bytes: u64,
     /// The newest ctime in nanoseconds. Unlike mtime, no copy can preserve it.
     changed: i64,
+    /// Whether a copy that preserves times has not finished. Such a program sets the mtime of an entry last, so until then
+    /// it equals the ctime.
+    is_unfinished: bool,
 }
 
 impl Orphan {
@@ -55,11 +58,20 @@ impl Orphan {
         let mut content = Content::default();
         // The trailing `.` follows a symlink at the top, which `symlink_metadata` otherwise wouldn't.
         let mut pending = vec![self.path.join(".")];
+        let mut has_preserved_time = false;
+        let mut has_fresh_time = false;
         while let Some(path) = pending.pop() {
             let Ok(metadata) = path.symlink_metadata() else { continue };
             let changed =
                 metadata.ctime().saturating_mul(1_000_000_000).saturating_add(metadata.ctime_nsec());
             content.changed = content.changed.max(changed);
+            if let Ok(modified) = metadata.modified()
+                && let Ok(created) = metadata.created()
+            {
+                has_preserved_time |= modified < created;
+            }
+            has_fresh_time |=
+                metadata.mtime() == metadata.ctime() && metadata.mtime_nsec() == metadata.ctime_nsec();
             if metadata.is_dir() {
                 let count_before = pending.len();
                 pending.extend(fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path()));
@@ -68,6 +80,7 @@ impl Orphan {
                 content.bytes += metadata.len();
             }
         }
+        content.is_unfinished = has_preserved_time && has_fresh_time;
         self.content = Some(content);
     }
 }
@@ -128,6 +141,33 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_copy_is_unfinished_until_all_its_times_are_set() {
+        let work = tempfile::tempdir().unwrap();
+        let directory = work.path().join(ROLES).join("db/data");
+        fs::create_dir_all(&directory).unwrap();
+        fs::write(directory.join("rows"), "42").unwrap();
+        let is_unfinished = || {
+            let mut orphan = list(
+                &Paths::new(work.path()),
+                &Resources::from_iter([model::Resource::scalar(
+                    "disk",
+                    model::Milli::from_f64(1.0).unwrap(),
+                )]),
+            )
+            .remove(0);
+            orphan.measure("data");
+            orphan.content.unwrap().is_unfinished
+        };
+        let set_time =
+            |path: PathBuf| fs::File::open(path).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        assert!(!is_unfinished(), "an original");
+        set_time(directory.join("rows"));
+        assert!(is_unfinished());
+        set_time(directory);
+        assert!(!is_unfinished());
+    }
 
     #[test]
     fn only_directories_without_a_record_are_orphans() {

@@ -38,7 +38,7 @@ api::responses! {
     /// `/trash?measure=ID`.
     struct Measured { orphans: Vec<MeasuredDirectory> }
     struct MeasuredDirectory { path: String, content: Content }
-    struct Content { entries: u64, bytes: u64, changed: i64 }
+    struct Content { entries: u64, bytes: u64, changed: i64, is_unfinished: bool }
 }
 
 /// A directory of Mesos on an agent.

@@ -60,6 +60,8 @@ fn objection(record: &Record, directories: &[Directory], is_vouched: bool) -> Op
             "is empty"
         } else if record.outdated.contains(&directory.content.changed) {
             "has not changed since the app stopped"
+        } else if directory.content.is_unfinished {
+            "looks like a copy that is running or was interrupted"
         } else {
             return None;
         };
@@ -100,7 +102,7 @@ mod tests {
         let directory = |id: &str, entries, changed| Directory {
             id: id.to_owned(),
             host: "new".to_owned(),
-            content: Content { entries, bytes: 0, changed },
+            content: Content { entries, changed, ..Content::default() },
         };
         let check = |second, is_vouched| objection(&record, &[directory("a", 1, 8), second], is_vouched);
         assert_eq!(check(directory("b", 1, 9), false), None);
