@@ -14,8 +14,13 @@ pub(crate) fn refusals(config: &Config, confinement: &Confinement, needs: &Needs
     // An empty `flag` means that no agent flag would lift the refusal.
     let final_refusal = |text: String| Refusal { text, flag: String::new() };
     let task = task_of(needs);
+    // The request names no networks, which would imply the host's. The scheduler's dry run checks the real ones.
+    let mut offline = task.container.clone().unwrap_or_default();
+    let docker =
+        offline.docker.get_or_insert_with(|| DockerInfo { image: needs.image.clone(), ..Default::default() });
+    docker.set_network(v1::container_info::docker_info::Network::None);
     if let Some(policy) = confinement.restrictions()
-        && let Err(why) = policy.check_container(task.container.as_ref(), task.command.as_ref())
+        && let Err(why) = policy.check_container(Some(&offline), task.command.as_ref())
     {
         return vec![final_refusal(policy::refusal(&why))];
     }
