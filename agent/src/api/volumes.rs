@@ -98,6 +98,7 @@ pub(super) async fn compare(
 }
 
 /// `action=locate&stack=NAME` with a list of host paths. The response has the [`HostPath`] of each that the stack may mount.
+/// With `count=files`, a directory with only empty directories is empty.
 pub(super) async fn locate(
     api: &Api,
     query: &Query,
@@ -115,8 +116,10 @@ pub(super) async fn locate(
     if paths.len() > MAX_LOCATED_PATHS {
         return Err(bad_request(format!("Expecting up to {MAX_LOCATED_PATHS} paths")));
     }
-    let describe =
-        move |path: String| Some((path.clone(), host_paths::describe(path.as_ref(), &allowed_dirs)?));
+    let counts_only_files = query.get("count") == Some("files");
+    let describe = move |path: String| {
+        Some((path.clone(), host_paths::describe(path.as_ref(), &allowed_dirs, counts_only_files)?))
+    };
     let host_paths_by_name: BTreeMap<String, HostPath> =
         blocking(move || paths.into_iter().filter_map(describe).collect()).await?;
     Ok(with_type(StatusCode::OK, media::JSON, json!(host_paths_by_name).to_string().into()))

@@ -5,18 +5,17 @@ use std::collections::BTreeMap;
 use anyhow::{Context as _, ensure};
 use api::PathId;
 use api::definition::Definition;
-use client::{Chronos, Marathon, Master, SchedulerInfo, parse};
+use client::{Chronos, Marathon, Masters, SchedulerInfo, parse};
 use command_line::connection::Connection;
 use command_line::flags::Flags;
 use command_line::invocation::CommandError;
 use http::Method;
 
 use super::apps::{AppPair, MarathonApi};
-use super::exported::{Exported, has_persistent_volumes};
-use super::inspect::{Inspector, Schedulers, Subject, Verdict};
+use super::exported::Exported;
 use super::jobs::{ChronosApi, JobSides};
 use super::old::{OldCluster, Server, Source};
-use super::selection::{Inventory, Selection};
+use super::selection::Selection;
 
 api::responses! {
     /// `/v2/apps`.
@@ -25,6 +24,7 @@ api::responses! {
 
 pub(super) struct Clusters {
     pub old: OldCluster,
+    pub masters: Masters,
     pub marathon: Marathon,
     pub chronos: Chronos,
 }
@@ -33,7 +33,12 @@ impl Clusters {
     pub fn new(flags: &Flags, old: OldCluster) -> Result<Clusters, CommandError> {
         let connection = Connection::new(flags);
         let marathon = Marathon(connection.marathon()?.0.without_warnings());
-        Ok(Clusters { old, marathon, chronos: Chronos(connection.chronos()?.0.without_warnings()) })
+        Ok(Clusters {
+            old,
+            masters: connection.masters()?,
+            marathon,
+            chronos: Chronos(connection.chronos()?.0.without_warnings()),
+        })
     }
 
     pub fn app<'a>(&'a self, id: &'a PathId, definition: &Definition) -> anyhow::Result<AppPair<'a>> {
@@ -62,61 +67,28 @@ impl Clusters {
         Ok(())
     }
 
-    /// The verdicts on the old definitions: apps and pods first, in the order of the selection.
-    pub async fn inspect(
+    /// The definitions that tepui has of the selection's kinds, by their ids.
+    pub async fn fetch_existing(
         &self,
-        master: Master,
-        inventory: &Inventory,
         selection: &Selection,
-        adds_docker_defaults: bool,
-    ) -> anyhow::Result<Vec<Verdict>> {
+    ) -> anyhow::Result<BTreeMap<String, Definition>> {
         let mut existing =
             if selection.apps.is_empty() { BTreeMap::new() } else { self.fetch_workloads().await? };
-        let jobs: Vec<Definition> =
-            selection.families.iter().flatten().filter_map(|name| inventory.job(name)).collect();
-        if !jobs.is_empty() {
+        if selection.families.iter().any(|family| !family.is_empty()) {
             self.chronos.require_dry_runs().await?;
             let listed = ChronosApi::New(&self.chronos).list().await?.into_iter();
             existing.extend(listed.map(|job| (job.name.text(), Definition::Job(job.into()))));
         }
-        let workloads = || selection.apps.iter().map(|id| &inventory.marathon.workloads[id]);
-        let subject = |definition: Definition| {
-            let is_running =
-                existing.get(definition.id()).is_some_and(|deployed| deployed.count().number() != Some(0));
-            Subject { definition, adds_docker_defaults, is_running }
-        };
-        let subjects =
-            workloads().map(|workload| workload.definition.clone()).chain(jobs).map(subject).collect();
-        let schedulers = Schedulers { marathon: Some(&self.marathon), chronos: Some(&self.chronos) };
-        let mut verdicts = Inspector::new(schedulers, master).await?.inspect(subjects).await?;
-        for verdict in &mut verdicts {
-            verdict.existing = existing.remove(verdict.definition.id());
-        }
-        let cycles = inventory.cycles();
-        // The verdicts of apps and pods come first, so the `zip` leaves out the jobs.
-        for (verdict, workload) in verdicts.iter_mut().zip(workloads()) {
-            if cycles.contains(&workload.definition.path()) {
-                verdict.blockers.push("its dependencies form a cycle".to_owned());
-            }
-            if has_persistent_volumes(&workload.definition) {
-                verdict.add_volumes(&workload.volumes);
-            }
-        }
-        Ok(verdicts)
+        Ok(existing)
     }
 
     /// The apps and pods that tepui has, by their ids.
     async fn fetch_workloads(&self) -> anyhow::Result<BTreeMap<String, Definition>> {
         let Listed { apps } = self.marathon.get("/v2/apps").await?;
-        let mut definitions = BTreeMap::new();
-        for app in apps {
-            // The list presents a pod as an app.
-            let app_or_pod = app.get("pod").cloned().unwrap_or(app);
-            for workload in Exported::of(app_or_pod).workloads.into_values() {
-                definitions.insert(workload.definition.id().to_owned(), workload.definition);
-            }
-        }
-        Ok(definitions)
+        let pods: Vec<serde_json::Value> = self.marathon.get("/v2/pods").await?;
+        // The first list presents a pod as an app, which its real definition then replaces.
+        let workloads = Exported::of([apps, pods].concat().into()).workloads.into_values();
+        Ok(workloads.map(|workload| (workload.definition.id().to_owned(), workload.definition)).collect())
     }
 }
 

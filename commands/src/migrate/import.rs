@@ -119,7 +119,6 @@ async fn import(marathon: &Marathon, exported: Exported, options: Options) -> an
     let subject = |workload: &&Workload| Subject {
         definition: workload.definition.clone(),
         adds_docker_defaults: options.adds_docker_defaults,
-        is_running: false,
     };
     let mut rows = Vec::new();
     // Groups come first, because apps may depend on them and get their roles from them.
@@ -136,8 +135,10 @@ async fn import(marathon: &Marathon, exported: Exported, options: Options) -> an
     let mut verdicts = Box::pin(inspector.inspect(subjects)).await?.into_iter();
     for workload in &workloads {
         if is_new(&workload)
-            && let Some(verdict) = verdicts.next()
+            && let Some(mut verdict) = verdicts.next()
         {
+            // An import stops nothing, so each workload is placed alone.
+            verdict.place(&mut inspector.room());
             rows.push(create(marathon, workload, verdict, options).await);
         } else {
             rows.push(Row::new(workload.definition.id(), "exists", &[]));

@@ -37,7 +37,7 @@ async fn inspect(
         let lacks_defaults =
             existing.get(job.name.as_str()).is_some_and(|current| docker_defaults::add(current).is_some());
         let definition = Definition::Job(job.into());
-        Subject { definition, adds_docker_defaults: adds_defaults && !lacks_defaults, is_running: false }
+        Subject { definition, adds_docker_defaults: adds_defaults && !lacks_defaults }
     };
     let inspector = Inspector::of_scheduler(Schedulers { chronos: Some(chronos), marathon: None }).await;
     let mut verdicts = Box::pin(inspector.inspect(jobs.into_iter().map(subject).collect())).await?;

@@ -7,14 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::admission::{Needs, Refusal};
 use api::definition::{Definition, JobDefinition};
-use client::{Agent, Chronos, Diff, Marathon, Master, Rejected};
+use client::{Agent, Chronos, Diff, Marathon, Master, Rejected, RoleQuotas};
 use command_line::print::{self, TextTable, visible};
 use futures_util::future::join_all;
 use model::image_pull::{PullRequest, may_hold_credentials};
 use serde_json::json;
 
+use super::demand::Demand;
 use super::exported::VolumeSet;
-use super::standing::Standing;
+use super::room::{Places, Room};
 use super::{docker_defaults, placement};
 use crate::stack::MAX_PARALLEL;
 use crate::stack::image_lookup::resolve_all;
@@ -31,8 +32,12 @@ pub(super) struct Schedulers<'a> {
 pub(super) struct Verdict {
     /// The definition to create.
     pub definition: Definition,
-    /// The one that tepui has already, if that was looked up.
-    pub existing: Option<Definition>,
+    /// The role that Marathon would give it.
+    pub role: String,
+    /// The ids of the agents that can run it.
+    pub agents: BTreeSet<String>,
+    /// Where its instances would run; `None` until all of them are placed.
+    pub places: Option<Places>,
     /// Why the scheduler refuses it.
     pub refusals: Vec<String>,
     /// Why it wouldn't start.
@@ -53,6 +58,8 @@ pub(super) struct Verdict {
 #[derive(Default)]
 struct Admission {
     is_accepted: bool,
+    /// The ids of the agents that refuse it.
+    refusing: BTreeSet<String>,
     /// The host with the fewest refusals.
     closest: Option<(String, Vec<Refusal>)>,
     /// Why an agent that accepts the workload refuses Docker's defaults.
@@ -63,21 +70,60 @@ pub(super) struct Inspector<'a> {
     schedulers: Schedulers<'a>,
     /// `None` if it can't be reached, which leaves only the schedulers' checks.
     master: Option<Master>,
-    agents: Vec<Agent>,
-    volumes: BTreeSet<String>,
+    /// The agents that take tasks.
+    pub agents: Vec<Agent>,
+    quotas: RoleQuotas,
+    /// The ids of the agents that have each named volume.
+    volumes: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// A definition to inspect.
 pub(super) struct Subject {
     pub definition: Definition,
     pub adds_docker_defaults: bool,
-    /// Whether its instances run on tepui already, and need no further resources.
-    pub is_running: bool,
 }
 
 impl Verdict {
-    pub fn standing(&self) -> Standing {
-        Standing::of(&self.definition, self.existing.as_ref())
+    pub fn new(definition: Definition) -> Verdict {
+        Verdict {
+            definition,
+            role: "*".to_owned(),
+            agents: BTreeSet::new(),
+            places: None,
+            refusals: Vec::new(),
+            blockers: Vec::new(),
+            flags: BTreeSet::new(),
+            differences: Vec::new(),
+            notes: Vec::new(),
+            changed_fields: Vec::new(),
+            empty_volumes: Vec::new(),
+        }
+    }
+
+    /// The number of instances that need room now. A job has none, since its runs can wait.
+    pub fn count(&self) -> u32 {
+        if self.definition.job().is_some() { 0 } else { self.definition.count().number().unwrap_or(1) }
+    }
+
+    pub fn demand(&self) -> Demand {
+        Demand::of(&self.definition, &self.role)
+    }
+
+    /// Adds a blocker that no agent's flag lifts.
+    pub fn block(&mut self, why: String) {
+        self.blockers.push(why);
+        self.flags.clear();
+    }
+
+    /// Takes room for its instances. If no agent can run it, it has a blocker already.
+    pub fn place(&mut self, room: &mut Room<'_>) {
+        if self.agents.is_empty() || !self.refusals.is_empty() {
+            return;
+        }
+        match room.place(&self.demand(), self.count(), &self.agents) {
+            Ok(places) => self.places = Some(places),
+            Err(why) => self.block(why.to_string()),
+        }
     }
 
     pub fn is_blocked(&self) -> bool {
@@ -146,10 +192,20 @@ impl Row {
 impl<'a> Inspector<'a> {
     pub async fn new(schedulers: Schedulers<'a>, master: Master) -> anyhow::Result<Inspector<'a>> {
         let mut agents = master.agents().await?;
-        agents.retain(|agent| agent.active);
+        agents.retain(|agent| agent.active && !agent.deactivated);
         let records = Box::pin(Records::fetch(&master)).await?;
-        let volumes = records.all().map(|record| record.path.clone()).collect();
-        Ok(Inspector { schedulers, master: Some(master), agents, volumes })
+        agents.retain(|agent| !records.list.down.contains(&agent.id));
+        let mut volumes: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+        for record in records.all() {
+            volumes.entry(record.path.clone()).or_default().insert(record.agent_id.clone());
+        }
+        // A user who may not see the quotas learns of them when an instance waits.
+        let quotas = master.get("/roles").await.unwrap_or_default();
+        Ok(Inspector { schedulers, master: Some(master), agents, quotas, volumes })
+    }
+
+    pub fn room(&self) -> Room<'_> {
+        Room::new(&self.agents, &self.quotas)
     }
 
     /// An inspector for the import commands, which know only their scheduler and ask it for its master.
@@ -165,7 +221,13 @@ impl<'a> Inspector<'a> {
         };
         Box::pin(connect).await.unwrap_or_else(|error| {
             print::note(format_args!("warning: the agents are not checked: {error:#}"));
-            Inspector { schedulers, master: None, agents: Vec::new(), volumes: BTreeSet::new() }
+            Inspector {
+                schedulers,
+                master: None,
+                agents: Vec::new(),
+                quotas: RoleQuotas::default(),
+                volumes: BTreeMap::new(),
+            }
         })
     }
 
@@ -174,18 +236,22 @@ impl<'a> Inspector<'a> {
     pub async fn inspect(&self, subjects: Vec<Subject>) -> anyhow::Result<Vec<Verdict>> {
         let mut verdicts = Vec::new();
         let mut plans = Vec::new();
-        for Subject { definition, adds_docker_defaults, is_running } in subjects {
-            let count = if is_running { 0 } else { definition.count().number().unwrap_or(1).max(1) };
+        for Subject { definition, adds_docker_defaults } in subjects {
+            let mut count = definition.count().number().unwrap_or(1).max(1);
             let mut verdict = self.first_verdict(definition);
-            let placement_result =
-                self.master.as_ref().map(|_| placement::candidates(&verdict.definition, count, &self.agents));
-            // If no agent fits, the dry run asks for 0 instances, because Marathon would only repeat that reason.
-            let count = if let Some(Err(_)) = placement_result { 0 } else { count };
-            let candidates = placement_result.unwrap_or(Ok(Vec::new())).unwrap_or_else(|why| {
-                verdict.blockers.push(why);
-                // All agents are still asked, so that the user learns of all blockers at once.
-                self.agents.iter().collect()
-            });
+            let candidates = match self.candidates(&verdict.definition) {
+                Ok(candidates) => {
+                    verdict.agents = candidates.iter().map(|agent| agent.id.clone()).collect();
+                    candidates
+                }
+                Err(why) => {
+                    verdict.blockers.push(why);
+                    // Marathon would only repeat that reason.
+                    count = 0;
+                    // All agents are still asked, so that the user learns of all blockers at once.
+                    self.agents.iter().collect()
+                }
+            };
             let widened = if adds_docker_defaults { docker_defaults::add(&verdict.definition) } else { None };
             let agents = candidates.into_iter().map(|agent| agent.id.as_str()).collect();
             plans.push(Questions { needs: placement::needs(&verdict.definition), widened, agents, count });
@@ -200,6 +266,27 @@ impl<'a> Inspector<'a> {
         Ok(verdicts)
     }
 
+    /// The agents that could get the tasks; none without a master. A single instance follows its named volumes.
+    fn candidates(&self, definition: &Definition) -> Result<Vec<&Agent>, String> {
+        if self.master.is_none() {
+            return Ok(Vec::new());
+        }
+        let mut agents = placement::candidates(definition, &self.agents)?;
+        for path in definition.named_volumes() {
+            if definition.count().number() == Some(1)
+                && let Some(holders) = self.volumes.get(&path)
+            {
+                agents.retain(|agent| holders.contains(&agent.id));
+                if agents.is_empty() {
+                    return Err(format!(
+                        "no agent that suits it has the volume {path}; see `tepui volume move`"
+                    ));
+                }
+            }
+        }
+        Ok(agents)
+    }
+
     /// The differences that the definition itself shows.
     fn first_verdict(&self, definition: Definition) -> Verdict {
         let mut differences = Vec::new();
@@ -208,7 +295,7 @@ impl<'a> Inspector<'a> {
             differences.push(format!("a move doesn't copy the host path {}", host_paths.join(", ")));
         }
         let mut empty_volumes = definition.named_volumes();
-        empty_volumes.retain(|path| !self.volumes.contains(path));
+        empty_volumes.retain(|path| !self.volumes.contains_key(path));
         differences.extend(
             empty_volumes.iter().map(|path| {
                 format!("the volume {path} would start empty; fill it with `tepui volume import`")
@@ -226,17 +313,7 @@ impl<'a> Inspector<'a> {
                 "'{first_argument}' was the program's name under Mesos, and is its first argument here"
             ));
         }
-        Verdict {
-            definition,
-            existing: None,
-            refusals: Vec::new(),
-            blockers: Vec::new(),
-            flags: BTreeSet::new(),
-            differences,
-            notes: Vec::new(),
-            changed_fields: Vec::new(),
-            empty_volumes,
-        }
+        Verdict { differences, empty_volumes, ..Verdict::new(definition) }
     }
 
     /// Asks the agents in batches, and returns one `Admission` for each plan. Agents that fail only cause a warning.
@@ -299,7 +376,7 @@ impl<'a> Inspector<'a> {
     }
 
     /// Adds the scheduler's findings, without those that repeat `lookup_errors`.
-    async fn dry_run(
+    pub async fn dry_run(
         &self,
         verdict: &mut Verdict,
         count: u32,
@@ -321,11 +398,15 @@ impl<'a> Inspector<'a> {
         let is_new = |text: &String| !lookup_errors.iter().any(|lookup_error| text.contains(lookup_error));
         match result {
             Ok(Diff { changes, warnings, blocker, .. }) => {
+                let role = changes.iter().flatten().find(|change| change.field == "role");
+                if let Some(role) = role.and_then(|change| change.new.as_str()) {
+                    role.clone_into(&mut verdict.role);
+                }
                 verdict.changed_fields = changes.into_iter().flatten().map(|change| change.field).collect();
                 verdict.differences.extend(warnings.into_iter().filter(is_new));
                 if let Some(why) = blocker.filter(|why| !verdict.blockers.contains(why)) {
-                    verdict.blockers.push(why);
-                    verdict.flags.clear();
+                    verdict.block(why);
+                    verdict.agents.clear();
                 }
             }
             // Marathon 1.9 adds its own role to each definition, so a rejected role is removed and the dry run repeated.
@@ -375,6 +456,10 @@ pub(super) fn set_count(definition: &mut Definition, count: u32) {
 fn describe_rejection(rejected: &Rejected) -> String {
     match rejected.path.trim_start_matches("/apps(0)").trim_start_matches("/pods(0)") {
         "" | "/" => rejected.text.clone(),
+        path if path.ends_with("/acceptedResourceRoles") => format!(
+            "{path}: {}; replace it by a constraint on an agent's --attributes, and move that definition with --edited",
+            rejected.text.trim_end_matches('.')
+        ),
         path => format!("{path}: {}", rejected.text),
     }
 }
@@ -420,7 +505,10 @@ impl Admission {
         if answer.refusals.is_empty() {
             self.is_accepted = true;
             self.without_defaults = self.without_defaults.take().or(answer.with_defaults.into_iter().next());
-        } else if self.closest.as_ref().is_none_or(|(_, fewest)| answer.refusals.len() < fewest.len()) {
+            return;
+        }
+        self.refusing.insert(agent.id.clone());
+        if self.closest.as_ref().is_none_or(|(_, fewest)| answer.refusals.len() < fewest.len()) {
             self.closest = Some((agent.hostname.clone(), answer.refusals));
         }
     }
@@ -428,6 +516,7 @@ impl Admission {
 
 /// Adds the agents' refusals to the verdict, and adopts the `widened` definition if the agents accept Docker's defaults.
 fn apply_admission(verdict: &mut Verdict, widened: Option<Definition>, admission: Admission) {
+    verdict.agents.retain(|id| !admission.refusing.contains(id));
     if let Some((host, refusals)) = admission.closest {
         let texts = refusals.iter().map(|refusal| format!("on {host}: {}", refusal.text));
         if !admission.is_accepted {

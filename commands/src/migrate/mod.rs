@@ -7,6 +7,7 @@ mod apps;
 mod back;
 mod check;
 mod clusters;
+mod demand;
 mod docker_defaults;
 mod exported;
 pub mod import;
@@ -16,6 +17,8 @@ mod jobs;
 mod move_here;
 mod old;
 mod placement;
+mod plan;
+mod room;
 mod selection;
 mod standing;
 
@@ -49,11 +52,23 @@ model::flags! {
         docker_defaults: bool = "true",
     }
 
+    /// What `check` and `move` plan with.
+    pub struct PlanFlags {
+        docker_defaults: DockerDefaultsFlag,
+        /// Start workloads on empty directories where the agents lack their host paths.
+        empty_host_paths: bool,
+        /// Don't check that tepui's ingress serves the apps' host names and service ports.
+        ignore_routes: bool,
+        /// Use the definition that tepui has already, although it differs from the old cluster's.
+        edited: bool,
+    }
+
     pub struct PaceFlags {
         /// Stop each app before it starts on the other cluster, so that it never runs twice. This is the default for apps with
         /// volumes or a maximumOverCapacity of 0.
         stop_first: bool,
-        /// Cancel an app's deployment on the old cluster. `move` also tries workloads that are blocked.
+        /// Cancel an app's deployment on the old cluster. Also try workloads that are blocked; `move`
+        /// never stops one first that has no room.
         force: bool,
         /// How long a started app must stay healthy. Load balancers have this time to find its instances.
         settle: Duration = "5secs",
@@ -91,6 +106,18 @@ struct Pace {
     is_forced: bool,
     settle: Duration,
     timeout: Duration,
+}
+
+impl PlanFlags {
+    fn read(&self) -> Result<plan::Consent, model::flags::BadFlag> {
+        Ok(plan::Consent {
+            adds_docker_defaults: self.docker_defaults.docker_defaults.get()?,
+            has_empty_host_paths: self.empty_host_paths.get()?,
+            ignores_routes: self.ignore_routes.get()?,
+            is_edited: self.edited.get()?,
+            ..plan::Consent::default()
+        })
+    }
 }
 
 impl PaceFlags {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use api::ErrorBody;
+use api::responses::Response;
 use client::{json_request, parse};
 use command_line::input::read_up_to;
 use command_line::invocation::{CommandError, failed, usage};
@@ -31,6 +32,8 @@ model::flags! {
         old_marathon: Option<String>,
         /// URL of the old Chronos, such as http://user:password@host:4400.
         old_chronos: Option<String>,
+        /// URL of the old Mesos master, which `back` asks for free resources. Default: the one that the old Marathon names.
+        old_master: Option<String>,
         /// File with the CA certificates for https URLs of the old cluster.
         old_ca_file: Option<PathBuf>,
         /// File with a DC/OS authentication token for the old cluster.
@@ -47,6 +50,7 @@ pub(super) enum Source {
 pub(super) struct OldCluster {
     pub marathon: Option<Source>,
     pub chronos: Option<Source>,
+    pub master: Option<Source>,
 }
 
 /// An HTTP server, with the path below which it has the API.
@@ -77,7 +81,11 @@ impl OldCluster {
             }
             Ok(Some(source))
         };
-        let old = OldCluster { marathon: open(&flags.old_marathon)?, chronos: open(&flags.old_chronos)? };
+        let old = OldCluster {
+            marathon: open(&flags.old_marathon)?,
+            chronos: open(&flags.old_chronos)?,
+            master: open(&flags.old_master)?,
+        };
         if old.marathon.is_none() && old.chronos.is_none() {
             return Err(usage(
                 "name the old cluster with --old_marathon=URL or --old_chronos=URL; --marathon and --chronos are \
@@ -89,7 +97,11 @@ impl OldCluster {
 
     /// Refuses saved responses, for commands that change the old cluster.
     pub fn require_servers(&self) -> Result<(), CommandError> {
-        match [&self.marathon, &self.chronos].into_iter().flatten().find(|source| source.server().is_none()) {
+        match [&self.marathon, &self.chronos, &self.master]
+            .into_iter()
+            .flatten()
+            .find(|source| source.server().is_none())
+        {
             Some(file) => Err(usage(format!("{}: expected a URL; only `check` takes a file", file.name()))),
             None => Ok(()),
         }
@@ -140,7 +152,7 @@ fn without_login(url: &str) -> &str {
 }
 
 impl Server {
-    fn new(url: &str, tls: Option<ClientTls>, tls_flags: &str) -> anyhow::Result<Server> {
+    pub fn new(url: &str, tls: Option<ClientTls>, tls_flags: &str) -> anyhow::Result<Server> {
         let shown = without_login(url);
         let url: Uri = url.parse().with_context(|| format!("{shown}: not a URL"))?;
         let is_tls = url.scheme_str() == Some("https");
@@ -168,6 +180,10 @@ impl Server {
     /// Whether the URL names a page of the API, such as `/v2/apps`, instead of its root.
     pub fn names_page(&self) -> bool {
         self.path.contains("/v2/") || self.path.ends_with("/scheduler/jobs")
+    }
+
+    pub async fn get<T: Response>(&self, path: &str) -> anyhow::Result<T> {
+        Ok(parse(&successful(self.send(Method::GET, path, None).await?)?.body)?)
     }
 
     /// Sends a request below the server's path. A redirect is an error, but an error status is returned as a response.

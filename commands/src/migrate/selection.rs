@@ -68,7 +68,7 @@ impl Inventory {
 
     pub fn everything(&self) -> Selection {
         let jobs = self.jobs.iter().map(|job| job.name.text()).collect();
-        Selection { apps: self.marathon.workloads.keys().cloned().collect(), families: vec![jobs] }
+        Selection { apps: self.in_order(&self.marathon.workloads.keys().collect()), families: vec![jobs] }
     }
 
     /// Resolves the user's ids to apps, pods and jobs.

@@ -2,14 +2,8 @@
 
 use api::definition::Definition;
 
-use super::apps::{RECORD_LABEL, Record};
-use super::exported::has_persistent_volumes;
-use super::inspect::Verdict;
+use super::apps::Record;
 use super::jobs::is_marked;
-
-/// Fields that a move sets itself, or that change while a workload runs.
-const OWN_FIELDS: [&str; 6] =
-    ["instances", "scaling", "resolvedImages", "schedule", "disabled", "description"];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Standing {
@@ -23,7 +17,7 @@ pub(super) enum Standing {
 }
 
 /// Whether a job is enabled, or an app or pod isn't scaled to 0.
-fn runs(definition: &Definition) -> bool {
+pub(super) fn runs(definition: &Definition) -> bool {
     definition.job().map_or(definition.count().number() != Some(0), |job| job.disabled.get() != Some(&true))
 }
 
@@ -43,25 +37,4 @@ impl Standing {
             (false, _) => Standing::Moved,
         }
     }
-}
-
-/// Why a prepared definition is not the one that a move would create.
-pub(super) fn conflict(verdict: &Verdict) -> Option<String> {
-    let is_set_by_move = |field: &str| {
-        field.contains(RECORD_LABEL)
-            || field.split(['.', '/', '[']).next().is_some_and(|top| OWN_FIELDS.contains(&top))
-    };
-    let mut fields: Vec<&str> =
-        verdict.changed_fields.iter().map(String::as_str).filter(|field| !is_set_by_move(field)).collect();
-    if !verdict.refusals.is_empty() {
-        fields.push("it refuses the old one");
-    }
-    // Deleting an app deletes what it has written on tepui.
-    let alternative = if has_persistent_volumes(&verdict.definition) { "update" } else { "delete" };
-    (verdict.standing() == Standing::Prepared && !fields.is_empty()).then(|| {
-        format!(
-            "has another definition on tepui ({}); give --edited to use that one, or {alternative} it there",
-            fields.join(", ")
-        )
-    })
 }

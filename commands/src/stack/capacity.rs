@@ -8,13 +8,10 @@ use compose::stack::{Kind, Object};
 use model::overview::amount_text;
 
 use super::agents::AgentState;
+use super::amounts::{Amounts, RESOURCES, TOLERANCE};
 use super::plan::{Action, Plan};
 use super::watch::Feed;
 use super::{Clients, Findings};
-
-const RESOURCES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
-/// Amounts have three decimals.
-const TOLERANCE: f64 = 0.0005;
 
 /// An app, pod or one-shot job that a plan launches.
 struct Demand<'a> {
@@ -220,20 +217,19 @@ fn check_room(
         app.tasks.iter().filter(|task| task.slave_id == state.agent.id).count() as f64
     };
     let unused = |state: &AgentState| {
-        RESOURCES.map(|name| {
+        Amounts::from_fn(|name| {
             let freed: f64 = stopped.iter().map(|app| amount_of(app, name) * instances_on(app, state)).sum();
             state.agent.room(name, &roles) + freed
         })
     };
-    // For each agent, the free amounts in the order of `RESOURCES`.
-    let mut free: Vec<[f64; 4]> = agents.iter().map(unused).collect();
+    let mut free: Vec<Amounts> = agents.iter().map(unused).collect();
     // Replaced apps are placed first, beginning with the ones that don't grow, since they make room for the others.
     apps.sort_by_key(|demand| {
         (!is_replaced(demand), RESOURCES.iter().any(|name| demand.growth(name) > TOLERANCE))
     });
     for demand in apps {
         let app = demand.live.unwrap_or(&no_app);
-        let needs = RESOURCES.map(|name| demand.each(name));
+        let needs = Amounts::from_fn(|name| demand.each(name));
         let mut volumes = demand.object.definition.named_volumes();
         volumes.retain(|path| agents.iter().any(|state| state.has_volume(path)));
         let desired = demand.count().unwrap_or(1.0);
@@ -243,31 +239,21 @@ fn check_room(
         places.sort_by_key(|(state, _)| instances_on(app, state) < 1.0);
         for (state, free) in places {
             let instances = instances_on(app, state);
-            free.iter_mut().zip(RESOURCES).for_each(|(free, name)| *free += instances * amount_of(app, name));
+            free.add(instances, Amounts::from_fn(|name| amount_of(app, name)));
             let has_volumes = instances > 0.0 || volumes.iter().all(|path| state.has_volume(path));
             if demand.accepts(state) && has_volumes {
-                let limits = free.iter().zip(needs).filter(|(_, need)| *need > 0.0);
-                let count = limits
-                    .map(|(free, need)| ((free + TOLERANCE) / need).floor())
-                    .fold(missing, f64::min)
-                    .max(0.0);
-                free.iter_mut().zip(needs).for_each(|(free, need)| *free -= count * need);
+                let count = free.places_for(needs).min(missing);
+                free.add(-count, needs);
                 missing -= count;
             }
         }
         if missing > 0.0 {
-            let amounts: Vec<String> = RESOURCES
-                .iter()
-                .zip(needs)
-                .filter(|(_, need)| *need > 0.0)
-                .map(|(name, need)| amount_text(name, need))
-                .collect();
             findings.errors.push(demand.object.location.problem(format!(
                 "the stack keeps running as it is: for {}, \
                  no active agent with its constraints and volumes has room for {missing} of {desired} new \
                  instances ({} each); see `tepui agents list`",
                 demand.object.id,
-                amounts.join(", ")
+                needs.describe()
             )));
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use client::{Master, escape, json_request, parse};
+use client::{Agent, Master, escape, json_request, parse};
 use compose::stack::{Object, Stack};
 use futures_util::future::join_all;
 use model::stacks::{HostPath, MAX_LOCATED_PATHS};
@@ -95,10 +95,25 @@ pub(super) async fn locate(
     if state.keeps_files != Some(true) {
         return None;
     }
-    let client = master.client_for(&state.agent).ok()?;
-    let request = json_request(&format!("/api/volumes?action=locate&stack={}", escape(stack)), &json!(paths));
-    let reply = client.send(&request).await.ok()?;
-    Some((state.agent.id.clone(), parse(&reply.body).ok()?))
+    Some((state.agent.id.clone(), locate_on(master, &state.agent, stack, paths, "entries").await.ok()?))
+}
+
+/// What an agent has at those of these host paths that the `stack` may mount. `count` is `entries` or `files`: what a
+/// directory must have to be present.
+pub(crate) async fn locate_on(
+    master: &Master,
+    agent: &Agent,
+    stack: &str,
+    paths: &BTreeSet<&str>,
+    count: &str,
+) -> anyhow::Result<BTreeMap<String, HostPath>> {
+    let request = json_request(
+        &format!("/api/volumes?action=locate&count={count}&stack={}", escape(stack)),
+        &json!(paths),
+    );
+    let reply = master.client_for(agent)?.send(&request).await?;
+    anyhow::ensure!(reply.status.is_success(), "{} {}", reply.status, reply.message());
+    Ok(parse(&reply.body)?)
 }
 
 /// The hosts of the paths to which the deployed services write, by path.

@@ -93,7 +93,7 @@ fn find_unsupported(key: &Key, before: &Routes, after: &Routes, warnings: &[Prob
 /// The routes of each workload: one item for an app, and one for each container of a pod.
 type Routes = BTreeMap<Key, Vec<Exposures>>;
 
-pub(super) fn routes_of(definition: &Definition) -> Vec<Exposures> {
+pub(crate) fn routes_of(definition: &Definition) -> Vec<Exposures> {
     let json = definition.to_json();
     // Marathon lists a pod as an app, with its definition in `pod`.
     if let Some(containers) = json["containers"].as_array().or(json["pod"]["containers"].as_array()) {
@@ -137,7 +137,7 @@ fn container_routes(container: &Value) -> Exposures {
 }
 
 /// Labels as Marathon stores them: numbers and booleans become strings.
-pub(super) fn label_texts(labels: &Value) -> BTreeMap<String, String> {
+pub(crate) fn label_texts(labels: &Value) -> BTreeMap<String, String> {
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     labels.as_object().into_iter().flatten().map(|(key, value)| (key.clone(), text(value))).collect()
 }

@@ -46,6 +46,12 @@ impl Master {
         Master { http: http.clone(), address }
     }
 
+    /// Sends a request to the gateway through which the master is reached; `None` without one.
+    pub async fn ask_gateway(&self, request: &HttpRequest) -> Result<Option<HttpResponse>> {
+        let Some(gateway) = self.http.gateway() else { return Ok(None) };
+        Ok(Some(self.http.with_prefix("").send_request(gateway, request).await?))
+    }
+
     /// This master as the console addresses one, for code that both share.
     pub fn as_server(&self) -> Server {
         Server::at(self.address.clone(), self.http.clone())

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use api::responses::{NameOnly, WithJson};
 use coordination::HostPort;
 use model::overview::OverlayNetwork;
+use model::resources::Ranges;
 use security::access::{self, Path, PathPolicy};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -41,7 +42,13 @@ api::responses! {
         used_resources: ResourceSummary,
         unreserved_resources: ResourceSummary,
         reserved_resources: BTreeMap<String, ResourceSummary>,
+        /// Only in `/slaves`.
+        reserved_resources_full: BTreeMap<String, Vec<ListedResource>>,
+        used_resources_full: Vec<ListedResource>,
     }
+    struct ListedResource { name: String, role: String, scalar: ListedScalar, reservation: ListedReservation }
+    struct ListedScalar { value: f64 }
+    struct ListedReservation { labels: Option<Value> }
     struct DrainInfo { state: String }
 
     /// `/frameworks`, or an agent's `/state`.
@@ -259,12 +266,15 @@ impl ResourceSummary {
         self.0.get("ports").and_then(Value::as_str).unwrap_or_default()
     }
 
-    pub fn has_port(&self, port: u16) -> bool {
+    pub fn port_ranges(&self) -> Ranges {
         let ranges =
             self.ports().trim_matches(['[', ']']).split(',').filter_map(|range| range.trim().split_once('-'));
-        let mut ranges =
-            ranges.filter_map(|(first, last)| Some(first.parse::<u64>().ok()?..=last.parse().ok()?));
-        ranges.any(|range| range.contains(&u64::from(port)))
+        let pairs = ranges.filter_map(|(first, last)| Some((first.parse().ok()?, last.parse().ok()?)));
+        Ranges::from_pairs(pairs.collect())
+    }
+
+    pub fn has_port(&self, port: u16) -> bool {
+        self.port_ranges().contains(&Ranges::one(port.into(), port.into()))
     }
 }
 

@@ -4,7 +4,7 @@
 use api::constraints::{Rule, is_hostname, number_text};
 use serde_json::Value;
 
-use crate::Agent;
+use crate::mesos::{Agent, ListedResource};
 
 impl Agent {
     /// Whether the agent meets a constraint. What only a scheduler can decide counts as allowed.
@@ -31,6 +31,39 @@ impl Agent {
     /// Whether the agent meets all of these constraints.
     pub fn meets_all(&self, constraints: &[Vec<String>]) -> bool {
         constraints.iter().all(|constraint| self.meets(constraint))
+    }
+
+    /// The agent's value for the field of a constraint; `None` if it has none, or clients don't know it.
+    pub fn value_of(&self, field: &str) -> Option<String> {
+        if is_hostname(field) {
+            return Some(self.hostname.clone());
+        }
+        self.attributes.get(field).map(Value::to_string)
+    }
+
+    /// The unused amount that is reserved for exactly this role, or unreserved if that is `*`. A reservation with labels
+    /// belongs to one instance, and doesn't count.
+    pub fn unused(&self, resource: &str, role: &str) -> f64 {
+        let used = self.used_resources_full.iter().filter(|used| used.name == resource);
+        if role == "*" {
+            let reserved: f64 =
+                self.reserved_resources.values().map(|reserved| reserved.amount(resource)).sum();
+            let used_reservations = used.filter(|used| self.reserved_resources.contains_key(&used.role));
+            let overlap: f64 = used_reservations.map(|used| used.scalar.value).sum();
+            return (self.resources.amount(resource) - reserved - self.used_resources.amount(resource)
+                + overlap)
+                .max(0.0);
+        }
+        let shared_amount = |listed: &ListedResource| {
+            if listed.name == resource && listed.reservation.labels.is_none() {
+                listed.scalar.value
+            } else {
+                0.0
+            }
+        };
+        let reserved: f64 =
+            self.reserved_resources_full.get(role).into_iter().flatten().map(shared_amount).sum();
+        (reserved - used.filter(|used| used.role == role).map(shared_amount).sum::<f64>()).max(0.0)
     }
 
     /// The amount of a resource that new tasks of these roles can get.
@@ -62,6 +95,19 @@ mod tests {
         for open in ["rack UNIQUE", "rack MAX_PER 1", "@zone IS z1", "rack LIKE ("] {
             assert!(agent.meets(&Vec::from_iter(open.split(' ').map(str::to_owned))), "{open}");
         }
+    }
+
+    #[test]
+    fn unused_amounts_are_told_apart_by_role() {
+        let mem = |role: &str, value: f64| json!({"name": "mem", "role": role, "scalar": {"value": value}});
+        let mut resident = mem("db", 20.0);
+        resident["reservation"] = json!({"labels": {"labels": []}});
+        let agent: Agent = view(&json!({
+            "resources": {"mem": 100}, "used_resources": {"mem": 15}, "reserved_resources": {"db": {"mem": 60}},
+            "reserved_resources_full": {"db": [mem("db", 40.0), resident]},
+            "used_resources_full": [mem("*", 10.0), mem("db", 5.0)],
+        }));
+        assert_eq!(["*", "db", "web"].map(|role| agent.unused("mem", role)), [30.0, 35.0, 0.0]);
     }
 
     #[test]

@@ -48,17 +48,31 @@ pub(crate) fn allowed(config: &Config, policy: Option<Restrictions<'_>>) -> Vec<
     config.host_volumes.dirs
 }
 
-/// What is at a path; `None` if tasks may not mount it.
-pub(crate) fn describe(path: &Path, allowed_dirs: &[PathBuf]) -> Option<HostPath> {
+/// Whether a directory holds anything but up to `allowance` empty directories, at any depth. A file counts as content.
+fn has_content(directory: PathBuf, mut allowance: usize) -> bool {
+    let mut pending = vec![directory];
+    while let Some(path) = pending.pop() {
+        let Ok(entries) = std::fs::read_dir(path) else { return true };
+        for entry in entries.flatten() {
+            if allowance == 0 || !entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                return true;
+            }
+            allowance -= 1;
+            pending.push(entry.path());
+        }
+    }
+    false
+}
+
+/// What is at a path; `None` if tasks may not mount it. With `counts_only_files`, a few empty directories such as
+/// `lost+found` are no content.
+pub(crate) fn describe(path: &Path, allowed_dirs: &[PathBuf], counts_only_files: bool) -> Option<HostPath> {
+    const MAX_EMPTY_DIRECTORIES: usize = 100;
     match find(path, allowed_dirs) {
         Ok(path_fd) => {
-            // Lists the resolved directory through its descriptor. For a file this fails, which counts as present.
-            let entries = std::fs::read_dir(format!("/proc/self/fd/{}", path_fd.as_raw_fd()));
-            Some(if entries.is_ok_and(|mut listing| listing.next().is_none()) {
-                HostPath::Empty
-            } else {
-                HostPath::Present
-            })
+            let resolved = format!("/proc/self/fd/{}", path_fd.as_raw_fd()).into();
+            let allowance = if counts_only_files { MAX_EMPTY_DIRECTORIES } else { 0 };
+            Some(if has_content(resolved, allowance) { HostPath::Present } else { HostPath::Empty })
         }
         Err(HostPathError::Failed(_)) => Some(HostPath::Missing),
         Err(HostPathError::Forbidden) => None,

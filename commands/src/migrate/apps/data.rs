@@ -53,6 +53,13 @@ fn objection(record: &Record, directories: &[Directory], is_vouched: bool) -> Op
         let Some(directory) = directories.iter().find(|directory| directory.id == *id) else {
             return Some(format!("no agent has {id}; copy it"));
         };
+        if let Some(other) = directories.iter().find(|other| other.id == *id && other.host != directory.host)
+        {
+            return Some(format!(
+                "{id} is both on {} and on {}; keep only the complete copy",
+                directory.host, other.host
+            ));
+        }
         if is_vouched {
             return None;
         }

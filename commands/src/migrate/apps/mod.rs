@@ -3,6 +3,7 @@
 mod data;
 mod status;
 mod steps;
+mod watch;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use api::PathId;
@@ -18,10 +19,12 @@ use tokio::time::{Instant, sleep};
 use super::exported::has_persistent_volumes;
 use super::inspect::set_count;
 use super::old::{Server, successful};
+use super::plan::{Entry, Planner};
 use super::{POLL_INTERVAL, Pace, Patience, Side};
 use status::Status;
 pub(super) use steps::Record;
 use steps::{Data, Handover, Step};
+use watch::Watch;
 
 /// The label of a moved app with its [`Record`].
 pub(super) const RECORD_LABEL: &str = "tepui.migration";
@@ -48,6 +51,13 @@ pub(super) struct Options<'a> {
     pub pace: Pace,
     pub starts_empty: bool,
     pub is_copied: bool,
+}
+
+struct Observation {
+    source: Status,
+    target: Status,
+    /// A route of the target that doesn't answer, with the cause.
+    silent_route: Option<String>,
 }
 
 /// Why [`AppPair::drive`] has returned.
@@ -82,7 +92,7 @@ impl AppPair<'_> {
     }
 
     /// The status of the app or pod on one cluster; `None` if it doesn't exist there.
-    pub async fn find(&self, side: Side) -> anyhow::Result<Option<Status>> {
+    async fn find(&self, side: Side) -> anyhow::Result<Option<Status>> {
         let path = self.path() + if self.is_pod { "::status" } else { "" };
         let response = self.send(side, Method::GET, &path, None).await?;
         if response.status == StatusCode::NOT_FOUND {
@@ -128,7 +138,12 @@ impl AppPair<'_> {
     }
 
     /// Moves the app to tepui, with its data. `definition` is created unless tepui has the app already.
-    pub async fn move_here(&self, definition: Definition, options: Options<'_>) -> anyhow::Result<()> {
+    pub async fn move_here(
+        &self,
+        definition: Definition,
+        planner: &Planner<'_>,
+        options: Options<'_>,
+    ) -> anyhow::Result<()> {
         let mut record = self.prepare(definition, options).await?;
         if record.is_started && self.status(Side::New).await?.state.count == 0 {
             return Ok(print::line(&format!("{}: moved to tepui, and stopped there since", self.id))?);
@@ -140,7 +155,7 @@ impl AppPair<'_> {
                 stop_first: record.stop_first || options.pace.stop_first,
                 data: record.data,
             };
-            match self.drive(handover, options.pace).await? {
+            match self.drive(handover, Some(planner), options.pace).await? {
                 Outcome::Done => return Ok(print::line(&format!("{}: moved to tepui", self.id))?),
                 Outcome::NeedsCopy if !options.starts_empty => {
                     let outdated = Box::pin(data::request(self.id, &record.volumes, options.flags)).await?;
@@ -204,11 +219,11 @@ impl AppPair<'_> {
     }
 
     /// Returns the app to the old cluster. If it fails there, it is started on tepui again where that is safe.
-    pub async fn move_back(&self, record: Record, pace: Pace) -> anyhow::Result<()> {
+    pub async fn move_back(&self, record: Record, planner: &Planner<'_>, pace: Pace) -> anyhow::Result<()> {
         let stop_first = record.stop_first || pace.stop_first;
         let handover =
             Handover { to: Side::Old, instances: record.instances, stop_first, data: Data::Attached };
-        match self.drive(handover, pace).await? {
+        match self.drive(handover, Some(planner), pace).await? {
             // tepui must not start an app whose data it never got.
             Outcome::Failed { why, had_source } if !had_source || !record.is_attached() => {
                 bail!("it isn't healthy on the old cluster: {why}")
@@ -228,7 +243,7 @@ impl AppPair<'_> {
         // Scaling is forced, because the failed deployment is still in progress.
         let reversal = async {
             self.scale(handover.to, self.status(handover.to).await?.definition, 0, true).await?;
-            self.drive(handover.reversed(), pace).await
+            self.drive(handover.reversed(), None, pace).await
         };
         match reversal.await {
             Ok(Outcome::Failed { why, .. }) => {
@@ -261,28 +276,66 @@ impl AppPair<'_> {
         Ok(())
     }
 
-    /// Takes steps until the handover is complete, has failed, or needs the app's data.
-    async fn drive(&self, handover: Handover, pace: Pace) -> anyhow::Result<Outcome> {
+    /// Reads both clusters. A target isn't ready before its routes answer.
+    async fn observe(&self, to: Side, planner: Option<&Planner<'_>>) -> anyhow::Result<Observation> {
+        let source = self.status(to.other()).await?;
+        let mut target = self.status(to).await?;
+        let mut silent_route = None;
+        if target.state.count > 0
+            && target.state.is_ready
+            && let Some(planner) = planner
+        {
+            silent_route = planner.find_silent_route(&target.definition).await?;
+            target.state.is_ready = silent_route.is_none();
+        }
+        Ok(Observation { source, target, silent_route })
+    }
+
+    /// Takes steps until the handover is complete, has failed, or needs the app's data. The reversal of a failed one has no
+    /// `planner`, since nothing may hold it up.
+    async fn drive(
+        &self,
+        handover: Handover,
+        planner: Option<&Planner<'_>>,
+        pace: Pace,
+    ) -> anyhow::Result<Outcome> {
         let mut outage = Patience::default();
         let mut watch: Option<Watch> = None;
         let mut deadline = Instant::now() + pace.timeout;
         let mut had_source = false;
+        let mut plan_outage = Patience::default();
         loop {
-            let statuses = async {
-                anyhow::Ok((self.status(handover.to.other()).await?, self.status(handover.to).await?))
-            };
-            let Some((source, target)) = outage.tolerate(statuses.await)? else {
+            let observed = Box::pin(self.observe(handover.to, planner)).await;
+            let Some(Observation { source, target, silent_route }) = outage.tolerate(observed)? else {
                 sleep(POLL_INTERVAL).await;
                 continue;
             };
             had_source |= source.state.count > 0 || target.state.count == 0;
             let watch = watch.get_or_insert_with(|| Watch::new(&target));
             watch.update(&target);
+            if let Some(why) = watch.news_of(silent_route.as_deref()) {
+                print::note(visible(&format!("{}: {why}; waiting", self.id)));
+            }
             let has_settled =
                 !had_source || watch.ready_since.is_some_and(|since| since.elapsed() >= pace.settle);
             let is_late = Instant::now() >= deadline;
             match handover.next(source.state, target.state, has_settled) {
                 Step::Scale(side, count) => {
+                    // Once the source has stopped, only the start of the target ends the outage.
+                    if source.state.count > 0
+                        && let Some(planner) = planner
+                    {
+                        let entry =
+                            Entry::between(source.definition.clone(), target.definition.clone(), handover.to);
+                        let Some(objection) = plan_outage.tolerate(planner.recheck(vec![entry]).await)?
+                        else {
+                            sleep(POLL_INTERVAL).await;
+                            continue;
+                        };
+                        if let Some(objection) = objection {
+                            bail!(objection);
+                        }
+                    }
                     let definition = if side == handover.to { target.definition } else { source.definition };
                     // The old cluster is forced only on request, because its deployments may be other people's.
                     self.scale(side, definition, count, side == Side::New || pace.is_forced).await?;
@@ -298,7 +351,7 @@ impl AppPair<'_> {
                 Step::AwaitReady if watch.failures >= MAX_FAILURES || (is_late && !target.state.is_ready) => {
                     let why = match &target.last_failure {
                         Some(failure) if watch.failures > 0 => visible(&failure.text),
-                        _ => "not healthy within --timeout".to_owned(),
+                        _ => visible(silent_route.as_deref().unwrap_or("not healthy within --timeout")),
                     };
                     return Ok(Outcome::Failed { why, had_source });
                 }
@@ -312,18 +365,20 @@ impl AppPair<'_> {
     }
 }
 
+/// Whether the definition of an app or a pod says that it must never run twice.
+pub(super) fn must_stop_first(definition: &Definition) -> bool {
+    let json = definition.to_json();
+    let strategy = json.get("upgradeStrategy").unwrap_or(&json["scheduling"]["upgrade"]);
+    has_persistent_volumes(definition)
+        || !definition.named_volumes().is_empty()
+        || strategy["maximumOverCapacity"].as_f64() == Some(0.0)
+}
+
 /// The record for an app that has not started on tepui.
 fn new_record(old: &Status, options: Options<'_>) -> anyhow::Result<Record> {
     let instances = old.state.count;
-    let strategy = old.definition.app().and_then(|app| app.upgrade_strategy.get());
-    let json = old.definition.to_json();
-    let over_capacity = match strategy {
-        Some(strategy) => strategy.maximum_over_capacity.get().and_then(serde_json::Number::as_f64),
-        None => json.pointer("/scheduling/upgrade/maximumOverCapacity").and_then(Value::as_f64),
-    };
     let is_resident = has_persistent_volumes(&old.definition);
-    let has_volumes = is_resident || !old.definition.named_volumes().is_empty();
-    let stop_first = options.pace.stop_first || has_volumes || over_capacity == Some(0.0);
+    let stop_first = options.pace.stop_first || must_stop_first(&old.definition);
     let mut volumes = if options.starts_empty { Vec::new() } else { old.volumes.clone() };
     if is_resident && !options.starts_empty {
         let mut kinds =
@@ -349,31 +404,4 @@ fn new_record(old: &Status, options: Options<'_>) -> anyhow::Result<Record> {
     }
     let data = if volumes.is_empty() { Data::Attached } else { Data::Old };
     Ok(Record { instances, stop_first, volumes, data, ..Record::default() })
-}
-
-/// Follows the health of the target.
-struct Watch {
-    last_failure: Option<status::Failure>,
-    failures: u32,
-    ready_since: Option<Instant>,
-}
-
-impl Watch {
-    fn new(target: &Status) -> Watch {
-        Watch { last_failure: target.last_failure.clone(), failures: 0, ready_since: None }
-    }
-
-    /// Counts a new failure, and tracks since when the target has been ready without one.
-    fn update(&mut self, target: &Status) {
-        let has_failed = target.last_failure.is_some() && target.last_failure != self.last_failure;
-        if has_failed {
-            self.last_failure.clone_from(&target.last_failure);
-            self.failures += 1;
-        }
-        if has_failed || target.state.count == 0 || !target.state.is_ready {
-            self.ready_since = None;
-        } else {
-            self.ready_since.get_or_insert_with(Instant::now);
-        }
-    }
 }

@@ -95,6 +95,10 @@ impl Handover {
             State { may_run: true, .. } => Some(Step::AwaitStop(from)),
             _ => None,
         };
+        // If someone has started it on both clusters, the target must work before the source stops.
+        if source.count > 0 && target.count > 0 && !target.is_ready {
+            return Step::AwaitReady;
+        }
         if self.stop_first
             && let Some(step) = stop_source
         {
@@ -174,6 +178,14 @@ mod tests {
             simulate(seed, true, false);
             simulate(seed, true, true);
         }
+    }
+
+    #[test]
+    fn an_app_on_both_clusters_is_not_stopped_for_a_target_that_waits() {
+        let handover = Handover { to: Side::New, instances: 1, stop_first: true, data: Data::Attached };
+        let working = State { count: 1, may_run: true, is_ready: true };
+        assert_eq!(handover.next(working, State { is_ready: false, ..working }, false), Step::AwaitReady);
+        assert_eq!(handover.next(working, working, false), Step::Scale(Side::Old, 0));
     }
 
     #[test]

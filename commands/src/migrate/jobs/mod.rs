@@ -16,6 +16,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use super::old::{Server, successful};
+use super::plan::{Entry, Planner};
 use super::{POLL_INTERVAL, Patience, Side};
 use crate::job::order::JobOrder;
 use steps::{Interval, Pair, State, Step};
@@ -53,6 +54,12 @@ struct MovingJob<'a> {
 impl MovingJob<'_> {
     fn states(&self) -> Pair {
         Pair { source: self.source.state, target: self.target.map(|target| target.state) }
+    }
+
+    fn entry(&self, to: Side) -> Option<Entry> {
+        let source = Definition::Job(self.source.definition.clone().into());
+        let target = Definition::Job(self.target?.definition.clone().into());
+        Some(Entry::between(source, target, to))
     }
 
     fn note(&self, text: &str) {
@@ -203,6 +210,7 @@ impl JobSides<'_> {
         family: &[String],
         to: Side,
         definitions: &[Definition],
+        planner: &Planner<'_>,
         timeout: Duration,
     ) -> anyhow::Result<()> {
         let source = self.side(to.other());
@@ -210,6 +218,8 @@ impl JobSides<'_> {
         let deadline = Instant::now() + timeout;
         let mut outage = Patience::default();
         let mut has_waited = false;
+        let mut is_rechecked = false;
+        let mut plan_outage = Patience::default();
         loop {
             let observed = async { anyhow::Ok((target.observe().await?, source.observe().await?)) };
             let Some((targets, sources)) = outage.tolerate(observed.await)? else {
@@ -218,6 +228,7 @@ impl JobSides<'_> {
             };
             let jobs = moving_jobs(family, &sources, &targets, to)?;
             let pairs: Vec<Pair> = jobs.iter().map(MovingJob::states).collect();
+            let is_held = pairs.iter().any(|pair| pair.source.is_marked && !pair.source.is_enabled);
             match steps::next(&pairs) {
                 Step::Prepare { index, is_marked } => {
                     let job = &jobs[index];
@@ -235,7 +246,6 @@ impl JobSides<'_> {
                     job.note(&format!("prepared on {}, disabled", to.name()));
                 }
                 Step::AwaitIdle(index) if Instant::now() >= deadline => {
-                    let is_held = pairs.iter().any(|pair| pair.source.is_marked && !pair.source.is_enabled);
                     let held = if is_held { ", and jobs of its family stay disabled until then" } else { "" };
                     bail!(
                         "{} was not idle within --timeout; repeat this command{held}",
@@ -243,11 +253,21 @@ impl JobSides<'_> {
                     );
                 }
                 Step::AwaitIdle(index) => {
+                    is_rechecked = false;
                     if !has_waited {
                         jobs[index].note("waiting until no run is due or in progress");
                         has_waited = true;
                     }
                     sleep(POLL_INTERVAL).await;
+                }
+                // The jobs are observed again afterwards, since a run may have become due.
+                Step::Disable(_) if !is_rechecked && !is_held => {
+                    let entries = jobs.iter().filter_map(|job| job.entry(to)).collect();
+                    match plan_outage.tolerate(planner.recheck(entries).await)? {
+                        Some(Some(objection)) => bail!(objection),
+                        Some(None) => is_rechecked = true,
+                        None => sleep(POLL_INTERVAL).await,
+                    }
                 }
                 Step::Disable(index) => {
                     let job = &jobs[index];

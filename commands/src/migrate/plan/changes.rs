@@ -1,0 +1,45 @@
+//! Compares a workload's definitions on the two clusters. A dry run does that, since only the scheduler knows which
+//! formats and defaults mean the same.
+
+use api::definition::Definition;
+
+use super::super::apps::RECORD_LABEL;
+use super::super::docker_defaults;
+use super::super::inspect::{Inspector, Verdict};
+use super::host_paths;
+
+/// Fields that a move sets itself, or that change while a workload runs.
+const OWN_FIELDS: [&str; 6] =
+    ["instances", "scaling", "resolvedImages", "schedule", "disabled", "description"];
+
+/// The fields that differ, apart from what a move adds.
+pub(super) async fn compare(
+    inspector: &Inspector<'_>,
+    old: &Definition,
+    new: &Definition,
+) -> anyhow::Result<Vec<String>> {
+    let mut moved = match docker_defaults::add(old) {
+        Some(widened) if docker_defaults::add(new).is_none() => widened,
+        _ => old.clone(),
+    };
+    host_paths::copy_pin(new, &mut moved);
+    if let Some(record) = new.label(RECORD_LABEL) {
+        moved.set_label(RECORD_LABEL, record);
+    }
+    let mut verdict = Verdict::new(moved);
+    inspector.dry_run(&mut verdict, 0, &[]).await?;
+    let mut fields = verdict.changed_fields;
+    fields.retain(|field| field.split(['.', '/', '[']).next().is_none_or(|top| !OWN_FIELDS.contains(&top)));
+    if period(old) != period(new) {
+        fields.push("schedule".to_owned());
+    }
+    if !verdict.refusals.is_empty() {
+        fields.push("tepui refuses the old one".to_owned());
+    }
+    Ok(fields)
+}
+
+/// The part of a job's schedule that its runs don't change.
+fn period(definition: &Definition) -> Option<String> {
+    Some(definition.job()?.schedule.as_str().rsplit('/').next()?.trim().to_ascii_uppercase())
+}
