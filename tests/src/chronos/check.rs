@@ -14,6 +14,8 @@ use crate::framework::simulation::Simulation as _;
 
 /// Longest total delay of a slow write, a slow call and a late answer.
 const MAX_DELAY: Duration = Duration::from_secs(150);
+/// Time for a run that no longer waits for other jobs to get an offer.
+const MAX_OFFER_DELAY: Duration = Duration::from_secs(15);
 
 /// A part of a series during which the job was enabled.
 struct Series {
@@ -341,7 +343,8 @@ impl Simulation {
             let is_open = series.end.is_none() && number >= job.next || job.runs.iter().any(|r| r.id == run);
             let is_accounted_for = self.is_reported(&series.job, run)
                 || self.is_missed(series, number)
-                || is_open && self.may_wait(&series.job, run);
+                || is_open && self.may_wait(&series.job, run)
+                || series.end.is_none() && number >= job.next && self.has_busy_ancestor(&series.job);
             if !is_accounted_for {
                 errors.push(format!("{run:?} of job {} has disappeared: {job:?}", series.job));
             }
@@ -364,6 +367,25 @@ impl Simulation {
             let too_early = series.end.is_none() && due.is_some_and(|due| due > self.time_at(latest));
             missed.series == series.id && (missed.first..missed.end).contains(&number) && !too_early
         })
+    }
+
+    /// Whether a job that this one's due runs wait for is running, or was until a moment ago.
+    fn has_busy_ancestor(&self, name: &JobName) -> bool {
+        let parents =
+            |name: &JobName| self.store.specs[&(name.clone(), self.store.jobs[name].config)].parents();
+        let mut to_visit: Vec<&JobName> = parents(name).collect();
+        let has_several_parents = to_visit.len() > 1;
+        while let Some(ancestor) = to_visit.pop() {
+            let Some(job) = self.store.jobs.get(ancestor) else { continue };
+            let has_just_ended = job.last_end + MAX_OFFER_DELAY > self.time_at(self.world.now);
+            if !job.runs.is_empty() || has_just_ended {
+                return true;
+            }
+            if has_several_parents {
+                to_visit.extend(parents(ancestor));
+            }
+        }
+        false
     }
 
     /// Whether a run may still wait for another run of its job, or for the end of its task.
