@@ -15,6 +15,7 @@ use serde_json::json;
 
 use super::demand::Demand;
 use super::exported::VolumeSet;
+use super::mounts::Mounts;
 use super::room::{Places, Room};
 use super::{docker_defaults, placement};
 use crate::stack::MAX_PARALLEL;
@@ -272,7 +273,7 @@ impl<'a> Inspector<'a> {
             return Ok(Vec::new());
         }
         let mut agents = placement::candidates(definition, &self.agents)?;
-        for path in definition.named_volumes() {
+        for path in Mounts::of(definition).named_volumes {
             if definition.count().number() == Some(1)
                 && let Some(holders) = self.volumes.get(&path)
             {
@@ -290,11 +291,11 @@ impl<'a> Inspector<'a> {
     /// The differences that the definition itself shows.
     fn first_verdict(&self, definition: Definition) -> Verdict {
         let mut differences = Vec::new();
-        let host_paths: Vec<&str> = definition.written_host_paths().collect();
+        let Mounts { written_host_paths: host_paths, named_volumes: mut empty_volumes, .. } =
+            Mounts::of(&definition);
         if !host_paths.is_empty() {
             differences.push(format!("a move doesn't copy the host path {}", host_paths.join(", ")));
         }
-        let mut empty_volumes = definition.named_volumes();
         empty_volumes.retain(|path| !self.volumes.contains_key(path));
         differences.extend(
             empty_volumes.iter().map(|path| {

@@ -14,6 +14,7 @@ pub mod import;
 pub(crate) mod import_jobs;
 mod inspect;
 mod jobs;
+mod mounts;
 mod move_here;
 mod old;
 mod placement;

@@ -7,6 +7,7 @@ use client::{Agent, view};
 use command_line::print::plain;
 
 use super::demand::Demand;
+use super::mounts::Mounts;
 use crate::stack::amounts::{RESOURCES, TOLERANCE};
 
 api::responses! {
@@ -31,7 +32,7 @@ pub(super) fn needs(definition: &Definition) -> Needs {
     uris.sort();
     uris.dedup();
     let mut needs = Needs {
-        host_paths: definition.host_paths().map(|(path, _)| path.to_owned()).collect(),
+        host_paths: Mounts::of(definition).host_paths,
         uris,
         user: if user.is_empty() { run_as_user } else { user },
         ..Needs::of_privileges(definition)

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::exported::has_persistent_volumes;
 use super::inspect::set_count;
+use super::mounts::Mounts;
 use super::old::{Server, successful};
 use super::plan::{Entry, Planner};
 use super::{POLL_INTERVAL, Pace, Patience, Side};
@@ -262,7 +263,6 @@ impl AppPair<'_> {
         count: u32,
         force: bool,
     ) -> anyhow::Result<()> {
-        set_count(&mut definition, count);
         let mut fields = vec!["instances"];
         if side == Side::New
             && let Some(record) = Record::of(&definition)
@@ -271,6 +271,7 @@ impl AppPair<'_> {
                 .set_label(RECORD_LABEL, &json!(Record { is_started: count > 0, ..record }).to_string());
             fields.push("labels");
         }
+        set_count(&mut definition, count);
         self.update(side, &definition, &fields, force).await?;
         print::note(format_args!("{}: scaled to {count} on {}", self.id, side.name()));
         Ok(())
@@ -370,7 +371,7 @@ pub(super) fn must_stop_first(definition: &Definition) -> bool {
     let json = definition.to_json();
     let strategy = json.get("upgradeStrategy").unwrap_or(&json["scheduling"]["upgrade"]);
     has_persistent_volumes(definition)
-        || !definition.named_volumes().is_empty()
+        || !Mounts::of(definition).named_volumes.is_empty()
         || strategy["maximumOverCapacity"].as_f64() == Some(0.0)
 }
 

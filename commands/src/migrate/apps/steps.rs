@@ -70,7 +70,15 @@ pub(super) struct Handover {
 impl Record {
     /// Reads the record from the app's label; `None` if the label is missing or invalid.
     pub fn of(definition: &Definition) -> Option<Record> {
-        serde_json::from_str(definition.label(super::RECORD_LABEL)?).ok()
+        let mut record: Record = serde_json::from_str(definition.label(super::RECORD_LABEL)?).ok()?;
+        // An app that was moved while stopped, and started on tepui, must not return with 0 instances.
+        if record.instances == 0
+            && let Some(count @ 1..) = definition.count().number()
+        {
+            record.instances = count;
+            record.is_started = true;
+        }
+        Some(record)
     }
 
     pub fn is_attached(&self) -> bool {

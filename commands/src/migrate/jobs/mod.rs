@@ -176,6 +176,11 @@ pub(super) fn is_marked(job: &JobDefinition) -> bool {
     job.description.as_str().ends_with(MARK)
 }
 
+/// The next run of an enabled job with a schedule.
+pub(super) fn next_run(job: &JobDefinition) -> Option<Timestamp> {
+    if job.disabled.get() == Some(&true) { None } else { Some(interval(job)?.next.timestamp()) }
+}
+
 fn interval(job: &JobDefinition) -> Option<Interval> {
     Interval::parse(job.schedule.as_str(), job.time_zone.as_str())
 }

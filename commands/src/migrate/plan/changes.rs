@@ -6,6 +6,7 @@ use api::definition::Definition;
 use super::super::apps::RECORD_LABEL;
 use super::super::docker_defaults;
 use super::super::inspect::{Inspector, Verdict};
+use super::super::jobs::next_run;
 use super::host_paths;
 
 /// Fields that a move sets itself, or that change while a workload runs.
@@ -30,7 +31,8 @@ pub(super) async fn compare(
     inspector.dry_run(&mut verdict, 0, &[]).await?;
     let mut fields = verdict.changed_fields;
     fields.retain(|field| field.split(['.', '/', '[']).next().is_none_or(|top| !OWN_FIELDS.contains(&top)));
-    if period(old) != period(new) {
+    let next_runs = old.job().and_then(next_run).zip(new.job().and_then(next_run));
+    if period(old) != period(new) || next_runs.is_some_and(|(old_run, new_run)| old_run != new_run) {
         fields.push("schedule".to_owned());
     }
     if !verdict.refusals.is_empty() {

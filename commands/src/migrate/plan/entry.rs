@@ -7,6 +7,7 @@ use super::super::Side;
 use super::super::apps::{Record, must_stop_first};
 use super::super::exported::has_persistent_volumes;
 use super::super::inspect::Verdict;
+use super::super::mounts::Mounts;
 use super::super::standing::{Standing, runs};
 
 /// What the user has agreed to.
@@ -140,13 +141,14 @@ impl Entry {
     fn objection_to_return(&self, consent: Consent) -> Option<&'static str> {
         let new = self.new.as_ref()?;
         let record = self.record()?;
-        let has_volumes = has_persistent_volumes(new) || !new.named_volumes().is_empty();
+        let mounts = Mounts::of(new);
+        let has_volumes = has_persistent_volumes(new) || !mounts.named_volumes.is_empty();
         if !consent.leaves_data && has_volumes && (record.is_attached() || runs(new)) {
             Some(
                 "has volumes, and what it has written on tepui would stay here; `tepui volume export` saves that, and \
                  --yes returns it to its old data",
             )
-        } else if !consent.leaves_data && new.writes_to_host() && record.is_started {
+        } else if !consent.leaves_data && !mounts.written_host_paths.is_empty() && record.is_started {
             Some(
                 "writes to host paths, and what it has written on tepui would stay here; --yes returns it to its old data",
             )

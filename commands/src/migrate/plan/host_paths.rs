@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::super::demand::{Demand, items};
 use super::super::inspect::Verdict;
+use super::super::mounts::Mounts;
 use super::super::room::Room;
 use super::{Consent, Entry};
 use crate::stack::MAX_PARALLEL;
@@ -31,13 +32,14 @@ impl Located<'_> {
     }
 }
 
-fn paths_of(definition: &Definition) -> BTreeSet<&str> {
-    definition.host_paths().map(|(path, _)| path).filter(|path| !OPTIONAL_PATHS.contains(path)).collect()
+fn required_paths(mounts: &Mounts) -> BTreeSet<&str> {
+    mounts.host_paths.iter().map(String::as_str).filter(|path| !OPTIONAL_PATHS.contains(path)).collect()
 }
 
 /// Asks the agents that can run the workload, if it has host paths.
 pub(super) async fn locate<'a>(master: &Master, agents: &'a [Agent], verdict: &Verdict) -> Vec<Located<'a>> {
-    let paths = paths_of(&verdict.definition);
+    let mounts = Mounts::of(&verdict.definition);
+    let paths = required_paths(&mounts);
     let mut located = Vec::new();
     if paths.is_empty() {
         return located;
@@ -59,8 +61,8 @@ pub(super) fn choose_agents(entry: &mut Entry, located: &[Located<'_>], room: &R
     if located.is_empty() {
         return;
     }
-    let definition = entry.verdict.definition.clone();
-    let paths = paths_of(&definition);
+    let mounts = Mounts::of(&entry.verdict.definition);
+    let paths = required_paths(&mounts);
     let mut chosen = best_agents(&entry.verdict, &paths, located, room);
     if chosen.len() < located.len() {
         let hosts = host_names(&chosen);
@@ -170,7 +172,7 @@ pub(super) fn copy_pin(new: &Definition, old: &mut Definition) {
     let old_constraints = Demand::of(old, "*").constraints;
     let mut added = Demand::of(new, "*").constraints;
     added.retain(|constraint| !old_constraints.contains(constraint));
-    if !paths_of(old).is_empty()
+    if !Mounts::of(old).host_paths.is_empty()
         && let [constraint] = added.as_slice()
         && let [field, operator, pattern] = constraint.as_slice()
         && field == "hostname"

@@ -22,7 +22,7 @@ use super::exported::has_persistent_volumes;
 use super::inspect::{Inspector, Schedulers, Subject, set_count};
 use super::old::Source;
 use super::selection::{Inventory, Selection};
-use super::standing::Standing;
+use super::standing::{Standing, runs};
 use super::{Side, placement};
 pub(super) use entry::{Consent, Entry};
 
@@ -65,6 +65,9 @@ impl<'a> Planner<'a> {
             let is_deploying = deploying.contains(old.id());
             let is_in_cycle = old.job().is_none() && cycles.contains(&old.path());
             entries.push(Entry { is_deploying, is_in_cycle, ..Entry::new(old, new) });
+        }
+        if self.to == Side::Old && !self.consent.is_forced {
+            require_no_children(existing.values(), selection)?;
         }
         Box::pin(self.complete(&mut entries)).await?;
         Ok(entries)
@@ -197,4 +200,21 @@ impl<'a> Planner<'a> {
         set_count(&mut definition, entry.old.count().number().unwrap_or(1));
         Subject { definition, adds_docker_defaults: false }
     }
+}
+
+/// Fails if one of the jobs that stay on tepui runs after a selected one, and so would never run again.
+fn require_no_children<'a>(
+    staying: impl Iterator<Item = &'a Definition>,
+    selection: &Selection,
+) -> anyhow::Result<()> {
+    let leaving: BTreeSet<&String> = selection.families.iter().flatten().collect();
+    for child in staying.filter(|definition| runs(definition)).filter_map(Definition::job) {
+        if let Some(parent) = child.parents.items().iter().find(|parent| leaving.contains(parent)) {
+            anyhow::bail!(command_line::print::visible(&format!(
+                "nothing was moved: {} runs after {parent} only on tepui; create it on the old cluster, or give --force",
+                child.name.as_str()
+            )));
+        }
+    }
+    Ok(())
 }
