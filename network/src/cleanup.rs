@@ -14,7 +14,9 @@ use crate::{firewall, nat, port_filter};
 /// Removes the devices, routes, nftables tables and firewall rules of all agents on this host, and turns off the
 /// forwarding that they have turned on. Agents and containers must have stopped; network namespaces end with them.
 pub fn clean_host() -> Result<(), Error> {
+    crate::tunnel::remove()?;
     let socket = route_socket()?;
+    links::remove(&socket, links::TUNNEL_DEVICE).map_err(Error::of("remove a network device"))?;
     // The agents' devices are named with the prefix and an IPv4 address in hex.
     let is_tepui_device = |name: &&String| {
         name.strip_prefix(DEVICES)

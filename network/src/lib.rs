@@ -18,6 +18,7 @@
 //! | `bridge`, `overlay`, `cni` | the three kinds of networks |
 //! | `vip` | layer-4 load balancing in nftables |
 //! | `services` | service addresses, the resolver at 127.0.0.11, published ports |
+//! | [`tunnel`] | WireGuard between hosts, also on servers without an agent |
 //! | `isolation` | egress filters of workload policies |
 //! | `dns`, `firewall`, `diagnostics` | `resolv.conf` and the DNS forwarder; other firewalls of the host; connectivity tests |
 //! | `port_filter` | which other hosts reach mapped ports |
@@ -58,6 +59,7 @@ mod services;
 mod stale_tables;
 #[cfg(test)]
 mod testing;
+pub mod tunnel;
 mod vip;
 
 pub use attach::{Attachment, ExecutorSocket, NamespaceGuard};

@@ -85,6 +85,11 @@ pub(super) fn separate(filter: &Netlink, table: &str, outside: &Forwarding) -> R
     transaction.commit(filter)
 }
 
+/// Gives a new interface the forwarding of another one, without waiting for the agent's next repair.
+pub(crate) fn copy_setting(from: &str, to: &str) -> io::Result<()> {
+    if read(&forwarding(from))? == "0" { Ok(()) } else { change(&forwarding(to), "0", OURS) }
+}
+
 /// Disables forwarding on all interfaces where it was enabled only for containers.
 pub(crate) fn turn_off() -> io::Result<()> {
     names()?.iter().try_for_each(|device| change(&forwarding(device), OURS, "0"))?;

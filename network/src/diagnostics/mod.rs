@@ -4,7 +4,7 @@
 //! The tests run in parallel in the container's network namespace.
 
 mod listeners;
-mod open_ports;
+pub(crate) mod open_ports;
 mod probe;
 mod proc_net;
 mod resolver;

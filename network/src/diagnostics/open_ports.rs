@@ -100,7 +100,7 @@ fn parent_of(pid: u32) -> Option<u32> {
     fields.next()?.parse().ok()
 }
 
-fn socket_inodes(pid: u32) -> io::Result<Vec<u32>> {
+pub(crate) fn socket_inodes(pid: u32) -> io::Result<Vec<u32>> {
     let inode = |entry: fs::DirEntry| -> Option<u32> {
         let target = fs::read_link(entry.path()).ok()?;
         target.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.parse().ok()

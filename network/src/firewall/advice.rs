@@ -21,8 +21,8 @@ pub(crate) struct Obstacle {
     pub cause: String,
     /// The first of each range of ports that it blocks, such as `80/tcp`.
     pub ports: Vec<(String, Outcome)>,
-    command: String,
-    program: Program,
+    pub(super) command: String,
+    pub(super) program: Program,
 }
 
 /// Ports of a host that other hosts have to reach.
@@ -61,7 +61,7 @@ impl NeededPorts {
     }
 
     /// Formats the ports as `80`, or as a range such as `80-90`.
-    fn range(self, separator: char) -> String {
+    pub(super) fn range(self, separator: char) -> String {
         let NeededPorts { first, last, .. } = self;
         if first == last { first.to_string() } else { format!("{first}{separator}{last}") }
     }
@@ -106,14 +106,14 @@ impl NeededPorts {
 }
 
 /// The filter chains at a hook, or none on errors: reading needs privileges that an agent without container networks may lack.
-fn read_chains(hook: Hook) -> Vec<Chain> {
+pub(super) fn read_chains(hook: Hook) -> Vec<Chain> {
     let chains = Netlink::netfilter().and_then(|filter| Chain::read_all(&filter, hook));
     chains
         .inspect_err(|errno| tracing::debug!("can't read the host's firewalls: {errno}"))
         .unwrap_or_default()
 }
 
-fn describe(chain: &Chain) -> String {
+pub(super) fn describe(chain: &Chain) -> String {
     match chain.program() {
         Program::Ufw => "the firewall (ufw)".to_owned(),
         Program::Firewalld => "the firewall (firewalld)".to_owned(),
@@ -176,7 +176,7 @@ fn obstacles(
 }
 
 /// The name of the interface that has an address; `None` for a loopback address.
-fn device_with(address: Ipv4Addr) -> Option<String> {
+pub(super) fn device_with(address: Ipv4Addr) -> Option<String> {
     if address.is_loopback() {
         return None;
     }
@@ -185,7 +185,11 @@ fn device_with(address: Ipv4Addr) -> Option<String> {
 }
 
 /// A packet to the first port, which stands for the whole range.
-fn sample_packet(ports: &NeededPorts, address: Option<Ipv4Addr>, device: &str) -> Vec<(Field, u128)> {
+pub(super) fn sample_packet(
+    ports: &NeededPorts,
+    address: Option<Ipv4Addr>,
+    device: &str,
+) -> Vec<(Field, u128)> {
     let mut packet: Vec<(Field, u128)> = vec![
         (Field::Family, IPV4.into()),
         (Field::Interface, Field::Interface.pad(device.as_bytes(), 0)),

@@ -9,6 +9,7 @@ mod mirror;
 mod rule;
 #[cfg(test)]
 mod tests;
+mod tunnel;
 mod xtables;
 
 use std::net::SocketAddrV4;
@@ -29,6 +30,7 @@ pub(crate) use chain::{Decision, Outcome};
 pub(crate) use mirror::{BY_DEFAULT, Mirror};
 pub(crate) use rule::Condition;
 use rule::{Action, Rule};
+pub use tunnel::{TunnelFindings, inspect_tunnel};
 
 /// Whether a packet to one of these ports may meet the conditions.
 pub(crate) fn concerns_any(conditions: &[Condition], ports: &Ports) -> bool {

@@ -90,11 +90,11 @@ fn forget(filter: &Netlink, connections: Vec<(u8, Vec<u8>)>) -> Result<(), Errno
     Ok(())
 }
 
-fn sender(tuple: &[u8]) -> Option<End> {
+pub(crate) fn sender(tuple: &[u8]) -> Option<End> {
     end(tuple, [CTA_IP_V4_SRC, CTA_IP_V6_SRC, CTA_PROTO_SRC_PORT])
 }
 
-fn receiver(tuple: &[u8]) -> Option<End> {
+pub(crate) fn receiver(tuple: &[u8]) -> Option<End> {
     end(tuple, [CTA_IP_V4_DST, CTA_IP_V6_DST, CTA_PROTO_DST_PORT])
 }
 

@@ -45,6 +45,8 @@ pub(crate) const LOOPBACK: u32 = 1;
 const FORWARDING: u8 = 3;
 /// Name prefix of all interfaces that connect the host to containers, of any agent.
 pub(crate) const DEVICES: &str = "tepui";
+/// Name of the WireGuard device.
+pub(crate) const TUNNEL_DEVICE: &str = "wg-tepui";
 /// The MAC address of all containers' interfaces on the host, and of the gateways of overlay networks.
 pub(crate) const GATEWAY_MAC: [u8; 6] = *b"\x02tepui";
 
@@ -87,6 +89,8 @@ pub(crate) struct Device {
     bridge: u32,
     /// Whether that bridge forwards packets to it.
     pub is_forwarding: bool,
+    /// Such as `vxlan`; empty for a physical interface.
+    pub kind: String,
     /// Attributes of its kind, such as those of VXLAN devices.
     pub settings: Vec<u8>,
 }
@@ -113,6 +117,7 @@ impl Device {
             mtu: number(IFLA_MTU),
             bridge: number(IFLA_MASTER),
             is_forwarding: find(port_info, IFLA_BRPORT_STATE) == Some(&[FORWARDING][..]),
+            kind: find(info, IFLA_INFO_KIND).map(super::netlink::text).unwrap_or_default(),
             settings: find(info, IFLA_INFO_DATA).unwrap_or_default().to_vec(),
         })
     }
@@ -288,9 +293,11 @@ pub(crate) fn addresses(socket: &Netlink) -> Result<Vec<Address>, Errno> {
     socket.dump(GET_ADDRESS, &address_header([IPV4, 0, 0, 0], 0), |_| (), read)
 }
 
-/// The index of the interface that has an address.
+/// The index of the interface that has an address. The tunnel's copy of the host's address doesn't count.
 pub(crate) fn interface_of(socket: &Netlink, address: Ipv4Addr) -> Result<Option<u32>, Errno> {
-    Ok(addresses(socket)?.iter().find(|assigned| assigned.address == address).map(|assigned| assigned.index))
+    let tunnel = Device::find(socket, TUNNEL_DEVICE)?.map(|device| device.index);
+    let holders = addresses(socket)?.into_iter().filter(|assigned| assigned.address == address);
+    Ok(holders.map(|assigned| assigned.index).find(|index| Some(*index) != tunnel))
 }
 
 pub(crate) fn remove_address(batch: &mut Batch, address: Address) {

@@ -21,7 +21,7 @@ from_libc! { u16:
 from_libc! { u32:
     NFT_CMP_EQ, NFT_CMP_GT, NFT_CMP_GTE, NFT_CMP_LT, NFT_CMP_NEQ, NFT_CT_DIRECTION, NFT_CT_DST_IP,
     NFT_CT_STATE, NFT_CT_STATUS, NFT_LOOKUP_F_INV, NFT_META_IIF, NFT_META_IIFNAME, NFT_META_L4PROTO,
-    NFT_META_NFPROTO, NFT_META_OIFNAME, NFT_META_PROTOCOL, NFT_NAT_DNAT, NFT_NAT_SNAT, NFT_NG_RANDOM,
+    NFT_META_MARK, NFT_META_NFPROTO, NFT_META_OIFNAME, NFT_META_PROTOCOL, NFT_NAT_DNAT, NFT_NAT_SNAT, NFT_NG_RANDOM,
     NFT_PAYLOAD_LL_HEADER, NFT_PAYLOAD_NETWORK_HEADER, NFT_PAYLOAD_TRANSPORT_HEADER, NFT_RANGE_EQ,
     NFT_RANGE_NEQ, NFT_REG32_01, NFT_REG32_02, NFT_REG32_SIZE, NFT_REG_1, NFT_REG_2, NFT_REG_SIZE,
     NFT_REG_VERDICT, NFT_REJECT_ICMPX_UNREACH, NFT_REJECT_ICMP_UNREACH, NFT_REJECT_TCP_RST, NFT_SET_ANONYMOUS,
@@ -41,6 +41,20 @@ pub(crate) const CTA_PROTO_NUM: u16 = 1;
 pub(crate) const CTA_PROTO_SRC_PORT: u16 = 2;
 pub(crate) const CTA_PROTO_DST_PORT: u16 = 3;
 
+pub(crate) const CTA_MARK: u16 = 8;
+pub(crate) const CTA_NAT_DST: u16 = 13;
+pub(crate) const CTA_NAT_PROTO: u16 = 3;
+pub(crate) const CTA_NAT_SRC: u16 = 6;
+pub(crate) const CTA_NAT_V4_MINIP: u16 = 1;
+pub(crate) const CTA_PROTONAT_PORT_MIN: u16 = 1;
+pub(crate) const CTA_PROTOINFO: u16 = 4;
+pub(crate) const CTA_PROTOINFO_TCP: u16 = 1;
+pub(crate) const CTA_PROTOINFO_TCP_STATE: u16 = 1;
+pub(crate) const CTA_PROTOINFO_TCP_FLAGS_ORIGINAL: u16 = 4;
+pub(crate) const CTA_PROTOINFO_TCP_FLAGS_REPLY: u16 = 5;
+pub(crate) const CTA_TIMEOUT: u16 = 7;
+pub(crate) const CTA_ZONE: u16 = 18;
+
 pub(crate) const CTA_STATS_GLOBAL_ENTRIES: u16 = 1;
 
 pub(crate) const CTA_STATUS: u16 = 3;
@@ -53,10 +67,12 @@ pub(crate) const CTA_TUPLE_REPLY: u16 = 2;
 
 pub(crate) const ICMP_PORT_UNREACH: u8 = 3;
 
+pub(crate) const IPCTNL_MSG_CT_NEW: u16 = 0;
 pub(crate) const IPCTNL_MSG_CT_GET: u16 = 1;
 pub(crate) const IPCTNL_MSG_CT_DELETE: u16 = 2;
 pub(crate) const IPCTNL_MSG_CT_GET_STATS: u16 = 5;
 
+pub(crate) const IPS_SRC_NAT: u32 = 0x10;
 pub(crate) const IPS_DST_NAT: u32 = 0x20;
 
 pub(crate) const NFTA_BITWISE_SREG: u16 = 1;
@@ -114,6 +130,14 @@ pub(crate) const NFTA_MATCH_INFO: u16 = 3;
 
 pub(crate) const NFTA_META_DREG: u16 = 1;
 pub(crate) const NFTA_META_KEY: u16 = 2;
+pub(crate) const NFTA_META_SREG: u16 = 3;
+
+pub(crate) const NFTA_EXTHDR_TYPE: u16 = 2;
+pub(crate) const NFTA_EXTHDR_OFFSET: u16 = 3;
+pub(crate) const NFTA_EXTHDR_LEN: u16 = 4;
+pub(crate) const NFTA_EXTHDR_OP: u16 = 6;
+pub(crate) const NFTA_EXTHDR_SREG: u16 = 7;
+pub(crate) const NFT_EXTHDR_OP_TCPOPT: u32 = 1;
 
 pub(crate) const NFTA_NAT_TYPE: u16 = 1;
 pub(crate) const NFTA_NAT_FAMILY: u16 = 2;
@@ -210,6 +234,7 @@ pub(crate) const XT_TCP_INV_DSTPT: u8 = 2;
 pub(crate) const XT_TCP_INV_FLAGS: u8 = 4;
 
 /// The bits of `ct state`, from the kernel's `NF_CT_STATE_BIT`.
+pub(crate) const CT_STATE_INVALID: u32 = 1;
 pub(crate) const CT_STATE_ESTABLISHED: u32 = 1 << 1;
 pub(crate) const CT_STATE_RELATED: u32 = 1 << 2;
 pub(crate) const CT_STATE_NEW: u32 = 1 << 3;

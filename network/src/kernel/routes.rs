@@ -8,17 +8,17 @@ use rustix::io::Errno;
 use super::links::{self, LOOPBACK, family, in_ipv6};
 use super::netlink::{Batch, CREATE, EXCLUSIVE, Netlink, find, ignore, native};
 
-const NEW_ROUTE: u16 = 24;
-const DELETE_ROUTE: u16 = 25;
-const GET_ROUTE: u16 = 26;
+pub(crate) const NEW_ROUTE: u16 = 24;
+pub(crate) const DELETE_ROUTE: u16 = 25;
+pub(crate) const GET_ROUTE: u16 = 26;
 const IPV4: u8 = 2;
 const IPV6: u8 = 10;
 /// `RTN_UNREACHABLE`: packets to such addresses are rejected at once.
-const UNREACHABLE: u8 = 7;
+pub(crate) const UNREACHABLE: u8 = 7;
 /// `RTN_UNICAST`
-const UNICAST: u8 = 1;
+pub(crate) const UNICAST: u8 = 1;
 /// `RT_SCOPE_LINK`: there is no gateway.
-const SCOPE_LINK: u8 = 253;
+pub(crate) const SCOPE_LINK: u8 = 253;
 /// `RT_TABLE_MAIN`
 const MAIN: u8 = 254;
 /// `RT_TABLE_LOCAL`: the host's own addresses and its broadcast addresses.
@@ -95,8 +95,13 @@ pub(crate) fn is_used(range: Subnet, part: Subnet, routes: &[Route]) -> bool {
 
 /// The MTU of the external interface in bytes, if there is one.
 pub(crate) fn outside_mtu(socket: &Netlink, routes: &[Route]) -> Option<u32> {
+    links::mtu(socket, outside_device(routes)?)
+}
+
+/// The interface of the default route.
+pub(crate) fn outside_device(routes: &[Route]) -> Option<u32> {
     let defaults = routes.iter().filter(|route| route.to.prefix() == 0 && route.device.is_some());
-    links::mtu(socket, defaults.min_by_key(|route| route.priority)?.device?)
+    defaults.min_by_key(|route| route.priority)?.device
 }
 
 /// Adds a route to one address on the interface, or the default route through a gateway.

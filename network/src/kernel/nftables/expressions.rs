@@ -10,6 +10,8 @@ use crate::kernel::netfilter::*;
 use crate::kernel::netlink::Attributes;
 use crate::ports::Protocol;
 
+const TCP_SYN: u8 = 0x02;
+const TCP_ACK: u8 = 0x10;
 /// The first byte of 127.0.0.0/8.
 const LOOPBACK_NETWORK: u8 = 127;
 /// The bits of an IPv4 header's first byte that hold its length in words, and that length without options.
@@ -493,6 +495,51 @@ impl Expressions<'_, '_> {
             to.nest(NFTA_BITWISE_MASK, |mask| _ = mask.bytes(NFTA_DATA_VALUE, bits))
                 .nest(NFTA_BITWISE_XOR, |xor| _ = xor.bytes(NFTA_DATA_VALUE, &zeros));
         })
+    }
+
+    /// Matches packets that belong to no tracked connection.
+    pub(crate) fn lacks_connection(&mut self) -> &mut Self {
+        self.connection(NFT_CT_STATE, CT_STATE_INVALID | CT_STATE_NEW)
+    }
+
+    /// Matches the TCP packets that open a connection, or with `is_negated` all others.
+    pub(crate) fn opens_tcp(&mut self, is_negated: bool) -> &mut Self {
+        self.uses(Protocol::Tcp)
+            .payload(payload::TCP_FLAGS, NFT_REG_1)
+            .mask(&[TCP_SYN | TCP_ACK])
+            .compare(is_negated, &[TCP_SYN])
+    }
+
+    /// Matches packets whose sender's address, protocol and port are in a set. Only for IPv4 packets.
+    pub(crate) fn sent_by_service(&mut self, set: &str) -> &mut Self {
+        self.payload(payload::IPV4_SOURCE, NFT_REG_1)
+            .meta(NFT_META_L4PROTO, NFT_REG32_01)
+            .payload(payload::SOURCE_PORT, NFT_REG32_02)
+            .lookup(set)
+    }
+
+    pub(crate) fn has_mark(&mut self, mark: u32) -> &mut Self {
+        self.meta(NFT_META_MARK, NFT_REG_1).compare(false, &mark.to_ne_bytes())
+    }
+
+    pub(crate) fn set_mark(&mut self, mark: u32) {
+        self.immediate(NFT_REG_1, &mark.to_ne_bytes())
+            .push("meta", |to| _ = to.big(NFTA_META_KEY, NFT_META_MARK).big(NFTA_META_SREG, NFT_REG_1));
+    }
+
+    /// Replaces the sender's address (SNAT). Only in tables of IPv4.
+    pub(crate) fn send_from(&mut self, address: Ipv4Addr) {
+        self.immediate(NFT_REG_1, &address.octets()).nat(NFT_NAT_SNAT, IPV4, None);
+    }
+
+    /// Lowers the maximum segment size that a TCP handshake announces.
+    pub(crate) fn limit_segment_size(&mut self, size: u16) {
+        self.uses(Protocol::Tcp).payload(payload::TCP_FLAGS, NFT_REG_1).mask(&[TCP_SYN]).compare(true, &[0]);
+        // The option has the kind 2, and its value follows the kind and the length.
+        self.immediate(NFT_REG_1, &size.to_be_bytes()).push("exthdr", |to| {
+            to.big(NFTA_EXTHDR_SREG, NFT_REG_1).big(NFTA_EXTHDR_OP, NFT_EXTHDR_OP_TCPOPT);
+            to.bytes(NFTA_EXTHDR_TYPE, &[2]).big(NFTA_EXTHDR_OFFSET, 2).big(NFTA_EXTHDR_LEN, 2);
+        });
     }
 
     /// Excludes packets from connection tracking.
