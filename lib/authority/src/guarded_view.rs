@@ -1,6 +1,7 @@
 //! The JSON form in which hosts receive and store their [`ClusterView`], for `#[serde(with)]`.
 //!
-//! Versions without rehearsals ignore unknown fields, and would run a rehearsal as a real cluster. So its view is nested,
+//! Earlier versions ignore unknown fields. They would run a rehearsal as a real cluster, and send cleartext in one that
+//! encrypts its traffic. So such a view is nested,
 //! beside a `generation` that they can't parse and that their error quotes. Other views have their plain form.
 //!
 //! | guarded | what such a version refuses |
@@ -17,9 +18,15 @@ use crate::ClusterView;
 
 const NESTED_KEY: &str = "rehearsal_view";
 const NOTICE: &str = "this is a rehearsal of a restore, which needs a newer version of tepui";
+const ENCRYPTED_KEY: &str = "encrypted_view";
+const ENCRYPTED_NOTICE: &str =
+    "this cluster encrypts the traffic between its hosts, which needs a newer version of tepui";
 
-/// Writes the view of a rehearsal nested, and any other as it is.
+/// Writes the view of a rehearsal or an encrypted cluster nested, and any other as it is.
 pub fn serialize<S: Serializer>(view: &ClusterView, serializer: S) -> Result<S::Ok, S::Error> {
+    if view.encryption.stage.sends_through_tunnel() {
+        return json!({"generation": ENCRYPTED_NOTICE, ENCRYPTED_KEY: view}).serialize(serializer);
+    }
     if !view.is_rehearsal() {
         return view.serialize(serializer);
     }
@@ -29,7 +36,8 @@ pub fn serialize<S: Serializer>(view: &ClusterView, serializer: S) -> Result<S::
 /// Reads both forms.
 pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<ClusterView, D::Error> {
     let json = Value::deserialize(deserializer)?;
-    ClusterView::deserialize(json.get(NESTED_KEY).unwrap_or(&json)).map_err(D::Error::custom)
+    ClusterView::deserialize(json.get(NESTED_KEY).or(json.get(ENCRYPTED_KEY)).unwrap_or(&json))
+        .map_err(D::Error::custom)
 }
 
 #[cfg(test)]

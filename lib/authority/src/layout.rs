@@ -65,6 +65,11 @@ impl Layout {
         self.0.join("agent")
     }
 
+    /// The host's WireGuard key and peers, while it has tunnels. No backup or restore touches it.
+    pub fn tunnel(&self) -> PathBuf {
+        self.0.join("wireguard")
+    }
+
     fn keys(&self) -> PathBuf {
         self.0.join("keys")
     }

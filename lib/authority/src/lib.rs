@@ -18,6 +18,7 @@ mod address;
 mod certificates;
 mod ci_token;
 pub mod client;
+pub mod encryption;
 mod error;
 pub mod files;
 pub mod guarded_view;

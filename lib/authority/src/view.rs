@@ -5,6 +5,7 @@ use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::Settings;
+use crate::encryption::{Encryption, Stamp};
 use crate::rotation::KeyState;
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -29,6 +30,8 @@ pub struct ClusterView {
     /// Set for the whole life of a cluster that `tepui restore --rehearsal` has made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rehearsal: Option<Rehearsal>,
+    #[serde(default, skip_serializing_if = "Encryption::is_unused")]
+    pub encryption: Encryption,
 }
 
 /// The settings of a rehearsal: a restored copy of a cluster that runs beside the original, and must not affect it.
@@ -63,7 +66,11 @@ impl ClusterView {
     }
 
     pub fn is_newer_than(&self, other: &ClusterView) -> bool {
-        (self.generation, self.version) > (other.generation, other.version)
+        self.stamp() > other.stamp()
+    }
+
+    pub fn stamp(&self) -> Stamp {
+        Stamp { generation: self.generation, version: self.version }
     }
 }
 

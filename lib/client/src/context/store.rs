@@ -242,6 +242,7 @@ mod tests {
             former_servers: Vec::new(),
             keys: Default::default(),
             rehearsal: None,
+            encryption: Default::default(),
             settings: authority::Settings::default(),
         };
         let preferred = Some(server(2).address);

@@ -56,6 +56,7 @@ pub(super) fn healthy(count: u8) -> Facts {
         former_servers: Vec::new(),
         keys: Default::default(),
         rehearsal: None,
+        encryption: Default::default(),
         settings: cluster::Settings::default(),
     };
     let mut probes = Vec::new();

@@ -71,6 +71,7 @@ impl State {
             self.extend_certificate(address, now + CERTIFICATE_LIFETIME);
         } else {
             self.check_applicant(&applicant, token, token_version)?;
+            self.check_new_peer(address)?;
             self.free_address_for_swap(&applicant, now);
             self.check_room(&applicant, dead_server)?;
             self.revoke_host(address, now);
@@ -157,7 +158,8 @@ impl State {
     /// Adds a host at a free address. One with a known key leaves its previous address.
     pub(super) fn add_host(&mut self, applicant: Applicant, token: Option<&str>, now: u64) {
         let Applicant { address, name, kind, key } = applicant;
-        let first_address = self.take_previous_record(&key);
+        let first_address = self.take_previous_record(&key, now);
+        self.reset_peer(address, None);
         if self.view.former_servers.contains(&address) {
             self.change_view().former_servers.retain(|former| *former != address);
         }
@@ -257,6 +259,7 @@ impl State {
     pub(super) fn revoke_host(&mut self, address: IpAddr, now: u64) {
         if self.host(address).is_some() {
             self.change_view().servers.retain(|server| server.address != address);
+            self.reset_peer(address, Some(now));
             self.ledger.revoke_host(&address.to_string(), self.view.version, now);
         }
     }

@@ -10,6 +10,7 @@
 //! | `removed/HASH` | a removed host, by the hash of its key |
 
 mod acme;
+mod encryption;
 mod hosts;
 mod keys;
 mod ledger;
@@ -25,6 +26,7 @@ use core::net::IpAddr;
 use std::collections::BTreeMap;
 
 use authority::PublicKey;
+use authority::encryption::{HostReport, Switch};
 use authority::rotation::RotatedKey;
 use coordination::RecordChange;
 use model::limits::Usage;
@@ -108,6 +110,13 @@ pub(crate) enum Call {
     RecordBackup(Backup),
     SetDefaults(Defaults),
     Rotate(RotatedKey, KeyCall),
+    /// Returns the status of the encryption, after the switch if there is one.
+    Encryption(Option<Switch>),
+    TunnelReport {
+        host: std::net::Ipv4Addr,
+        source: IpAddr,
+        report: Box<HostReport>,
+    },
 }
 
 /// The result of a join or a renewal.
@@ -143,6 +152,7 @@ pub(crate) struct State {
     ledger: Ledger,
     new_keys: Table<String>,
     acme: acme::Acme,
+    reports: encryption::Reports,
 }
 
 impl State {
@@ -159,6 +169,7 @@ impl State {
             former_servers: Vec::new(),
             keys: Default::default(),
             rehearsal: None,
+            encryption: Default::default(),
             settings: Settings { defaults: Defaults::Production, ..Settings::default() },
         };
         let mut state = State::empty(view);
@@ -185,6 +196,7 @@ impl State {
             ledger: Ledger::new(),
             new_keys: Table::new("key/"),
             acme: acme::Acme::new(),
+            reports: encryption::Reports::default(),
         }
     }
 
@@ -208,6 +220,7 @@ impl State {
         self.view.last_backup.iter_mut().for_each(|backup| backup.interval = None);
         // The time orders two restores of the same backup.
         self.view.generation = now.max(self.view.generation + 1);
+        self.view.encryption.restored_at = Some(now);
         self.view.storage = Storage::Embedded { server: server.address };
         self.add_host(server, None, now);
     }
@@ -217,6 +230,7 @@ impl State {
         // The store was reset to an earlier state. Hosts would ignore its views until their versions catch up.
         if cached.is_newer_than(&self.view) {
             self.view.generation = cached.generation + 1;
+            self.view.encryption.restored_at = Some(cached.generation);
             self.change_view();
         }
         // The move must be recorded before any other change, which a repeated copy would overwrite.
@@ -258,6 +272,14 @@ impl State {
                 json!(self.record_start(number, certificate_until))
             }
             Call::Acme(call) => json!(self.acme.apply(call, now)?),
+            Call::Encryption(switch) => {
+                if let Some(switch) = switch {
+                    self.switch_encryption(switch, now)?;
+                }
+                self.advance_encryption(now);
+                json!(self.encryption_status(now))
+            }
+            Call::TunnelReport { host, source, report } => json!(self.on_report(host, source, *report, now)?),
             Call::Hosts => json!(self.host_infos()),
             Call::RemoveHost { address, kind, seen } => json!(self.remove_host(address, kind, seen, now)?),
             Call::RevokedKeys => json!(self.ledger.revoked_keys(now)),
@@ -290,6 +312,13 @@ impl State {
             return Err(
                 Reason::Conflict.because("the ports of a cluster can change only while it has one server")
             );
+        }
+        // Hosts would send their requests for the new view into a tunnel that the responses don't take.
+        if settings.ports.cluster != self.view.settings.ports.cluster
+            && self.view.encryption.stage.sends_through_tunnel()
+        {
+            return Err(Reason::Conflict
+                .because("--cluster_port can change only after `tepui network encryption off`"));
         }
         if settings != self.view.settings {
             self.change_view().settings = settings;

@@ -22,7 +22,7 @@ impl State {
     }
 
     /// Removes the record of a host that gets a new address, and returns its first one.
-    pub(super) fn take_previous_record(&mut self, key: &PublicKey) -> Option<IpAddr> {
+    pub(super) fn take_previous_record(&mut self, key: &PublicKey, now: u64) -> Option<IpAddr> {
         if let Some(returning) = self.ledger.removed.remove(&key.hash()) {
             self.change_view();
             return returning.address.parse().ok();
@@ -31,6 +31,7 @@ impl State {
         let host = self.ledger.hosts.remove(&name)?;
         let address: IpAddr = name.parse().ok()?;
         self.change_view().servers.retain(|server| server.address != address);
+        self.reset_peer(address, Some(now));
         host.first_address.or(Some(address))
     }
 

@@ -30,6 +30,8 @@ impl State {
         // Former servers would be probed and fenced.
         view.former_servers.clear();
         view.keys = KeyState::default();
+        // Its peers are production's hosts.
+        view.encryption = Default::default();
         view.rehearsal = Some(rehearsal);
         self.restore(server, now);
     }

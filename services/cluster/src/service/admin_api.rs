@@ -30,7 +30,8 @@ pub(super) fn routes() -> Router<Handle> {
 
 /// Needs no grant, and so no master: every command of every user starts with it.
 async fn view(State(handle): State<Handle>) -> Json<ClusterView> {
-    Json(handle.0.view.current())
+    // The peers would show all hosts to every user.
+    Json(ClusterView { encryption: Default::default(), ..handle.0.view.current() })
 }
 
 async fn servers(

@@ -19,7 +19,7 @@ use super::handle::{Leading, PendingCall};
 use crate::logic::State;
 use crate::{ClusterError, STORE_NAME, host_port};
 
-const LIMITS_SOURCE: &str = "limits of the cluster service";
+const PROBLEM_SOURCE: &str = "leader of the cluster service";
 /// Calls that may wait for the leader. Beyond that their senders wait.
 const MAX_WAITING_CALLS: usize = 256;
 /// Pause after a lost term, which gives another server the chance to lead.
@@ -80,6 +80,7 @@ impl Backend {
             }
         };
         handle.0.leading.send_replace(None);
+        serving::problems::clear(PROBLEM_SOURCE);
         outcome
     }
 }
@@ -116,7 +117,7 @@ async fn contend(handle: &Handle, election: &ZooKeeper, stop: watch::Receiver<bo
             _ = async { leadership.wait_for(is_over).await.is_ok() } => Ok(()),
         };
         handle.0.leading.send_replace(None);
-        serving::problems::clear(LIMITS_SOURCE);
+        serving::problems::clear(PROBLEM_SOURCE);
         match outcome {
             Ok(()) => tracing::info!("stopped leading the cluster service"),
             Err(ClusterError::Store(error)) if error.is_transient() => {
@@ -167,7 +168,10 @@ impl Term<'_> {
         if !changes.is_empty() {
             self.store.write(changes).await?;
         }
-        serving::problems::set(LIMITS_SOURCE, state.limit_problems());
+        serving::problems::set(
+            PROBLEM_SOURCE,
+            [state.limit_problems(), state.encryption_problems(now())].concat(),
+        );
         self.handle.0.view.accept(state.view().clone()).await
     }
 }

@@ -43,6 +43,7 @@ pub(super) const PATHS: &[&str] = &[
     VIEW_PATH,
     FENCE_PATH,
     STOPPED_PATH,
+    authority::encryption::REPORT_PATH,
     "/hosts/v2/*",
 ];
 

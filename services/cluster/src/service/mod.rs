@@ -12,6 +12,7 @@ mod audit_api;
 mod audit_search;
 mod backend;
 mod download;
+mod encryption_api;
 mod former_servers;
 mod handle;
 mod host_api;
@@ -73,6 +74,7 @@ impl Service {
         let router = host_api::routes()
             .merge(admin_api::routes())
             .merge(download::routes())
+            .merge(encryption_api::routes())
             .merge(token_api::routes())
             .merge(keys::routes())
             .layer(Extension(audit_search::GatewayLog(config.gateway_audit)))

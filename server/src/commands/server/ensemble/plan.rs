@@ -100,6 +100,7 @@ mod tests {
             former_servers: Vec::new(),
             keys: Default::default(),
             rehearsal: None,
+            encryption: Default::default(),
             settings: cluster::Settings::default(),
         }
     }

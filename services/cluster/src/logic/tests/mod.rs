@@ -1,6 +1,7 @@
 //! Tests the leader's decisions. After each call the state is reloaded from the records that it has written.
 
 mod access_model;
+mod encryption_model;
 
 use authority::rotation::Phase;
 use authority::{HostKey, renew_message};
@@ -49,7 +50,11 @@ impl Cluster {
     }
 
     fn store(&mut self, mut state: State) {
-        for change in state.take_changes() {
+        self.write(state.take_changes());
+    }
+
+    fn write(&mut self, changes: Vec<RecordChange>) {
+        for change in changes {
             match change {
                 RecordChange::Put { key, value } => self.records.insert(key, value),
                 RecordChange::Remove { key } => self.records.remove(&key),
