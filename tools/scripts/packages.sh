@@ -94,6 +94,7 @@ Priority: optional
 Installed-Size: $(du -k -s --exclude=DEBIAN "$root" | cut -f 1)
 Depends: $needs, ca-certificates
 Recommends: restic
+Suggests: wireguard-tools
 Description: container orchestrator in one Rust binary
  It runs apps, scheduled jobs and Compose files on a pool of Linux
  machines, and replaces Apache Mesos. Try it with \`tepui dev\`.

@@ -136,6 +136,8 @@ pub struct Config {
     pub has_host_id: bool,
     /// Whether the agent belongs to a rehearsal of a restore.
     pub is_rehearsal: bool,
+    /// A reason of its host to take no new tasks, such as a tunnel that doesn't work yet.
+    pub host_refusal: Option<tokio::sync::watch::Receiver<Option<String>>>,
     /// `--host_check`.
     pub checks_host: bool,
     pub images: Images,
@@ -280,6 +282,7 @@ impl Config {
             reconfiguration: reconfiguration(flags)?,
             has_host_id: false,
             is_rehearsal: false,
+            host_refusal: None,
             checks_host: flags.host_check.get()?,
             images: images::images(flags)?,
             fetcher: fetcher::fetcher(flags)?,

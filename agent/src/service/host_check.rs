@@ -37,6 +37,27 @@ pub fn host_check_result(runtime_dir: &Path, since: SystemTime) -> Option<Vec<Pr
 /// Why the agent takes no new tasks.
 type Refusal = Option<String>;
 
+/// Follows the `first` reason to refuse tasks, or else the `second`, for as long as the result is read.
+pub(super) fn either_refusal(
+    mut first: watch::Receiver<Refusal>,
+    second: Option<watch::Receiver<Refusal>>,
+) -> watch::Receiver<Refusal> {
+    let Some(mut second) = second else { return first };
+    let (combined, receiver) = watch::channel(first.borrow().clone().or_else(|| second.borrow().clone()));
+    background::spawn(async move {
+        loop {
+            tokio::select! {
+                Ok(()) = first.changed() => {}
+                Ok(()) = second.changed() => {}
+                () = combined.closed() => return,
+            }
+            let refusal = first.borrow().clone().or_else(|| second.borrow().clone());
+            combined.send_if_modified(|current| std::mem::replace(current, refusal) != *current);
+        }
+    });
+    receiver
+}
+
 pub(super) struct HostCheck {
     config: Config,
     runtime: Arc<Runtime>,
@@ -70,29 +91,13 @@ impl HostCheck {
         })
     }
 
-    /// Starts the checks. The returned receiver holds the reason to refuse tasks: `disk_refusal`, or else that of a check.
+    /// Starts the checks. The returned receiver holds their reason to refuse tasks.
     pub(super) fn start(
         self,
-        mut disk_refusal: watch::Receiver<Refusal>,
+        disk_refusal: watch::Receiver<Refusal>,
     ) -> (watch::Receiver<Refusal>, Background) {
-        let (combined, receiver) = watch::channel(disk_refusal.borrow().clone());
-        let (sender, mut check_refusal) = watch::channel(None);
-        let checks = self.repeat(sender, disk_refusal.clone());
-        let combine = async move {
-            loop {
-                tokio::select! {
-                    Ok(()) = disk_refusal.changed() => {}
-                    Ok(()) = check_refusal.changed() => {}
-                    else => return,
-                }
-                let refusal = disk_refusal.borrow().clone().or_else(|| check_refusal.borrow().clone());
-                combined.send_if_modified(|current| std::mem::replace(current, refusal) != *current);
-            }
-        };
-        let task = Background::spawn(async move {
-            tokio::join!(checks, combine);
-        });
-        (receiver, task)
+        let (sender, refusal) = watch::channel(None);
+        (refusal, Background::spawn(self.repeat(sender, disk_refusal)))
     }
 
     /// Runs the checks every [`CHECK_INTERVAL`] on a blocking thread, until the agent stops.

@@ -27,7 +27,7 @@ use super::executors::{ExecutorAccess, ExecutorStreams, ExecutorTokens};
 use super::gpus;
 use super::grants::AgentPolicy;
 use super::host;
-use super::host_check::HostCheck;
+use super::host_check::{HostCheck, either_refusal};
 use super::image_sharing::ImageSharing;
 use super::isolate;
 use super::master_link::{ConnectOptions, MasterLink};
@@ -256,7 +256,7 @@ async fn begin(
         inputs: inputs_out,
         link: link_out,
         containers: containers_out,
-        problem: refusal.unwrap_or(problem),
+        problem: either_refusal(either_refusal(problem, refusal), config.host_refusal),
         shut_down: shut_down_out,
         stop: stop_out,
     };

@@ -2,6 +2,7 @@
 
 mod create;
 mod delete;
+mod encryption;
 mod explain;
 mod list;
 pub(crate) mod separation;
@@ -11,7 +12,7 @@ use clap::{Arg, ArgMatches, Command};
 use command_line::group::{self, Member, members};
 use command_line::invocation::{CommandResult, Invocation};
 
-const COMMANDS: &[Member] = members![list, create, show, delete, explain];
+const COMMANDS: &[Member] = members![list, create, show, delete, explain, encryption];
 
 pub fn describe(command: Command) -> Command {
     group::describe(command, "Create and inspect overlay networks, which span all agents", COMMANDS)

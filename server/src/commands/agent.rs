@@ -98,8 +98,13 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             keep_mesos_name(&mut flags.values, naming, &layout);
         }
         let installer = Installer::from_flags(Unit::Agent, &TABLE, &mut flags, matches, layout.root())?;
-        block_on(serve_joined(flags.values, &layout, token.as_deref(), installer, naming))?;
-        return Ok(ExitCode::SUCCESS);
+        super::tunnel::forget_former_address(&layout);
+        let served =
+            block_on(Box::pin(serve_joined(flags.values, &layout, token.as_deref(), installer, naming)));
+        if let Err(error) = &served {
+            super::tunnel::leave_if_removed(&layout, error);
+        }
+        return served.map(|()| ExitCode::SUCCESS);
     }
     if flags.typed::<InstallFlag>().install.get()? {
         return Err(usage(
@@ -180,6 +185,7 @@ async fn serve_joined(
         super::install::await_registration(layout.root());
         return Ok(());
     }
+    let _tunnels = Box::pin(super::tunnel::start(&membership, follower.view(), Some(&mut config))).await?;
     Box::pin(serve(config, follower.detector(), Some(&membership), follower.ended())).await
 }
 

@@ -21,3 +21,4 @@ pub mod server;
 mod service;
 mod status;
 pub mod supervise;
+mod tunnel;

@@ -145,6 +145,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         return Err(failed(cluster::ClusterError::StateLost { cause }));
     }
     reserve::make_room_for_start(&layout);
+    super::tunnel::forget_former_address(&layout);
     let served = block_on(Box::pin(async {
         let mut membership = Box::pin(cluster::open_server(&layout, &host, token.as_deref()))
             .await
@@ -169,8 +170,11 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         Box::pin(serve(&values.values, settings.defaults, options, &membership)).await
     }));
     // A server that was removed from the cluster must not leave its tasks running.
-    if served.as_ref().is_err_and(removal::is_removal) && flags.agent.get()? {
-        stop_tasks_of_removed(&values.values, &layout)?;
+    if let Err(error) = &served {
+        if removal::is_removal(error) && flags.agent.get()? {
+            stop_tasks_of_removed(&values.values, &layout)?;
+        }
+        super::tunnel::leave_if_removed(&layout, error);
     }
     served.map(|()| ExitCode::SUCCESS)
 }
@@ -243,7 +247,9 @@ async fn serve(
     let history = Arc::new(History { sources: surroundings, registry: registry.clone() });
     let components = Components::new(values, defaults, handle.clone(), history)?;
     let mut data_plane = Running::default();
-    let parts = components.data_plane(membership)?;
+    let mut parts = components.data_plane(membership)?;
+    let agent_config = parts.agent.as_mut().map(|part| &mut part.config);
+    let _tunnels = Box::pin(super::tunnel::start(membership, handle.view(), agent_config)).await?;
     let agent = parts.agent.as_ref().map(|part| part.config.clone());
     Box::pin(data_plane.start(parts)).await.map_err(failed)?;
     // This comes last, since it completes the first start: after a failure above, the next start prints the tokens.

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
+use authority::encryption::{Stage, tunnel_address};
 use client::status::{DAY, is_serving, span};
 use cluster::{Backup, Ensemble, HostInfo, HostKind, Rehearsal, Server, Storage};
 use model::overview::Agent;
@@ -32,6 +33,7 @@ pub(super) fn list(facts: &Facts, now: u64) -> Vec<Problem> {
     problems.extend(unregistered_agents(facts, now));
     problems.extend(no_ready_agent(facts, &problems));
     problems.extend(hosts.iter().filter_map(|host| of_certificate(host, now)));
+    problems.extend(encryption_advice(facts, hosts));
     if let Some(rehearsal) = facts.view.rehearsal {
         // A rehearsal makes no backups, so none is overdue.
         problems.push(rehearsal_advice(rehearsal));
@@ -54,6 +56,25 @@ pub(super) fn list(facts: &Facts, now: u64) -> Vec<Problem> {
         }
     }
     ProblemList::from_iter(problems).problems
+}
+
+fn encryption_advice(facts: &Facts, hosts: &[HostInfo]) -> Option<Problem> {
+    if facts.view.encryption.stage != Stage::Off || hosts.len() < 2 {
+        return None;
+    }
+    let public = hosts.iter().filter_map(|host| tunnel_address(host.address)).find(|address| {
+        // 100.64.0.0/10 is the range of carrier-grade NAT, and of VPNs such as Tailscale.
+        !address.is_private() && !address.is_link_local() && !matches!(address.octets(), [100, 64..128, ..])
+    })?;
+    let cause = format!(
+        "its hosts reach each other by public addresses such as {public}, and apps' traffic crosses in clear"
+    );
+    Some(Problem::advice(
+        ProblemKind::EncryptionOff,
+        Subject::cluster(),
+        cause,
+        "run `tepui network encryption on`",
+    ))
 }
 
 fn rehearsal_advice(rehearsal: Rehearsal) -> Problem {
