@@ -155,6 +155,13 @@ impl FreshHost {
         &self.services[index]
     }
 
+    /// Provides the device for encryption between hosts with `wireguard-go`, since the kernel may lack the module.
+    #[track_caller]
+    pub fn start_wireguard(&mut self) {
+        self.start("exec wireguard-go -f wg-tepui >/dev/null");
+        eventually("wireguard-go has started", || (self.try_run("wg show wg-tepui").code == 0).then_some(()));
+    }
+
     /// The standard output of everything that [`FreshHost::start`] has started.
     pub fn output(&self) -> String {
         self.services.iter().map(TestCommand::stdout).collect()

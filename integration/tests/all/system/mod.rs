@@ -5,6 +5,7 @@ mod builders;
 mod builds;
 mod chaos;
 mod docker;
+mod encryption;
 mod image_sharing;
 mod invited_viewer;
 mod many_tasks;

@@ -34,11 +34,12 @@ pub struct System {
     pub hostnames: Vec<String>,
     pub server: FreshHost,
     pub site: Site,
+    pub is_encrypted: bool,
     admin_token: String,
 }
 
 impl System {
-    pub fn start() -> System {
+    pub fn start(is_encrypted: bool) -> System {
         let site = Site::new();
         let mut server = site.host(1);
         let printed = start_first_server(&mut server, &server_command());
@@ -50,6 +51,7 @@ impl System {
             admin_token: site.user.run("tepui context token"),
             server,
             site,
+            is_encrypted,
         };
         for agent in 0..=WORKERS {
             system.agents[agent].network.shell(&format!("{ADD_DEFAULT_ROUTE}; {CUT_FORWARDED}"));
@@ -57,6 +59,11 @@ impl System {
         }
         system.site.wait_until_healthy(Size { servers: 1, agents: WORKERS + 1 });
 
+        if is_encrypted {
+            system.server.start_wireguard();
+            system.agents.iter_mut().for_each(FreshHost::start_wireguard);
+            system.admin().run("tepui network encryption on");
+        }
         // The half CPU is for the stateful apps, and for the reservations of volumes that are given up.
         system
             .admin()

@@ -107,6 +107,9 @@ impl Run {
         let name = self.system.hostnames[agent].clone();
         self.system.agents[agent] = FreshHost::boot(self.system.agents[agent].network.clone(), &name);
         self.system.agents[agent].network.shell(REMOVE_RULES);
+        if self.system.is_encrypted {
+            self.system.agents[agent].start_wireguard();
+        }
         self.system.admin().run(&format!("tepui agents remove {name} --force"));
         self.join(agent);
         self.converge();

@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `SYSTEM_SEED` | the seed of the first test, by default 1; the second has the next one |
 //! | `SYSTEM_STEPS` | the number of steps |
+//! | `SYSTEM_ENCRYPTION` | 1 or 0: whether the traffic between hosts is encrypted; by default for even seeds |
 //! | `SYSTEM_ONLY` | runs only the steps with these names, separated by commas |
 
 mod clients;
@@ -47,8 +48,8 @@ struct Run {
 }
 
 impl Run {
-    fn start() -> Run {
-        let system = System::start();
+    fn start(is_encrypted: bool) -> Run {
+        let system = System::start(is_encrypted);
         workloads::deploy(&system);
         let mut run = Run { clients: Clients::start(&system), system, expected: Expected::initial() };
         run.converge();
@@ -120,10 +121,16 @@ fn run_plan(offset: u64) {
     }
     println!("{steps:?}");
     let start = Instant::now();
-    let mut run = Run::start();
+    let mut run =
+        Run::start(number_from_env("SYSTEM_ENCRYPTION").map_or(seed.is_multiple_of(2), |value| value > 0));
     for step in steps {
         println!("{:>4} s  {step:?}", start.elapsed().as_secs());
         run.execute(step);
+    }
+    if run.system.is_encrypted {
+        run.system.site.wait_for("tepui network encryption", |output| {
+            output.code == 0 && output.stdout.contains(" is on ")
+        });
     }
     invariants::assert_data_loss_is_detected(&run);
 }

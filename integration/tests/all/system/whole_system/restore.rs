@@ -33,6 +33,9 @@ impl Run {
         let start = Instant::now();
         kill_service(&self.system.server);
         self.system.server = self.system.site.restore();
+        if self.system.is_encrypted {
+            self.system.server.start_wireguard();
+        }
         self.system.start_server();
         self.remove_former_agents();
         self.expected.is_restored = true;
