@@ -25,7 +25,7 @@ model::flags! {
         hostname_lookup: shared::HostnameLookup,
         /// Allow --ip without authentication: anyone who can connect can then run programs as root on every agent.
         insecure: bool,
-        /// Directory for the registry. Required with --registry=file.
+        /// Directory for the master's registry. Required with --registry=file.
         work_dir: Option<PathBuf>,
         /// File with the key that encrypts secrets; all masters need the same. A single master creates it. Default:
         /// secrets.key in --work_dir.
@@ -33,11 +33,11 @@ model::flags! {
         /// Where to keep the master's persistent state: file (in --work_dir), zookeeper (in --zk) or in_memory. Mesos'
         /// replicated_log means the default: zookeeper with --zk, else file.
         registry: Option<String>,
-        /// Timeout for loading the registry.
+        /// Timeout for loading the master's registry.
         registry_fetch_timeout: Duration = "1mins",
-        /// Timeout for one write to the registry.
+        /// Timeout for one write to the master's registry.
         registry_store_timeout: Duration = "20secs",
-        /// ZooKeeper URL for high availability (leader election and the registry):
+        /// ZooKeeper URL for high availability (leader election and the master's registry):
         /// zk://[user:password@]host1:2181,host2:2181/path.
         zk: Option<String>,
         /// ZooKeeper session timeout. Another master takes over if the leader loses contact for this long.
@@ -69,11 +69,11 @@ model::flags! {
         recovery_agent_removal_limit | recovery_slave_removal_limit: String = "100%",
         /// Maximum number of connections to the operator event stream at a time. Beyond that the oldest is closed.
         max_operator_event_stream_subscribers: usize = "1000",
-        /// Interval between removals of old unreachable and gone agents from the registry.
+        /// Interval between removals of old unreachable and gone agents from the master's registry.
         registry_gc_interval: Duration = "15mins",
-        /// Age at which unreachable and gone agents are removed from the registry. Unreachable agents with named volumes stay.
+        /// Age at which unreachable and gone agents are removed from the master's registry. Unreachable agents with named volumes stay.
         registry_max_agent_age: Duration = "2weeks",
-        /// Maximum number of unreachable and gone agents to keep in the registry. Beyond that the oldest are removed.
+        /// Maximum number of unreachable and gone agents to keep in the master's registry. Beyond that the oldest are removed.
         registry_max_agent_count: usize = "102400",
         /// Subnet of the virtual IPs (VIPs) for tasks whose ports have labels such as VIP_0=/web:80, or none to turn
         /// VIPs off. Hosts can't reach other servers in it.
@@ -88,7 +88,7 @@ model::flags! {
         /// Log file of this master, written by another program such as syslog; served as /master/log. tepui only reads
         /// it.
         external_log_file: Option<PathBuf>,
-        /// Weights of roles, as role=weight,role=weight. Used only while the registry has no weights; change them with
+        /// Weights of roles, as role=weight,role=weight. Used only while the master's registry has no weights; change them with
         /// `tepui quota set`.
         weights: Option<String>,
         /// Roles that are allowed besides * for frameworks, quota and weights, as a,b. Default: any role.

@@ -73,6 +73,6 @@ impl fmt::Display for Summary {
         let counted = |count, noun| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
         let apps = counted(self.apps, "app");
         let jobs = counted(self.jobs, "job");
-        write!(f, "{apps}, {jobs}, the registry and the keys as of {}", print::utc(self.time))
+        write!(f, "{apps}, {jobs}, the cluster's records and keys as of {}", print::utc(self.time))
     }
 }

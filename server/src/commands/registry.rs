@@ -16,9 +16,9 @@ use master::registry::{self, MAX_TEXT, RegistryLocation};
 use serde_json::json;
 
 model::flags! {
-    /// Location of the registry.
+    /// Location of the master's registry.
     pub struct LocationFlags {
-        /// ZooKeeper URL of the registry, as for `tepui master`.
+        /// ZooKeeper URL of the master's registry, as for `tepui master`.
         zk: Option<String>,
         /// Work directory of a single master, which must be stopped.
         work_dir: Option<PathBuf>,
@@ -26,7 +26,7 @@ model::flags! {
 
     pub struct ImportFlags {
         location: LocationFlags,
-        /// Overwrite an existing registry.
+        /// Overwrite the master's registry.
         force: bool,
         json: connection::JsonFlag,
     }
@@ -41,8 +41,10 @@ pub fn describe(command: Command) -> Command {
         .about("Export and import the master's registry, for backups and moves")
         .subcommand_required(true)
         .arg_required_else_help(true)
-        .subcommand(EXPORT.add_to(Command::new("export").about("Print the registry as JSON")))
-        .subcommand(IMPORT.add_to(Command::new("import").about("Read a registry from JSON").arg(file)))
+        .subcommand(EXPORT.add_to(Command::new("export").about("Print the master's registry as JSON")))
+        .subcommand(
+            IMPORT.add_to(Command::new("import").about("Read the master's registry from JSON").arg(file)),
+        )
         .subcommand(
             EXPORT.add_to(
                 Command::new("reset-access")
