@@ -67,8 +67,9 @@ fn write(filter: &Netlink, settings: &Settings, mtu: Option<u32>) -> Result<(), 
     transaction.base_chain("switching", "filter", Hook::Prerouting, -190);
     // Unlike the agent's masquerading, which follows, this survives a change of the interface.
     transaction.base_chain("senders", "nat", Hook::Postrouting, 90);
-    transaction
-        .rule("senders", |rule| rule.sent_by_container().sent_to_any(PEERS).send_from(settings.address));
+    transaction.rule("senders", |rule| {
+        rule.sent_by_container().ipv4_receiver().lookup(PEERS).send_from(settings.address);
+    });
     // Clients outside the cluster may never get the ICMP message about the smaller MTU.
     if let Some(size) = mtu.and_then(|mtu| u16::try_from(mtu.checked_sub(TCP_OVERHEAD)?).ok()) {
         transaction.base_chain("segments", "filter", Hook::Forward, -150);
@@ -92,7 +93,8 @@ fn bypass_for_other_addresses(transaction: &mut Transaction<'_>) {
     for (chain, kind, hook) in [("forwarded", "filter", Hook::Prerouting), ("sent", "route", Hook::Output)] {
         // After NAT, which restores the receiver.
         transaction.base_chain(chain, kind, hook, -90);
-        transaction.rule(chain, |rule| rule.sent_to_any(PEERS).replies().end(Verdict::Jump("responses")));
+        transaction
+            .rule(chain, |rule| rule.ipv4_receiver().lookup(PEERS).replies().end(Verdict::Jump("responses")));
     }
 }
 
@@ -105,7 +107,7 @@ fn drop_arriving(transaction: &mut Transaction<'_>, settings: &Settings) {
     }
     // An exempt source port lets responses pass, but opens no connection.
     transaction.rule(chain, |rule| rule.opens_tcp(true).sent_by_service(EXEMPT).end(Verdict::Accept));
-    transaction.rule(chain, |rule| rule.sent_to_any(HOST).count().end(Verdict::Drop));
+    transaction.rule(chain, |rule| rule.ipv4_receiver().lookup(HOST).count().end(Verdict::Drop));
     for port in WEB_PORTS {
         transaction.rule(chain, |rule| rule.sent_to_port(Protocol::Tcp, port).end(Verdict::Accept));
     }
@@ -116,7 +118,7 @@ fn drop_arriving(transaction: &mut Transaction<'_>, settings: &Settings) {
     for device in [TUNNEL_DEVICE, "lo"] {
         transaction.rule("arriving", |rule| rule.received_by(device).end(Verdict::Accept));
     }
-    transaction.rule("arriving", |rule| rule.sent_by_any(PEERS).end(Verdict::Goto(chain)));
+    transaction.rule("arriving", |rule| rule.ipv4_sender(IPV4).lookup(PEERS).end(Verdict::Goto(chain)));
 }
 
 /// Catches what the routing rules miss, such as a socket that is bound to an interface.
@@ -134,7 +136,7 @@ fn drop_leaving(transaction: &mut Transaction<'_>) {
     transaction.rule(chain, |rule| rule.count().end(Verdict::Drop));
     // After SNAT.
     transaction.base_chain("leaving", "filter", Hook::Postrouting, 200);
-    transaction.rule("leaving", |rule| rule.sent_to_any(PEERS).end(Verdict::Goto(chain)));
+    transaction.rule("leaving", |rule| rule.ipv4_receiver().lookup(PEERS).end(Verdict::Goto(chain)));
 }
 
 /// Starts or stops dropping the TCP packets of connections that the kernel doesn't know.

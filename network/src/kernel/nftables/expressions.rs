@@ -388,6 +388,11 @@ impl Expressions<'_, '_> {
         self.payload(payload::IPV4_SOURCE, NFT_REG_1)
     }
 
+    /// Loads the receiver into register 1. Only in tables of IPv4, where `nft list` aborts on a match of the family.
+    pub(crate) fn ipv4_receiver(&mut self) -> &mut Self {
+        self.payload(payload::IPV4_DESTINATION, NFT_REG_1)
+    }
+
     /// Matches packets of a transport protocol.
     pub(crate) fn uses(&mut self, protocol: Protocol) -> &mut Self {
         self.meta(NFT_META_L4PROTO, NFT_REG_1).compare(false, &[protocol.number()])

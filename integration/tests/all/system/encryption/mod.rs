@@ -84,7 +84,7 @@ fn the_switch_hides_all_traffic_and_disturbs_none() {
             "100000000"
         );
     }
-    lab.backend.run("nft list table ip tepui-encryption | nft --check -f -");
+    lab.backend.run("nft list table ip tepui-encryption >rules && nft --check -f rules");
     lab.site.wait_until_healthy(Size { servers: 1, agents: 2 });
 
     assert_eq!(user.run("tepui network encryption off 2>&1"), "encryption is off");
