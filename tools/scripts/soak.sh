@@ -44,6 +44,8 @@ seeds() {
     step "the simulation: as many seeds with changes of quota, and with named volumes"
     SIM_SEEDS="$SIM_SEEDS" cargo nextest run --profile soak --cargo-profile soak --no-capture \
         -p simulation -E 'test(/^(sharing|named_volumes|stack_records)::/)'
+    step "the simulation: as many seeds of the switch of encryption"
+    SIM_SEEDS="$SIM_SEEDS" cargo nextest run --profile soak --cargo-profile soak -p cluster -E 'test(encryption_model)'
     step "the simulation: 50,000 agents and 500,000 tasks"
     SOAK=1 cargo nextest run --profile soak --cargo-profile soak --no-capture -p simulation -E 'test(/^large::/)'
 }

@@ -2,6 +2,7 @@
 //! as a unit whose restarts, upgrade, crash and stop don't affect running tasks; a cluster's limits, devices, GPUs and a
 //! fork bomb; and the tests of the runtime that depend on the version of cgroups.
 
+mod encryption;
 mod readme;
 mod stock_host;
 

@@ -15,11 +15,16 @@ const TASK_PORTS: u16 = 31000;
 /// Runs the manual's commands, with the test's shell in place of SSH.
 pub(super) fn enable_firewall(machine: &Machine) {
     machine.run(&format!("ufw allow from {ROUTER_ADDRESS} to any port {SHELL_PORT} proto tcp"));
-    let manual = Page::read(&repository().join("docs/start/install.md"));
+    add_firewall_rules(machine, "docs/start/install.md");
+    machine.run("ufw --force enable");
+}
+
+/// Runs the ufw commands on a page of the manual.
+pub(super) fn add_firewall_rules(machine: &Machine, page: &str) {
+    let manual = Page::read(&repository().join(page));
     for line in manual.text.lines().filter(|line| line.starts_with("ufw ")) {
         machine.run(line);
     }
-    machine.run("ufw --force enable");
 }
 
 /// Connects to each port on which a program listens, or that a firewall rule may map to a container.
