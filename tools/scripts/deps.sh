@@ -36,6 +36,9 @@ containernetworking-plugins|/usr/lib/cni/bridge|networks of containers by CNI
 bind9-dnsutils|/usr/bin/dig|asks the name server
 default-jre-headless|/usr/bin/java|runs ZooKeeper
 zookeeper|/usr/share/java/zookeeper.jar|a real ensemble for several masters
+wireguard-tools|/usr/bin/wg|encryption between hosts
+wireguard-go|/usr/bin/wireguard-go|its device on a kernel without the module
+tcpdump|/usr/bin/tcpdump|looks for cleartext on the wire
 strace|/usr/bin/strace|lets system calls fail
 faketime|/usr/bin/faketime|lets the wall clock jump
 haproxy|/usr/sbin/haproxy|balances the load of an app that is upgraded
@@ -94,6 +97,8 @@ default-jre-headless|/usr/bin/java|runs ZooKeeper
 zookeeper|/usr/share/java/zookeeper.jar|a real ensemble for several masters
 iproute2|/sbin/ip|networks of test hosts
 nftables|/usr/sbin/nft|their firewalls
+wireguard-tools|/usr/bin/wg|encryption between hosts
+wireguard-go|/usr/bin/wireguard-go|its device on a kernel without the module
 runc|/usr/sbin/runc|compared with
 crun|/usr/bin/crun|compared with
 restic|/usr/bin/restic|backs up volumes, and is compared with

@@ -1,18 +1,21 @@
 //! Benchmark of overlay networks: the time that one adds to the start of a task, and the throughput of a TCP stream between
 //! containers on two hosts. The hosts are network namespaces of this machine, each with an agent. Two more are connected
-//! by a bare veth, for comparison. The agents' hosts are connected by a switch at first, and then by such a veth, too.
+//! by a bare veth and by plain VXLAN over it, for comparison. The agents' hosts are connected by a switch at first, and
+//! then by such a veth, too.
 
-use std::io::{Read, Write};
-use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
-use std::thread;
+mod encrypted;
+mod stream;
+
+use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use integration::images::busybox;
 use integration::task::{program, task_in};
 use integration::{Host, Nodes, Options, Scheduler};
 use serde_json::{Value, json};
 
+use self::stream::{Link, throughputs};
 use crate::figures::{Figures, millis, percentile};
 
 const ROUNDS: usize = 60;
@@ -20,15 +23,20 @@ const WARM_UP: usize = 5;
 /// Maximum time that an overlay network adds to a start.
 const MAX_DIFFERENCE_MS: f64 = 3.5;
 
-const STREAM_ROUNDS: usize = 15;
-/// Bytes of a stream, which are sent in so many parts.
-const PART_BYTES: usize = 128 << 10;
-const PARTS: usize = 4096;
-const MIN_RATIO: f64 = 0.7;
+const STREAM_BYTES: usize = 512 << 20;
+const MIN_VETH_RATIO: f64 = 0.7;
+const MIN_VXLAN_RATIO: f64 = 0.7;
 /// Addresses of the hosts that are connected directly.
 const DIRECT: [Ipv4Addr; 2] = [Ipv4Addr::new(10, 212, 0, 1), Ipv4Addr::new(10, 212, 0, 2)];
+/// Addresses inside a plain VXLAN network.
+const VXLAN: [Ipv4Addr; 2] = [Ipv4Addr::new(10, 211, 0, 1), Ipv4Addr::new(10, 211, 0, 2)];
 
 pub fn run(figures: &mut Figures) -> Result<()> {
+    run_unencrypted(figures)?;
+    encrypted::run(figures)
+}
+
+fn run_unencrypted(figures: &mut Figures) -> Result<()> {
     let nodes = Nodes::start(2, 2, Options::default());
     nodes.master.cli(&["network", "create", "bench", "--subnet=10.0.0.0/24"]).wait().expect(0);
     let layout = nodes.master.path("layout");
@@ -57,16 +65,13 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     direct[0].connect(&direct[1], DIRECT);
     // Test hosts have firewall rules, containers have none.
     direct.iter().for_each(|host| _ = host.shell("nft flush ruleset"));
-    let measure = || -> Result<[Duration; 2]> {
-        let mut samples: [Vec<Duration>; 2] = Default::default();
-        for _ in 0..STREAM_ROUNDS {
-            samples[0].push(time_stream(&direct[0], &direct[1], DIRECT[1])?);
-            samples[1].push(time_stream(&near, &far, far.ip)?);
-        }
-        Ok(samples.map(|all| percentile(&all, 50)))
-    };
-    let [bare, switched] = measure()?;
-    let text = format!("{} ({:.2} of a bare veth)", gigabits(switched), bare.div_duration_f64(switched));
+    let vxlan = plain_vxlan(direct.each_ref(), "direct", DIRECT);
+    let [from, mut to] = direct;
+    to.ip = DIRECT[1];
+    let veth = Link { from, to };
+    let overlay = Link { from: near, to: far };
+    let [bare, switched] = throughputs([&veth, &overlay], STREAM_BYTES)?;
+    let text = format!("{} ({:.2} of a bare veth)", gigabits(switched), switched / bare);
     figures.note("one TCP stream between containers, with a switch between their hosts", &text);
 
     // A real switch takes none of the hosts' processor time; that of the test network does.
@@ -76,17 +81,31 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         let route = format!("ip route add {} via {} src {}", hosts[other].ip, DIRECT[other], hosts[host].ip);
         hosts[host].shell(&format!("{route}; nft delete table ip faults"));
     }
-    let [bare, named] = measure()?;
+    let [bare, plain, named] = throughputs([&veth, &vxlan, &overlay], STREAM_BYTES)?;
     figures.note("the same with a bare veth between their hosts", &gigabits(named));
     figures.note("one TCP stream over a bare veth itself", &gigabits(bare));
-    let ratio = bare.div_duration_f64(named);
-    figures.at_least("throughput between agents: ratio to a bare veth", ratio, "", MIN_RATIO);
+    figures.note("the same over plain VXLAN", &gigabits(plain));
+    figures.at_least("throughput between agents: ratio to a bare veth", named / bare, "", MIN_VETH_RATIO);
+    figures.at_least("throughput between agents: ratio to plain VXLAN", named / plain, "", MIN_VXLAN_RATIO);
     Ok(())
 }
 
-/// Throughput of a stream that took this time.
-fn gigabits(time: Duration) -> String {
-    format!("{:.1} Gbit/s", (PARTS * PART_BYTES * 8) as f64 / time.as_secs_f64() / 1e9)
+fn gigabits(throughput: f64) -> String {
+    format!("{throughput:.2} Gbit/s")
+}
+
+/// Connects two hosts by VXLAN over a device on which they have these addresses. The kernel derives the MTU from it.
+fn plain_vxlan(hosts: [&Host; 2], device: &str, addresses: [Ipv4Addr; 2]) -> Link {
+    for (local, remote) in [(0, 1), (1, 0)] {
+        hosts[local].shell(&format!(
+            "ip link add plain type vxlan id 1 dev {device} remote {} dstport 4789 udpcsum; \
+             ip address add {}/30 dev plain; ip link set plain up",
+            addresses[remote], VXLAN[local]
+        ));
+    }
+    let mut to = hosts[1].clone();
+    to.ip = VXLAN[1];
+    Link { from: hosts[0].clone(), to }
 }
 
 /// Starts tasks in containers.
@@ -134,33 +153,4 @@ impl Tasks {
         self.scheduler.wait_for_end(id);
         time
     }
-}
-
-/// Sends a stream to a host, and measures the time until everything has arrived.
-fn time_stream(from: &Host, to: &Host, address: Ipv4Addr) -> Result<Duration> {
-    let listener = to.run(|| TcpListener::bind((address, 0)))?;
-    let at = listener.local_addr()?;
-    let mut sender = from.run(|| TcpStream::connect(at))?;
-    let (mut receiver, _) = listener.accept()?;
-    let start = Instant::now();
-    let (sent, received) = thread::scope(|scope| {
-        let sending = scope.spawn(move || {
-            let part = vec![0_u8; PART_BYTES];
-            (0..PARTS).try_for_each(|_| sender.write_all(&part))?;
-            sender.shutdown(Shutdown::Write)
-        });
-        let (mut part, mut received) = (vec![0_u8; PART_BYTES], 0);
-        let end = loop {
-            match receiver.read(&mut part) {
-                Ok(0) => break Ok(received),
-                Ok(length) => received += length,
-                Err(error) => break Err(error),
-            }
-        };
-        (sending.join(), end)
-    });
-    let time = start.elapsed();
-    sent.ok().context("the sender has panicked")??;
-    ensure!(received? == PARTS * PART_BYTES, "a part of the stream was lost");
-    Ok(time)
 }
