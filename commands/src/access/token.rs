@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command};
+use client::new_tokens::ci_token_request;
 use client::{NewToken, view};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
@@ -10,7 +11,7 @@ use command_line::{connection, print};
 use security::access::{Role, Who};
 
 use super::{parsed, path_argument, path_of, role_argument, send};
-use crate::token::api::{ci_token_request, note_if_shortened};
+use crate::token::api::note_if_shortened;
 
 model::flags! {
     pub struct TokenFlags {

@@ -145,8 +145,7 @@ impl Scope {
     /// The name of the service with this app id or job name.
     /// For a service that isn't known, this is the id without the stack's prefix.
     pub(super) fn name_of(&self, id: &str) -> String {
-        let prefixes = [format!("/{}/", self.stack), format!("{}-", self.stack.replace('/', "-"))];
-        let derived = prefixes.iter().find_map(|prefix| id.strip_prefix(prefix)).unwrap_or(id);
+        let derived = client::stack_apps::service_name(&self.stack, id);
         self.names.get(id).map_or(derived, String::as_str).to_owned()
     }
 

@@ -6,7 +6,7 @@ use std::io::IsTerminal as _;
 use api::JobName;
 use api::labels::HEALTH_RETRIES_LABEL;
 use clap::{ArgMatches, Command};
-use client::stack_apps::{ports_of, stop_change, stopped_count};
+use client::stack_apps::{ports_of, replica_name, replicas, stop_change, stopped_count};
 use client::{App, HealthResult, History, Instance, WithJson};
 use command_line::flags::{FlagSet, Flags, all_values, repeatable};
 use command_line::invocation::{CommandResult, finish};
@@ -55,7 +55,7 @@ impl Row {
     fn new(scope: &Scope, id: &str, image: Option<&str>) -> Row {
         let service = scope.name_of(id);
         Row {
-            name: format!("{service}-1"),
+            name: replica_name(&service, 1),
             project: scope.stack.clone(),
             service,
             image: image.and_then(|image| image.split('@').next()).unwrap_or_default().to_owned(),
@@ -131,10 +131,8 @@ pub(super) fn app_rows(scope: &Scope, app: &WithJson<App>) -> Vec<Row> {
     let failure = app.last_task_failure.as_ref().filter(|failure| app.is_current(&failure.version));
     let last_exit = failure.map(|failure| parse_code(&failure.message).unwrap_or(1));
     let base = Row { last_exit, ..Row::new(scope, &app.id, app.image()) };
-    let mut instances: Vec<&Instance> = app.tasks.iter().collect();
-    instances.sort_by(|a, b| a.id.cmp(&b.id));
     let mut rows: Vec<Row> =
-        instances.into_iter().map(|instance| base.clone().with_instance(app, instance)).collect();
+        replicas(app).into_iter().map(|instance| base.clone().with_instance(app, instance)).collect();
     let progress = &app.progress;
     if rows.len() as u64 + progress.finished < app.instances {
         rows.push(match last_exit {
@@ -150,7 +148,7 @@ pub(super) fn app_rows(scope: &Scope, app: &WithJson<App>) -> Vec<Row> {
         rows.push(Row { state: "exited", status: status.to_owned(), ..base });
     }
     for (number, row) in (1..).zip(&mut rows) {
-        row.name = format!("{}-{number}", row.service);
+        row.name = replica_name(&row.service, number);
         if progress.rolled_back.is_some() {
             row.status.push_str(", update rolled back");
         }

@@ -4,19 +4,18 @@ use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 
 use clap::{Arg, ArgMatches, Command};
+use client::secrets::{set_request, without_line_end};
 use command_line::flags::{FlagSet, Flags};
 use command_line::input::read_up_to;
 use command_line::invocation::{CommandError, CommandResult, finish, usage};
 use command_line::print::{self, visible};
 use command_line::process::forbid_core_files;
 use command_line::prompt::read_hidden;
-use http::Method;
 use model::secrets::{MAX_SECRET_BYTES, SecretPath};
-use sdk::http::HttpRequest;
 use serde_json::json;
 
 use super::users::{self, SecretFlags};
-use super::{PATH, path_argument, path_of, send};
+use super::{path_argument, path_of, send};
 
 model::flags! {
     pub struct SetFlags {
@@ -50,14 +49,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     forbid_core_files();
     let (path, as_json) = (path_of(flags, matches)?, flags.json()?);
     let value = read_value(flags, &path)?;
-    if value.is_empty() {
-        return Err(usage(format!("the value is empty; {path} is unchanged")));
-    }
-    if value.len() > MAX_SECRET_BYTES {
-        return Err(usage(format!("a secret has at most {} kB", MAX_SECRET_BYTES >> 10)));
-    }
-    let request = HttpRequest::post(format!("{PATH}{path}"), "application/octet-stream", value.into());
-    send(flags, &HttpRequest { method: Method::PUT, ..request })?;
+    send(flags, &set_request(&path, value).map_err(usage)?)?;
     let text = format!("{path}: set for tasks in {} that start from now on", path.folder());
     let users = users::find(flags);
     let mut result = json!({"set": path.as_str()});
@@ -86,28 +78,5 @@ fn read_value(flags: &Flags, path: &SecretPath) -> Result<Vec<u8>, CommandError>
                 .map(without_line_end)
         }
         None => read("-").map(without_line_end),
-    }
-}
-
-/// Removes the end of a single line of text, which `echo` and editors add, and its byte order mark. Keys in PEM and
-/// binary data stay as they are.
-fn without_line_end(value: Vec<u8>) -> Vec<u8> {
-    let Ok(text) = std::str::from_utf8(&value) else { return value };
-    let line = text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n')).unwrap_or(text);
-    if line.contains(['\n', '\0']) { value } else { line.trim_start_matches('\u{feff}').into() }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn trailing_newline_is_stripped_only_from_single_line_values() {
-        for given in ["hush", "hush\n", "hush\r\n", "\u{feff}hush\r\n"] {
-            assert_eq!(without_line_end(given.into()), b"hush");
-        }
-        for same in [&b" a "[..], b"a\nb\n", b"\xff\n", b"\0\n"] {
-            assert_eq!(without_line_end(same.into()), same);
-        }
     }
 }

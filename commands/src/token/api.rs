@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use authority::User;
 use authority::messages::{TOKEN_USES_PATH, TokenUse};
+use client::new_tokens::{CI_LIFETIME, administered_paths};
 pub use client::tokens::{ISSUED_TOKENS, JOIN_TOKENS, Token};
 use client::tokens::{TokenList, add_last_uses};
 use client::{Masters, json_request};
@@ -25,9 +26,6 @@ use serde_json::{Value, json};
 
 /// Time in which a change of the master reaches the cluster service.
 const PROPAGATION_TIME: Duration = Duration::from_millis(300);
-
-/// Default lifetime of a CI token.
-const CI_LIFETIME: Duration = Duration::from_secs(90 * authority::DAY);
 
 model::flags! {
     pub struct TokenApiFlags {
@@ -60,13 +58,6 @@ pub fn table(tokens: &[Token]) -> TextTable {
         ]);
     }
     table.with_whole_last_column()
-}
-
-/// The request for a CI token. Without `lifetime`, the master may shorten the default lifetime to that of the maker.
-pub fn ci_token_request(name: &str, role: Role, path: &Path, lifetime: Option<Duration>) -> HttpRequest {
-    let seconds = lifetime.unwrap_or(CI_LIFETIME).as_secs();
-    let body = json!({ "name": name, "role": role, "path": path, "valid_seconds": seconds });
-    json_request(&format!("{ISSUED_TOKENS}?shorten={}", lifetime.is_none()), &body)
 }
 
 /// Tells the maker of a CI token if the master has shortened its default lifetime.
@@ -197,12 +188,7 @@ impl TokenApi {
     pub async fn administered_paths(&self) -> Vec<Path> {
         let answer: Value = self.send(&HttpRequest::get("/access/may")).await.unwrap_or_default();
         let roles = Vec::<(Role, Path)>::deserialize(&answer["roles"]).unwrap_or_default();
-        let mut paths: Vec<Path> =
-            roles.into_iter().filter(|(role, _)| *role == Role::Admin).map(|(_, path)| path).collect();
-        paths.sort();
-        // Drops the paths that lie within an earlier one.
-        paths.dedup_by(|inner, outer| outer.covers(inner));
-        paths
+        administered_paths(&roles)
     }
 
     /// Fails for a user who administers only teams, and names the commands that need no admin of the cluster.

@@ -4,8 +4,9 @@ use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use authority::{CiToken, CreatedToken, JoinToken, NewToken, ServerAddress, TokenKind, User};
+use authority::{CreatedToken, JoinToken, NewToken, ServerAddress, TokenKind, User};
 use clap::{Arg, ArgMatches, Command};
+use client::new_tokens::{ci_token, ci_token_request};
 use command_line::cluster_api::ClusterApi;
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, block_on, failed, run_async, usage};
@@ -15,7 +16,7 @@ use model::time::format_duration;
 use security::access::{Path, Role};
 use serde_json::{Value, json};
 
-use super::api::{JOIN_TOKENS, TokenApi, TokenApiFlags, ci_token_request, note_if_shortened};
+use super::api::{JOIN_TOKENS, TokenApi, TokenApiFlags, note_if_shortened};
 use super::holder::review;
 
 model::flags! {
@@ -173,11 +174,7 @@ fn create_for_ci(
         let jwt = created["token"].as_str().unwrap_or_default().to_owned();
         created["jwt"] = jwt.clone().into();
         if let Some(cluster) = &api.cluster {
-            let gateways = TokenKind::User.addresses(cluster.view());
-            let port = gateways.first().and_then(|gateway| gateway.port);
-            let mut servers = servers.unwrap_or(gateways);
-            servers.iter_mut().for_each(|server| server.port = server.port.or(port));
-            let token = CiToken { servers, fingerprint: cluster.fingerprint().to_owned(), jwt };
+            let token = ci_token(cluster.view(), servers, cluster.fingerprint().to_owned(), jwt);
             created["token"] = token.reveal().into();
             let purpose = "This command, which has no secret, installs tepui in a pipeline:";
             Box::pin(offer_binary(cluster, &token.endpoints(), purpose, as_json.then_some(&mut created)))

@@ -1,4 +1,4 @@
-//! The apps of a stack as the commands and the console see them: their ports, and how they are stopped and started.
+//! The apps of a stack as the commands and the console see them: their names and ports, and how they stop and start.
 
 pub use api::labels::STOPPED_LABEL;
 use api::labels::{INSTANCES_LABEL, STOPPED_FOR_VOLUME_LABEL};
@@ -24,6 +24,23 @@ impl StackApps {
 
 fn label<'a>(app: &'a App, key: &str) -> Option<&'a str> {
     app.labels.get(key)?.as_str()
+}
+
+/// The service that an app id or job name stands for, without the project's files.
+pub fn service_name<'a>(stack: &str, id: &'a str) -> &'a str {
+    let prefixes = [format!("/{stack}/"), format!("{}-", stack.replace('/', "-"))];
+    prefixes.iter().find_map(|prefix| id.strip_prefix(prefix)).unwrap_or(id)
+}
+
+/// The instances of an app in the order in which they are numbered, from 1.
+pub fn replicas(app: &App) -> Vec<&Instance> {
+    let mut instances: Vec<&Instance> = app.tasks.iter().collect();
+    instances.sort_by(|a, b| a.id.cmp(&b.id));
+    instances
+}
+
+pub fn replica_name(service: &str, number: usize) -> String {
+    format!("{service}-{number}")
 }
 
 /// The published ports of an app, with the host ports that an instance was given.

@@ -1,0 +1,141 @@
+//! Creates invitations and CI tokens, for `tepui token create` and the console.
+
+use std::time::Duration;
+
+use authority::messages::{CA_PATH, USER_VIEW_PATH};
+use authority::{CiToken, ClusterView, CreatedToken, JoinToken, NewToken, TokenKind};
+pub use authority::{ServerAddress, User};
+use http_client::HttpRequest;
+use security::access::{AccessRecord, Path, Role};
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::delegated::{RequestError, Server};
+use crate::json_request;
+use crate::tokens::{ISSUED_TOKENS, JOIN_TOKENS};
+
+/// Default lifetime of a CI token.
+pub const CI_LIFETIME: Duration = Duration::from_secs(90 * authority::DAY);
+
+/// The request for a CI token. Without `lifetime`, the master may shorten the default lifetime to that of the maker.
+pub fn ci_token_request(name: &str, role: Role, path: &Path, lifetime: Option<Duration>) -> HttpRequest {
+    let seconds = lifetime.unwrap_or(CI_LIFETIME).as_secs();
+    let body = json!({ "name": name, "role": role, "path": path, "valid_seconds": seconds });
+    json_request(&format!("{ISSUED_TOKENS}?shorten={}", lifetime.is_none()), &body)
+}
+
+/// Adds what a pipeline needs to find and verify the cluster to a JWT. `servers` replace the gateways' own addresses.
+pub fn ci_token(
+    view: &ClusterView,
+    servers: Option<Vec<ServerAddress>>,
+    fingerprint: String,
+    jwt: String,
+) -> CiToken {
+    let gateways = TokenKind::User.addresses(view);
+    let port = gateways.first().and_then(|gateway| gateway.port);
+    let mut servers = servers.unwrap_or(gateways);
+    servers.iter_mut().for_each(|server| server.port = server.port.or(port));
+    CiToken { servers, fingerprint, jwt }
+}
+
+/// The paths of which a user with these roles is an admin, outermost first.
+pub fn administered_paths(roles: &[(Role, Path)]) -> Vec<Path> {
+    let mut paths: Vec<Path> =
+        roles.iter().filter(|(role, _)| *role == Role::Admin).map(|(_, path)| path.clone()).collect();
+    paths.sort();
+    // Drops the paths that lie within an earlier one.
+    paths.dedup_by(|inner, outer| outer.covers(inner));
+    paths
+}
+
+/// A likely mistake: an unknown name that gets no role, a cluster-wide role without `--path`, or a path in no team.
+pub fn holder_warning(record: &AccessRecord, user: &User, has_path: bool) -> Option<String> {
+    let User { name, path, .. } = user;
+    let Some(grant) = user.invitation(Default::default()).grant() else {
+        let known_users = record.roles_by_name();
+        let near = model::text::nearest(name, known_users.keys().map(String::as_str));
+        let hint = near.map(|near| format!(" (did you mean {near}?)")).unwrap_or_default();
+        return (!known_users.contains_key(name)).then(|| format!("{name} has no grants yet{hint}"));
+    };
+    if !has_path && path.is_root() && !record.team_records.is_empty() {
+        return Some(format!(
+            "without --path, {name} gets the role {} for the whole cluster and all teams",
+            grant.role
+        ));
+    }
+    record
+        .needs_policy(&grant)
+        .then(|| format!("{path} belongs to no team, and will be restricted; see `tepui team list`"))
+}
+
+/// A token that the user of a page asks for.
+pub struct TokenOrder {
+    pub user: User,
+    pub lifetime: Option<Duration>,
+    /// Where its holder reaches the cluster; none for the servers' own addresses.
+    pub servers: Option<Vec<ServerAddress>>,
+}
+
+/// A new token or invitation link, with its secret.
+#[derive(Deserialize)]
+pub struct RevealedToken {
+    pub token: String,
+    /// Seconds since 1970.
+    pub expires: Option<u64>,
+}
+
+impl TokenOrder {
+    pub async fn invite(self, cluster: &Server) -> Result<RevealedToken, RequestError> {
+        let mut request = NewToken::user(self.user);
+        if let Some(lifetime) = self.lifetime {
+            request.valid_seconds = lifetime.as_secs();
+        }
+        let response = cluster.send(json_request(JOIN_TOKENS, &json!(request))).await?;
+        let created: CreatedToken = serde_json::from_slice(&response.body).map_err(|_| lacks("token"))?;
+        let mut token: JoinToken = created.token.parse().map_err(|_| lacks("token"))?;
+        if let Some(servers) = self.servers {
+            token.set_servers(servers);
+        }
+        Ok(RevealedToken {
+            token: token.reveal_link().ok_or_else(|| lacks("invitation"))?,
+            expires: Some(authority::now().saturating_add(request.valid_seconds)),
+        })
+    }
+
+    /// Separate daemons have no common address, so their token is the plain JWT.
+    pub async fn create_for_ci(
+        self,
+        role: Role,
+        master: &Server,
+        cluster: Option<&Server>,
+    ) -> Result<RevealedToken, RequestError> {
+        // This comes first, so that a failure leaves no token that nobody has seen.
+        let identity = match cluster {
+            Some(cluster) => Some(fetch_identity(cluster).await?),
+            None => None,
+        };
+        let response =
+            master.send(ci_token_request(&self.user.name, role, &self.user.path, self.lifetime)).await?;
+        let mut created: RevealedToken =
+            serde_json::from_slice(&response.body).map_err(|_| lacks("token"))?;
+        if let Some((view, fingerprint)) = identity {
+            created.token = ci_token(&view, self.servers, fingerprint, created.token).reveal();
+        }
+        Ok(created)
+    }
+}
+
+/// The cluster's view, and the fingerprint of the CA that signs.
+async fn fetch_identity(cluster: &Server) -> Result<(ClusterView, String), RequestError> {
+    let view: ClusterView = cluster.get(USER_VIEW_PATH).await?;
+    let pem = match view.keys.bundle() {
+        Some(pem) => pem,
+        None => String::from_utf8_lossy(&cluster.send(HttpRequest::get(CA_PATH)).await?.body).into_owned(),
+    };
+    let fingerprint = authority::fingerprints(&pem).into_iter().next().ok_or_else(|| lacks("certificate"))?;
+    Ok((view, fingerprint))
+}
+
+fn lacks(noun: &str) -> RequestError {
+    RequestError::InvalidResponse(format!("it has no {noun}"))
+}
