@@ -6,6 +6,8 @@ services:
     restart: always
     ports: ["8081:80"]
     volumes: [./web.conf:/etc/nginx/conf.d/default.conf:ro]
+    labels:
+      traefik.http.routers.shop.rule: Host(`shop.example`)
     depends_on: [db, cache]
     deploy: {replicas: 3, resources: {reservations: {cpus: "0.5", memory: 512m}}}
 

@@ -25,6 +25,9 @@ start_network
 start_registry "$IMAGES/registry"
 TEPUI_RESOURCES='cpus:4;mem:8192;disk:100000' start_engine
 limited "$BINARY" apply -f .
+# A second release, so that there is one to roll back to.
+sed -i 's/memory: 1g/memory: 2g/' compose.yaml
+limited "$BINARY" apply -f .
 
 # A job that fails, so that the console has a problem to show.
 limited "$BINARY" job create --name=import-rates --schedule='0 * * * *' --retries=0 --image=nginx \

@@ -81,7 +81,7 @@ withBrowser(folder, [], async newPage => {
   await page.waitForURL("**/ui/edit/shop/web");
   await fill({ env: "COLOUR=blue" });
   await submit("button.pri");
-  await page.locator("tr", { hasText: "env.COLOUR" }).getByText("blue").waitFor();
+  await page.locator("tr", { hasText: "Variable COLOUR" }).getByText("blue").waitFor();
   await checkPage("changes");
   await submit("button.pri");
   await page.waitForURL("**/ui/app/shop/web");
@@ -96,7 +96,9 @@ withBrowser(folder, [], async newPage => {
   // The app's page has the same line in its log.
   await page.waitForURL("**/ui/task/**");
   await page.locator(".log", { hasText: "<script>alert(1)</script>" }).waitFor();
-  await checkPage("task", page.url());
+  // The page goes without the instance's name while Marathon is slow.
+  await until("the instance has its name", async () => { await page.reload(); return (await page.title()).startsWith("web-") });
+  await checkPage("task");
   // A shell in the task's container, and a full-screen program.
   await page.click("[data-open-terminal]");
   const shows = async text => {

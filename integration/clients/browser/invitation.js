@@ -1,10 +1,11 @@
-// A viewer goes from an invitation link to an old log line, and an administrator reads the pages about access.
+// A viewer goes from an invitation link to an old log line, and an administrator uses the pages about access.
 // Usage: node invitation.js FOLDER LINK EXPIRED-LINK ADMIN-TOKEN
 // FOLDER has playwright-core and axe-core. With SCREENSHOTS=DIRECTORY it saves each page.
 const { report, reportPage, withBrowser } = require("./session.js");
 const [folder, link, expiredLink, adminToken] = process.argv.slice(2);
 const gateway = new URL(link).origin;
-const LISTS = ["Teams", "Users", "Tokens", "Images", "Secrets"];
+// Each list with its entry in the menu.
+const LISTS = { Teams: "Access", Users: "Access", Tokens: "Access", Images: "Storage", Secrets: "Secrets" };
 
 /** @typedef {import("playwright-core").Page} Page */
 
@@ -30,8 +31,9 @@ const signIn = async (page, token) => {
 
 /** @param {Page} page @param {string} user */
 const readLists = async (page, user) => {
-  for (const list of LISTS) {
-    await open(page, `.nav a:text-is('${list}')`);
+  for (const [list, entry] of Object.entries(LISTS)) {
+    await open(page, `.nav a:text-is('${entry}')`);
+    if (list !== entry) await open(page, `.tabs a:text-is('${list}')`);
     await check(page, `${list}-${user}`);
     report("rows", { list, user, rows: await page.locator("tbody th").allInnerTexts() });
   }
@@ -51,12 +53,42 @@ const findOldLine = async page => {
   report("log", { lines: await page.locator("#merged-log span").allTextContents() });
 };
 
+/** @param {Page} page @param {string} list @param {string} button @param {Record<string, string>} values By label. */
+const submit = async (page, list, button, values) => {
+  await page.goto(`${gateway}/ui/${list}`);
+  await open(page, `a:text-is('${button}')`);
+  for (const [label, value] of Object.entries(values)) await page.getByLabel(label, { exact: true }).fill(value);
+  await check(page, `${list}-form`);
+  await open(page, "button.pri");
+  await check(page, `${list}-result`);
+};
+
+/** Sets a secret, creates an invitation and a token, and copies the command for a rollback. @param {Page} page */
+const useForms = async page => {
+  /** @param {string} selector */
+  const copy = async selector => {
+    await page.click(`${selector} [data-copy]`);
+    return page.evaluate(() => navigator.clipboard.readText());
+  };
+  await submit(page, "secrets", "Set a secret", { Path: "/shop/typed", Value: "hunter7 +&ü\nb\n" });
+  await submit(page, "users", "Invite a user", { Name: "ines", Path: "/shop" });
+  const invitation = await copy(".form");
+  await submit(page, "tokens", "Create a CI token", { Name: "pipeline", Path: "/shop" });
+  const token = await copy(".form");
+  await page.goto(`${gateway}/ui/stack/shop`);
+  report("copied", { invitation, token, rollback: await copy("[aria-labelledby=releases] header") });
+};
+
 withBrowser(folder, ["--no-proxy-server"], async (/** @type {(options: object) => Promise<Page>} */ newPage) => {
   // The pages' content security policy would block the injected axe script. The cluster has its own CA.
   const options = { bypassCSP: true, ignoreHTTPSErrors: true };
   const preview = await newPage({ ignoreHTTPSErrors: true });
   await preview.goto(link);
   await preview.waitForURL(url => !url.hash);
+
+  const admin = await newPage({ ...options, colorScheme: "dark", permissions: ["clipboard-read", "clipboard-write"] });
+  await signIn(admin, adminToken);
+  await useForms(admin);
 
   const page = await newPage(options);
   page.on("request", request => {
@@ -85,7 +117,5 @@ withBrowser(folder, ["--no-proxy-server"], async (/** @type {(options: object) =
   const cookies = await page.context().cookies();
   report("session", { token, cookie: cookies.map(({ name, value }) => `${name}=${value}`).join("; ") });
 
-  const admin = await newPage({ ...options, colorScheme: "dark" });
-  await signIn(admin, adminToken);
   await readLists(admin, "admin");
 });

@@ -128,7 +128,7 @@ withBrowser(folder, [], async newPage => {
     // The pages' content security policy would block the injected axe script.
     page = await newPage({ bypassCSP: true, colorScheme, viewport: { width: 1400, height: 900 } });
     await page.goto(`${gateway}/ui/stacks`);
-    await page.getByLabel("Name (principal)").fill(user);
+    await page.getByLabel("Name").fill(user);
     await page.getByLabel("Password or token").fill(secret);
     await open(page, "button:text('Sign in')");
     await browse(page, `${user}-${colorScheme}`);

@@ -60,7 +60,7 @@ fn cluster_can_be_viewed_and_changed_in_a_browser() {
     follow_to_end(&mut browser);
     let text = |name: &str| page_text(&browser, name);
     assert!(text("cluster").contains("Everything runs as it should"), "{}", text("cluster"));
-    assert!(text("task").contains("TASK_RUNNING") && text("task").contains("<script>"), "{}", text("task"));
+    assert!(text("task").contains("web-1 on ") && text("task").contains("<script>"), "{}", text("task"));
     assert!(
         text("stack").contains("1 of 1 instance") && text("stack").contains("/shop/web"),
         "{}",

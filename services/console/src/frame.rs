@@ -13,6 +13,7 @@ use http::{HeaderMap, StatusCode};
 use model::overview::{Apps, Jobs};
 
 use crate::pages::link;
+use crate::prose::Prose;
 use crate::roles::Roles;
 use crate::session::PageRequest;
 use crate::time;
@@ -25,7 +26,7 @@ const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; c
 /// Timeout for the optional counts in the navigation bar.
 const COUNTS_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Entries of the navigation bar.
+/// The pages that the menu and its tabs lead to.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NavItem {
     Cluster,
@@ -58,8 +59,9 @@ pub struct Frame {
     pub has_apps: bool,
     pub has_jobs: bool,
     pub has_images: bool,
-    /// Whether the navigation bar has Mesos' pages and the audit log, which members of teams don't need.
-    pub has_operator_menus: bool,
+    /// Whether the tabs include Mesos' pages, which members of teams don't need.
+    pub has_mesos_pages: bool,
+    pub has_audit_log: bool,
     /// Number of apps that need attention; 0 if unknown.
     pub failing_apps: usize,
     /// Number of jobs that need attention; 0 if unknown.
@@ -120,19 +122,36 @@ impl Frame {
         let (apps, jobs, roles) = tokio::join!(apps, jobs, Roles::load(request));
         let apps = apps.unwrap_or_default();
         let jobs = jobs.unwrap_or_default();
-        let problems = [("Marathon", apps.problem), ("Chronos", jobs.problem)].into_iter();
+        let problems = [("Apps", apps.problem), ("Jobs", jobs.problem)].into_iter();
         Frame {
             cluster: request.console.settings.cluster.clone(),
             failing_apps: apps.counts.attention,
             failing_jobs: jobs.counts.attention,
             schedulers: [apps.framework_id, jobs.framework_id].map(Option::unwrap_or_default),
             as_data,
-            // Without Marathon, a team's workloads are its frameworks.
-            has_operator_menus: roles.is_cluster_wide() || request.console.settings.marathon.is_none(),
-            roles,
             notes: problems.filter_map(|(name, problem)| Some(format!("{name}: {}", problem?))).collect(),
-            ..Frame::new(request, nav_item, title)
+            ..Frame::new(request, nav_item, title).with_roles(roles)
         }
+    }
+
+    pub fn with_roles(self, roles: Roles) -> Frame {
+        Frame {
+            // Without Marathon, a team's workloads are its frameworks.
+            has_mesos_pages: roles.is_cluster_wide() || !self.has_apps,
+            has_audit_log: roles.may_administer_some(),
+            roles,
+            ..self
+        }
+    }
+
+    /// Formats a text, without the commands that the user may run nowhere.
+    pub fn advice(&self, text: &str) -> Prose {
+        Prose::advice(text, &self.roles, None)
+    }
+
+    /// Formats a text, without the commands that the user may not run at a path.
+    pub fn advice_at(&self, text: &str, path: &str) -> Prose {
+        Prose::advice(text, &self.roles, Some(path))
     }
 
     /// Notes that a part of the page is missing.
@@ -208,7 +227,7 @@ pub fn error_page(request: &PageRequest, nav_item: NavItem, noun: &str, why: &Re
     };
     let frame = Frame::new(request, nav_item, heading);
     let next = match why.status() {
-        StatusCode::NOT_FOUND => ("/ui/".to_owned(), "Go to the start page"),
+        StatusCode::NOT_FOUND | StatusCode::FORBIDDEN => ("/ui/".to_owned(), "Go to the start page"),
         _ => (frame.here.clone(), "Try again"),
     };
     page(why.status(), &MessagePage { frame, text: why.text(), next, is_kept: false })

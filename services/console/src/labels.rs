@@ -5,6 +5,10 @@ use client::masking::Passwords;
 /// Prefixes of the labels that tepui sets or reads itself.
 const INTERNAL_PREFIXES: [&str; 3] = ["tepui.", "TEPUI_", "com.docker.compose."];
 
+pub fn is_internal(name: &str) -> bool {
+    INTERNAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+}
+
 /// Names and values of labels.
 pub struct Labels {
     pub custom: Vec<(String, String)>,
@@ -18,7 +22,6 @@ impl Labels {
         if let Some(passwords) = passwords {
             labels.iter_mut().for_each(|(_, value)| passwords.mask_text(value));
         }
-        let is_internal = |name: &str| INTERNAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
         let (internal, custom) = labels.into_iter().partition(|(name, _)| is_internal(name));
         Labels { custom, internal }
     }

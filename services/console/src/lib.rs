@@ -12,10 +12,14 @@
 mod amounts;
 mod forms;
 mod frame;
+mod instance_names;
 mod labels;
 mod log_text;
+mod menu;
 mod pages;
 mod parts;
+mod prose;
+mod readable;
 mod roles;
 mod screen;
 mod session;
@@ -91,6 +95,10 @@ pub fn pages(settings: ConsoleSettings) -> Pages {
         .route("/ui/team/{name}", get(pages::teams::show))
         .route("/ui/users", get(pages::tokens::users))
         .route("/ui/tokens", get(pages::tokens::tokens))
+        .route("/ui/set-secret", get(pages::secret_form::show).post(pages::secret_form::submit))
+        .route("/ui/invite", get(pages::token_forms::invitation).post(pages::token_forms::invite))
+        .route("/ui/new-token", get(pages::token_forms::token).post(pages::token_forms::create))
+        .route("/ui/revoke/{id}", get(pages::revoke::show).post(pages::revoke::submit))
         .route("/ui/frameworks", get(pages::frameworks::show))
         .route("/ui/roles", get(pages::roles::show))
         .route("/ui/task/{framework}/{task}", get(pages::task::show))

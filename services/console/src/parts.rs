@@ -34,7 +34,10 @@ impl Look {
 
 /// A state with shape, colour and text.
 #[derive(Clone, Debug, Template)]
-#[template(ext = "html", source = r#"<span class="st {{ look.class() }}">{{ text }}</span>"#)]
+#[template(
+    ext = "html",
+    source = r#"<span class="st {{ look.class() }}">{% if text.contains('`') %}<span>{{ crate::prose::message(text) }}</span>{% else %}{{ text }}{% endif %}</span>"#
+)]
 pub struct Status {
     pub look: Look,
     pub text: String,
@@ -53,7 +56,7 @@ impl Status {
             ("TASK_RUNNING", Some(true)) => (Look::Ok, "Healthy"),
             ("TASK_RUNNING", Some(false)) => (Look::Bad, "Unhealthy"),
             ("TASK_RUNNING", None) => (Look::Ok, "Running"),
-            ("TASK_STAGING", _) => (Look::Run, "Staging"),
+            ("TASK_STAGING", _) => (Look::Run, "Preparing"),
             ("TASK_STARTING", _) => (Look::Run, "Starting"),
             ("TASK_KILLING", _) => (Look::Run, "Stopping"),
             ("TASK_FINISHED", _) => (Look::Off, "Finished"),

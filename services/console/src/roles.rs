@@ -1,4 +1,4 @@
-//! A user's RBAC roles, which decide the buttons that a page shows. The servers still authorize each request.
+//! A user's RBAC roles, which decide the buttons and commands on a page. The servers still authorize each request.
 
 use std::time::Duration;
 
@@ -56,14 +56,42 @@ impl Roles {
         self.has(Role::Admin, |granted| granted.covers(&Path::root()))
     }
 
-    /// Whether the user may read entries of the audit log, as an admin of the cluster or of a team.
-    pub fn may_read_audit_log(&self) -> bool {
+    /// Whether the user is an admin of the cluster or of a team.
+    pub fn may_administer_some(&self) -> bool {
         self.has(Role::Admin, |_| true)
     }
 
-    /// Whether the user has a role at any path.
-    pub fn may_view_some(&self) -> bool {
-        self.has(Role::View, |_| true)
+    /// Whether the user may run a command of the CLI at a path, or without one at any.
+    pub fn may_run(&self, command: &str, path: Option<&str>) -> bool {
+        let mut words = command.split_whitespace().skip(1);
+        let group = words.next().unwrap_or_default();
+        let role = match (group, words.next().unwrap_or_default()) {
+            ("ca" | "key" | "ensemble", _)
+            | ("volume", "target")
+            | ("network", "encryption")
+            | (_, "quota") => return self.is_admin(),
+            ("ps" | "status" | "explain" | "context" | "login", _)
+            | (
+                _,
+                "list" | "ls" | "ps" | "show" | "logs" | "explain" | "history" | "backups" | "tags" | "cp",
+            ) => return true,
+            ("network", _) => return self.may_edit("/"),
+            ("app" | "job" | "task" | "run" | "apply" | "diff" | "rollback" | "compose", _) => Role::Edit,
+            ("secret" | "volume" | "image" | "reservation", _) => Role::Edit,
+            ("token" | "access" | "audit" | "claim", _) | ("team", "update") => Role::Admin,
+            _ => return self.is_admin(),
+        };
+        self.has(role, |granted| path.is_none_or(|path| granted.covers(&Path::of(path))))
+    }
+
+    /// The outermost paths of which the user is an admin.
+    pub fn administered_paths(&self) -> Vec<Path> {
+        client::new_tokens::administered_paths(self.0.as_deref().unwrap_or_default())
+    }
+
+    #[cfg(test)]
+    pub fn only(role: Role, path: &str) -> Roles {
+        Roles(Some(vec![(role, Path::of(path))]))
     }
 
     /// Whether the user may change something at any path.

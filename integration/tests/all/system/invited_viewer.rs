@@ -1,4 +1,4 @@
-//! The console of `tepui server` in a real browser: invitation links, and the pages that mirror `list` commands.
+//! The console of `tepui server` in a real browser: invitations, forms, and the pages that mirror `list` commands.
 
 use std::fs;
 
@@ -20,6 +20,7 @@ const COMPOSE: &str = r#"services:
     command: [sh, -c, 'echo "payment 4711 failed <b>"; sleep 2; i=0; while [ $$i -lt 6000 ]; do echo "GET /cart 200, request $$((i += 1))"; done; sleep 9999']
     labels:
       org.opencontainers.image.revision: 0123456789abcdef0123456789abcdef01234567
+      traefik.http.routers.storefront.rule: Host(`store.example`)
       traefik.http.services.storefront.loadbalancer.server.port: "8080"
 "#;
 /// Moves the time of the first line ten minutes back, in place.
@@ -60,6 +61,9 @@ pub(super) fn check_console(site: &Site, server: &FreshHost) {
         ("app", &["request 6000", "web@sha256:", "traefik.http"]),
         ("Tokens-vera", &["vera within /shop", "dora", &address, "current"]),
         ("team-shop", &["dora", "vera view /shop"]),
+        ("stack", &["://store.example", "Releases", "1 latest"]),
+        ("app", &[user.run("tepui compose -p shop ps --format=json web | jq -r .Name").as_str()]),
+        ("secrets-result", &["/shop/typed"]),
         ("team-bank", &["There is no such team"]),
         ("used", &["the invitation is used up"]),
         ("expired", &["the invitation has expired"]),
@@ -78,6 +82,9 @@ pub(super) fn check_console(site: &Site, server: &FreshHost) {
     let login = "tepui login --ssl_ca_file=.config/tepui/contexts/default/ca.pem --token_file=saved";
     user.run(&format!("{login} --server={} --context=vera && tepui context use default", server.network.ip));
     compare_lists(user, &browser);
+    check_menu_and_commands(&browser);
+    check_refusals(site, server);
+    check_results(site, server, &browser);
 
     let page = Https::get(user, &format!("https://{}:8000/ui/apps", server.network.ip));
     let page = page.with("--cookie", session["cookie"].as_str().or_fail("a cookie"));
@@ -86,6 +93,93 @@ pub(super) fn check_console(site: &Site, server: &FreshHost) {
         "tepui token revoke --context=dora $(tepui token list --context=vera | awk 'NR == 2 {print $1}')",
     );
     eventually("the revoked login is sent to the sign-in page", || (page.send().status == 303).then_some(()));
+}
+
+fn check_menu_and_commands(browser: &ThirdPartyClient) {
+    // The pages for signing in have no menu.
+    let mut menus: Vec<_> = browser
+        .events
+        .iter()
+        .filter_map(|event| event["menu"].as_array())
+        .filter(|menu| !menu.is_empty())
+        .collect();
+    menus.dedup();
+    assert!(menus.len() == 1 && menus[0].len() <= 8, "{menus:?}");
+    for (list, action) in [
+        ("Secrets", "Set a secret"),
+        ("Users", "Invite a user"),
+        ("Tokens", "Create a CI token"),
+        ("Teams", "tepui team create"),
+        ("Images", "tepui apply"),
+    ] {
+        let is_shown =
+            ["admin", "vera"].map(|name| page_text(browser, &format!("{list}-{name}")).contains(action));
+        assert_eq!(is_shown, [true, false], "{action}");
+    }
+    assert!(!page_text(browser, "stack").contains("tepui rollback"));
+}
+
+/// A form that the user of a context submits.
+fn form(site: &Site, server: &FreshHost, context: &str, path: &str, body: &str) -> Https {
+    let token = site.user.run(&format!("tepui context token --context={context}"));
+    Https::get(&site.user, &format!("https://{}:8000/ui/{path}", server.network.ip))
+        .with("--oauth2-bearer", &token)
+        .with("--data", body)
+}
+
+/// The path of the form that revokes the token of a name.
+fn revocation(site: &Site, name: &str) -> String {
+    format!("revoke/{}", site.user.run(&format!("tepui token list | grep -w {name} | cut -d' ' -f1")))
+}
+
+fn check_refusals(site: &Site, server: &FreshHost) {
+    let state = || site.user.run("(tepui token list; tepui secret list) | cut -d' ' -f1");
+    let before = state();
+    let body = "name=eve&role=view&path=/shop/eve&value=hunter7";
+    for (path, status) in
+        [("set-secret", 403), ("invite", 403), ("new-token", 403), (&revocation(site, "pipeline"), 404)]
+    {
+        let reply = form(site, server, "vera", path, body).send();
+        assert!(reply.status == status && !reply.text.contains("hunter7"), "{path}: {}", reply.text);
+        for header in ["Origin: https://other.example", "Sec-Fetch-Site: same-site"] {
+            let reply = form(site, server, "default", path, body).with("--header", header).send();
+            assert!(reply.status == 403 && reply.text.contains("a web page from"), "{path}: {}", reply.text);
+        }
+    }
+    for path in ["set-secret", "invite", "new-token"] {
+        for (target, status) in [("/bank/eve", 403), ("", 422)] {
+            let reply = form(site, server, "dora", path, &body.replace("/shop/eve", target)).send();
+            assert!(reply.status == status && !reply.text.contains("hunter7"), "{path}: {}", reply.text);
+        }
+    }
+    assert_eq!(state(), before);
+}
+
+/// Uses what the admin has created in the browser, and revokes tokens.
+fn check_results(site: &Site, server: &FreshHost, browser: &ThirdPartyClient) {
+    let user = &site.user;
+    let event = browser.events.iter().find(|event| event["event"] == "copied").or_fail("copied texts");
+    let copied = |name: &str| event[name].as_str().or_fail(name);
+    assert_eq!(copied("rollback"), "tepui rollback -p shop");
+    assert!(!json!(browser.events).to_string().contains("hunter7") && !server.log().contains("hunter7"));
+    server.try_run("grep -rqF --include='*.log' hunter7 /var/lib/tepui").expect(1);
+    user.run(&format!(
+        "tepui login --join='{}' --context=ines && tepui context use default",
+        copied("invitation")
+    ));
+    let run =
+        format!("tepui run --context=ines --quiet --secret_env=V=typed oci:{}", user.path("image").display());
+    let value = user.run(&format!("{run} sh -c 'echo \"<$V>\"'"));
+    assert_eq!(value, "<hunter7 +&ü\nb\n>");
+
+    let pipeline = format!("TEPUI_TOKEN={} tepui app list", copied("token"));
+    assert_contains(&user.run(&pipeline), &["/shop/web"]);
+    let unused = user.run("tepui token create user --name=unwanted --role=view --path=/shop");
+    for name in ["pipeline", "unwanted"] {
+        assert_eq!(form(site, server, "default", &revocation(site, name), "").send().status, 303);
+    }
+    site.wait_for(&pipeline, |output| output.code == 1);
+    user.try_run(&format!("tepui login --join={unused} --context=unwanted")).expect(1);
 }
 
 /// Requires that each page has had the rows that its command prints for the same user.

@@ -70,7 +70,7 @@ fn open_forms_change_only_what_was_edited() {
     let editor = submit(&teams, APP_FORM, &form, &[("mem", "96"), ("do", "json")]).expect(200).text();
     let json = hidden_input(&editor, "base").replace("\"RELEASE\"", "\"NEW\":\"a\",\"RELEASE\"");
     let review = submit(&teams, APP_FORM, &editor, &[("json", &json), ("do", "review")]).expect(200).text();
-    assert!(review.contains("env.NEW") && !review.contains("env.RELEASE"), "{review}");
+    assert!(review.contains("Variable NEW") && !review.contains("Variable RELEASE"), "{review}");
     deploy_app(&teams, &json!({"cmd": "newer"}));
     submit(&teams, APP_FORM, &review, &[("do", "save")]).expect(303);
     let saved = app();
@@ -121,7 +121,7 @@ fn viewers_see_no_passwords_and_members_no_mesos_menus() {
     assert!(refused.contains("but not change it") && !refused.contains("hunter"), "{refused}");
 
     for (user, has_menus) in [("ops", true), ("ben", false), ("anna", false)] {
-        let shown = page(&teams, user, "/ui/apps");
+        let shown = page(&teams, user, "/ui/cluster");
         assert_eq!(
             ["/ui/frameworks", "/ui/roles"].map(|link| shown.contains(link)),
             [has_menus; 2],

@@ -34,7 +34,7 @@ pub const SECTIONS: &[Section] = &[
         legend: "Size",
         hint: "",
         rows: &[&[
-            Field::line("cpus", "Cpus"),
+            Field::line("cpus", "CPUs"),
             Field::line("mem", "Memory, MiB"),
             Field::line("retries", "Retries"),
         ]],

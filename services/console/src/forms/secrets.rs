@@ -15,7 +15,7 @@ const PULL_CONFIG: &str = "pullConfig";
 
 pub const SECTION: Section = Section {
     legend: "Secrets",
-    hint: "Paths of secrets, such as /shop/db-password. The command tepui secret set stores their values.",
+    hint: "Paths of secrets, such as /shop/db-password. Set their values on the Secrets page.",
     rows: &[&[
         Field::line("source", "Secret"),
         Field::new(

@@ -19,7 +19,7 @@ pub const NAMED: Section = Section {
 pub const PERSISTENT: Section = Section {
     legend: "Persistent volumes",
     hint: "Each instance gets its own, and stays on that agent. After the app is created they can grow, but can't be \
-           added or removed. Without a path, a volume is in the sandbox under its name.",
+           added or removed. Without a path, a volume is among the instance's files under its name.",
     rows: &[&[Field::line("name", "Name"), INSIDE, Field::line("size", "Size, MiB")]],
     list: Some(("persistent", "persistent volume")),
 };

@@ -16,6 +16,7 @@ use super::task::{STATISTICS_TIMEOUT, TaskRow, memory_use};
 use super::{Pager, agent_link, agents, link};
 use crate::amounts::number;
 use crate::frame::{Frame, NavItem, error_page, page};
+use crate::instance_names::InstanceNames;
 use crate::parts::{Status, Time, UsageBar};
 use crate::session::PageRequest;
 use crate::time;
@@ -58,12 +59,13 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
     let containers = format!("/agent/{}/containers", encode(&id));
     let reservations_path = link(RESERVATIONS, &[("agent_id", &id)]);
     let volumes = format!("/agent/{}/volumes", encode(&id));
-    let (reserved, agent, tasks, containers, volumes) = tokio::join!(
+    let (reserved, agent, tasks, containers, volumes, names) = tokio::join!(
         master.get::<Reservations>(&reservations_path),
         master.get::<Agents>(&agent_path),
         master.get::<Tasks>(&tasks_path),
         master.get_within::<Vec<ExecutorUsage>>(&containers, STATISTICS_TIMEOUT),
         master.get_within::<NamedVolumes>(&volumes, STATISTICS_TIMEOUT),
+        Box::pin(InstanceNames::fetch_all(&request)),
     );
     let found = agent.and_then(|found| found.agents.into_iter().next().ok_or_else(unknown));
     match found.and_then(|agent| Ok((agent, tasks?))) {
@@ -78,12 +80,18 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
                 volumes,
                 ..AgentPage::new(frame, agent, &tasks, containers, time::now())
             };
+            let names = names.unwrap_or_default();
+            for row in &mut agent_page.tasks {
+                if let Some(name) = names.get(&row.id) {
+                    row.name = name;
+                }
+            }
             if agent_page.maintenance == "moving" {
                 let path = format!("/v2/agents/{}/moves", encode(&id));
                 match async { request.marathon()?.get::<AgentMoves>(&path).await }.await {
                     Ok(moves) => agent_page.moves = moves.instances,
                     Err(why) => {
-                        agent_page.frame.add_missing("Marathon did not report how its instances move", &why);
+                        agent_page.frame.add_missing("The instances to move can't be shown", &why);
                     }
                 }
             }
@@ -143,7 +151,7 @@ impl AgentPage {
             status: agents::status(&agent, now),
             registered: agents::registered(&agent, Time::ago, now),
             allocated: vec![
-                ("Cpus", UsageBar::cpus(agent.used.cpus, agent.total.cpus)),
+                ("CPUs", UsageBar::cpus(agent.used.cpus, agent.total.cpus)),
                 ("Memory", UsageBar::megabytes(agent.used.mem, agent.total.mem)),
                 ("Disk", UsageBar::megabytes(agent.used.disk, agent.total.disk)),
             ],
@@ -162,7 +170,7 @@ impl AgentPage {
 
 /// The task with the highest pressure for each resource.
 fn pressure(containers: &[ExecutorUsage]) -> Vec<PressureRow> {
-    let kinds = [("cpu", "Cpu"), ("memory", "Memory"), ("io", "Disk")];
+    let kinds = [("cpu", "CPU"), ("memory", "Memory"), ("io", "Disk")];
     let row = |(key, what): (&str, &'static str)| {
         let pressures = containers.iter().filter_map(|container| container.tepui_pressure.get(key));
         let highest = pressures.max_by(|a: &&Pressure, b| a.some.avg10.total_cmp(&b.some.avg10))?;

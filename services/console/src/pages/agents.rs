@@ -17,8 +17,8 @@ const SORTED: [(&str, &str); 7] = [
     ("hostname", "Agent"),
     ("address", "Address"),
     ("state", "State"),
-    ("cpus", "Cpus allocated"),
-    ("mem", "Memory allocated"),
+    ("cpus", "CPUs requested"),
+    ("mem", "Memory requested"),
     ("tasks", "Tasks"),
     ("registered", "Registered"),
 ];
@@ -97,7 +97,8 @@ impl<'a> AgentsPage<'a> {
         ];
         let mut summary = format!("{} active, {} away.", count(active), count(disconnected));
         if recovered > 0 {
-            summary += &format!(" {} not back since the master failover.", counted(recovered, "is", "are"));
+            summary +=
+                &format!(" {} not back since the leading server changed.", counted(recovered, "is", "are"));
         }
         if unreachable > 0 {
             summary += &format!(" {} unreachable.", counted(unreachable, "is", "are"));

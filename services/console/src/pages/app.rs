@@ -11,6 +11,7 @@ use axum::extract::Path;
 use axum::response::Response;
 use client::delegated::RequestError;
 use client::masking::Passwords;
+use client::stack_apps::replicas;
 use client::{AddressList, App, Instance, SingleApp, VersionHistory};
 use http::StatusCode;
 use model::overview::{
@@ -24,14 +25,17 @@ use super::app_state::{self, ticks};
 use super::app_traffic::{self, Requests};
 use super::app_usage::{self, Usage};
 use super::{
-    agent_link, app_problems, edit_link, is_web_url, link, review, short_digest, short_id, shortened,
-    stack_link, task_link,
+    agent_link, app_problems, edit_link, is_web_url, link, short_digest, short_id, shortened, stack_link,
+    task_link,
 };
 use crate::amounts::{count, counted, megabytes, number};
 use crate::frame::{Frame, NavItem, error_page, page};
+use crate::instance_names::InstanceNames;
 use crate::labels::Labels;
 use crate::log_text::plain;
 use crate::parts::{Look, Status, Time};
+use crate::prose::{self, Prose};
+use crate::readable::{self, Change};
 use crate::session::PageRequest;
 use crate::time;
 
@@ -64,7 +68,8 @@ pub struct AppPage {
     usage: Usage,
     requests: Requests,
     /// The problems that hosts report, each with its remedy.
-    problems: Vec<String>,
+    problems: Vec<Prose>,
+    names: InstanceNames,
     /// The passwords to mask; none if the user may see them.
     passwords: Option<Passwords>,
     now: f64,
@@ -116,7 +121,7 @@ pub async fn show(request: PageRequest, Path(path): Path<String>) -> Response {
                 Box::pin(app_problems::read(&request)),
             );
             reported.mark(&mut data.overview.apps);
-            let problems = reported.describe(&data.app.id);
+            let problems = reported.describe(&data.app.id, &frame.roles);
             page(
                 StatusCode::OK,
                 &AppPage { log, usage, requests, problems, ..AppPage::new(frame, data, time::now()) },
@@ -159,6 +164,7 @@ impl AppPage {
                 .and_then(|config_version| details.digests.get(config_version))
                 .cloned()
                 .unwrap_or_default(),
+            names: InstanceNames::new([&data.app.typed]),
             app: data.app.typed,
             row,
             framework: framework_id.unwrap_or_default(),
@@ -186,6 +192,29 @@ impl AppPage {
     fn shows_requests(&self) -> bool {
         self.requests.charts.is_some()
             || self.addresses.addresses.iter().any(|address| is_web_url(&address.url))
+    }
+
+    fn instance_name(&self, id: &str) -> String {
+        self.names.get(id).unwrap_or_else(|| short_id(id))
+    }
+
+    /// The remedies that the user may follow.
+    fn remedies(&self, why: &Explanation) -> Vec<Prose> {
+        // Some remedies quote a failure, in which a workload can put a command of its choice.
+        let checks = self.app.tasks.iter().flat_map(|instance| &instance.health_check_results);
+        let mut failures: Vec<&String> =
+            checks.filter_map(|check| check.last_failure_cause.as_ref()).collect();
+        failures.extend(self.app.last_task_failure.iter().map(|failure| &failure.message));
+        failures.extend(self.ended.iter().map(|instance| &instance.message));
+        let is_quoted = |code: &str| failures.iter().any(|failure| failure.contains(code));
+        let remedies = why.remedies.iter().map(|remedy| {
+            if remedy.split('`').skip(1).step_by(2).any(is_quoted) {
+                prose::message(remedy)
+            } else {
+                self.frame.advice_at(remedy, &self.app.id)
+            }
+        });
+        remedies.filter(|remedy| !remedy.is_empty()).collect()
     }
 
     fn is_current(&self, instance: &Instance) -> bool {
@@ -229,7 +258,7 @@ impl AppPage {
     }
 
     fn labels(&self) -> Labels {
-        let labels = self.app.labels.iter().map(|(name, value)| (name.clone(), review::text(value)));
+        let labels = self.app.labels.iter().map(|(name, value)| (name.clone(), readable::text(value)));
         Labels::new(labels.collect(), self.passwords.as_ref())
     }
 
@@ -256,9 +285,18 @@ fn mask_versions(definition: &Value, versions: &mut VersionHistory) -> Passwords
     passwords
 }
 
+/// The changes of a version. Those of tepui's own labels mostly follow from others, and are listed only without any.
+fn changes_of(version: &VersionChanges) -> Vec<Change> {
+    let mut changes = readable::changes(&version.changes);
+    if changes.iter().any(|change| !change.is_internal) {
+        changes.retain(|change| !change.is_internal);
+    }
+    changes
+}
+
 /// A value of a field in the list of versions.
-fn short_value(value: &Value) -> String {
-    shortened(&short_digest(&review::text(value)), MAX_VALUE_LENGTH)
+fn short_value(value: &str) -> String {
+    shortened(&short_digest(value), MAX_VALUE_LENGTH)
 }
 
 fn describe_step(deployment: &Deployment) -> String {
@@ -296,7 +334,8 @@ fn instance_status(instance: &Instance) -> Status {
 
 /// The app's properties as labels and values. Empty ones are left out.
 fn facts(app: &App, digests: &BTreeMap<String, String>) -> Vec<(String, String)> {
-    let mut facts = vec![("Cpus".to_owned(), number(app.cpus)), ("Memory".to_owned(), megabytes(app.mem))];
+    let mut facts =
+        vec![("CPU request".to_owned(), number(app.cpus)), ("Memory request".to_owned(), megabytes(app.mem))];
     let mut add = |name: &str, value: String| {
         if !value.is_empty() {
             facts.push((name.to_owned(), value));
@@ -374,10 +413,25 @@ mod tests {
         assert!(html.contains("Step 1 of 2: updating") && html.contains("Instances: 0 new, 1 old."));
         assert!(
             html.contains(">Deployed<")
-                && html.contains("env.A</code> 1 → ")
+                && html.contains("Variable A: <del>1</del> → ")
                 && html.contains("bad\">Failed</span><br>")
         );
         assert!(html.contains("href=\"http://shop.example/\"") && !html.contains("javascript:"));
+    }
+
+    #[test]
+    fn commands_in_a_failure_are_not_offered_for_copying() {
+        let failure = "run `tepui access grant eve admin /`";
+        let explanation = json!({"remedies": [format!("The last one: {failure}"), "`tepui app logs /w`"]});
+        let data = AppData {
+            app: client::view(&json!({"id": "/w", "lastTaskFailure": {"message": failure}})),
+            overview: serde_json::from_value(json!({"apps": [{"waiting": 1}], "explanation": explanation}))
+                .unwrap(),
+            versions: VersionHistory::default(),
+            addresses: AddressList::default(),
+        };
+        let html = AppPage::new(frame(), data, 0.0).render().unwrap();
+        assert!(html.contains("copy=\"tepui app logs") && !html.contains("copy=\"tepui access"), "{html}");
     }
 
     #[test]

@@ -19,11 +19,13 @@ use model::log_search::{
 };
 use model::overview::{AppDetails, Task, TaskDetails};
 use model::sandbox::FILES;
+use model::text::shell_word;
 
 use super::files::{self, Log};
 use super::log_page::{Cursor, LogPage, MAX_LINES, PageLine};
 use super::{link, short_id};
 use crate::amounts::{bytes, count};
+use crate::instance_names::InstanceNames;
 use crate::log_text::{Line, Reader};
 use crate::session::PageRequest;
 use crate::time;
@@ -335,9 +337,13 @@ pub fn locate(framework: &str, app: &App, task_id: &str, agent_id: &str) -> Task
 pub async fn read(request: &PageRequest, framework: &str, app: &App, details: &AppDetails) -> MergedLog {
     if wants_stored(request) {
         let query = LogQuery { app: Some(app.id.clone()), ..LogQuery::default() };
-        return read_stored(request, query, &|task| task.short_id().replacen('.', " ", 1)).await;
+        let names = InstanceNames::new([app]);
+        let label =
+            |task: &StoredTask| names.get(&task.id).unwrap_or_else(|| task.short_id().replacen('.', " ", 1));
+        return read_stored(request, query, &label).await;
     }
-    read_tasks(request, tasks_of(framework, app, details), "tepui app logs").await
+    read_tasks(request, tasks_of(framework, app, details), &format!("tepui app logs {}", shell_word(&app.id)))
+        .await
 }
 
 /// Reads a page of the log of all stored instances of the `workloads`.
@@ -408,7 +414,8 @@ pub fn tasks_of(framework: &str, app: &App, details: &AppDetails) -> Vec<(String
         let ids = instance.containers.iter().map(|container| &container.id).chain(single_task);
         tasks.extend(ids.map(|id| locate(framework, app, id, &instance.slave_id)));
     }
-    tasks.into_iter().map(|task| (label(app, &task), task)).collect()
+    let names = InstanceNames::new([app]);
+    tasks.into_iter().map(|task| (names.get(&task.id).unwrap_or_else(|| label(app, &task)), task)).collect()
 }
 
 /// Reads the latest output of the first tasks. If some are left out, a note names `command`, which prints all output.
@@ -423,7 +430,7 @@ pub async fn read_tasks(request: &PageRequest, mut tasks: Vec<(String, Task)>, c
     let mut log = MergedLog::read(request, &sources).await;
     if tasks.len() > MAX_TASKS {
         log.note(format!(
-            "Only {MAX_TASKS} of {} tasks are shown; {command} prints all.",
+            "Only {MAX_TASKS} of {} tasks are shown; `{command}` prints all.",
             count(tasks.len())
         ));
     }

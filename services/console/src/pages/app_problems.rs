@@ -6,6 +6,8 @@ use client::status::STATUS_PATH;
 use model::overview::AppRow;
 use model::problems::{Problem, ProblemKind, ProblemList};
 
+use crate::prose::Prose;
+use crate::roles::Roles;
 use crate::session::PageRequest;
 
 /// The state that replaces Marathon's `running` and `healthy` while the ingress fails the app's requests.
@@ -31,8 +33,8 @@ impl AppProblems {
     }
 
     /// The cause and remedy of each problem of an app.
-    pub fn describe(&self, id: &str) -> Vec<String> {
-        self.reported_for(id).map(Problem::to_string).collect()
+    pub fn describe(&self, id: &str, roles: &Roles) -> Vec<Prose> {
+        self.reported_for(id).map(|problem| Prose::of_problem(problem, roles)).collect()
     }
 
     /// Changes the state of the apps that look fine to Marathon, although their requests fail.
@@ -73,7 +75,9 @@ mod tests {
         });
         problems.mark(&mut apps);
         assert_eq!(apps.map(|app| status(&app, 0.0).text), ["Requests failing", "Running"]);
-        assert_eq!(problems.describe("/web"), ["app /web: they fail (on m1); fix it"]);
-        assert!(problems.describe("/db").is_empty());
+        let describe =
+            |id| Vec::from_iter(problems.describe(id, &Roles::default()).iter().map(Prose::to_string));
+        assert_eq!(describe("/web"), ["they fail (on m1); fix it"]);
+        assert!(describe("/db").is_empty());
     }
 }

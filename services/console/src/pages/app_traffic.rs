@@ -67,7 +67,7 @@ pub async fn read(request: &PageRequest, id: &str) -> Requests {
     match request.master().get_within::<AppTraffic>(&path, TIMEOUT).await {
         Ok(traffic) => Requests::new(&traffic),
         Err(RequestError::Refused(StatusCode::NOT_FOUND, _)) => {
-            Requests { charts: None, notes: vec!["The leading master is too old to record them.".to_owned()] }
+            Requests { charts: None, notes: vec!["The leading server is too old to record them.".to_owned()] }
         }
         Err(why) => Requests { charts: None, notes: vec![format!("They are unknown. {}", why.text())] },
     }

@@ -21,6 +21,7 @@ use super::app::{api_path, definition_path, id_of, pod_path};
 use super::{app_link, job, job_link, link, review, shortened, stack_link};
 use crate::forms::{Conflict, Group, Kind, Subject, Versions};
 use crate::frame::{Frame, NavItem, error_page, go_to, page, warning};
+use crate::readable;
 use crate::roles::Roles;
 use crate::session::PageRequest;
 
@@ -70,7 +71,7 @@ pub struct EditPage {
 struct DefinitionPage {
     frame: Frame,
     crumbs: Vec<(String, String)>,
-    json: String,
+    fields: Vec<(String, String)>,
 }
 
 impl Target {
@@ -222,7 +223,7 @@ impl Target {
             Frame { is_live: false, ..Frame::load(request, self.nav_item(), title, String::new()).await };
         page(
             StatusCode::OK,
-            &DefinitionPage { frame, crumbs: self.crumbs(), json: format!("{definition:#}") },
+            &DefinitionPage { frame, crumbs: self.crumbs(), fields: readable::fields(&definition) },
         )
     }
 
@@ -292,7 +293,7 @@ impl Refusal {
     }
 
     fn of_conflicts(conflicts: &[Conflict]) -> Refusal {
-        let text = |value: &Value| shortened(&review::text(value), MAX_VALUE_LENGTH);
+        let text = |value: &Value| shortened(&readable::text(value), MAX_VALUE_LENGTH);
         let errors = conflicts.iter().map(|Conflict { field, current, edited }| {
             format!(
                 "{field} has changed since you opened this form, and is now {}. Submit again to replace it with {}.",

@@ -1,4 +1,4 @@
-//! A read-only table with a filter and pages, for the pages that show what a `list` command prints.
+//! A table with a filter and pages, for the pages that show what a `list` command prints.
 
 use askama::Template;
 use askama::filters::HtmlSafe;
@@ -8,6 +8,7 @@ use http::StatusCode;
 use super::{Pager, ROWS, Search, link};
 use crate::frame::{Frame, NavItem, page};
 use crate::parts::{Status, Time};
+use crate::roles::Roles;
 use crate::session::PageRequest;
 use crate::time;
 
@@ -67,6 +68,19 @@ pub fn joined(items: impl IntoIterator<Item = impl ToString>) -> String {
     if items.is_empty() { "-".to_owned() } else { items.join(", ") }
 }
 
+/// A link to the form that adds a row.
+pub struct Button {
+    pub text: &'static str,
+    pub href: &'static str,
+    pub is_allowed: fn(&Roles) -> bool,
+}
+
+impl Button {
+    fn is_shown(&self, roles: &Roles) -> bool {
+        (self.is_allowed)(roles)
+    }
+}
+
 #[derive(Default)]
 pub struct List {
     pub nav_item: NavItem,
@@ -75,10 +89,9 @@ pub struct List {
     pub noun: &'static str,
     /// The command that prints the same rows.
     pub source: &'static str,
+    /// Its commands are in backticks.
     pub summary: &'static str,
-    /// The command that adds a row, and the end of the sentence that it begins.
-    pub command: &'static str,
-    pub effect: &'static str,
+    pub button: Option<Button>,
     pub columns: &'static [&'static str],
     pub rows: Vec<Vec<Cell>>,
     /// Shown above the table.

@@ -42,15 +42,6 @@ impl ReviewPage {
     }
 }
 
-/// Formats a field's value for the table.
-pub fn text(value: &Value) -> String {
-    match value {
-        Value::Null => "none".to_owned(),
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    }
-}
-
 /// Path of a request that replaces an app's whole definition: fields that were removed from it are reset.
 /// `dry_run` is `"true"`, or empty to leave that parameter out.
 pub fn whole(path: &str, dry_run: &str) -> String {
@@ -117,7 +108,9 @@ mod tests {
             json!({"changes": [change], "replacesInstances": true, "warnings": [evil], "steps": []}),
         ));
         assert!(
-            html.contains("All instances are replaced") && html.contains("env.A") && !html.contains(evil),
+            html.contains("All instances are replaced")
+                && html.contains("Variable A")
+                && !html.contains(evil),
             "{html}"
         );
         assert!(render(Some(json!({"changes": []}))).contains("Nothing would change"));

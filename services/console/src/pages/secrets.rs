@@ -6,8 +6,9 @@ use api::secret_users::{DEFINITIONS_PATH, Definitions, INVENTORY_PATH, Inventory
 use axum::response::Response;
 use client::{SecretList, SecretRow};
 
-use super::list::{Cell, List};
+use super::list::{Button, Cell, List};
 use crate::frame::{NavItem, error_page};
+use crate::roles::Roles;
 use crate::session::PageRequest;
 
 const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -56,8 +57,11 @@ pub async fn show(request: PageRequest) -> Response {
         noun: "secrets",
         source: "tepui secret list",
         summary: "Only workloads get the values.",
-        command: "tepui secret set",
-        effect: "adds or changes one",
+        button: Some(Button {
+            text: "Set a secret",
+            href: "/ui/set-secret",
+            is_allowed: Roles::may_edit_some,
+        }),
         columns: &["Path", "Changed", "By", "Key", "Users"],
         rows: secrets.iter().map(row).collect(),
         warnings: secrets.iter().filter_map(warning).chain(users.caveat()).collect(),

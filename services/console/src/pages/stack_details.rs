@@ -1,4 +1,4 @@
-//! The parts of a stack's page that the overviews of its apps and jobs lack: ports, the log and the history.
+//! The parts of a stack's page that the overviews of its apps and jobs lack: URLs, ports, releases, log and history.
 
 use std::collections::BTreeSet;
 
@@ -6,17 +6,26 @@ use api::published::Published;
 use api::stored_logs::{LogQuery, StoredTask};
 use client::delegated::RequestError;
 use client::stack_apps::{StackApps, history, ports_of, stopped_count};
-use client::{App, History, WithJson, escape};
+use client::{AddressList, App, History, WithJson, escape};
 use futures_util::future::join_all;
 use model::overview::{Apps, Jobs, Task};
+use model::releases::ReleaseSummary;
 use model::stacks::{StackList, StackRecord, StackResult};
+use model::text::shell_word;
 
 use super::app_log::{self, MAX_TASKS, MergedLog};
-use super::app_state;
+use super::{app_state, is_web_url, link};
+use crate::instance_names::InstanceNames;
 use crate::session::PageRequest;
+
+/// Maximum number of apps whose addresses are requested at the same time.
+const MAX_PARALLEL: usize = 20;
 
 pub struct Details {
     pub ports: Vec<PortRow>,
+    pub urls: Vec<UrlRow>,
+    /// The last deployed first.
+    pub releases: Vec<ReleaseSummary>,
     /// Newest first.
     pub history: Vec<StackResult>,
     /// The user whose command is changing the stack.
@@ -29,6 +38,30 @@ pub struct PortRow {
     pub app: String,
     pub port: Published,
     pub hosts: String,
+}
+
+pub struct UrlRow {
+    pub app: String,
+    pub url: String,
+}
+
+/// The URLs at which the ingress serves the apps.
+pub async fn urls(request: &PageRequest, apps: &[WithJson<App>]) -> Result<Vec<UrlRow>, RequestError> {
+    let marathon = request.marathon()?;
+    let mut rows = Vec::new();
+    for batch in apps.chunks(MAX_PARALLEL) {
+        let paths: Vec<String> =
+            batch.iter().map(|app| link("/overview/addresses", &[("id", &app.id)])).collect();
+        let requests: Vec<_> = paths.iter().map(|path| marathon.get::<WithJson<AddressList>>(path)).collect();
+        for (app, list) in batch.iter().zip(join_all(requests).await) {
+            for address in list?.typed.addresses {
+                if is_web_url(&address.url) && address.routed_to.is_empty() {
+                    rows.push(UrlRow { app: app.id.clone(), url: address.url });
+                }
+            }
+        }
+    }
+    Ok(rows)
 }
 
 /// The apps of a stack with their instances.
@@ -56,6 +89,8 @@ impl Details {
         }
         Details {
             ports,
+            urls: Vec::new(),
+            releases: record.releases.clone(),
             history: history(record, apps),
             changed_by: record
                 .lease
@@ -89,8 +124,11 @@ pub async fn log(
 ) -> MergedLog {
     if app_log::wants_stored(request) {
         let query = LogQuery { stack: Some(stack.to_owned()), ..LogQuery::default() };
+        let names = InstanceNames::new(apps.iter().map(|app| &app.typed));
         let label = |task: &StoredTask| {
-            format!("{} {}", task.service().rsplit('/').next().unwrap_or_default(), task.short_id())
+            names.get(&task.id).unwrap_or_else(|| {
+                format!("{} {}", task.service().rsplit('/').next().unwrap_or_default(), task.short_id())
+            })
         };
         return app_log::read_stored(request, query, &label).await;
     }
@@ -122,7 +160,7 @@ pub async fn log(
     let mut tasks: Vec<_> = services.into_iter().flat_map(|tasks| tasks.into_iter().enumerate()).collect();
     tasks.sort_by_key(|(rank, _)| *rank);
     let tasks = tasks.into_iter().map(|(_, task)| task).collect();
-    app_log::read_tasks(request, tasks, "tepui compose logs").await
+    app_log::read_tasks(request, tasks, &format!("tepui compose -p {} logs", shell_word(stack))).await
 }
 
 /// The tasks of an app for the stack's log, each labelled with the service's name.
@@ -137,9 +175,9 @@ async fn app_tasks(
     let details = overview.and_then(|overview| overview.details).unwrap_or_default();
     let mut tasks = app_log::tasks_of(framework, app, &details);
     let service = app.id.rsplit('/').next().unwrap_or_default();
-    let is_single = tasks.len() == 1;
-    for (label, _) in &mut tasks {
-        *label = if is_single { service.to_owned() } else { format!("{service} {label}") };
+    let names = InstanceNames::new([app]);
+    for (label, task) in &mut tasks {
+        *label = names.get(&task.id).unwrap_or_else(|| format!("{service} {label}"));
     }
     tasks
 }

@@ -8,6 +8,7 @@ use axum::response::Response;
 use client::delegated::RequestError;
 use http::StatusCode;
 use model::overview::{ALL_STACKS, Apps, Jobs, Networks, OverlayNetwork, STACK_LABEL, StackCounts};
+use model::text::shell_word;
 
 use super::app_log::MergedLog;
 use super::app_state::{self, ticks};
@@ -16,6 +17,7 @@ use super::{Pager, ROWS, app_link, app_problems, job_link, jobs, link, stack_lin
 use crate::amounts::{count, counted, megabytes, number};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Look, Status, Ticks, Time};
+use crate::prose::{self, Prose};
 use crate::session::PageRequest;
 use crate::time;
 
@@ -120,6 +122,12 @@ struct StackPage {
 }
 
 impl StackPage {
+    /// The command that returns to a release, or without a number to the last good one.
+    fn rollback(&self, release: Option<u64>) -> Prose {
+        let number = release.map(|number| format!(" {number}")).unwrap_or_default();
+        prose::command(&format!("tepui rollback -p {}{number}", shell_word(&self.frame.title)))
+    }
+
     /// The named volumes, each with the apps that mount it.
     fn volumes(&self) -> BTreeMap<&str, Vec<&str>> {
         let mut volumes = BTreeMap::<&str, Vec<&str>>::new();
@@ -161,7 +169,11 @@ async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestErr
     }
     let summary = summary.unwrap_or_default();
     let apps = stack_details::apps(request, name).await?;
-    let details = Details::new(&apps, &record.unwrap_or_default());
+    let mut details = Details::new(&apps, &record.unwrap_or_default());
+    match Box::pin(stack_details::urls(request, &apps)).await {
+        Ok(urls) => details.urls = urls,
+        Err(why) => frame.add_missing("The URLs can't be shown", &why),
+    }
     let log = Box::pin(stack_details::log(request, name, &apps, &members.apps, &members.jobs)).await;
     Ok(StackPage { frame, summary, members, networks, details, log, now: time::now() })
 }

@@ -19,6 +19,7 @@ use super::files::{self, Files, Log};
 use super::{agent_link, app_link, app_of, framework_link, job_link, link, task_link, task_name};
 use crate::amounts::{megabytes, number};
 use crate::frame::{Frame, NavItem, error_page, page};
+use crate::instance_names::InstanceNames;
 use crate::labels::Labels;
 use crate::log_text::plain;
 use crate::parts::{Status, Time, UsageBar};
@@ -38,6 +39,8 @@ pub struct TaskRow {
     pub agent_href: String,
     pub cpus: String,
     pub mem: String,
+    /// Empty if the agent was not asked, or hasn't answered.
+    pub mem_used: String,
     pub age: Time,
 }
 
@@ -52,24 +55,36 @@ impl TaskRow {
             agent_href: agent_link(&task.agent_id),
             cpus: number(task.resources.cpus),
             mem: megabytes(task.resources.mem),
+            mem_used: String::new(),
             age: Time::age(task.began, now),
         }
     }
 
-    /// Shows the memory usage instead of the allocated memory.
+    /// Adds the memory usage.
     #[must_use]
-    pub fn using(mut self, memory: Option<(f64, f64)>) -> TaskRow {
-        if let Some((used, limit)) = memory {
-            self.mem = crate::amounts::megabytes_of(used, limit);
+    pub fn using(mut self, memory: Option<f64>) -> TaskRow {
+        if let Some(used) = memory {
+            self.mem_used = megabytes(used);
         }
         self
     }
 }
 
-/// Memory in use and its limit, in MB.
-pub fn memory_use(statistics: &Statistics) -> Option<(f64, f64)> {
-    const MB: f64 = 1024.0 * 1024.0;
-    Some((statistics.mem_total_bytes? as f64 / MB, statistics.mem_limit_bytes? as f64 / MB))
+/// Why a task is in its state: its message, or else Mesos' reason in words.
+pub fn cause(task: &Task) -> String {
+    match task.cause().strip_prefix("REASON_") {
+        Some(reason) => reason.to_lowercase().replace('_', " ").replace("slave", "agent"),
+        None => plain(task.cause()),
+    }
+}
+
+fn to_megabytes(bytes: u64) -> f64 {
+    bytes as f64 / 1024.0 / 1024.0
+}
+
+/// Memory in use, in MB.
+pub fn memory_use(statistics: &Statistics) -> Option<f64> {
+    statistics.mem_total_bytes.map(to_megabytes)
 }
 
 #[derive(Template)]
@@ -121,12 +136,14 @@ pub async fn show(request: PageRequest, Path((framework, id)): Path<(String, Str
         let log = MergedLog::before(&request, &task, logs.as_deref().unwrap_or_default());
         (logs, log)
     };
-    let ((logs, log), files, container) = tokio::join!(
+    let ((logs, log), files, container, name) = tokio::join!(
         Box::pin(read_logs),
         files::list(&request, &task, &directory),
         container(&request, &task),
+        Box::pin(InstanceNames::fetch_name(&request, &task.id)),
     );
-    let title = format!("{} on {}", task_name(&task), task.hostname.as_deref().unwrap_or_default());
+    let name = name.unwrap_or_else(|| task_name(&task));
+    let title = format!("{name} on {}", task.hostname.as_deref().unwrap_or_default());
     let data = link("/overview/task", &[("task_id", &id), ("framework_id", &framework)]);
     let agent_data = AgentData { directory, file, logs, files, container };
     let frame = Frame::load(&request, NavItem::Other, title, format!("GET {data}")).await;
@@ -167,7 +184,7 @@ impl TaskPage {
             why: match task.state.as_str() {
                 // A running task needs no reason.
                 "TASK_RUNNING" => plain(task.message.as_deref().unwrap_or_default()),
-                _ => plain(task.cause()),
+                _ => cause(&task),
             },
             agent_href: agent_link(&task.agent_id),
             crumbs,
@@ -261,16 +278,21 @@ fn terminal(task: &Task) -> String {
 /// The usage bars of a task. Its CPU usage is the average since it started.
 fn uses(statistics: &Statistics, task: &Task, now: f64) -> Vec<(&'static str, UsageBar)> {
     let mut bars = Vec::new();
-    if let Some((mem, limit)) = memory_use(statistics) {
-        bars.push(("Memory", UsageBar::limited_megabytes(mem, limit)));
+    if let Some(mem) = memory_use(statistics) {
+        bars.push(match statistics.mem_limit_bytes.map(to_megabytes) {
+            Some(limit) => ("Memory used, of its limit", UsageBar::limited_megabytes(mem, limit)),
+            None => ("Memory used, of its request", UsageBar::megabytes(mem, task.resources.mem)),
+        });
     }
     let running_seconds = (now - task.began).max(1.0);
     let cpus = (statistics.cpus_user_time_secs.unwrap_or_default() + statistics.cpus_system_time_secs)
         / running_seconds;
-    let limit = statistics.cpus_limit.unwrap_or(task.resources.cpus);
-    bars.push(("Cpus, on average", UsageBar::cpus((cpus * 100.0).round() / 100.0, limit)));
+    bars.push((
+        "CPUs used on average, of its request",
+        UsageBar::cpus((cpus * 100.0).round() / 100.0, task.resources.cpus),
+    ));
     if let Some(disk) = statistics.disk_used_bytes.map(|bytes| bytes / 1024.0 / 1024.0) {
-        bars.push(("Disk", UsageBar::limited_megabytes(disk, task.resources.disk)));
+        bars.push(("Disk used, of its request", UsageBar::limited_megabytes(disk, task.resources.disk)));
     }
     bars
 }

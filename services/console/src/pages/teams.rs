@@ -44,7 +44,11 @@ async fn fetch(request: &PageRequest) -> Result<Vec<Team>, RequestError> {
 }
 
 fn amounts(amounts: &NamedAmounts) -> String {
-    if amounts.is_empty() { "-".to_owned() } else { amounts_text(amounts) }
+    if amounts.is_empty() {
+        "-".to_owned()
+    } else {
+        amounts_text(amounts).replace(" cpus", " CPUs").replace(" gpus", " GPUs").replace("B mem", "B memory")
+    }
 }
 
 fn policy(team: &Team) -> String {
@@ -77,10 +81,8 @@ pub async fn list(request: PageRequest) -> Response {
         title: "Teams",
         noun: "teams",
         source: "tepui team list",
-        summary: "Each team has its own path, quota and network.",
-        command: "tepui team create",
-        effect: "adds one",
-        columns: &["Team", "Members", "Admins", "Quota", "Used", "Stored", "Policy"],
+        summary: "Each team has its own path, quota and network. `tepui team create` adds one.",
+        columns: &["Team", "Members", "Admins", "Quota", "Requested", "Stored", "Policy"],
         rows: teams.iter().map(row).collect(),
         ..List::default()
     };
@@ -117,9 +119,8 @@ pub async fn show(request: PageRequest, Path(name): Path<String>) -> Response {
         ("Members", joined(&team.members)),
         ("Admins", joined(&team.admins)),
         ("Other grants", joined(&team.grants)),
-        ("Role", joined(&team.policy.role)),
         ("Quota", amounts(&team.quota)),
-        ("Used", amounts(&team.used)),
+        ("Requested", amounts(&team.used)),
         ("Stored", bytes(team.stored_bytes as f64)),
         ("Images", joined(images)),
         ("Backups", joined(backups)),
@@ -127,7 +128,13 @@ pub async fn show(request: PageRequest, Path(name): Path<String>) -> Response {
         ("Subnet", joined(&team.subnet)),
         ("Policy", policy(&team)),
     ];
-    let mut frame = Frame::load(&request, NavItem::Teams, &name, format!("tepui team show {name}")).await;
+    let mut frame = Frame::load(
+        &request,
+        NavItem::Teams,
+        &name,
+        format!("tepui team show {}", model::text::shell_word(&name)),
+    )
+    .await;
     if !team.has_grant && !team.members.is_empty() {
         frame.notes.push(format!("Membership gives no role at {}.", team.path));
     }

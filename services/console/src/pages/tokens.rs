@@ -5,12 +5,13 @@ use client::delegated::RequestError;
 use client::tokens::{Token, TokenList, UserRow, list_users};
 use security::access::AccessRecord;
 
-use super::list::{Cell, List, joined};
+use super::list::{Button, Cell, List, joined};
 use crate::frame::{NavItem, error_page};
 use crate::parts::{Look, Status};
+use crate::roles::Roles;
 use crate::session::PageRequest;
 
-async fn fetch(request: &PageRequest) -> Result<TokenList, RequestError> {
+pub async fn fetch(request: &PageRequest) -> Result<TokenList, RequestError> {
     Box::pin(TokenList::fetch(&request.master(), request.cluster().as_ref())).await
 }
 
@@ -25,8 +26,11 @@ pub async fn tokens(request: PageRequest) -> Response {
         noun: "tokens",
         source: "tepui token list",
         summary: "Your own logins, and the logins, invitations, CI tokens and join tokens that you administer.",
-        command: "tepui token revoke ID",
-        effect: "revokes one",
+        button: Some(Button {
+            text: "Create a CI token",
+            href: "/ui/new-token",
+            is_allowed: Roles::may_administer_some,
+        }),
         columns: &[
             "ID",
             "Kind",
@@ -37,6 +41,7 @@ pub async fn tokens(request: PageRequest) -> Response {
             "Expires",
             "Used",
             "State",
+            "Action",
         ],
         rows: tokens.iter().map(token_row).collect(),
         remarks: vec!["The kind “user” is an unused invitation. Logins from SSO are not listed.".to_owned()],
@@ -61,6 +66,7 @@ fn token_row(token: &Token) -> Vec<Cell> {
         Cell::time(Some(token.until as f64)),
         Cell::text(token.uses_text()),
         Cell::status(Status::new(look, token.state_text())),
+        Cell::link("Revoke", format!("/ui/revoke/{}", wire::query::encode(&token.id))),
     ]
 }
 
@@ -84,8 +90,11 @@ pub async fn users(request: PageRequest) -> Response {
         noun: "users",
         source: "tepui user list",
         summary: "The people and programs with access to what you may view.",
-        command: "tepui token create user",
-        effect: "invites a person",
+        button: request.cluster().is_some().then_some(Button {
+            text: "Invite a user",
+            href: "/ui/invite",
+            is_allowed: Roles::may_administer_some,
+        }),
         columns: &["Name", "Teams", "Roles", "Logins", "Invitations", "CI tokens"],
         rows: users.iter().map(user_row).collect(),
         remarks,

@@ -100,7 +100,7 @@ fn page(status: StatusCode, parameters: &Query, error: &str, provider: Option<&s
 {above_form}
 <form class="form" method="post" action="/login">
   <input type="hidden" name="redirect" value="{redirect}">
-  <div class="field"><label for="uid">Name (principal)</label><input id="uid" name="uid" value="{name}" autocomplete="username" autofocus></div>
+  <div class="field"><label for="uid">Name</label><input id="uid" name="uid" value="{name}" autocomplete="username" autofocus></div>
   <div class="field"><label for="password">Password or token</label><input id="password" name="password" type="password" autocomplete="current-password" required></div>
   <p>A token needs no name. Use an invitation, the token that you saved when you accepted one, or the output of <code>tepui context token</code>.</p>
   <p class="acts"><button class="btn pri">Sign in</button></p>
@@ -113,8 +113,16 @@ fn page(status: StatusCode, parameters: &Query, error: &str, provider: Option<&s
 pub(super) fn alert(error: &str) -> String {
     match error {
         "" => String::new(),
-        error => format!(r#"<div class="note bad" role="alert"><p>{}</p></div>"#, escape(error)),
+        error => format!(r#"<div class="note bad" role="alert"><p>{}</p></div>"#, with_code(&escape(error))),
     }
+}
+
+/// Formats what a message for the CLI has in backticks.
+fn with_code(html: &str) -> String {
+    let parts = html.split('`').enumerate();
+    parts
+        .map(|(index, part)| if index % 2 == 1 { format!("<code>{part}</code>") } else { part.to_owned() })
+        .collect()
 }
 
 /// A page with the look of the web console. `title` and `content` are HTML.

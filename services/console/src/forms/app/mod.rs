@@ -32,7 +32,7 @@ pub const SECTIONS: &[Section] = &[
         hint: "",
         rows: &[&[
             Field::line("instances", "Instances"),
-            Field::line("cpus", "Cpus each"),
+            Field::line("cpus", "CPUs each"),
             Field::line("mem", "Memory each, MiB"),
         ]],
         list: None,

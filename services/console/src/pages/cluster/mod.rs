@@ -16,8 +16,8 @@ use super::app_state::{self, ticks};
 use super::{agent_link, app_link, link, task_link, task_name};
 use crate::amounts::{count, count_share, counted, megabytes, megabytes_of, number, number_of, share, width};
 use crate::frame::{Frame, NavItem, error_page, page};
-use crate::log_text::plain;
 use crate::parts::{Status, Time, UsageBar};
+use crate::prose::{self, Prose};
 use crate::roles::Roles;
 use crate::session::PageRequest;
 
@@ -37,7 +37,7 @@ struct Row {
     status: Status,
     name: String,
     href: String,
-    text: String,
+    text: Prose,
     /// Text of the link.
     next: &'static str,
 }
@@ -50,7 +50,7 @@ struct Capacity {
     shares: Vec<Share>,
 }
 
-/// A segment of a bar; `class` is empty for offered resources.
+/// A segment of a bar.
 struct Share {
     class: &'static str,
     from: String,
@@ -108,13 +108,15 @@ pub async fn show(request: PageRequest) -> Response {
     match cluster {
         Ok(cluster) => {
             let frame = Frame::new(&request, NavItem::Cluster, "");
-            let frame =
-                Frame { as_data: "GET /overview".to_owned(), roles: Roles::load(&request).await, ..frame };
+            let frame = Frame {
+                as_data: "GET /overview".to_owned(),
+                ..frame.with_roles(Roles::load(&request).await)
+            };
             page(StatusCode::OK, &ClusterPage::new(frame, &cluster, &problems, apps, jobs))
         }
         Err(why) => {
             // The console also works without a master. Marathon knows since when there is none.
-            let problem = problem.map(|problem| format!("Marathon: {problem}"));
+            let problem = problem.map(|problem| format!("Apps: {problem}"));
             let critical =
                 problems.iter().filter(|problem| problem.is_critical()).map(|problem| format!("{problem}."));
             let problem = problem.or_else(|| critical.reduce(|joined, next| format!("{joined} {next}")));
@@ -125,6 +127,14 @@ pub async fn show(request: PageRequest) -> Response {
 }
 
 impl<'a> ClusterPage<'a> {
+    /// The first step of adding an agent. Only `tepui server`, which stores images, has join tokens.
+    fn join_command(&self) -> Prose {
+        if self.frame.has_images {
+            return prose::command("tepui token create agent");
+        }
+        prose::command(&format!("tepui agent --master={}", model::text::shell_word(&self.cluster.address)))
+    }
+
     pub fn new(
         mut frame: Frame,
         cluster: &'a Cluster,
@@ -162,7 +172,11 @@ impl<'a> ClusterPage<'a> {
                 counted(cluster.agents.active, "agent", "agents")
             ),
             more: problems.len().saturating_sub(MAX_PROBLEMS),
-            problems: problems.iter().take(MAX_PROBLEMS).map(problems::row).collect(),
+            problems: problems
+                .iter()
+                .take(MAX_PROBLEMS)
+                .map(|problem| problems::row(problem, &frame.roles))
+                .collect(),
             cluster,
             few_agents: if agents.len() > FEW_AGENTS { &[] } else { agents },
             deploying,
@@ -196,12 +210,12 @@ fn failures(cluster: &Cluster) -> Vec<Row> {
         }
     }
     let row = |(task, times): (&Task, usize)| {
-        let why = task.cause();
+        let why = super::task::cause(task);
         Row {
             status: Status::of_task(&task.state, None),
             name: task_name(task),
             href: task_link(&task.framework_id, &task.id),
-            text: if times > 1 { format!("{} ({times} times)", plain(why)) } else { plain(why) },
+            text: prose::message(&if times > 1 { format!("{why} ({times} times)") } else { why }),
             next: "Log and files",
         }
     };
@@ -215,9 +229,9 @@ fn colour(index: usize) -> &'static str {
 
 fn capacities(cluster: &Cluster) -> Vec<Capacity> {
     let resources = [
-        capacity(cluster, "Cpus", |amounts| amounts.cpus, number),
+        capacity(cluster, "CPUs", |amounts| amounts.cpus, number),
         capacity(cluster, "Memory", |amounts| amounts.mem, megabytes),
-        capacity(cluster, "Gpus", |amounts| amounts.gpus, number),
+        capacity(cluster, "GPUs", |amounts| amounts.gpus, number),
     ];
     resources.into_iter().flatten().collect()
 }
@@ -229,14 +243,14 @@ fn capacity(
     amount_of: impl Fn(&Amounts) -> f64,
     display: impl Fn(f64) -> String,
 ) -> Option<Capacity> {
-    let (total, used, offered) =
-        (amount_of(&cluster.total), amount_of(&cluster.used), amount_of(&cluster.offered));
+    let total = amount_of(&cluster.total);
+    let used = amount_of(&cluster.used);
     let roles = cluster.roles.iter().enumerate().map(|(at, role)| (colour(at), amount_of(&role.used)));
     (total > 0.0).then(|| Capacity {
         name,
-        used: format!("{} of {} used", display(used), display(total)),
-        free: format!("{} offered, {} free", display(offered), display((total - used - offered).max(0.0))),
-        shares: side_by_side(roles.chain([("", offered)]), total),
+        used: format!("{} of {} requested", display(used), display(total)),
+        free: format!("{} free", display((total - used).max(0.0))),
+        shares: side_by_side(roles, total),
     })
 }
 
@@ -258,7 +272,7 @@ fn columns(cluster: &Cluster) -> Vec<Column> {
     let tenth = |(index, agents): (usize, &usize)| Column {
         href: link("/ui/agents", &[("sort", "mem")]),
         title: format!(
-            "{} with {} to {} % of their memory allocated",
+            "{} with {} to {} % of their memory requested",
             counted(*agents, "agent", "agents"),
             index * 10,
             index * 10 + 10
@@ -287,7 +301,7 @@ fn short_name(hostname: &str) -> &str {
     part.unwrap_or_default()
 }
 
-/// An agent's column: its memory stacked by role, with the offered part on top. The order of `roles` gives the colours.
+/// An agent's column: its memory stacked by role. The order of `roles` gives the colours.
 fn column(agent: &FilledAgent, roles: &[&str]) -> Column {
     let total = agent.total.mem;
     let mut stacked_height = 0.0;
@@ -296,7 +310,7 @@ fn column(agent: &FilledAgent, roles: &[&str]) -> Column {
         let index = roles.iter().position(|name| name == role).unwrap_or(COLOURS.len());
         (colour(index), *amount)
     });
-    for (class, amount) in used.chain([("", agent.offered.mem)]).filter(|(_, amount)| *amount > 0.0) {
+    for (class, amount) in used.filter(|(_, amount)| *amount > 0.0) {
         let height = share(amount, total);
         parts.push(upward(class, stacked_height, height));
         stacked_height += height;
@@ -306,7 +320,7 @@ fn column(agent: &FilledAgent, roles: &[&str]) -> Column {
     let cpus = number_of(agent.used.cpus, agent.total.cpus);
     Column {
         href: agent_link(&agent.id),
-        title: format!("{}{}: {mem}, {cpus} cpus", agent.hostname, if is_away { ", away" } else { "" }),
+        title: format!("{}{}: {mem}, {cpus} CPUs", agent.hostname, if is_away { ", away" } else { "" }),
         top: if is_away { "away".to_owned() } else { format!("{:.0}", share(agent.used.mem, total) * 100.0) },
         label: short_name(&agent.hostname).to_owned(),
         parts,

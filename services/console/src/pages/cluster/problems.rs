@@ -10,6 +10,8 @@ use model::problems::{PROBLEMS_PATH, Problem, ProblemKind, ProblemList, Severity
 use super::Row;
 use crate::pages::{agent_link, app_link, job_link};
 use crate::parts::{Look, Status};
+use crate::prose::Prose;
+use crate::roles::Roles;
 use crate::session::PageRequest;
 
 /// The list of `tepui status`. Separate daemons have no cluster service that would merge their lists.
@@ -41,7 +43,7 @@ async fn fetch(name: &str, server: Option<Server>, path: &str, timeout: Duration
     vec![Problem::warning(ProblemKind::ListIncomplete, Subject::cluster(), cause, remedy)]
 }
 
-pub(super) fn row(problem: &Problem) -> Row {
+pub(super) fn row(problem: &Problem, roles: &Roles) -> Row {
     let Subject { noun, name } = &problem.subject;
     let (href, next) = match (noun.as_str(), &problem.agent_id) {
         ("app" | "pod", _) => (app_link(name), "View app"),
@@ -55,5 +57,5 @@ pub(super) fn row(problem: &Problem) -> Row {
         Severity::Advice => Status::new(Look::Off, "Advice"),
     };
     let name = if href.is_empty() { problem.subject.to_string() } else { name.clone() };
-    Row { status, name, href, text: problem.details(), next }
+    Row { status, name, href, text: Prose::of_problem(problem, roles), next }
 }

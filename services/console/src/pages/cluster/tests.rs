@@ -21,9 +21,13 @@ fn healthy_cluster_shows_no_warnings() {
         "fill": {"agents": [{"id": "S0", "hostname": "node-01", "state": "active",
             "total": {"cpus": 4, "mem": 2048}, "used": {"cpus": 1, "mem": 512}, "roles": {"*": 512}}]},
     }));
-    for text in
-        ["Everything runs as it should", "2 tasks on 1 agent.", "1 of 4 used", ">node-01<", "0.5 of 2 GiB"]
-    {
+    for text in [
+        "Everything runs as it should",
+        "2 tasks on 1 agent.",
+        "1 of 4 requested",
+        ">node-01<",
+        "0.5 of 2 GiB",
+    ] {
         assert!(html.contains(text), "{text}: {html}");
     }
     assert!(!html.contains("Needs attention"));
@@ -90,7 +94,7 @@ fn repeated_task_failures_are_shown_once() {
 fn large_cluster_is_summarized_in_ten_buckets() {
     let tenths = [812, 640, 1105, 2210, 4380, 7904, 11_206, 12_311, 7420, 2012];
     let html = shown(json!({"agents": {"active": 50_000}, "fill": {"tenths": tenths}}));
-    assert_eq!(html.matches("% of their memory allocated").count(), 10);
+    assert_eq!(html.matches("% of their memory requested").count(), 10);
     assert!(html.contains("12,311 agents with 70 to 80 %"), "{html}");
     assert!(html.len() < 20_000);
 }
