@@ -95,6 +95,7 @@ impl State {
 
     /// Revives or suppresses offers according to the current need, and sets the timers for the next decision.
     pub(super) fn update_offer_demand(&mut self, now: Instant, out: &mut Vec<Effect>) {
+        self.forget_finished_creations();
         let suppress_from = self.offer_demand.suppress_from;
         let is_searching = self.offer_demand.is_searching && now < suppress_from;
         // Apps that run on all agents need offers to learn of new agents.

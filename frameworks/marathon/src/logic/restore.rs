@@ -96,7 +96,7 @@ impl State {
         }
         let record =
             Reservation::requested(now, &id, &goal, agent, self.settings.role_of(&goal.spec).clone());
-        self.creations.insert(id.clone(), roots);
+        self.creations.insert(id.clone(), Some(roots));
         self.insert_reservation(now, id, Reservation { replaced: true, suspended: true, ..record }, out);
         self.offer_demand.requests.increase();
         Ok(Accepted { deployment: None, version: self.last_version })
@@ -105,6 +105,7 @@ impl State {
     /// Sends the operations for the creations that wait for this offer.
     pub(super) fn create_awaited_volumes(&mut self, now: Moment, offer: &mut Candidate) {
         for (id, roots) in self.creations.clone() {
+            let Some(roots) = roots else { continue };
             let is_here = self.reservations.get(&id).is_some_and(|state| {
                 state.record.agent.id == offer.offer.agent.id && state.record.role == offer.offer.role
             });
@@ -114,10 +115,18 @@ impl State {
             let Some(spec) = self.desired(&id.app).map(|goal| goal.spec.clone()) else { continue };
             let disks = pick_disks_at(&offer.offer.resources.unreserved(), &spec, &roots);
             if disks.and_then(|disks| self.send_reserve(&id, Resources::none(), disks, offer)).is_some() {
-                self.creations.remove(&id);
+                self.creations.insert(id.clone(), None);
                 self.expect_in_offers(now, &id);
             }
         }
+    }
+
+    /// Forgets the creations that need no further offer.
+    pub(super) fn forget_finished_creations(&mut self) {
+        let is_requested = |id: &ReservationId| {
+            self.reservations.get(id).is_some_and(|state| state.record.stage == Stage::Requested)
+        };
+        self.creations.retain(|id, _| is_requested(id));
     }
 
     /// Makes existing volumes a usable reservation of the app, in place of the one that they replace. Fails if they don't

@@ -478,8 +478,8 @@ pub struct State {
     pub(super) reserved_launches: BTreeMap<PathId, ReservedLaunches>,
     /// The reservations that are to be destroyed.
     pub(super) released: BTreeSet<ReservationId>,
-    /// Reservations for restored volumes that wait for an offer of their agent.
-    pub(super) creations: BTreeMap<ReservationId, DiskRoots>,
+    /// Reservations for restored volumes that no offer has shown yet; with their disks until the operations are sent.
+    pub(super) creations: BTreeMap<ReservationId, Option<DiskRoots>>,
     /// Reservations with volumes but without a record that were logged.
     pub(super) logged_orphans: BTreeSet<ReservationId>,
     /// The resources that were released recently, and when.

@@ -2,7 +2,7 @@
 
 use marathon::api::schema::read_app;
 use marathon::logic::resize::{take_room, volume_sizes};
-use marathon::logic::{Adoption, Creation, Event, Launch, PathId, Request, ReservationId, Uuid};
+use marathon::logic::{Adoption, Creation, Effect, Event, Launch, PathId, Request, ReservationId, Uuid};
 use model::volumes::operations::{Arrival, Handover};
 use model::volumes::transfers::VolumeRef;
 use model::volumes::{Hold, MapContext, VolumeUpdate};
@@ -92,6 +92,22 @@ fn restored_volumes_are_unused_until_adopted() {
         Some(&*id.volume_id("data"))
     );
     assert_eq!(fixture.states(), ["in use", "replaced"]);
+}
+
+#[test]
+fn offers_are_wanted_until_one_has_shown_a_restored_volume() {
+    let (mut fixture, launched) = Fixture::running(2, 1);
+    let other = 1 - agent(&launched[0]);
+    fixture.scheduler.wait(100);
+    let id = ReservationId { app: db(), uuid: Uuid::from_bytes([7; 16]) };
+    let creation = Creation { id, agent: fixture.scheduler.one_offer(other, "").agent, roots: [].into() };
+    fixture.scheduler.request(Request::CreateVolumes(Box::new(creation))).0.unwrap();
+    // The first offer is for the operations, and the second has their result.
+    for is_last in [false, true] {
+        let mut effects = fixture.offer(&[other]);
+        effects.extend(fixture.scheduler.wait(10));
+        assert_eq!(effects.iter().any(|effect| matches!(effect, Effect::Suppress)), is_last, "{effects:?}");
+    }
 }
 
 #[test]
