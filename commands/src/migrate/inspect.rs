@@ -37,6 +37,8 @@ pub(super) struct Verdict {
     pub role: String,
     /// The ids of the agents that can run it.
     pub agents: BTreeSet<String>,
+    /// Why another agent, which the scheduler could choose too, refuses it.
+    pub other_refusals: Vec<String>,
     /// Where its instances would run; `None` until all of them are placed.
     pub places: Option<Places>,
     /// Why the scheduler refuses it.
@@ -92,6 +94,7 @@ impl Verdict {
             agents: BTreeSet::new(),
             places: None,
             refusals: Vec::new(),
+            other_refusals: Vec::new(),
             blockers: Vec::new(),
             flags: BTreeSet::new(),
             differences: Vec::new(),
@@ -134,7 +137,7 @@ impl Verdict {
     pub fn result(&self) -> &'static str {
         if self.is_blocked() {
             "blocked"
-        } else if self.differences.is_empty() {
+        } else if self.differences.is_empty() && self.other_refusals.is_empty() {
             "ready"
         } else {
             "differs"
@@ -144,7 +147,11 @@ impl Verdict {
     /// All findings, the worst first.
     pub fn reasons(&self) -> Vec<String> {
         let notes = if self.is_blocked() { &[][..] } else { &self.notes };
-        [&self.refusals, &self.blockers, &self.differences, notes].into_iter().flatten().cloned().collect()
+        [&self.refusals, &self.blockers, &self.differences, &self.other_refusals, notes]
+            .into_iter()
+            .flatten()
+            .cloned()
+            .collect()
     }
 
     /// Prints the findings as notes that name the workload.
@@ -528,7 +535,7 @@ fn apply_admission(verdict: &mut Verdict, widened: Option<Definition>, admission
             return;
         }
         // The schedulers don't know the agents' rules, so tasks land there too.
-        verdict.differences.extend(texts.map(|text| format!("it fails {text}")));
+        verdict.other_refusals = texts.map(|text| format!("it fails {text}")).collect();
     }
     let Some(widened) = widened else { return };
     let names = docker_defaults::NAMES;

@@ -25,7 +25,7 @@ model::flags! {
         plan: PlanFlags,
         /// Start an app on new, empty volumes instead of its data.
         empty: bool,
-        /// Attach volume directories although they are empty, look partly copied, or have not changed since the app stopped.
+        /// Use the copies of volumes although they are empty, look partly copied, or have not changed since the app stopped.
         copied: bool,
     }
 }

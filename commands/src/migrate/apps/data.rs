@@ -24,6 +24,9 @@ pub(super) async fn require_permission(master: &Master) -> anyhow::Result<()> {
 
 /// Looks up the directories of these volumes on tepui's agents, with their sizes and times of change.
 async fn measure(sets: &[VolumeSet], flags: &Flags) -> anyhow::Result<Vec<Directory>> {
+    if sets.is_empty() {
+        return Ok(Vec::new());
+    }
     Box::pin(directories::measure(flags, &Vec::from_iter(sets.iter().flat_map(|set| &set.ids)))).await
 }
 
@@ -35,6 +38,9 @@ pub(super) async fn request(app: &PathId, sets: &[VolumeSet], flags: &Flags) -> 
 }
 
 fn print_commands(app: &PathId, sets: &[VolumeSet]) {
+    if sets.is_empty() {
+        return;
+    }
     print::note(format_args!(
         "{app}: copy its data now. On a tepui agent, as root, with the work directories of Mesos and of that agent:"
     ));

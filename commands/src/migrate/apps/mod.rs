@@ -1,6 +1,7 @@
 //! Moves one app or pod between two Marathons, by carrying out the decisions of [`steps`].
 
 mod data;
+mod imports;
 mod status;
 mod steps;
 mod watch;
@@ -160,11 +161,20 @@ impl AppPair<'_> {
                 Outcome::Done => return Ok(print::line(&format!("{}: moved to tepui", self.id))?),
                 Outcome::NeedsCopy if !options.starts_empty => {
                     let outdated = Box::pin(data::request(self.id, &record.volumes, options.flags)).await?;
-                    self.write_record(&Record { data: Data::Requested, outdated, ..record }).await?;
+                    let outdated_imports =
+                        Box::pin(imports::request(self.id, &record, options.masters)).await?;
+                    self.write_record(&Record {
+                        data: Data::Requested,
+                        outdated,
+                        outdated_imports,
+                        ..record
+                    })
+                    .await?;
                     bail!("it is stopped until its data is copied; then repeat this command");
                 }
                 Outcome::NeedsCopy | Outcome::NeedsAttach => {
                     if !options.starts_empty {
+                        Box::pin(imports::require_current(&record, options)).await?;
                         Box::pin(data::attach(self.id, &record, options)).await?;
                     }
                     record.data = Data::Attached;
@@ -174,7 +184,7 @@ impl AppPair<'_> {
                     }
                 }
                 // The new instances may have written, and an app that has run here for weeks must not return by itself.
-                Outcome::Failed { why, had_source } if !had_source || !record.volumes.is_empty() => {
+                Outcome::Failed { why, had_source } if !had_source || record.has_data() => {
                     bail!(
                         "it isn't healthy on tepui: {why}; fix it here, or return it with `tepui migrate back`"
                     )
@@ -230,7 +240,7 @@ impl AppPair<'_> {
                 bail!("it isn't healthy on the old cluster: {why}")
             }
             Outcome::Failed { why, .. } => return Err(self.undo(handover, pace, &why).await),
-            _ if record.volumes.is_empty() => {}
+            _ if !record.has_data() => {}
             _ => self.write_record(&Record { data: Data::Old, is_started: false, ..record }).await?,
         }
         Ok(print::line(&format!("{}: back on the old cluster", self.id))?)
@@ -403,6 +413,12 @@ fn new_record(old: &Status, options: Options<'_>) -> anyhow::Result<Record> {
             }
         }
     }
-    let data = if volumes.is_empty() { Data::Attached } else { Data::Old };
-    Ok(Record { instances, stop_first, volumes, data, ..Record::default() })
+    let mut record = Record { instances, stop_first, volumes, ..Record::default() };
+    if instances > 0 && !options.starts_empty && !options.is_copied {
+        record.imports = Mounts::of(&old.definition).named_volumes;
+    }
+    if record.has_data() {
+        record.data = Data::Old;
+    }
+    Ok(record)
 }

@@ -32,6 +32,12 @@ pub(in super::super) struct Record {
     /// outdated.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub outdated: Vec<i64>,
+    /// The named volumes that must be imported after the stop.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub imports: Vec<String>,
+    /// The versions of their copies when the old app stopped.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outdated_imports: Vec<String>,
 }
 
 /// Where the current data of an app is.
@@ -79,6 +85,10 @@ impl Record {
             record.is_started = true;
         }
         Some(record)
+    }
+
+    pub fn has_data(&self) -> bool {
+        !self.volumes.is_empty() || !self.imports.is_empty()
     }
 
     pub fn is_attached(&self) -> bool {

@@ -32,7 +32,9 @@ pub(super) async fn compare(
     let mut fields = verdict.changed_fields;
     fields.retain(|field| field.split(['.', '/', '[']).next().is_none_or(|top| !OWN_FIELDS.contains(&top)));
     let next_runs = old.job().and_then(next_run).zip(new.job().and_then(next_run));
-    if period(old) != period(new) || next_runs.is_some_and(|(old_run, new_run)| old_run != new_run) {
+    let has_other_runs = next_runs
+        .is_some_and(|(old_run, new_run)| old_run != new_run || repetitions(old) != repetitions(new));
+    if period(old) != period(new) || has_other_runs {
         fields.push("schedule".to_owned());
     }
     if !verdict.refusals.is_empty() {
@@ -44,4 +46,9 @@ pub(super) async fn compare(
 /// The part of a job's schedule that its runs don't change.
 fn period(definition: &Definition) -> Option<String> {
     Some(definition.job()?.schedule.as_str().rsplit('/').next()?.trim().to_ascii_uppercase())
+}
+
+/// The number of runs that a job has left; none if they don't end.
+fn repetitions(definition: &Definition) -> Option<u64> {
+    definition.job()?.schedule.as_str().trim().split('/').next()?.get(1..)?.parse().ok()
 }

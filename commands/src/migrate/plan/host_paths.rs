@@ -64,11 +64,14 @@ pub(super) fn choose_agents(entry: &mut Entry, located: &[Located<'_>], room: &R
     let mounts = Mounts::of(&entry.verdict.definition);
     let paths = required_paths(&mounts);
     let mut chosen = best_agents(&entry.verdict, &paths, located, room);
-    if chosen.len() < located.len() {
+    // Without Docker's rules, an agent that lacks a path has refused the workload already.
+    let can_avoid_refusals = entry.new.is_none() && !entry.verdict.other_refusals.is_empty();
+    if chosen.len() < located.len() || can_avoid_refusals {
         let hosts = host_names(&chosen);
         let pattern = hosts.join("|");
         if entry.new.is_none() {
             pin(&mut entry.verdict.definition, &pattern);
+            entry.verdict.other_refusals.clear();
             entry.verdict.agents = chosen.iter().map(|found| found.agent.id.clone()).collect();
             entry
                 .verdict
@@ -206,6 +209,18 @@ mod tests {
         assert_eq!(entry.old.constraints(), entry.verdict.definition.constraints());
         let hosts = entry.old.constraints().get(1).map_or("any", |pin| &pin[2]);
         if entry.lacks_host_paths { "refused" } else { hosts }.to_owned()
+    }
+
+    #[test]
+    fn a_workload_is_kept_off_the_agents_that_refuse_its_host_path() {
+        let agents: [Agent; 1] = [view(&json!({"id": "b", "hostname": "b"}))];
+        let located = [Located { agent: &agents[0], paths: Ok([("/data".to_owned(), Present)].into()) }];
+        let app = json!({"container": {"volumes": [{"hostPath": "/data", "mode": "RO"}]}});
+        let mut entry = Entry::new(Definition::of_app(&app), None);
+        entry.verdict.other_refusals = vec!["it fails on a".to_owned()];
+        choose_agents(&mut entry, &located, &Room::new(&agents, &RoleQuotas::default()), Consent::default());
+        assert_eq!(entry.verdict.definition.constraints()[0], ["hostname", "LIKE", "b"]);
+        assert_eq!(entry.verdict.reasons(), ["a constraint keeps it on b, for its host paths"]);
     }
 
     #[test]

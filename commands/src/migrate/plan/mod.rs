@@ -20,6 +20,7 @@ use super::clusters::Clusters;
 use super::demand::Demand;
 use super::exported::has_persistent_volumes;
 use super::inspect::{Inspector, Schedulers, Subject, set_count};
+use super::mounts::Mounts;
 use super::old::Source;
 use super::selection::{Inventory, Selection};
 use super::standing::{Standing, runs};
@@ -173,6 +174,12 @@ impl<'a> Planner<'a> {
                 && let Some(workload) = self.inventory.marathon.workloads.get(&entry.old.path())
             {
                 entry.verdict.add_volumes(&workload.volumes);
+            }
+            if entry.verdict.count() > 0 && !Mounts::of(&entry.old).named_volumes.is_empty() {
+                entry
+                    .verdict
+                    .differences
+                    .push("its named volumes must be imported while it is stopped".to_owned());
             }
             if !self.consent.ignores_routes {
                 routes::check(master, self.inventory, &mut entry.verdict).await?;

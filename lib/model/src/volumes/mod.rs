@@ -92,7 +92,7 @@ pub struct VolumeRecord {
     pub agent_id: String,
     /// That agent's host name.
     pub host: String,
-    /// Grows whenever the volume gets another agent.
+    /// Grows whenever the volume gets another agent, or the data of a restore or an import.
     pub generation: u64,
     /// Whether the agent has it.
     pub state: Presence,

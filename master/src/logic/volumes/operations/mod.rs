@@ -427,11 +427,14 @@ fn switch(state: &mut State, operation: &Operation, elapsed: Duration) -> Next {
         replacements::apply(state, replacement);
     }
     for (part, part_state) in named_parts().filter(|(part, _)| part.source != Source::OldCopy) {
+        let is_in_place = part.old.as_ref().is_some_and(|old| old.id == part_state.installed);
         state.change_volume(&part.volume.name, |copies| {
-            copies
-                .iter_mut()
-                .filter(|copy| copy.id == part_state.installed)
-                .for_each(|copy| copy.is_restored = true);
+            for copy in copies.iter_mut().filter(|copy| copy.id == part_state.installed) {
+                copy.is_restored = true;
+                if is_in_place {
+                    copy.generation += 1;
+                }
+            }
         });
     }
     for part in &plan.parts {
