@@ -51,7 +51,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let api = ClusterApi::connect(flags)?;
     run_async(async {
         let status: EncryptionStatus = match switch {
-            Some(switch) => Box::pin(carry_out(&api, switch, timeout)).await?,
+            Some(switch) => tokio::select! {
+                status = Box::pin(carry_out(&api, switch, timeout)) => status?,
+                _ = tokio::signal::ctrl_c() => {
+                    bail!("interrupted; {}", headline(&api.post(ENCRYPTION_PATH, &Switch::Cancel).await?))
+                }
+            },
             None => api.get(ENCRYPTION_PATH).await?,
         };
         if as_json {
@@ -91,6 +96,13 @@ async fn carry_out(api: &ClusterApi, switch: Switch, timeout: Duration) -> anyho
     let mut status: EncryptionStatus = api.post(ENCRYPTION_PATH, &switch).await?;
     if status.stage == Stage::Preparing {
         print::note(format_args!("testing the tunnels between {} hosts", status.hosts));
+    }
+    if switch == Switch::Off && !status.behind_nat.is_empty() {
+        print::note(visible(&format!(
+            "warning: the ingress and other hosts no longer reach the tasks behind NAT, on {}; drain those agents, or turn \
+             encryption on again",
+            status.behind_nat.join(", ")
+        )));
     }
     let mut polls_with_problems = 0;
     let mut absent = Absent::default();

@@ -93,6 +93,9 @@ pub struct Peer {
     pub nat_address: Option<Ipv4Addr>,
     /// The TCP ports of its SSH server and its agent.
     pub ports: BTreeSet<u16>,
+    /// The MTU of its interface.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mtu: Option<u32>,
     /// Whether its tunnels have worked once, so that it gets tasks.
     pub is_ready: bool,
     /// The Unix time of its removal. It stays listed for a while, since open connections would continue in clear.
@@ -176,6 +179,7 @@ pub struct HostReport {
     pub committed_at: Stamp,
     pub key: Option<String>,
     pub ports: BTreeSet<u16>,
+    pub mtu: Option<u32>,
     /// Why its traffic can't pass through the tunnels.
     pub fault: Option<Fault>,
     /// A firewall of its own that drops WireGuard's packets.
@@ -204,5 +208,7 @@ pub struct EncryptionStatus {
     pub hosts: usize,
     /// The hosts that have not confirmed this stage lately.
     pub unconfirmed: Vec<String>,
+    /// The hosts whose packets arrive from another address than their own.
+    pub behind_nat: Vec<String>,
     pub problems: Vec<Problem>,
 }

@@ -1,4 +1,4 @@
-//! Finds the firewall rules that the tunnel between hosts upsets. The packets of peers then arrive on another interface, so
+//! Finds the firewall rules that the tunnel between hosts upsets. The packets of peers then take another interface, so
 //! a rule that names the former one no longer applies to them.
 
 use std::collections::BTreeSet;
@@ -54,10 +54,18 @@ pub fn inspect_tunnel(settings: &Settings) -> TunnelFindings {
     let closed_port = blocked_ports(Some(settings.address), &[wireguard]).pop().map(Finding::from);
     let mut findings = TunnelFindings { closed_port, ..TunnelFindings::default() };
     let Some(device) = device_with(settings.address) else { return findings };
-    for hook in [Hook::Input, Hook::Forward] {
+    for (hook, is_outgoing) in
+        [(Hook::Input, false), (Hook::Forward, false), (Hook::Output, true), (Hook::Forward, true)]
+    {
         for chain in read_chains(hook) {
-            let comparison =
-                Comparison { decisions: chain.decisions(), chain: &chain, hook, device: &device, settings };
+            let comparison = Comparison {
+                decisions: chain.decisions(),
+                chain: &chain,
+                hook,
+                is_outgoing,
+                device: &device,
+                settings,
+            };
             findings.blocked = findings.blocked.or_else(|| comparison.find_lost(Outcome::Accepted));
             findings.bypassed = findings.bypassed.or_else(|| comparison.find_lost(Outcome::Denied));
         }
@@ -69,6 +77,8 @@ struct Comparison<'a> {
     chain: &'a Chain,
     decisions: Vec<Decision>,
     hook: Hook,
+    /// Whether the packets go to the peers.
+    is_outgoing: bool,
     /// The interface with the host's address.
     device: &'a str,
     settings: &'a Settings,
@@ -89,9 +99,10 @@ impl Comparison<'_> {
         }
         let commands: BTreeSet<String> = lost.iter().map(|ports| self.command(ports, accepts)).collect();
         let cause = format!(
-            "{} {} traffic of the cluster's hosts on {}, but not on {TUNNEL_DEVICE}, where it arrives encrypted",
+            "{} {} traffic {} the cluster's hosts on {}, but not on {TUNNEL_DEVICE}, which encrypts it",
             describe(self.chain),
             if accepts { "accepts" } else { "denies" },
+            if self.is_outgoing { "to" } else { "from" },
             self.device
         );
         let command = Vec::from_iter(commands).join("; ");
@@ -114,16 +125,15 @@ impl Comparison<'_> {
         let mut peers: Vec<Ipv4Addr> = self.settings.peers.keys().copied().collect();
         peers.retain(|peer| {
             let interface_rules = self.decisions.iter().filter(|decision| {
-                decision.conditions.iter().any(|condition| condition.field == Field::Interface)
+                decision.conditions.iter().any(|condition| condition.field == self.directed(Field::Interface))
             });
-            let packet = [(Field::Source4, u128::from(peer.to_bits()))];
+            let packet = [(self.directed(Field::Source4), u128::from(peer.to_bits()))];
             kinds.insert(interface_rules.map(|decision| decision.matches(&packet)).collect::<Vec<_>>())
         });
         let mut samples = Vec::new();
         for (first, last) in ranges.into_iter().take(MAX_RANGES) {
             for protocol in [Protocol::Tcp, Protocol::Udp] {
-                let is_exempt = self.settings.exempt_ports.contains(&first) || first == self.settings.port;
-                if first != last || !is_exempt {
+                if first != last || !self.is_exempt(first) {
                     samples.extend(peers.iter().map(|peer| NeededPorts {
                         protocol,
                         first,
@@ -137,12 +147,38 @@ impl Comparison<'_> {
         samples
     }
 
+    fn is_exempt(&self, port: u16) -> bool {
+        let Settings { peers, exempt_ports, .. } = self.settings;
+        if port == self.settings.port {
+            true
+        } else if self.is_outgoing {
+            peers.values().any(|peer| peer.exempt_ports.contains(&port))
+        } else {
+            exempt_ports.contains(&port)
+        }
+    }
+
+    /// The field that has, in this direction, what `field` has in a packet from a peer.
+    fn directed(&self, field: Field) -> Field {
+        match field {
+            _ if !self.is_outgoing => field,
+            Field::Interface => Field::OutputInterface,
+            Field::OutputInterface => Field::Interface,
+            Field::Source4 => Field::Destination4,
+            Field::Destination4 => Field::Source4,
+            other => other,
+        }
+    }
+
     fn predict(&self, ports: &NeededPorts, device: &str) -> Outcome {
         let mut packet = sample_packet(ports, Some(self.settings.address), device);
         packet.push((
             Field::OutputInterface,
             Field::OutputInterface.pad(device_name(Ipv4Addr::UNSPECIFIED).as_bytes(), 0),
         ));
+        for (field, _) in &mut packet {
+            *field = self.directed(*field);
+        }
         let decision = self.decisions.iter().find(|decision| decision.matches(&packet) == Some(true));
         decision.map_or(Outcome::Accepted, |decision| decision.outcome)
     }
@@ -158,11 +194,12 @@ impl Comparison<'_> {
             Program::Nftables | Program::Firewalld => format!(" {protocol} dport {}", ports.range('-')),
         };
         let verdict = if accepts { "accept" } else { "drop" };
+        let (direction, letter) = if self.is_outgoing { ("out", 'o') } else { ("in", 'i') };
         match program {
             Program::Ufw => {
                 let route = if matches!(self.hook, Hook::Forward) { "route " } else { "" };
                 format!(
-                    "ufw {route}prepend {} in on {TUNNEL_DEVICE}{selector}",
+                    "ufw {route}prepend {} {direction} on {TUNNEL_DEVICE}{selector}",
                     if accepts { "allow" } else { "deny" }
                 )
             }
@@ -173,13 +210,16 @@ impl Comparison<'_> {
             ),
             Program::Iptables => {
                 format!(
-                    "iptables -I {} -i {TUNNEL_DEVICE}{selector} -j {}",
+                    "iptables -I {} -{letter} {TUNNEL_DEVICE}{selector} -j {}",
                     self.chain.name,
                     verdict.to_uppercase()
                 )
             }
             Program::Nftables => {
-                format!("nft insert rule {} iifname {TUNNEL_DEVICE}{selector} {verdict}", self.chain.place())
+                format!(
+                    "nft insert rule {} {letter}ifname {TUNNEL_DEVICE}{selector} {verdict}",
+                    self.chain.place()
+                )
             }
         }
     }
@@ -202,6 +242,7 @@ mod tests {
                 port: 51871,
                 exempt_ports: [22].into(),
                 peers: [([192, 0, 2, 2].into(), peer)].into(),
+                smallest_mtu: None,
                 routes_traffic: false,
                 drops_cleartext: false,
             };
@@ -216,6 +257,9 @@ mod tests {
                 (nft("iifname lan tcp dport 5432 drop; iifname lan accept"), 2),
                 ("iptables -P INPUT DROP; iptables -A INPUT -i lan -s 192.0.2.0/24 -j ACCEPT".to_owned(), 1),
                 ("iptables -A FORWARD -i lan -p tcp --dport 5432 -j DROP".to_owned(), 1),
+                ("iptables -P OUTPUT DROP; iptables -A OUTPUT -o lan -d 192.0.2.2 -j ACCEPT".to_owned(), 1),
+                ("iptables -P OUTPUT DROP; iptables -A OUTPUT -o lan -d 192.0.2.9 -j ACCEPT".to_owned(), 0),
+                (nft("oifname lan accept").replace("input", "forward"), 1),
             ] {
                 shell(&format!("nft flush ruleset; {firewall}"));
                 let next = || {

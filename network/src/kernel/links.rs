@@ -144,7 +144,8 @@ pub(crate) fn mtu(socket: &Netlink, index: u32) -> Option<u32> {
 }
 
 /// The MTU of the host's interface with this address; none for the loopback interface.
-pub(crate) fn interface_mtu(address: Ipv4Addr) -> Option<u32> {
+#[must_use]
+pub fn interface_mtu(address: Ipv4Addr) -> Option<u32> {
     let socket = Netlink::route().ok()?;
     mtu(&socket, interface_of(&socket, address).ok()?.filter(|index| *index != LOOPBACK)?)
 }

@@ -14,6 +14,8 @@ const KIND: &str = "wireguard";
 const OVERHEAD: u32 = 20 + 8 + 32;
 /// Jumbo frames rarely reach another provider, and fragments are often dropped.
 const MAX_OUTER_MTU: u32 = 1500;
+/// What every IPv4 host must accept.
+const MIN_OUTER_MTU: u32 = 576;
 
 /// Creates the device, and gives it its MTU and the host's address, from which masqueraded packets are then sent.
 pub(super) fn restore(socket: &Netlink, settings: &Settings) -> Result<Device, TunnelError> {
@@ -37,7 +39,8 @@ pub(super) fn restore(socket: &Netlink, settings: &Settings) -> Result<Device, T
             _ => failed(errno).into(),
         })?,
     };
-    let mtu = links::mtu(socket, underlay).unwrap_or(MAX_OUTER_MTU).min(MAX_OUTER_MTU) - OVERHEAD;
+    let limits = links::mtu(socket, underlay).into_iter().chain(settings.smallest_mtu);
+    let mtu = limits.fold(MAX_OUTER_MTU, u32::min).max(MIN_OUTER_MTU) - OVERHEAD;
     device.restore(socket, mtu, 0).map_err(&failed)?;
     device.mtu = mtu;
     if !addresses.contains(&Address { index: device.index, address: settings.address, prefix: 32 }) {

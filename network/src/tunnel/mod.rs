@@ -19,6 +19,7 @@ use std::time::Instant;
 
 use crate::error::Error;
 pub use crate::firewall::{TunnelFindings, inspect_tunnel};
+pub use crate::kernel::links::interface_mtu;
 use crate::kernel::netlink::route_socket;
 pub use device::forget_former_address;
 use liveness::Liveness;
@@ -36,6 +37,8 @@ pub struct Settings {
     pub port: u16,
     /// The TCP ports of this host whose traffic stays outside the tunnel.
     pub exempt_ports: BTreeSet<u16>,
+    /// Of all hosts' interfaces. TCP can't adapt the size of WireGuard's packets, and ICMP is often filtered.
+    pub smallest_mtu: Option<u32>,
     pub peers: BTreeMap<Ipv4Addr, Peer>,
     /// Without it, only probes take the tunnel.
     pub routes_traffic: bool,

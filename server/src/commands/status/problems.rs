@@ -185,7 +185,14 @@ pub(super) fn listed_by(facts: &Facts, probe: &Probe) -> Vec<Problem> {
     // An agent in the same process reports the same problems. Using its host name lets the duplicates merge.
     let agent = facts.agents.iter().flatten().find(|agent| address_of(agent) == Some(server.address));
     let host = agent.map_or(&server.name, |agent| &agent.hostname);
-    problems.iter().map(|problem| problem.clone().seen_on(host)).collect()
+    let locate = |problem: &Problem| match problem.kind {
+        // These are from the reports of the hosts that they name.
+        ProblemKind::TunnelFailed | ProblemKind::TunnelDown | ProblemKind::EncryptionPending => {
+            problem.clone()
+        }
+        _ => problem.clone().seen_on(host),
+    };
+    problems.iter().map(locate).collect()
 }
 
 /// The problems of a component that is too old to list them. A rolling upgrade waits for the status after each host, so

@@ -305,3 +305,24 @@ fn comments_and_labelled_samples_are_skipped() {
     let metrics = parse("# HELP a 1\na 1.5\nb{x=\"y\"} 2\nc{x=\"y 3\"} 2\n\n");
     assert_eq!(metrics.into_iter().collect::<Vec<_>>(), [("a".to_owned(), 1.5)]);
 }
+
+#[test]
+fn encryption_is_advised_for_public_addresses_until_it_is_on() {
+    use authority::encryption::Stage;
+    for (address, stage, is_advised) in [
+        ("10.0.0.9", Stage::Off, false),
+        ("100.100.0.9", Stage::Off, false),
+        ("203.0.113.9", Stage::Off, true),
+        ("203.0.113.9", Stage::On, false),
+    ] {
+        let mut facts = healthy(1);
+        facts.hosts.as_mut().unwrap()[1].address = address.parse().unwrap();
+        facts.view.encryption.stage = stage;
+        let advice = status(&facts, &Reader::Operator, NOW).advice;
+        assert_eq!(
+            advice.iter().any(|advice| advice.kind == ProblemKind::EncryptionOff),
+            is_advised,
+            "{address}"
+        );
+    }
+}

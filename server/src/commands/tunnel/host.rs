@@ -131,6 +131,7 @@ impl Host {
     fn maintain(&mut self, view: &ClusterView, report: &mut HostReport) {
         self.look_up();
         report.ports.clone_from(&self.lookups.ports);
+        report.mtu = tunnel::interface_mtu(self.address);
         let loaded = self.load_keys();
         let mut warnings = Vec::new();
         if let Err(error) = self.store(view) {
@@ -224,6 +225,7 @@ impl Host {
             address: self.address,
             port: TUNNEL_PORT,
             exempt_ports: exempt_ports(view, self.address, &self.lookups.ports),
+            smallest_mtu: self.state.peers.values().filter_map(|peer| peer.mtu).min(),
             peers: Default::default(),
             routes_traffic: self.state.stage.sends_through_tunnel(),
             drops_cleartext: self.state.stage == Stage::On,

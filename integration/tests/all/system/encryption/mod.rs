@@ -133,7 +133,13 @@ fn encryption_survives_faults_and_a_restore_and_locks_nobody_out() {
     );
     wait_until_clean(&lab.backend);
     lab.frontend.run("umount $(command -v wg)");
+    // The wire drops larger frames without ICMP.
+    lab.frontend.run("ip link set eth0 mtu 1400");
     user.run("tepui network encryption on");
+    user.run(&format!(
+        "timeout 50 {}",
+        Lab::in_client("test $(wget -qO- http://web/large | head -c 500000 | wc -c) = 500000")
+    ));
 
     let [_router, home] = join_behind_nat(&lab);
     lab.backend.run(BLOCK_TUNNEL);
@@ -155,6 +161,8 @@ fn encryption_survives_faults_and_a_restore_and_locks_nobody_out() {
     home.run("nft delete table inet wall");
     let home_page = format!("curl -fsm 5 -H 'Host: home.example' {}", lab.server.network.ip);
     lab.site.wait_for(&home_page, |output| output.stdout == "h5\n");
+
+    assert_contains(&user.run("tepui network encryption --json | jq -c .behind_nat"), &["h5"]);
 
     user.run("tepui agents remove h5 --force");
     wait_until_clean(&home);

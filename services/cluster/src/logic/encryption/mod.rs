@@ -183,6 +183,7 @@ impl State {
         let Some(stored) = self.view.encryption.peers.get(&host) else { return };
         let mut peer = stored.clone();
         peer.ports.clone_from(&report.ports);
+        peer.mtu = report.mtu.or(peer.mtu);
         // A NAT with several addresses must not change the view with each report.
         if peer.key != report.key || !report.unheard.is_empty() {
             peer.nat_address = tunnel_address(source).filter(|source| *source != host);

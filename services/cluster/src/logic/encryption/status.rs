@@ -17,6 +17,11 @@ impl State {
             stage: self.view.encryption.stage,
             hosts: self.members().count(),
             unconfirmed: self.unconfirmed(now).map(|host| self.name_of(host)).collect(),
+            behind_nat: self
+                .members()
+                .filter(|(_, peer)| peer.nat_address.is_some())
+                .map(|(host, _)| self.name_of(host))
+                .collect(),
             problems: self.encryption_problems(now),
         }
     }
