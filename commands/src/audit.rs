@@ -10,6 +10,7 @@ use command_line::invocation::{CommandError, CommandResult, Invocation, block_on
 use command_line::logging::Level;
 use command_line::print::{self, TextTable, visible};
 use model::audit::{AuditFilter, AuditMatch, AuditResults};
+use sdk::http::HttpRequest;
 use serde_json::json;
 
 model::flags! {
@@ -92,8 +93,12 @@ fn read_filter(matches: &ArgMatches) -> Result<AuditFilter, CommandError> {
 
 /// The servers to search: the leading master, the cluster service if there is one, and each Marathon and Chronos.
 async fn servers(connection: Connection<'_>) -> Result<AuditServers, CommandError> {
-    let masters = connection.masters()?;
-    let master = Server::at(masters.leader().await.map_err(failed)?.address, masters.http);
+    let master = connection.masters()?.leader().await.map_err(failed)?;
+    // Any other failure is reported by the search.
+    if let Err(error @ client::Error::NoServer { .. }) = master.request(&HttpRequest::get("/health")).await {
+        return Err(failed(error));
+    }
+    let master = master.as_server();
     let cluster = connection.cluster_service()?.map(|(http, address)| Server::at(address, http));
     let mut schedulers = Vec::new();
     for (name, client) in [("marathon", connection.marathon()?.0), ("chronos", connection.chronos()?.0)] {

@@ -85,8 +85,7 @@ impl Registry {
         let master = Connection::new(flags).masters()?.leader().await.map_err(failed)?;
         Registry::find(flags, &master).await?.ok_or_else(|| {
             failed(anyhow!(
-                "no cluster that keeps images is at {}; log in to one with `tepui login --join=TOKEN`, or start `tepui dev`",
-                master.address
+                "found no cluster that keeps images; log in to one with `tepui login --join=TOKEN`, or start `tepui dev`"
             ))
         })
     }

@@ -18,12 +18,8 @@ pub enum Error {
     Refused { status: StatusCode, code: Option<ErrorCode>, message: String },
     #[error("{what}: unexpected response")]
     Unexpected { what: String, source: Cause },
-    /// No address accepted a connection. `server` in lower case is also its command and its flag.
-    #[error(
-        "no {server} at {}; log in with `tepui login --join`, start one with `tepui {command}` or `tepui dev`, or name it with --{command}",
-        attempts.iter().map(|(address, why)| format!("{address}: {why}")).collect::<Vec<_>>().join("; "),
-        command = server.to_lowercase()
-    )]
+    /// No address accepted a connection.
+    #[error("{}", no_server(server, attempts))]
     NoServer { server: &'static str, attempts: Vec<(HostPort, Cause)> },
     #[error("{server} at {address} does not answer: {}", model::error_chain(&**error))]
     NoResponse { server: &'static str, address: HostPort, error: Box<HttpError> },
@@ -55,6 +51,29 @@ pub enum Error {
     AgentNotRegistered(String),
     #[error("the master has no address for agent {0}")]
     NoAgentAddress(String),
+}
+
+/// Where commands look for the master, Marathon and Chronos without a login or a flag.
+const DEFAULT_ADDRESSES: [&str; 3] = ["127.0.0.1:5050", "127.0.0.1:8080", "127.0.0.1:4400"];
+
+/// The message for a server that accepted no connection at these addresses, each for its reason. `server` in lower case
+/// is also its command and its flag.
+pub fn no_server(server: &str, attempts: &[(impl fmt::Display, impl fmt::Display)]) -> String {
+    let command = server.to_lowercase();
+    if let [(address, _)] = attempts
+        && DEFAULT_ADDRESSES.contains(&address.to_string().as_str())
+    {
+        return format!(
+            "no login is in use, and no {server} answers on this host; log in with `tepui login --join=TOKEN`, start a \
+             cluster with `tepui dev`, or give --{command}"
+        );
+    }
+    let attempts: Vec<_> = attempts.iter().map(|(address, why)| format!("{address}: {why}")).collect();
+    format!(
+        "no {server} at {}; log in with `tepui login --join`, start one with `tepui {command}` or `tepui dev`, or name it \
+         with --{command}",
+        attempts.join("; ")
+    )
 }
 
 impl Error {

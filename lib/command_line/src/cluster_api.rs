@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, bail};
 use authority::install::{self, Pin, SCRIPT_PATH};
 use authority::messages::CA_PATH;
 use authority::rotation::RotatedKey;
@@ -36,6 +36,13 @@ model::flags! {
 #[error("{0}")]
 pub struct Forbidden(String);
 
+const REMEDY: &str = "log in with `tepui login --join=TOKEN`, or run this as root on a server";
+
+/// There is no context, and no server in this directory.
+#[derive(Debug, thiserror::Error)]
+#[error("no cluster is configured, and {} has no server; {REMEDY}", .0.display())]
+pub struct NoCluster(PathBuf);
+
 pub struct ClusterApi {
     http: HttpClient,
     address: HostPort,
@@ -59,22 +66,17 @@ impl ClusterApi {
                 fingerprint: context.fingerprint().map_err(failed)?,
             });
         }
+        let layout = Layout::new(work_dir.path().unwrap_or_else(crate::local_server::server_dir));
+        let member = Membership::read(&layout).context(REMEDY).map_err(failed)?;
+        let member = member.filter(|member| member.kind == HostKind::Server);
+        let member = member.ok_or_else(|| failed(NoCluster(layout.root().to_owned())))?;
         if let Some(source) = remote_address_source(flags)
             && !work_dir.is_given()
         {
             print::note(format_args!(
-                "warning: this command doesn't use {source}; looking for a server on this host"
+                "warning: this command doesn't use {source}; asking the server on this host"
             ));
         }
-        let layout = Layout::new(work_dir.path().unwrap_or_else(crate::local_server::server_dir));
-        let remedy = "log in with `tepui login --join=TOKEN`, or run this as root on a server";
-        let member = Membership::read(&layout).context(remedy).map_err(failed)?;
-        let member = member.filter(|member| member.kind == HostKind::Server).ok_or_else(|| {
-            failed(anyhow!(
-                "no cluster is configured, and {} has no server; {remedy}",
-                layout.root().display()
-            ))
-        })?;
         ClusterApi::of_server(&member)
     }
 

@@ -74,10 +74,7 @@ impl Run {
     pub(super) fn give_up_connecting(&self) -> Step {
         match &self.outage {
             Some(MasterOutage { since, why: Some(why), .. }) if since.elapsed() >= CONNECT_TIMEOUT => {
-                Err(anyhow!(
-                    "no master at {}: {why}; log in with `tepui login --join`, start one with `tepui master` or `tepui dev`, or name it with --master",
-                    self.options.master
-                ))
+                Err(anyhow!(client::no_server("master", &[(&self.options.master, why)])))
             }
             Some(MasterOutage { since, why: None, .. })
                 if since.elapsed() >= LEADER_TIMEOUT && self.detector.leader().borrow().is_none() =>

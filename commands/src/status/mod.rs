@@ -1,6 +1,8 @@
-//! `tepui status`: the state of a cluster of `tepui server` on one screen.
+//! `tepui status`: the state of a cluster on one screen.
 //!
 //! The server that gets the request probes all others, so the command needs one address and no leader.
+
+mod daemons;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,9 +12,10 @@ use anyhow::anyhow;
 use authority::{Ensemble, Storage};
 use clap::{ArgMatches, Command};
 use client::status::{NOTIFY_TEST_PATH, ReceiverTest, STATUS_PATH, Status, TestOutcome, is_serving, span};
-use command_line::cluster_api::{ClusterApi, ClusterApiFlags};
+use command_line::cluster_api::{ClusterApi, ClusterApiFlags, NoCluster};
+use command_line::connection::{ChronosFlag, Connection, MarathonFlag, MasterFlag};
 use command_line::flags::FlagSet;
-use command_line::invocation::{CommandResult, Invocation, block_on, failed};
+use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed};
 use command_line::logging::Level;
 use command_line::print::{self, TextTable, visible};
 use model::problems::ProblemKind;
@@ -26,6 +29,9 @@ model::flags! {
         /// Make each server try its --notify_url and --heartbeat_url, and show their responses instead of the status.
         notify_test: bool,
         cluster: ClusterApiFlags,
+        master: MasterFlag,
+        marathon: MarathonFlag,
+        chronos: ChronosFlag,
     }
 }
 
@@ -38,17 +44,27 @@ const MAX_HOSTS: usize = 10;
 pub fn describe(command: Command) -> Command {
     FLAGS.add_to(command.about("Show the state of a cluster, and what needs attention")).after_help(
         "Exits with 1 for an outage of the cluster or a host, or a risk to data. The failure of a single workload is a \
-         warning. Advice changes no exit code. Members of teams see the problems of their own workloads. For a cluster without `tepui server`, use \
-         the console or `tepui agents list`.",
+         warning. Advice changes no exit code. Members of teams see the problems of their own workloads. For `tepui dev` \
+         and separate daemons, it lists only the problems.",
     )
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
     let as_json = flags.json()?;
-    let StatusFlags { strict, notify_test, .. } = flags.typed();
+    let StatusFlags { strict, notify_test, cluster, .. } = flags.typed();
     let is_strict = strict.get()?;
-    let cluster = ClusterApi::connect(&flags)?;
+    let needs_server = notify_test.get()? || cluster.work_dir.is_given();
+    let cluster = match ClusterApi::connect(&flags) {
+        Err(CommandError::Failed(error)) if error.is::<NoCluster>() && !needs_server => {
+            let (master, list) =
+                block_on(daemons::fetch(Connection::new(&flags)))?.ok_or_else(|| failed(error))?;
+            let text = format!("Master: {master}, without `tepui server`\n{}", sections(&list.problems));
+            print::result(as_json, &json!(list), &text).map_err(failed)?;
+            return Ok(exit_code(&list.problems, is_strict));
+        }
+        result => result?,
+    };
     if notify_test.get()? {
         return test_receivers(&cluster, as_json);
     }
@@ -61,8 +77,13 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         status.problems = status.attention.iter().map(problem).collect();
     }
     print::result(as_json, &json!(status), &screen(&status)).map_err(failed)?;
-    let has_failed = status.problems.iter().any(|problem| is_strict || problem.is_critical());
-    Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    Ok(exit_code(&status.problems, is_strict))
+}
+
+fn exit_code(problems: &[Problem], is_strict: bool) -> ExitCode {
+    let has_failed =
+        problems.iter().any(|problem| problem.is_critical() || (is_strict && !problem.is_advice()));
+    if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }
 
 fn test_receivers(cluster: &ClusterApi, as_json: bool) -> CommandResult {
@@ -90,7 +111,7 @@ fn test_receivers(cluster: &ClusterApi, as_json: bool) -> CommandResult {
     Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// The text of `tepui status`: a summary, and then the problems under a heading for each severity.
+/// The text of `tepui status`: a summary, and then the problems.
 pub fn screen(status: &Status) -> String {
     let mut lines = if status.is_restricted {
         vec!["Showing your own workloads. The servers' state needs the role view at /.".to_owned()]
@@ -100,7 +121,13 @@ pub fn screen(status: &Status) -> String {
     if status.rehearsal.is_some() {
         lines.insert(0, "REHEARSAL: this is a restored copy of the cluster, not production.\n".to_owned());
     }
-    let problems = [status.problems.as_slice(), &status.advice].concat();
+    lines.push(sections(&[status.problems.as_slice(), &status.advice].concat()));
+    lines.join("\n")
+}
+
+/// The problems under a heading for each severity.
+fn sections(problems: &[Problem]) -> String {
+    let mut lines = Vec::new();
     if problems.is_empty() {
         lines.push("\nNothing needs attention.".to_owned());
     }
