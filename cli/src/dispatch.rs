@@ -9,8 +9,8 @@ use command_line::flags::{BadUsage, take_unknown};
 use command_line::invocation::{CommandError, CommandResult, Invocation, usage};
 use command_line::names;
 
-use crate::table::{Entry, GROUPS, entries};
-use crate::{docker_syntax, tips};
+use crate::table::{Entry, entries};
+use crate::{docker_syntax, help, tips};
 
 /// The commands that take over configurations of Mesos and its schedulers. Each begins by reading its flags.
 const DAEMONS: [&str; 4] = ["master", "agent", "marathon", "chronos"];
@@ -69,7 +69,11 @@ fn refuse_stray_token(arguments: &[OsString]) -> Result<(), CommandError> {
 
 /// Parses the arguments with clap, and adds tepui's tips to its errors.
 fn read(invocation: &Invocation) -> Result<ArgMatches, clap::Error> {
-    tepui_for(&invocation.arguments).try_get_matches_from(&invocation.arguments).map_err(|error| {
+    let mut program = tepui_for(&invocation.arguments);
+    if invocation.arguments.iter().any(|word| word == "-h") {
+        program = help::shortened(program);
+    }
+    program.try_get_matches_from(&invocation.arguments).map_err(|error| {
         let words = invocation.arguments.iter().skip(1).map(|word| word.to_string_lossy().into_owned());
         tips::improve(error, &tepui_for(&invocation.arguments), &words.collect::<Vec<_>>())
     })
@@ -86,24 +90,10 @@ fn count_argv(matches: &ArgMatches) -> usize {
 /// The program with all of its commands.
 pub fn tepui() -> Command {
     let program = tepui_with(entries());
-    let groups = list_groups(&program);
+    let groups = help::command_list(&program);
     program.help_template(format!(
         "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{groups}Options:\n{{options}}{{after-help}}"
     ))
-}
-
-/// Lists the commands by group; clap has only one heading for all.
-fn list_groups(program: &Command) -> String {
-    let width = entries().map(|entry| entry.name.len()).max().unwrap_or_default();
-    let row = |entry: &Entry| {
-        let command = program.find_subcommand(entry.name).filter(|command| !command.is_hide_set())?;
-        Some(format!("  {:width$}  {}\n", entry.name, command.get_about()?))
-    };
-    let sections = GROUPS.iter().filter_map(|group| {
-        let rows: String = group.entries.iter().filter_map(row).collect();
-        (!rows.is_empty()).then(|| format!("{}:\n{rows}\n", group.heading))
-    });
-    sections.collect()
 }
 
 /// The program with only the command that the arguments name, or else with all. Building the flags of all commands
@@ -129,7 +119,7 @@ fn tepui_with(entries: impl Iterator<Item = &'static Entry>) -> Command {
         .after_help(format!(
             "Flags can also be set by environment variables (TEPUI_WORK_DIR, MESOS_WORK_DIR) or by files in a \
              directory (--config_dir). A value file:///path is read from that file. Dashes and underscores in flag \
-             names are the same.\n\nShort for `tepui task …`: tepui ps, logs, exec, attach, cp, top, stop, kill.\n\n\
+             names are the same.\n\nLike logs and exec, these are short for `tepui task …`: attach, cp, top, stop, kill.\n\n\
              To start: `tepui {first_step}`, then `tepui run alpine echo hello`.")
         )
         .subcommand_required(true)
@@ -182,18 +172,6 @@ mod tests {
             command.get_subcommands().flat_map(|child| all_commands(child, &name)).collect();
         all.push((name, command.clone()));
         all
-    }
-
-    #[test]
-    fn help_lists_each_visible_command_once_in_a_group() {
-        let help = tepui().render_help().to_string();
-        let lines = help.lines().filter(|line| line.ends_with(':'));
-        let headings: Vec<_> = lines.filter_map(|line| line.split([':', ',']).next()).collect();
-        assert_eq!(headings, ["Workloads", "Cluster", "Access", "Tools", "Separate daemons", "Options"]);
-        for command in tepui().get_subcommands() {
-            let rows = help.matches(&format!("\n  {} ", command.get_name())).count();
-            assert_eq!(rows, usize::from(!command.is_hide_set()), "{command}");
-        }
     }
 
     #[test]

@@ -10,6 +10,7 @@
 mod completion;
 mod dispatch;
 mod docker_syntax;
+mod help;
 mod table;
 mod tips;
 

@@ -65,7 +65,7 @@ pub const GROUPS: &[Group] = &[
         ],
     },
     Group {
-        heading: "Cluster",
+        heading: "Hosts",
         entries: &[
             server!("dev", dev),
             server!("server", server),
@@ -74,19 +74,17 @@ pub const GROUPS: &[Group] = &[
             client!("status", status),
             client!("agents", agents),
             client!("servers", servers),
+        ],
+    },
+    Group {
+        heading: "Backups of the cluster",
+        entries: &[
             #[cfg(feature = "server")]
             server!("backup", backup::stopped),
             #[cfg(not(feature = "server"))]
             client!("backup", backup),
             server!("restore", backup::restore),
             server!("recover", backup::recover),
-            server!("adopt", backup::adopt),
-            client!("quota", quota),
-            client!("role", role),
-            client!("reservation", reservation),
-            client!("frameworks", frameworks),
-            client!("explain", explain),
-            client!("migrate", migrate),
         ],
     },
     Group {
@@ -102,6 +100,17 @@ pub const GROUPS: &[Group] = &[
             client!("policy", policy),
             client!("claim", claim),
             client!("audit", audit),
+        ],
+    },
+    Group {
+        heading: "Mesos",
+        entries: &[
+            client!("migrate", migrate),
+            client!("frameworks", frameworks),
+            client!("role", role),
+            client!("quota", quota),
+            client!("reservation", reservation),
+            client!("explain", explain),
         ],
     },
     Group {
@@ -129,6 +138,7 @@ pub const GROUPS: &[Group] = &[
             server!("ensemble", ensemble),
             server!("ca", ca),
             server!("registry", registry),
+            server!("adopt", backup::adopt),
         ],
     },
 ];

@@ -7,6 +7,8 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use command_line::names::SHORT;
 use model::text::nearest;
 
+const INVITATION: &str = "`tepui token create user --name=NAME --role=ROLE` prints an invitation";
+
 /// Commands of other tools, and subcommands that our groups lack, each with the equivalent.
 const EQUIVALENTS: &[(&str, &str)] = &[
     (
@@ -36,6 +38,7 @@ const EQUIVALENTS: &[(&str, &str)] = &[
         "`tepui ps`, `tepui app list`, `tepui job list` and `tepui agents list` list the cluster's objects",
     ),
     ("logout", "`tepui context delete NAME` removes a login from this machine"),
+    ("node", "`tepui agents list` lists the hosts, `tepui token create agent` adds one"),
     ("nodes", "`tepui agents list`"),
     ("pods", "`tepui ps`"),
     ("proxy", "`tepui gateway`"),
@@ -51,6 +54,7 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("stacks", "`tepui compose ls`"),
     ("update", "`tepui app update APP`, or `tepui job create FILE` for an existing job"),
     ("version", "`tepui --version`"),
+    ("whoami", "`tepui context list` shows your name in each cluster, `tepui access list` the roles"),
     ("zookeeper", "`tepui ensemble status` shows the servers of ZooKeeper"),
     ("wait", "`tepui run` without --detach waits for its task, `tepui job run JOB` for its run"),
     ("app add", "`tepui app create`"),
@@ -92,6 +96,12 @@ const EQUIVALENTS: &[(&str, &str)] = &[
         "image build",
         "`tepui apply` builds the services of a Compose file; `tepui image push` uploads other images",
     ),
+    ("secret add", "`tepui secret set` creates a secret, or changes it"),
+    ("secret create", "`tepui secret set` creates a secret, or changes it"),
+    ("user add", INVITATION),
+    ("user create", INVITATION),
+    ("user invite", INVITATION),
+    ("agents add", "`tepui token create agent` prints the command to run on the new host"),
     ("agents show", "`tepui agents list --json`"),
     ("compose attach", "`tepui attach SERVICE`, or `tepui compose logs -f SERVICE`"),
     ("compose commit", "`tepui compose cp SERVICE:PATH PATH` fetches files for a Dockerfile"),
@@ -261,6 +271,7 @@ mod tests {
                 "app stop web",
                 "`tepui app scale APP 0` stops all instances, `tepui app delete APP` also removes the app",
             ),
+            ("users add ana", INVITATION),
             ("zzzzzz", ""),
             ("compose up -d -V", "`tepui compose down SERVICE` moves its anonymous volumes to the trash"),
             ("compose -f a.yaml run -P web", "`tepui port-forward TASK PORT` reaches a one-off container"),

@@ -12,6 +12,8 @@ pub enum Candidates {
     Apps,
     Jobs,
     Networks,
+    Stacks,
+    Teams,
     /// Candidates that only the shell knows, such as files.
     Files,
 }
@@ -19,7 +21,8 @@ pub enum Candidates {
 /// The candidates for the last of `words`, which follow the program's name.
 pub fn candidates(program: &Command, words: &[String]) -> Candidates {
     let Some((typed, earlier_words)) = words.split_last() else { return Candidates::Files };
-    let Some(Position { command, positional_count }) = position_after(program, earlier_words) else {
+    let Some(Position { command, positional_count, open_flag }) = position_after(program, earlier_words)
+    else {
         return Candidates::Files;
     };
     let mut positionals = command.get_positionals();
@@ -28,6 +31,12 @@ pub fn candidates(program: &Command, words: &[String]) -> Candidates {
     // Arguments of a command to run.
     if positional.is_some_and(Arg::is_trailing_var_arg_set) && positional_count > 0 {
         return Candidates::Files;
+    }
+    if open_flag.is_some() {
+        return values_of(open_flag);
+    }
+    if let Some(name) = flag_prefix(typed).strip_suffix('=') {
+        return values_of(flag(command, name));
     }
     if typed.starts_with('-') {
         return Candidates::Words(flags(command, typed.trim_start_matches('-').contains('-')));
@@ -40,13 +49,28 @@ pub fn candidates(program: &Command, words: &[String]) -> Candidates {
         }
         return Candidates::Words(names);
     }
+    values_of(positional)
+}
+
+/// The start of a word up to its value, as in `--team=`; empty unless the word has both a flag and a value.
+pub fn flag_prefix(word: &str) -> &str {
+    match word.find('=') {
+        Some(index) if word.starts_with("--") => &word[..=index],
+        _ => "",
+    }
+}
+
+/// The candidates for an argument's value, by its placeholder in the help.
+fn values_of(argument: Option<&Arg>) -> Candidates {
     let value_name =
-        positional.and_then(|positional| positional.get_value_names()?.first().map(|name| name.as_str()));
+        argument.and_then(|argument| argument.get_value_names()?.first().map(|name| name.as_str()));
     match value_name {
         Some("TASK") => Candidates::Tasks,
         Some("APP") => Candidates::Apps,
         Some("JOB") => Candidates::Jobs,
         Some("NETWORK") => Candidates::Networks,
+        Some("STACK") => Candidates::Stacks,
+        Some("TEAM") => Candidates::Teams,
         _ => Candidates::Files,
     }
 }
@@ -57,9 +81,11 @@ struct Position<'a> {
     command: &'a Command,
     /// The number of its positional arguments so far.
     positional_count: usize,
+    /// The flag whose value comes next.
+    open_flag: Option<&'a Arg>,
 }
 
-/// The position of the word that follows `words`. None if that word is a flag's value, or comes after `--`.
+/// The position of the word that follows `words`. None if that word comes after `--`.
 fn position_after<'a>(program: &'a Command, words: &[String]) -> Option<Position<'a>> {
     let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
     // Expand a shortcut such as `logs` to `task logs`.
@@ -69,14 +95,14 @@ fn position_after<'a>(program: &'a Command, words: &[String]) -> Option<Position
     }
     let mut command = program;
     let mut positional_count = 0;
-    let mut expects_value = false;
+    let mut open_flag = None;
     for word in words {
-        if expects_value {
-            expects_value = false;
+        if open_flag.is_some() {
+            open_flag = None;
         } else if word == "--" {
             return None;
         } else if word.len() > 1 && word.starts_with('-') {
-            expects_value = flag(command, word).is_some_and(takes_next_word);
+            open_flag = flag(command, word).filter(|flag| takes_next_word(flag));
         } else if positional_count == 0
             && let Some(subcommand) = command.find_subcommand(word)
         {
@@ -85,7 +111,7 @@ fn position_after<'a>(program: &'a Command, words: &[String]) -> Option<Position
             positional_count += 1;
         }
     }
-    if expects_value { None } else { Some(Position { command, positional_count }) }
+    Some(Position { command, positional_count, open_flag })
 }
 
 /// The flag that a word such as `--work-dir` names, or the one with a value at the end of a word such as `-itm`. Its
@@ -163,6 +189,11 @@ mod tests {
             ("run -it --name web --pu", words(&["--pull", "--publish=", "--pull_secret="])),
             ("exec web -", Candidates::Files),
             ("exec -it ", Candidates::Tasks),
+            ("rollback -p ", Candidates::Stacks),
+            ("compose --project-name sh", Candidates::Stacks),
+            ("delete --project_name=sh", Candidates::Stacks),
+            ("compose -p shop lo", words(&["logs"])),
+            ("team show ", Candidates::Teams),
             ("run -- ", Candidates::Files),
         ] {
             assert_eq!(of(line), expected, "{line}");

@@ -13,7 +13,7 @@ use command_line::logging::Level;
 use command_line::print;
 use model::overview::Networks;
 
-use candidates::{Candidates, candidates};
+use candidates::{Candidates, candidates, flag_prefix};
 
 const SHELLS: [(&str, &str); 3] = [
     ("bash", include_str!("tepui.bash")),
@@ -75,8 +75,9 @@ pub fn run_complete(invocation: &Invocation, matches: &ArgMatches) -> CommandRes
     let typed = words.last().map_or("", String::as_str);
     let lines = completions
         .iter()
+        .map(|candidate| format!("{}{candidate}", flag_prefix(typed)))
         .filter(|candidate| candidate.starts_with(typed))
-        .map(|candidate| print::visible(candidate) + "\n");
+        .map(|candidate| print::visible(&candidate) + "\n");
     finish(print::text(&lines.collect::<String>()))
 }
 
@@ -100,6 +101,13 @@ async fn fetch_names(flags: &Flags, kind: Candidates) -> Option<Vec<String>> {
         Candidates::Networks => {
             let Networks { networks, .. } = leader().await?.get("/networks").await.ok()?;
             networks.into_iter().map(|network| network.name).collect()
+        }
+        Candidates::Stacks => {
+            leader().await?.stacks().await.ok()?.into_iter().map(|stack| stack.name).collect()
+        }
+        Candidates::Teams => {
+            let teams = commands::team::fetch_teams(&leader().await?).await.ok()?;
+            teams.into_iter().map(|team| team.name).collect()
         }
         Candidates::Words(_) | Candidates::Files => return None,
     })

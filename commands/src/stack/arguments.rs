@@ -15,7 +15,7 @@ pub fn args() -> [Arg; 4] {
                  and its override file";
     [
         repeatable("file", "PATH", files).short('f'),
-        Arg::new("project_name").long("project_name").short('p').value_name("NAME").help(
+        Arg::new("project_name").long("project_name").short('p').value_name("STACK").help(
             "Name of the stack, or TEAM/NAME. Default: the name in the Compose file, or else the directory's",
         ),
         repeatable(

@@ -43,7 +43,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 fn name_argument() -> Arg {
     Arg::new("team")
         .required(true)
-        .value_name("NAME")
+        .value_name("TEAM")
         .help("Name of the team, and of its path, role and network")
 }
 
@@ -68,7 +68,7 @@ fn unknown_team(name: &str) -> String {
 }
 
 /// Fetches the teams that the client may view.
-async fn fetch_teams(master: &Master) -> anyhow::Result<Vec<Team>> {
+pub async fn fetch_teams(master: &Master) -> anyhow::Result<Vec<Team>> {
     let grants = fetch_grants(master).await?;
     let roles = role::fetch_all(master).await?.roles;
     let networks: Networks = master.networks().await?;

@@ -528,9 +528,11 @@ fn arg(flag: &Flag) -> Arg {
 /// The help shows flags of all commands after those of the command.
 fn heading(flag: &str) -> Option<&'static str> {
     let common_flags = ["config_dir", "log_format", "context", "credential", "token_file"];
-    (common_flags.contains(&flag) || flag.starts_with("ssl_"))
-        .then_some("Connection, authentication and logging")
+    (common_flags.contains(&flag) || flag.starts_with("ssl_")).then_some(CONNECTION_HEADING)
 }
+
+/// The help's heading of the flags that most commands have.
+pub const CONNECTION_HEADING: &str = "Connection, authentication and logging";
 
 /// A former name is an argument of its own, because `/flags` shows the name that was given. Mesos: both at once are an
 /// error.
