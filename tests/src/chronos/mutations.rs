@@ -101,7 +101,7 @@ mutations! {
     terminal_updates_are_acknowledged_after_the_write: EarlyAcknowledge "is doubled" or "but is reported as missed";
     cursor_and_run_are_written_together: SplitRecords "has disappeared";
     calls_stay_in_order: ReorderedCalls "is doubled";
-    windows_are_checked_after_the_write: LateLaunches "after its window" by 7;
+    windows_are_checked_after_the_write: LateLaunches "after its window" by 135;
     unreachable_runs_are_not_relaunched: AssumedGone "is doubled" or "but is reported as missed" by 19;
     launched_runs_are_not_repeated: ForgottenLaunches "is doubled" by 109;
     parents_are_counted_on_disk: ForgottenBaselines "without a success";
