@@ -20,6 +20,7 @@ struct Feature {
 }
 
 const FEATURES: &[Feature] = &[
+    Feature { set_up: |_| {}, check: check_encryption },
     Feature { set_up: |_| {}, check: check_status },
     Feature { set_up: |_| {}, check: check_apply },
     Feature { set_up: |_| {}, check: check_jobs },
@@ -39,6 +40,17 @@ pub fn set_up_all(cluster: &Cluster<'_>) {
 
 pub fn check_all(cluster: &Cluster<'_>) {
     FEATURES.iter().for_each(|feature| (feature.check)(cluster));
+}
+
+/// A switch that can't go ahead is taken back. The other checks show that it has upset no host of the release.
+fn check_encryption(cluster: &Cluster<'_>) {
+    let command = format!("{} network encryption", integration::cluster::binary().display());
+    if cluster.step <= SERVERS + AGENTS {
+        cluster.site.user.try_run(&format!("{command} on --timeout=5secs")).expect(1);
+    }
+    if cluster.step > SERVERS {
+        assert_eq!(cluster.run(&command), "encryption is off");
+    }
 }
 
 fn check_status(cluster: &Cluster<'_>) {
