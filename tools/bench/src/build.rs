@@ -9,11 +9,11 @@ use anyhow::{Result, ensure};
 use integration::FreshHost;
 use integration::network::Network;
 
-use crate::cluster::{sibling, wait_until};
-use crate::figures::{Figures, millis, percentile};
+use crate::cluster::{tepui_binary, wait_until};
+use crate::figures::{Figures, Limits, millis, percentile};
 
 const ROUNDS: usize = 5;
-const MAX_EXTRA_SECONDS: f64 = 0.5;
+const MAX_RATIO: Limits = Limits { aim: 2.0, bound: 3.0 };
 const PORT: u16 = 8090;
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(100);
 const DOCKERFILE: &str = r#"FROM scratch
@@ -38,7 +38,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let user = FreshHost::boot(network.host(0), "laptop");
     let mut host = FreshHost::boot(network.host(1), "bench");
     let address = host.network.socket(PORT);
-    let tepui = format!("'{}'", sibling("tepui")?.display());
+    let tepui = format!("'{}'", tepui_binary()?.display());
     let server = host.start(&format!("{tepui} server --agent"));
     wait_until("the login", || {
         let printed = server.stdout();
@@ -78,7 +78,6 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         "from an edit to the new answer",
         &format!("{}; buildah alone: {}", millis(whole), millis(alone)),
     );
-    let extra = whole.saturating_sub(alone).as_secs_f64();
-    figures.at_most("time beyond the build and export", extra, " s", MAX_EXTRA_SECONDS);
+    figures.at_most("edit to answer: ratio to buildah alone", whole.div_duration_f64(alone), MAX_RATIO);
     Ok(())
 }

@@ -9,6 +9,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
+/// The `tepui` to measure: `TEPUI_BIN`, or the one that was built beside this program.
+pub fn tepui_binary() -> Result<PathBuf> {
+    fs::canonicalize(integration::cluster::binary()).context("finding tepui")
+}
+
 /// A binary that was built beside this one.
 pub fn sibling(name: &str) -> Result<PathBuf> {
     let this_program = std::env::current_exe().context("finding this program")?;
@@ -53,8 +58,18 @@ impl Process {
 
     /// Resident memory in MB.
     pub fn resident_mb(&self) -> Result<f64> {
+        self.status_mb("VmRSS:")
+    }
+
+    /// Anonymous memory in MB. The rest is mostly code, of which the kernel maps as much as it has cached.
+    pub fn anonymous_mb(&self) -> Result<f64> {
+        self.status_mb("RssAnon:")
+    }
+
+    fn status_mb(&self, key: &str) -> Result<f64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.0.id()))?;
-        let line = status.lines().find_map(|l| l.strip_prefix("VmRSS:")).context("no VmRSS")?;
+        let line =
+            status.lines().find_map(|line| line.strip_prefix(key)).with_context(|| format!("no {key}"))?;
         let kb: f64 = line.trim().trim_end_matches(" kB").trim().parse()?;
         Ok(kb / 1024.0)
     }
@@ -193,7 +208,7 @@ impl Cluster {
     /// Starts both with only these flags beside addresses and directories.
     pub fn start_with_flags(dir: &Path, master_flags: &[String], agent_flags: &[String]) -> Result<Cluster> {
         let (master_port, agent_port) = (free_port()?, free_port()?);
-        let tepui = sibling("tepui")?;
+        let tepui = tepui_binary()?;
         let mut command = Command::new(&tepui);
         command
             .args(["master", "--ip=127.0.0.1"])

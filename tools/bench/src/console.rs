@@ -3,7 +3,7 @@
 //! The agents are simulated on the same processors. A tenth of the tasks belong to 10,000 apps, which Marathon starts;
 //! the agents reregister with the others.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use coordination::HostPort;
@@ -20,8 +20,7 @@ const AGENTS: usize = 10_000;
 const TASKS_PER_AGENT: usize = 9;
 const APPS: usize = 10_000;
 const READ_COUNT: usize = 20;
-/// Maximum response time and size of a page.
-const MAX_RESPONSE_MS: f64 = 100.0;
+const RESPONSE_AIM: Duration = Duration::from_millis(100);
 const MAX_PAGE_KB: f64 = 85.0;
 
 const PAGES: &[(&str, &str)] = &[
@@ -59,7 +58,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         let large = json!({"id": "/large", "cmd": "true", "mem": 1_000_000});
         marathon.client.send("POST", "/v2/apps", Some(large)).await?;
         largest = read(figures, (&http, &to), "why an app waits", "/ui/app/large").await?.max(largest);
-        figures.at_most("web console: the largest page", largest as f64 / 1e3, " KB", MAX_PAGE_KB);
+        figures.size("web console: the largest page", largest as f64 / 1e3, " KB", MAX_PAGE_KB);
         Ok(())
     })
 }
@@ -79,7 +78,6 @@ async fn read(
         ensure!(page.status.is_success(), "{path}: {}: {}", page.status, page.message());
         size = page.body.len();
     }
-    let median = percentile(&times, 50).as_secs_f64() * 1e3;
-    figures.at_most(&format!("web console: {name}, median"), median, " ms", MAX_RESPONSE_MS);
+    figures.time(&format!("web console: {name}"), percentile(&times, 50), RESPONSE_AIM);
     Ok(size)
 }

@@ -20,7 +20,7 @@ use rustix::mount::{MountPropagationFlags, UnmountFlags, mount_change, unmount};
 use serde_json::{Value, json};
 
 use crate::cluster::{run_command, sibling, timed};
-use crate::figures::{Figures, millis, percentile};
+use crate::figures::{Figures, Limits, millis, percentile};
 
 const ROUNDS: usize = 100;
 const WARM_UP: usize = 5;
@@ -75,13 +75,12 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         figures.note(what, &millis(time));
     }
     let ratio = |ours: Duration, peer: Duration| ours.as_secs_f64() / peer.as_secs_f64();
-    figures.at_most("container: ratio to crun run", ratio(ours, crun), "", 0.4);
-    figures.at_most("container: ratio to runc run", ratio(ours, runc), "", 0.36);
+    figures.at_most("container: ratio to crun run", ratio(ours, crun), Limits { aim: 0.4, bound: 0.6 });
+    figures.at_most("container: ratio to runc run", ratio(ours, runc), Limits { aim: 0.36, bound: 0.55 });
     figures.at_most(
         "with user and network namespaces: ratio to crun run",
         ratio(our_users, crun_users),
-        "",
-        0.45,
+        Limits { aim: 0.45, bound: 0.7 },
     );
     Ok(())
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 
 use crate::cluster::{busybox_layout, proportional_mb, run_command};
-use crate::figures::Figures;
+use crate::figures::{Figures, Limits};
 use crate::peers::dev::{Dev, tepui};
 use crate::peers::nomad::Nomad;
 use crate::peers::{in_sandbox, memory_cap_gib};
@@ -58,9 +58,21 @@ fn compare(figures: &mut Figures, dir: &Path) -> Result<()> {
     let nomad = Nomad::start(program, &dir.join("nomad"))?;
     let theirs = measure(&mut nomad.submit(INSTANCES)?)?;
     theirs.print(figures, "Nomad");
-    figures.at_most("start of 100 instances: ratio to Nomad", ours.start / theirs.start, "", 0.05);
-    figures.at_most("memory per instance: ratio to Nomad", ours.memory_mb / theirs.memory_mb, "", 0.012);
-    figures.at_most("idle CPU: ratio to Nomad", ours.idle_cpu / theirs.idle_cpu, "", 0.012);
+    figures.at_most(
+        "start of 100 instances: ratio to Nomad",
+        ours.start / theirs.start,
+        Limits { aim: 0.05, bound: 0.1 },
+    );
+    figures.at_most(
+        "memory per instance: ratio to Nomad",
+        ours.memory_mb / theirs.memory_mb,
+        Limits { aim: 0.012, bound: 0.012 },
+    );
+    figures.at_most(
+        "idle CPU: ratio to Nomad",
+        ours.idle_cpu / theirs.idle_cpu,
+        Limits { aim: 0.012, bound: 0.024 },
+    );
     Ok(())
 }
 

@@ -17,7 +17,7 @@ use sdk::http::{HttpClient, HttpRequest};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::cluster::{Process, free_port, sibling, wait_for_port};
+use crate::cluster::{Process, free_port, tepui_binary, wait_for_port};
 use crate::figures::{Figures, percentile};
 use crate::marathon::agents::Agents;
 use crate::scale::start_master;
@@ -65,10 +65,12 @@ async fn measure(figures: &mut Figures, master: u16, chronos: &Chronos) -> Resul
         agents.wait_for_tasks((round + 1) * JOBS_PER_ROUND).await?;
         waits.push(clock()?.saturating_sub(due));
     }
-    let slowest = percentile(&waits, 100).as_secs_f64();
-    figures.at_most("Chronos: 100 of 10,000 jobs are due, until all run", slowest, " s", 0.05);
-    let median = format!("{:.2} s", percentile(&waits, 50).as_secs_f64());
-    figures.note(&format!("the same: median of {ROUNDS} times"), &median);
+    figures.time(
+        "Chronos: 100 of 10,000 jobs are due, until all run",
+        percentile(&waits, 50),
+        Duration::from_millis(50),
+    );
+    figures.peak("Chronos: the slowest of 5 such rounds", percentile(&waits, 100), Duration::from_millis(50));
     figures.note("resident memory of Chronos", &format!("{:.0} MB", chronos.process.resident_mb()?));
     Ok(())
 }
@@ -88,7 +90,7 @@ impl Chronos {
     /// Starts a scheduler for the master on this port, and waits until it listens.
     fn start(dir: &Path, master: u16) -> Result<Chronos> {
         let port = free_port()?;
-        let mut command = Command::new(sibling("tepui")?);
+        let mut command = Command::new(tepui_binary()?);
         command.arg("chronos").arg(format!("--master=127.0.0.1:{master}"));
         command.arg(format!("--http_port={port}"));
         command.arg(format!("--work_dir={}", dir.join("chronos").display()));

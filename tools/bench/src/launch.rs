@@ -27,22 +27,23 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let outcome = runtime.block_on(measure(&cluster, &image));
     let (times, keeper) = outcome.with_context(|| tail_logs(dir.path()))?;
-    figures.note("ACCEPT to TASK_RUNNING, cached image: p50", &millis(percentile(&times, 50)));
+    figures.time(
+        "ACCEPT to TASK_RUNNING, cached image: p50",
+        percentile(&times, 50),
+        Duration::from_millis(12),
+    );
     figures.note("ACCEPT to TASK_RUNNING, cached image: p99", &millis(percentile(&times, 99)));
-    figures.at_most("private memory of a keeper", keeper, " MB", 0.7);
+    figures.size("private memory of a keeper", keeper, " MB", 0.7);
     wait_until("the last keeper to end", || cluster.keepers().is_empty())?;
-    figures.at_most(
-        "resident memory of the agent, idle after the tasks",
-        cluster.agent.resident_mb()?,
-        " MB",
-        30.0,
-    );
-    figures.at_most(
-        "resident memory of the master, idle after the tasks",
-        cluster.master.resident_mb()?,
-        " MB",
-        30.0,
-    );
+    for (name, process, bound) in [("agent", &cluster.agent, 13.0), ("master", &cluster.master, 7.0)] {
+        figures.size(
+            &format!("anonymous memory of the {name}, idle after the tasks"),
+            process.anonymous_mb()?,
+            " MB",
+            bound,
+        );
+        figures.note("its resident memory, with code", &format!("{:.0} MB", process.resident_mb()?));
+    }
     Ok(())
 }
 

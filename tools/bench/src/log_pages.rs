@@ -13,7 +13,7 @@ use serde_json::Value;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval_at, sleep_until};
 
-use crate::cluster::{Cluster, run_command, sibling, tail_logs};
+use crate::cluster::{Cluster, run_command, tail_logs, tepui_binary};
 use crate::figures::Figures;
 
 const PAGES: u32 = 200;
@@ -28,18 +28,18 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/var/tmp")?;
     let cluster = Cluster::start_with(dir.path(), &tls_flags(dir.path())?)?;
     let master = format!("127.0.0.1:{}", cluster.master_port);
-    let mut command = Command::new(sibling("tepui")?);
+    let mut command = Command::new(tepui_binary()?);
     command.args(["run", "-d", "--name=writer", &format!("--master={master}"), "--", "sh", "-c", COMMAND]);
     run_command(&mut command).with_context(|| tail_logs(dir.path()))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (time, connections) = runtime.block_on(measure(&cluster, master.parse()?))?;
     let master = format!("--master={master}");
-    run_command(Command::new(sibling("tepui")?).args(["stop", master.as_str(), "writer"]))?;
+    run_command(Command::new(tepui_binary()?).args(["stop", master.as_str(), "writer"]))?;
     let requests = PAGES * POLLS;
     let each = time.as_secs_f64() * 1e3 / f64::from(requests);
     figures.note("master's processor time for a request of a log page", &format!("{each:.3} ms"));
     let connections = connections as f64 / f64::from(POLLS);
-    figures.at_most("connections opened each second for 200 log pages", connections, "", 1.0);
+    figures.size("connections opened each second for 200 log pages", connections, "", 1.0);
     Ok(())
 }
 

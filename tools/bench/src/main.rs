@@ -1,5 +1,5 @@
-//! The benchmarks behind `make bench`. Each result stands beside that of a comparable program from the same run, as a
-//! ratio.
+//! The benchmarks behind `make bench`. Each time is judged as a ratio to a comparable program, or else to the last release,
+//! in the same run.
 //!
 //! `bench [NAME ...]` runs the named benchmarks, or all. The exit code is 1 if a result breaks its bound, and 2 if a
 //! benchmark can't run. The binaries under test must be in the same directory as this one (a release build).
@@ -38,8 +38,10 @@ mod update;
 mod volume_backups;
 mod volume_pauses;
 mod volumes;
+mod worker;
 
 use std::process::ExitCode;
+use std::{env, fs};
 
 use anyhow::{Context as _, Result, ensure};
 use figures::Figures;
@@ -89,16 +91,48 @@ fn main() -> ExitCode {
 }
 
 fn run_selected() -> Result<ExitCode> {
-    let wanted: Vec<String> = std::env::args().skip(1).collect();
+    let wanted: Vec<String> = env::args().skip(1).collect();
     let all: Vec<&str> = BENCHMARKS.iter().map(|(name, _)| *name).collect();
     for name in &wanted {
         ensure!(all.contains(&name.as_str()), "no benchmark '{name}'; there are: {}", all.join(", "));
     }
+    let mut selected =
+        BENCHMARKS.iter().filter(|(name, _)| wanted.is_empty() || wanted.iter().any(|wanted| wanted == name));
+    let Some(results_file) = env::var_os(worker::RESULTS_FILE) else {
+        return Ok(run_workers(selected.map(|(name, _)| *name)));
+    };
+    let (name, run) = selected.next().context("a worker needs a benchmark")?;
     let mut figures = Figures::default();
-    for (name, run) in BENCHMARKS {
-        if wanted.is_empty() || wanted.iter().any(|wanted| wanted == name) {
-            run(&mut figures).with_context(|| format!("bench {name}"))?;
+    run(&mut figures).with_context(|| format!("bench {name}"))?;
+    fs::write(results_file, serde_json::to_vec(&figures)?)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Runs the benchmarks one after another, and sums up.
+fn run_workers<'a>(names: impl Iterator<Item = &'a str>) -> ExitCode {
+    let mut summary = Vec::new();
+    let mut code = 0;
+    for name in names {
+        println!("== {name}");
+        match worker::run_benchmark(name) {
+            Ok(figures) => {
+                if !figures.unmet_aims.is_empty() {
+                    summary.push(format!("{name}: unmet aims: {}", figures.unmet_aims.join("; ")));
+                }
+                if !figures.broken_bounds.is_empty() {
+                    summary
+                        .push(format!("error: {name}: broken bounds: {}", figures.broken_bounds.join("; ")));
+                    code = code.max(1);
+                }
+            }
+            Err(error) => {
+                summary.push(format!("error: {name}: {error:#}"));
+                code = 2;
+            }
         }
     }
-    Ok(figures.finish())
+    for line in summary {
+        eprintln!("{line}");
+    }
+    ExitCode::from(code)
 }

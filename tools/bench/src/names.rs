@@ -13,8 +13,8 @@ use anyhow::{Context, Result, bail, ensure};
 use sdk::http::{HttpClient, HttpRequest};
 use serde_json::Value;
 
-use crate::cluster::{Process, free_port, sibling, wait_for_port};
-use crate::figures::Figures;
+use crate::cluster::{Process, free_port, tepui_binary, wait_for_port};
+use crate::figures::{Figures, Limits};
 use crate::marathon::agents::Agents;
 use crate::marathon::{Marathon, create_apps};
 use crate::scale::start_master;
@@ -43,7 +43,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     })?;
 
     let [port, http] = [free_port()?, free_port()?];
-    let mut command = Command::new(sibling("tepui")?);
+    let mut command = Command::new(tepui_binary()?);
     command.arg("dns").arg(format!("--master=127.0.0.1:{master}")).arg("--no-external_on");
     command.arg(format!("--port={port}")).arg(format!("--http_port={http}"));
     let name_server = Process::start(&mut command, &dir.path().join("dns.log"))?;
@@ -62,7 +62,11 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let (own_rate, peer_rate) = (median(owns), median(peers));
     let text = format!("{own_rate:.0} (unbound: {peer_rate:.0})");
     figures.note("DNS: queries per second, with 10,000 apps", &text);
-    figures.at_least("the same, as a part of unbound's", own_rate / peer_rate, "", 1.15);
+    figures.at_least(
+        "the same, as a part of unbound's",
+        own_rate / peer_rate,
+        Limits { aim: 1.15, bound: 0.9 },
+    );
     figures.note("resident memory of the name server", &format!("{:.0} MB", name_server.resident_mb()?));
     Ok(())
 }

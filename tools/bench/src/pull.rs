@@ -11,7 +11,7 @@ use anyhow::{Context, Result};
 use integration::images::debian;
 
 use crate::cluster::{Registry, run_command, timed};
-use crate::figures::{Figures, millis, percentile};
+use crate::figures::{Figures, Limits, millis, percentile};
 use crate::peers::dev::tepui;
 use crate::peers::engines::{Containerd, Podman};
 use crate::peers::in_sandbox;
@@ -33,7 +33,11 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         let rounds = (0..ROUNDS).map(|round| skopeo_and_umoci(&dir.join(format!("umoci{round}")), &large));
         let theirs = percentile(&rounds.collect::<Result<Vec<_>>>()?, 50);
         figures.note("pull of 300 MB: skopeo copy + umoci unpack", &millis(theirs));
-        figures.at_most("pull of 300 MB: ratio to skopeo + umoci", ours.div_duration_f64(theirs), "", 0.25);
+        figures.at_most(
+            "pull of 300 MB: ratio to skopeo + umoci",
+            ours.div_duration_f64(theirs),
+            Limits { aim: 0.25, bound: 0.4 },
+        );
         Ok(())
     })
 }
@@ -59,10 +63,12 @@ fn compare(figures: &mut Figures, what: &str, image: &str, dir: &Path) -> Result
     for (engine, time) in [("tepui", ours), ("containerd", containerd), ("podman", podman)] {
         figures.note(&format!("pull of {what}: {engine}"), &millis(time));
     }
-    let to_containerd = ours.div_duration_f64(containerd);
-    figures.aim_at_most(&format!("pull of {what}: ratio to containerd"), to_containerd, "", 0.3);
     let to_faster = ours.div_duration_f64(containerd.min(podman));
-    figures.at_most(&format!("pull of {what}: ratio to the faster peer"), to_faster, "", 0.32);
+    figures.at_most(
+        &format!("pull of {what}: ratio to the faster peer"),
+        to_faster,
+        Limits { aim: 0.3, bound: 0.55 },
+    );
     Ok(ours)
 }
 

@@ -7,14 +7,13 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use integration::FreshHost;
-use integration::cluster::binary;
 use integration::images::debian;
 use integration::network::Network;
 
-use crate::cluster::wait_until;
-use crate::figures::{Figures, millis, percentile};
+use crate::cluster::{tepui_binary, wait_until};
+use crate::figures::{Figures, Limits, millis, percentile};
 use crate::release::released_binary;
 
 const RELEASE: &str = "644b0bac";
@@ -35,16 +34,16 @@ struct Link {
     /// The upload rate as `tc` spells it. Without one, CLI and server share a host's network.
     rate: Option<&'static str>,
     rounds: usize,
-    max_ratio: f64,
+    limits: Limits,
 }
 
 const LINKS: [Link; 2] = [
-    Link { name: "20 Mbit/s", rate: Some("20mbit"), rounds: 1, max_ratio: 0.5 },
-    Link { name: "loopback", rate: None, rounds: 5, max_ratio: 1.1 },
+    Link { name: "20 Mbit/s", rate: Some("20mbit"), rounds: 1, limits: Limits { aim: 0.5, bound: 0.6 } },
+    Link { name: "loopback", rate: None, rounds: 5, limits: Limits { aim: 1.1, bound: 1.4 } },
 ];
 
 pub fn run(figures: &mut Figures) -> Result<()> {
-    let programs = [fs::canonicalize(binary()).context("finding tepui")?, released_binary(RELEASE)?];
+    let programs = [tepui_binary()?, released_binary(Some(RELEASE))?];
     let storage = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/var/tmp")?;
     build_base(storage.path());
     for link in &LINKS {
@@ -57,12 +56,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         let [ours, released] = samples.map(|times| percentile(&times, 50));
         let what = format!("first deploy, {}", link.name);
         figures.note(&what, &format!("{}; {RELEASE}: {}", millis(ours), millis(released)));
-        figures.at_most(
-            &format!("{what}: ratio to {RELEASE}"),
-            ours.div_duration_f64(released),
-            "",
-            link.max_ratio,
-        );
+        figures.at_most(&format!("{what}: ratio to {RELEASE}"), ours.div_duration_f64(released), link.limits);
     }
     Ok(())
 }

@@ -11,6 +11,7 @@ use crate::figures::{Figures, millis, percentile};
 use crate::stalls::{Span, StallMonitor};
 
 const READ_COUNT: usize = 5;
+pub const LONGEST_TURN_AIM: Duration = Duration::from_micros(3500);
 
 /// The longest recent turn of a master's event loop.
 #[derive(Clone, Copy, Default)]
@@ -61,7 +62,11 @@ pub async fn read_state(figures: &mut Figures, port: u16, since: Instant) -> Res
         let turn = longest_turn(&http, &to).await?;
         longest = if turn.took > longest.took { turn } else { longest };
     }
-    figures.at_most("longest hold-up of the master's loop meanwhile", longest.took, " ms", 3.5);
+    figures.peak(
+        "longest hold-up of the master's loop meanwhile",
+        Duration::try_from_secs_f64(longest.took / 1e3)?,
+        LONGEST_TURN_AIM,
+    );
     figures.note("of it on a processor", &format!("{:.2} ms", longest.ran));
     figures.note("of it the machine stood still", &millis(stalls.within(longest.span)));
     figures.note("longest time for which the machine stood still meanwhile", &millis(stalls.longest()));

@@ -13,7 +13,7 @@ use model::random::SeededRng;
 use serde_json::json;
 
 use crate::cluster::wait_until;
-use crate::figures::{Figures, millis, percentile};
+use crate::figures::{Figures, Limits, millis, percentile};
 
 const AGENTS: usize = 8;
 const IMAGE_BYTES: usize = 50_000_000;
@@ -41,9 +41,13 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let sent = (proxy.passed() - bytes_before) as f64 / blob_bytes as f64;
     figures.note("rollout of 50 MB at 100 Mbit/s: one agent alone", &millis(alone));
     figures.note("rollout of 50 MB at 100 Mbit/s: the last of eight agents", &millis(last));
-    figures.at_most("rollout: ratio to one agent alone", last.as_secs_f64() / alone.as_secs_f64(), "", 1.15);
-    figures.at_most("rollout: bytes from the registry, in images", sent, "", 1.1);
-    figures.at_most("rollout: GETs of the manifest", (manifest_gets() - gets_before) as f64, "", 1.0);
+    figures.at_most(
+        "rollout: ratio to one agent alone",
+        last.as_secs_f64() / alone.as_secs_f64(),
+        Limits { aim: 1.15, bound: 1.5 },
+    );
+    figures.size("rollout: bytes from the registry, in images", sent, "", 1.1);
+    figures.size("rollout: GETs of the manifest", (manifest_gets() - gets_before) as f64, "", 1.0);
 
     let mut with = Vec::new();
     let mut without = Vec::new();
@@ -55,7 +59,11 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let without = percentile(&without, 50);
     figures.note("single pull of 50 MB, unthrottled: with sharing", &millis(with));
     figures.note("single pull of 50 MB, unthrottled: without", &millis(without));
-    figures.at_most("single pull: ratio to no sharing", with.as_secs_f64() / without.as_secs_f64(), "", 1.05);
+    figures.at_most(
+        "single pull: ratio to no sharing",
+        with.as_secs_f64() / without.as_secs_f64(),
+        Limits { aim: 1.05, bound: 1.3 },
+    );
     Ok(())
 }
 

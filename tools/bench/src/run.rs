@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use crate::cluster::{Registry, busybox_layout, run_command, timed};
-use crate::figures::{Figures, millis, percentile};
+use crate::figures::{Figures, Limits, millis, percentile};
 use crate::peers::dev::{Dev, tepui};
 use crate::peers::engines::{Containerd, Podman};
 use crate::peers::in_sandbox;
+use crate::worker::is_rerun;
 
 const STARTS: usize = 9;
 const ROUNDS: usize = 40;
@@ -21,6 +22,9 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         let registry = Registry::start(dir)?;
         let image = registry.push(&busybox_layout(dir)?, "busybox")?;
         first_task(figures, dir, &image)?;
+        if is_rerun() {
+            return Ok(());
+        }
         later_tasks(figures, dir, &image)
     })
 }
@@ -36,9 +40,12 @@ fn first_task(figures: &mut Figures, dir: &Path, image: &str) -> Result<()> {
         times.push(began.elapsed());
         dev.stop()?;
     }
-    let seconds = |percent| percentile(&times, percent).as_secs_f64();
-    figures.aim_at_most("start of tepui dev until its first task has run", seconds(50), " s", 0.3);
-    figures.at_most("the same, slowest of 9", seconds(100), " s", 0.4);
+    figures.time(
+        "start of tepui dev until its first task has run",
+        percentile(&times, 50),
+        Duration::from_millis(300),
+    );
+    figures.peak("start of tepui dev, slowest of 9", percentile(&times, 100), Duration::from_millis(400));
     Ok(())
 }
 
@@ -61,9 +68,12 @@ fn later_tasks(figures: &mut Figures, dir: &Path, image: &str) -> Result<()> {
     }
     let [ours, containerd, podman] = samples.map(|all| percentile(&all, 50));
     figures.note("run of a stored image: tepui run", &millis(ours));
-    for (peer, time, bound) in [("containerd", containerd, 0.3), ("podman", podman, 0.2)] {
+    for (peer, time, limits) in [
+        ("containerd", containerd, Limits { aim: 0.3, bound: 0.5 }),
+        ("podman", podman, Limits { aim: 0.2, bound: 0.35 }),
+    ] {
         figures.note(&format!("run of a stored image: {peer}"), &millis(time));
-        figures.at_most(&format!("run: ratio to {peer}"), ours.div_duration_f64(time), "", bound);
+        figures.at_most(&format!("run: ratio to {peer}"), ours.div_duration_f64(time), limits);
     }
     dev.stop()
 }

@@ -21,7 +21,7 @@ use wire::link::agent_link_client::AgentLinkClient;
 use wire::link::{self, FromAgent, Pong, Register, Reregister, from_agent, from_master};
 use wire::v1;
 
-use crate::cluster::{Process, free_port, sibling, wait_for_port};
+use crate::cluster::{Process, free_port, tepui_binary, wait_for_port};
 use crate::figures::{Figures, millis};
 use crate::reads;
 
@@ -53,7 +53,7 @@ fn links_and_agents(figures: &mut Figures, dir: &Path) -> Result<f64> {
     let simulated = runtime.block_on(simulated.register())?;
     let agents = master.resident_mb()?;
     let each = |megabytes: f64| megabytes * 1024.0 / LINKS as f64;
-    figures.at_most("memory of a link in the master, at 5,000", each(links - idle), " KB", 28.0);
+    figures.size("memory of a link in the master, at 5,000", each(links - idle), " KB", 28.0);
     let text = format!("{:.2} KB", each(agents - links));
     figures.note("memory of an agent in the master, without its link", &text);
     drop((runtime, simulated));
@@ -105,7 +105,7 @@ pub fn raise_descriptor_limit() -> Result<()> {
 pub fn start_master(dir: &Path, flags: &[&str]) -> Result<(Process, u16)> {
     fs::create_dir_all(dir)?;
     let port = free_port()?;
-    let mut command = Command::new(sibling("tepui")?);
+    let mut command = Command::new(tepui_binary()?);
     command.args(["master", "--ip=127.0.0.1"]).args(flags);
     command.arg(format!("--port={port}")).arg(format!("--work_dir={}", dir.join("master").display()));
     let master = Process::start(&mut command, &dir.join("master.log"))?;

@@ -6,18 +6,16 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use integration::network::Network;
 
-use crate::cluster::{Process, proportional_mb, run_command, sibling, wait_until};
+use crate::cluster::{Process, run_command, tepui_binary, wait_until};
 use crate::figures::Figures;
 
-const MAX_PSS_MB: f64 = 60.0;
+const MAX_ANONYMOUS_MB: f64 = 15.0;
 /// Time for the periodic work of all components to have run.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
 
 pub fn run(figures: &mut Figures) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/var/tmp")?;
-    // Other processes of the same file would share its pages, and so lower the PSS.
-    let tepui = dir.path().join("tepui");
-    fs::copy(sibling("tepui")?, &tepui)?;
+    let tepui = tepui_binary()?;
     let network = Network::with_hosts(1);
     let host = network.host(0);
     let work_dir = format!("--work_dir={}", dir.path().join("server").display());
@@ -28,6 +26,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     wait_until("a healthy server", is_healthy)
         .with_context(|| fs::read_to_string(&log).unwrap_or_default())?;
     std::thread::park_timeout(SETTLE_TIME);
-    figures.at_most("memory (PSS) of an idle server", proportional_mb(server.0.id())?, " MB", MAX_PSS_MB);
+    figures.size("anonymous memory of an idle server", server.anonymous_mb()?, " MB", MAX_ANONYMOUS_MB);
+    figures.note("its resident memory, with code", &format!("{:.0} MB", server.resident_mb()?));
     Ok(())
 }

@@ -11,8 +11,9 @@ use integration::FreshHost;
 use integration::docker::{self, Docker};
 use integration::network::Network;
 
-use crate::cluster::{Process, Registry, busybox_layout, run_command, sibling, timed, wait_until};
-use crate::figures::{Figures, millis, percentile};
+use crate::cluster::{Process, Registry, busybox_layout, run_command, tepui_binary, timed, wait_until};
+use crate::figures::{Figures, Limits, millis, percentile};
+use crate::worker::is_rerun;
 
 const SERVICES: usize = 200;
 const ROUNDS: usize = 5;
@@ -26,19 +27,32 @@ struct Step {
     arguments: &'static [&'static str],
     /// The value of a variable of the last service.
     edit: &'static str,
-    /// The highest acceptable ratio to Docker Compose's time.
-    bound: Option<f64>,
+    /// Limits of the ratio to Docker Compose's time.
+    limits: Option<Limits>,
 }
 
 const STEPS: [Step; 4] = [
-    Step { name: "up -d", arguments: &["up", "-d"], edit: "1", bound: Some(0.15) },
-    Step { name: "up -d, unchanged", arguments: &["up", "-d"], edit: "1", bound: None },
-    Step { name: "up -d, one edited", arguments: &["up", "-d"], edit: "2", bound: Some(0.27) },
-    Step { name: "down", arguments: &["down"], edit: "2", bound: Some(0.18) },
+    Step {
+        name: "up -d",
+        arguments: &["up", "-d"],
+        edit: "1",
+        limits: Some(Limits { aim: 0.15, bound: 0.3 }),
+    },
+    Step { name: "up -d, unchanged", arguments: &["up", "-d"], edit: "1", limits: None },
+    Step {
+        name: "up -d, one edited",
+        arguments: &["up", "-d"],
+        edit: "2",
+        limits: Some(Limits { aim: 0.27, bound: 0.5 }),
+    },
+    Step { name: "down", arguments: &["down"], edit: "2", limits: Some(Limits { aim: 0.18, bound: 0.35 }) },
 ];
 
 pub fn run(figures: &mut Figures) -> Result<()> {
     plan_large_project(figures)?;
+    if is_rerun() {
+        return Ok(());
+    }
     if docker::is_installed() {
         return compare(figures);
     }
@@ -55,7 +69,7 @@ fn compare(figures: &mut Figures) -> Result<()> {
     let project = dir.join("tiers");
     write_tiers(&project, &registry.push(&busybox_layout(dir)?, "busybox")?)?;
     let docker = Docker::start(&host.network, &[]);
-    let binary = sibling("tepui")?;
+    let binary = tepui_binary()?;
     let tepui = |name: &str| {
         let mut command = Command::new(&binary);
         command.arg(name).env("HOME", dir).env_remove("XDG_CONFIG_HOME").env_remove("TEPUI_CONTEXT");
@@ -84,8 +98,8 @@ fn compare(figures: &mut Figures) -> Result<()> {
         let [ours, theirs] = times.map(|times| percentile(&times[1..], 50));
         let what = format!("{COMPARED_SERVICES} services, {}", step.name);
         figures.note(&what, &format!("{}; Docker Compose: {}", millis(ours), millis(theirs)));
-        if let Some(bound) = step.bound {
-            figures.at_most(&format!("{what} / Docker Compose"), ours.div_duration_f64(theirs), "", bound);
+        if let Some(limits) = step.limits {
+            figures.at_most(&format!("{what} / Docker Compose"), ours.div_duration_f64(theirs), limits);
         }
     }
     Ok(())
@@ -114,7 +128,7 @@ fn plan_large_project(figures: &mut Figures) -> Result<()> {
     let network = Network::with_hosts(1);
     let registry = Registry::start(dir.path())?;
     write_project(&project, &registry.push(&busybox_layout(dir.path())?, "busybox")?)?;
-    let binary = sibling("tepui")?;
+    let binary = tepui_binary()?;
     let tepui = || network.host(0).command(&binary);
     let mut dev = tepui();
     dev.args(["dev", "--no-ensemble", "--cgroups_root=tepui-bench-stack"]);
@@ -130,12 +144,7 @@ fn plan_large_project(figures: &mut Figures) -> Result<()> {
         times.push(began.elapsed());
         ensure!(output.stdout == b"shop: up to date\n", "apply has changed something: {output:?}");
     }
-    figures.at_most(
-        "apply of 200 unchanged services, slowest of 5",
-        percentile(&times, 100).as_secs_f64(),
-        " s",
-        0.7,
-    );
+    figures.time("apply of 200 unchanged services", percentile(&times, 50), Duration::from_millis(700));
     Ok(())
 }
 

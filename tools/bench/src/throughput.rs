@@ -30,7 +30,11 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let cluster = Cluster::start(dir.path())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let took = runtime.block_on(measure(&cluster, &image)).with_context(|| tail_logs(dir.path()))?;
-    figures.at_least("tasks through one agent, 20 at a time", TASKS as f64 / took.as_secs_f64(), "/s", 75.0);
+    figures.note(
+        "tasks through one agent, 20 at a time",
+        &format!("{:.2}/s", TASKS as f64 / took.as_secs_f64()),
+    );
+    figures.time("600 tasks through one agent", took, Duration::from_secs(8));
     wait_until("the last keeper to end", || cluster.keepers().is_empty())
 }
 

@@ -1,5 +1,7 @@
 //! Benchmark: the time without an instance when an app is replaced in place by an image whose pull takes 10 seconds.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result};
 use integration::images::{Layer, Packing, busybox};
 use integration::{Cluster, Marathon, Proxy, Registry};
@@ -40,7 +42,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     };
     let what = "update in place with a pull of 10 s, time without an instance";
     figures.note(&format!("{what}, TEPUI_PULL_FIRST=false"), &format!("{:.2} s", gap(&first, &second)?));
-    figures.at_most(what, gap(&second, &third)?, " s", 0.1);
+    figures.peak(what, Duration::try_from_secs_f64(gap(&second, &third)?)?, Duration::from_millis(100));
     Ok(())
 }
 

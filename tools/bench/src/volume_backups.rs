@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use crate::cluster::{Cluster, Process, busybox_layout, run_command, sibling, timed, wait_until};
-use crate::figures::{Figures, percentile};
+use crate::cluster::{Cluster, Process, busybox_layout, run_command, tepui_binary, timed, wait_until};
+use crate::figures::{Figures, Limits, percentile};
 
 const FILES: u64 = 50;
 const MEGABYTES: u64 = 500;
@@ -39,7 +39,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let dir = scratch.path();
     let image = busybox_layout(dir)?;
     let cluster = Cluster::start(dir)?;
-    let binary = sibling("tepui")?;
+    let binary = tepui_binary()?;
     let tepui = |verb: &str, words: &str| {
         let mut command = Command::new(&binary);
         command.args(verb.split(' ')).arg(format!("--master=127.0.0.1:{}", cluster.master_port));
@@ -74,7 +74,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         fs::remove_file(dir.join("data.tar"))?;
         peaks.push(peak_mb(&cluster.agent)?);
     }
-    figures.at_most(
+    figures.size(
         "growth of the agent's peak memory for a volume of ten times the size",
         peaks[1] - peaks[0],
         " MB",
@@ -90,7 +90,11 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let ratio = |ours: &[Duration], theirs: &[Duration]| {
         percentile(ours, 50).div_duration_f64(percentile(theirs, 50))
     };
-    figures.at_most("backup of 500 MB, against restic alone", ratio(&backups, &plain), " times", 1.5);
+    figures.at_most(
+        "backup of 500 MB, against restic alone",
+        ratio(&backups, &plain),
+        Limits { aim: 1.5, bound: 2.0 },
+    );
     fs::remove_file(data.join("running"))?;
     user.0.wait()?;
     Ok(())

@@ -11,8 +11,8 @@ use anyhow::{Context as _, Result, ensure};
 use integration::network::Network;
 use serde_json::Value;
 
-use crate::cluster::{Process, busybox_layout, run_command, sibling, timed, wait_until};
-use crate::figures::{Figures, millis};
+use crate::cluster::{Process, busybox_layout, run_command, tepui_binary, timed, wait_until};
+use crate::figures::{Figures, Limits, millis};
 
 const FILES: u64 = 200;
 const FILE_BYTES: u64 = 10 << 20;
@@ -41,7 +41,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     }
     let network = Network::with_hosts(1);
     let image = busybox_layout(dir)?;
-    let binary = sibling("tepui")?;
+    let binary = tepui_binary()?;
     let tepui = |words: &str| {
         let mut command = network.host(0).command(&binary);
         command.args(words.split(' ')).current_dir(dir);
@@ -75,7 +75,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let pause = json("volume backup data --json")?["pause_secs"].as_f64().filter(|pause| *pause > 0.0);
     let pause = Duration::from_secs_f64(pause.context("nothing was paused")?);
     figures.note("backup of 2 GB: pause", &format!("{}; cp -a: {}", millis(pause), millis(copy)));
-    figures.at_most("the same / cp -a", pause.div_duration_f64(copy), "", 0.02);
+    figures.at_most("the same / cp -a", pause.div_duration_f64(copy), Limits { aim: 0.02, bound: 0.05 });
 
     let volume_agent = json("volume list --json")?["volumes"][0]["agent_id"].clone();
     let agents = json("agents list --json")?;
@@ -86,6 +86,10 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     wait_until("the app's start", || times().len() == 3)?;
     let down = Duration::from_secs_f64(times()[2] - times()[1]);
     figures.note("move of 2 GB: downtime", &format!("{}; the whole move: {}", millis(down), millis(whole)));
-    figures.at_most("the same / the whole move", down.div_duration_f64(whole), "", 0.03);
+    figures.at_most(
+        "the same / the whole move",
+        down.div_duration_f64(whole),
+        Limits { aim: 0.03, bound: 0.06 },
+    );
     run_command(&mut tepui("app delete db --wait"))
 }

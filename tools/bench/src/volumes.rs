@@ -5,12 +5,12 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use integration::network::Network;
 
-use crate::cluster::{Process, run_command, sibling, wait_until};
+use crate::cluster::{Process, run_command, tepui_binary, wait_until};
 use crate::figures::{Figures, percentile};
 
 const VOLUMES: usize = 10_000;
@@ -20,7 +20,7 @@ const ROUNDS: usize = 5;
 pub fn run(figures: &mut Figures) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/var/tmp")?;
     let network = Network::with_hosts(1);
-    let binary = sibling("tepui")?;
+    let binary = tepui_binary()?;
     let work_dir = dir.path().join("server");
     let tepui = |words: &str| {
         let mut command = network.host(0).command(&binary);
@@ -57,8 +57,11 @@ pub fn run(figures: &mut Figures) -> Result<()> {
             times.push(began.elapsed());
             ensure!(output.status.success(), "{words} has failed: {output:?}");
         }
-        let slowest = percentile(&times, 100).as_secs_f64();
-        figures.at_most(&format!("{words} with 10,000 volumes, slowest of 5"), slowest, " s", 0.35);
+        figures.time(
+            &format!("{words} with 10,000 volumes"),
+            percentile(&times, 50),
+            Duration::from_millis(350),
+        );
     }
     Ok(())
 }

@@ -17,8 +17,9 @@ use tokio::runtime::Runtime;
 
 use super::{AGENTS, FRAMEWORKS, SCALE, TOTAL};
 use crate::cluster::wait_until;
-use crate::figures::Figures;
+use crate::figures::{Figures, Limits};
 use crate::scale::{SimulatedAgents, raise_descriptor_limit, start_master};
+use crate::worker::is_rerun;
 
 /// Agents and frameworks of the comparison.
 const COMPARED: (usize, usize) = (200 / SCALE, 100 / SCALE);
@@ -29,11 +30,19 @@ pub(super) fn run(figures: &mut Figures) -> Result<()> {
     let title =
         |(agents, frameworks)| format!("whole round of a master, {agents} agents, {frameworks} frameworks");
     let large = tepui(&dir.path().join("large"), (AGENTS, FRAMEWORKS))?;
-    figures.note(&title((AGENTS, FRAMEWORKS)), &format!("{large:.2} ms"));
+    figures.time(
+        &title((AGENTS, FRAMEWORKS)),
+        Duration::try_from_secs_f64(large / 1e3)?,
+        Duration::from_millis(150),
+    );
+    if is_rerun() {
+        return Ok(());
+    }
     let small = tepui(&dir.path().join("small"), COMPARED)?;
     figures.note(&title(COMPARED), &format!("{small:.2} ms"));
     let theirs = mesos()?;
-    figures.note("  the same of Apache Mesos", &format!("{theirs:.2} ms (tepui: {:.3})", small / theirs));
+    figures.note("  the same of Apache Mesos", &format!("{theirs:.2} ms"));
+    figures.at_most("whole round: ratio to Mesos", small / theirs, Limits { aim: 0.25, bound: 0.6 });
     Ok(())
 }
 

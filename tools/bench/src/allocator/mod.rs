@@ -1,5 +1,6 @@
 //! Benchmark of the allocator's rounds. The master's allocator runs in this process, as in Mesos' own benchmarks, so
-//! the figures leave out the making and sending of offers. `masters` measures whole rounds of real masters.
+//! the figures leave out the making and sending of offers. `masters` measures whole rounds of real masters, which
+//! are compared with Mesos and the last release. They use the first layout of roles, and the others are compared with that.
 //!
 //! A debug build uses a twentieth of the sizes, since it only shows that the benchmark works.
 
@@ -16,7 +17,8 @@ use model::random::SeededRng;
 use model::{AgentId, FrameworkId, Milli, Resources, Role};
 use wire::v1::AgentInfo;
 
-use crate::figures::{Figures, millis, percentile};
+use crate::figures::{Figures, Limits, millis, percentile};
+use crate::worker::is_rerun;
 
 const SCALE: usize = if cfg!(debug_assertions) { 20 } else { 1 };
 const AGENTS: usize = 10_000 / SCALE;
@@ -25,6 +27,9 @@ const QUOTA_ROLES: usize = 3_000 / SCALE;
 const TOTAL: &str = "cpus:24;mem:98304;disk:1000000;ports:[31000-32000]";
 /// Each figure is the median of this many clusters.
 const RUNS: usize = 5;
+const ROUND_AIM: Duration = Duration::from_millis(30);
+/// A full round, as a multiple of the first round of the first layout.
+const MAX_LAYOUT_RATIO: Limits = Limits { aim: 1.6, bound: 2.5 };
 
 /// The roles of a cluster's frameworks.
 struct Layout {
@@ -34,20 +39,26 @@ struct Layout {
     role: fn(usize) -> String,
     /// Guarantee and limit of each role in cpus, each with 4 GB.
     quota: Option<(i64, i64)>,
-    /// Longest full round in ms.
-    bound: f64,
 }
 
 pub fn run(figures: &mut Figures) -> Result<()> {
+    if !is_rerun() {
+        compare_layouts(figures)?;
+    }
+    masters::run(figures)
+}
+
+fn compare_layouts(figures: &mut Figures) -> Result<()> {
     let plain = |roles: &str, role| {
         let title = format!("{FRAMEWORKS} frameworks in {roles}");
-        Layout { title, frameworks: FRAMEWORKS, role, quota: None, bound: 30.0 }
+        Layout { title, frameworks: FRAMEWORKS, role, quota: None }
     };
     let with_quota = |guarantee, limit| {
         let title = format!("{QUOTA_ROLES} roles, guarantee {guarantee}, limit {limit} cpus");
         let role = |number| format!("role-{number}");
-        Layout { title, frameworks: QUOTA_ROLES, role, quota: Some((guarantee, limit)), bound: 30.0 }
+        Layout { title, frameworks: QUOTA_ROLES, role, quota: Some((guarantee, limit)) }
     };
+    let mut simplest = None;
     for layout in [
         plain("a role each", |number| format!("role-{number}")),
         plain("roles of three levels", |number| format!("d{}/t{}/r{number}", number % 10, number % 100)),
@@ -59,16 +70,13 @@ pub fn run(figures: &mut Figures) -> Result<()> {
             [0, 1, 2].map(|at| percentile(&runs.iter().map(|times| times[at]).collect::<Vec<_>>(), 50));
         figures.note("rounds of the allocator", &format!("{AGENTS} agents, {}", layout.title));
         for (what, time) in [("first round", first), ("all declined", declined)] {
-            figures.at_most(
-                &format!("  {what}, {}", layout.title),
-                time.as_secs_f64() * 1e3,
-                " ms",
-                layout.bound,
-            );
+            figures.aim(&format!("  {what}, {}", layout.title), time, ROUND_AIM);
         }
+        let ratio = first.max(declined).div_duration_f64(*simplest.get_or_insert(first));
+        figures.at_most(&format!("  ratio to the simplest round, {}", layout.title), ratio, MAX_LAYOUT_RATIO);
         figures.note("  round after 1% of the offers came back", &millis(changed));
     }
-    masters::run(figures)
+    Ok(())
 }
 
 /// Times of the first round, of one after a few offers came back, and of one after all were declined.

@@ -19,7 +19,7 @@ use wire::v1::FrameworkInfo;
 
 use super::ensemble::Ensemble;
 use super::masters::{LogTime, Masters};
-use crate::cluster::{Process, free_port, sibling, wait_for_port};
+use crate::cluster::{Process, free_port, tepui_binary, wait_for_port};
 use crate::figures::{Figures, percentile};
 
 const AGENTS: usize = 2;
@@ -52,7 +52,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let after = of(|outage| outage.until_offer.saturating_sub(outage.until_leader));
     figures.note("that to the first offer", &text(&after));
     let longest = after.iter().max().copied().unwrap_or_default();
-    figures.at_most("election to the first offer, the longest", longest.as_secs_f64(), " s", 1.2);
+    figures.peak("election to the first offer, the longest", longest, Duration::from_millis(1200));
     Ok(())
 }
 
@@ -66,7 +66,7 @@ struct Outage {
 fn agent(dir: &Path, number: usize, url: &str) -> Result<Process> {
     let port = free_port()?;
     let path = |name: &str| dir.join(format!("agent{number}-{name}"));
-    let mut command = Command::new(sibling("tepui")?);
+    let mut command = Command::new(tepui_binary()?);
     command.args(["agent", "--ip=127.0.0.1", "--resources=cpus:4;mem:1024"]);
     command.arg(format!("--port={port}")).arg(format!("--master={url}"));
     command.arg(format!("--work_dir={}", path("work").display()));

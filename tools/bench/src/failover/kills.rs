@@ -25,8 +25,9 @@ use wire::v1::{Task, TaskId, TaskState, TaskStatus};
 
 use super::ensemble::{Ensemble, check_installed};
 use super::masters::{LogTime, Masters};
-use crate::figures::{Figures, percentile};
+use crate::figures::{Figures, millis, percentile};
 use crate::scale::{agent_id, first_message, framework, raise_descriptor_limit, task};
+use crate::worker::is_rerun;
 
 const AGENTS: usize = 5_000;
 const TASKS_PER_AGENT: usize = 10;
@@ -45,8 +46,10 @@ const MAX_PAUSE_MS: u64 = 1000;
 pub fn run(figures: &mut Figures) -> Result<()> {
     check_installed()?;
     raise_descriptor_limit()?;
-    let kills =
-        std::env::var("KILLS").map_or(Ok(KILLS), |kills| kills.parse()).context("KILLS is a number")?;
+    let kills = match std::env::var("KILLS") {
+        Ok(kills) if !is_rerun() => kills.parse().context("KILLS is a number")?,
+        _ => KILLS,
+    };
     let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/var/tmp")?;
     let ensemble = Ensemble::start(dir.path())?;
     let url = ensemble.url("/mesos");
@@ -56,17 +59,13 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         let detector = ZooKeeper::start(url.parse()?, SESSION_TIMEOUT);
         kill_leaders(masters, &detector, kills).await
     })?;
-    let all = |what: fn(&Outage) -> Duration| {
-        let times: Vec<Duration> = outages.iter().map(what).collect();
-        (percentile(&times, 50).as_secs_f64(), times.iter().max().map_or(0.0, Duration::as_secs_f64))
-    };
-    let (median, longest) = all(|outage| outage.until_offer);
+    let first: Vec<Duration> = outages.iter().map(|outage| outage.until_offer).collect();
+    let all: Vec<Duration> = outages.iter().map(|outage| outage.until_all_offers).collect();
     figures.note("leaders killed under 5,000 agents with 50,000 tasks", &kills.to_string());
-    figures.note("from the next that leads to the first offer, median", &format!("{median:.2} s"));
-    figures.at_most("the same, the longest", longest, " s", 3.0);
-    let (median, longest) = all(|outage| outage.until_all_offers);
-    let text = format!("{median:.2} s, longest {longest:.2} s");
-    figures.note("from the next that leads to offers of all agents, median", &text);
+    figures.note("election to the first offer, median", &millis(percentile(&first, 50)));
+    figures.aim("election to the first offer, the longest", percentile(&first, 100), Duration::from_secs(3));
+    figures.time("election to offers of all agents, median", percentile(&all, 50), Duration::from_secs(3));
+    figures.note("the same, the longest", &millis(percentile(&all, 100)));
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use coordination::Leader;
 use tokio::sync::watch;
 
-use crate::cluster::{Process, free_port, sibling, wait_until};
+use crate::cluster::{Process, free_port, tepui_binary, wait_until};
 
 const MASTERS: usize = 3;
 
@@ -33,7 +33,7 @@ impl Masters {
 
     /// Starts one master, and waits until it takes part in the election.
     pub fn start_master(&mut self, master: usize) -> Result<()> {
-        let mut command = Command::new(sibling("tepui")?);
+        let mut command = Command::new(tepui_binary()?);
         command.args(["master", "--ip=127.0.0.1"]);
         command.arg(format!("--port={}", self.ports[master])).arg(format!("--zk={}", self.url));
         self.running[master] = Some(Process::start(&mut command, &self.log(master))?);

@@ -12,10 +12,13 @@ pub mod reregistration;
 use anyhow::Result;
 
 use crate::figures::Figures;
+use crate::worker::is_rerun;
 
 pub fn run(figures: &mut Figures) -> Result<()> {
     // Checked first, so that the benchmark doesn't fail halfway.
     ensemble::check_installed()?;
-    registry::run(figures)?;
+    if !is_rerun() {
+        registry::run(figures)?;
+    }
     election::run(figures)
 }

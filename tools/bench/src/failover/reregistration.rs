@@ -28,6 +28,7 @@ use wire::v1;
 use super::agent_connections::{AgentConnections, EncodedMessages};
 use crate::cluster::{Process, wait_until};
 use crate::figures::{Figures, millis};
+use crate::reads::LONGEST_TURN_AIM;
 use crate::scale::{agent_id, first_message, raise_descriptor_limit, start_master, task};
 
 const AGENTS: usize = 40_000;
@@ -63,8 +64,12 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     ensure!(registered == expected, "the master has {registered:?} agents and tasks");
     let resident = master.resident_mb()?;
     drop((connections, master));
-    figures.aim_at_most("40,000 agents with 400,000 tasks are taken back in", took.as_secs_f64(), " s", 2.0);
-    figures.at_most("longest iteration of the master's loop meanwhile", longest, " ms", 3.5);
+    figures.time("40,000 agents with 400,000 tasks are taken back in", took, Duration::from_secs(2));
+    figures.peak(
+        "longest iteration of the master's loop meanwhile",
+        Duration::try_from_secs_f64(longest / 1e3)?,
+        LONGEST_TURN_AIM,
+    );
     figures.note("of it on a processor", &format!("{longest_ran:.2} ms"));
     figures.note("/metrics/snapshot afterwards", &millis(snapshot));
     let [user, kernel] = [0, 1].map(|n| after[n].saturating_sub(before[n]).as_secs_f64());

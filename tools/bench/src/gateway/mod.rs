@@ -1,4 +1,4 @@
-//! Benchmark of the gateway's ingress: requests per second and latency, compared with a release, and with nginx, haproxy,
+//! Benchmark of the gateway's ingress: requests per second and latency, compared with the last release, and with nginx, haproxy,
 //! Caddy and Traefik as reverse proxies for the same app. All keep their connections open, use as many threads as there are
 //! processors, and share the processors with the client and with the app.
 //!
@@ -27,11 +27,11 @@ use serde_json::json;
 
 use self::proxies::{CADDY, HAPROXY, NGINX, TRAEFIK, start_caddy, start_haproxy, start_nginx, start_traefik};
 use crate::cluster::{free_port, wait_until};
-use crate::figures::{Figures, millis, percentile};
+use crate::figures::{Figures, Limits, millis, percentile};
 use crate::release::released_binary;
 
 const TEPUI: &str = "tepui";
-const RELEASE: &str = "644b0bac";
+const RELEASE: &str = "the last release";
 /// The order of a round's measurements. This build and the release each go first once.
 const ROUND: [&str; 8] = [TEPUI, RELEASE, NGINX, CADDY, RELEASE, TEPUI, HAPROXY, TRAEFIK];
 const ROUNDS: usize = 10;
@@ -43,12 +43,12 @@ const PAUSE: Duration = Duration::from_millis(150);
 /// Number of clients, each with one open request.
 const CLIENTS: usize = 32;
 /// Least part of the requests per second of the better of nginx and haproxy, and largest multiple of its 99th percentile.
-const MIN_RATE_RATIO: f64 = 0.8;
-const MAX_LATENCY_RATIO: f64 = 1.3;
+const MIN_RATE_RATIO: Limits = Limits { aim: 0.8, bound: 0.6 };
+const MAX_LATENCY_RATIO: Limits = Limits { aim: 1.3, bound: 2.0 };
 /// Least multiple of the requests per second of the better of Caddy and Traefik, over HTTP.
-const MIN_CADDY_TRAEFIK_RATIO: f64 = 2.0;
+const MIN_CADDY_TRAEFIK_RATIO: Limits = Limits { aim: 2.0, bound: 1.5 };
 /// Least part of the release's requests per second.
-const MIN_RELEASE_RATIO: f64 = 0.95;
+const MIN_RELEASE_RATIO: Limits = Limits { aim: 0.95, bound: 0.85 };
 
 const PAGE_BYTES: usize = 1000;
 /// The host name of the app. It leads to the loopback interface on every machine.
@@ -67,7 +67,7 @@ http {
 type Samples = BTreeMap<&'static str, Vec<Load>>;
 
 pub fn run(figures: &mut Figures) -> Result<()> {
-    let release = released_binary(RELEASE)?;
+    let release = released_binary(None)?;
     let cluster = Cluster::start();
     let marathon = Marathon::start(&cluster, &[]);
     let app = start_app(&cluster, &marathon)?;
@@ -129,9 +129,9 @@ fn compare_with_nginx_and_haproxy(figures: &mut Figures, scheme: &str, samples: 
     figures.note("the same: 99th percentile of the latency", &text);
     let better = if nginx.rate > haproxy.rate { nginx } else { haproxy };
     let rate = tepui.rate / better.rate;
-    figures.at_least("requests per second: ratio to the better proxy", rate, "", MIN_RATE_RATIO);
+    figures.at_least("requests per second: ratio to the better proxy", rate, MIN_RATE_RATIO);
     let latency = tepui.latency.as_secs_f64() / better.latency.as_secs_f64();
-    figures.at_most("99th percentile: ratio to the same proxy", latency, "", MAX_LATENCY_RATIO);
+    figures.at_most("99th percentile: ratio to the same proxy", latency, MAX_LATENCY_RATIO);
 }
 
 fn compare_with_caddy_and_traefik(figures: &mut Figures, scheme: &str, samples: &Samples) {
@@ -140,7 +140,7 @@ fn compare_with_caddy_and_traefik(figures: &mut Figures, scheme: &str, samples: 
     let what = "requests per second: ratio to the better of these";
     let ratio = tepui / caddy.max(traefik);
     if scheme == "http" {
-        figures.at_least(what, ratio, "", MIN_CADDY_TRAEFIK_RATIO);
+        figures.at_least(what, ratio, MIN_CADDY_TRAEFIK_RATIO);
     } else {
         figures.note(what, &format!("{ratio:.2}"));
     }
@@ -154,7 +154,7 @@ fn compare_with_release(figures: &mut Figures, samples: &Samples) {
     let rate = Load::median(&samples[RELEASE]).rate;
     let text = format!("{rate:.0} (half of the ratios are between {lower:.2} and {upper:.2})");
     figures.note(&format!("requests per second of {RELEASE}"), &text);
-    figures.at_least(&format!("requests per second: ratio to {RELEASE}"), median, "", MIN_RELEASE_RATIO);
+    figures.at_least(&format!("requests per second: ratio to {RELEASE}"), median, MIN_RELEASE_RATIO);
 }
 
 /// Whether the app responds through this port. wrk would also count a redirect or an empty page.

@@ -18,8 +18,8 @@ use sdk::http::{HttpClient, HttpRequest, HttpResponse};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::cluster::{Process, free_port, sibling, wait_for_port};
-use crate::figures::{Figures, millis, percentile};
+use crate::cluster::{Process, free_port, tepui_binary, wait_for_port};
+use crate::figures::{Figures, percentile};
 use crate::scale::start_master;
 use agents::Agents;
 
@@ -51,7 +51,7 @@ async fn measure(figures: &mut Figures, port: u16, marathon: &Marathon) -> Resul
     let agents = Agents::register(port, AGENTS).await?;
     marathon.client.wait_until_subscribed().await?;
     let took = large_app(&marathon.client, &agents).await?;
-    figures.at_most("Marathon: one app, until 1,000 instances run", took.as_secs_f64(), " s", 1.7);
+    figures.time("Marathon: one app, until 1,000 instances run", took, Duration::from_millis(1700));
     figures.note("the same in Marathon's own scale tests, at most", "240 s");
     let began = Instant::now();
     marathon.client.send("DELETE", "/v2/apps/large", None).await?;
@@ -62,7 +62,7 @@ async fn measure(figures: &mut Figures, port: u16, marathon: &Marathon) -> Resul
         &format!("{} (5 s to drain)", seconds(began.elapsed())),
     );
     let took = many_apps(&marathon.client, &agents).await?;
-    figures.at_most("Marathon: 1,000 apps, until all run", took.as_secs_f64(), " s", 1.7);
+    figures.time("Marathon: 1,000 apps, until all run", took, Duration::from_millis(1700));
     figures.note("the same in Marathon's own scale tests, at most", "600 s");
     measure_list(figures, marathon, &agents).await
 }
@@ -138,10 +138,9 @@ async fn measure_list(figures: &mut Figures, marathon: &Marathon, agents: &Agent
         bytes = client.request(&HttpRequest::get("/v2/apps")).await?.body.len();
         times.push(began.elapsed());
     }
-    let p99 = percentile(&times, 99).as_secs_f64() * 1e3;
-    figures.at_most("GET /v2/apps of 10,000 apps: p99", p99, " ms", 110.0);
-    let median = millis(percentile(&times, 50));
-    figures.note("the same: median", &format!("{median} ({:.1} MB)", bytes as f64 / 1e6));
+    figures.time("GET /v2/apps of 10,000 apps: p50", percentile(&times, 50), Duration::from_millis(110));
+    figures.peak("GET /v2/apps of 10,000 apps: p99", percentile(&times, 99), Duration::from_millis(110));
+    figures.note("size of that response", &format!("{:.1} MB", bytes as f64 / 1e6));
     let resident = marathon.process.resident_mb()?;
     figures.note("resident memory of Marathon after these", &format!("{resident:.0} MB"));
     Ok(())
@@ -163,7 +162,7 @@ impl Marathon {
     /// Like [`Marathon::start`], on a given port.
     pub fn start_at(dir: &Path, master: u16, port: u16) -> Result<Marathon> {
         let log = dir.join("marathon.log");
-        let mut command = Command::new(sibling("tepui")?);
+        let mut command = Command::new(tepui_binary()?);
         command.arg("marathon").arg(format!("--http_port={port}"));
         command.arg(format!("--master=127.0.0.1:{master}"));
         command.arg(format!("--work_dir={}", dir.join("marathon").display()));

@@ -13,7 +13,7 @@ use wire::media::{self, ContentType};
 use wire::v1::master::{Call, call::Type};
 
 use super::{Clusters, tear_down};
-use crate::figures::{Figures, millis, percentile};
+use crate::figures::{Figures, Limits, millis, percentile};
 
 const TASK_COUNTS: [usize; 2] = [1_000, 5_000];
 const CLIENT_COUNTS: [usize; 2] = [1, 10];
@@ -46,8 +46,7 @@ pub(super) fn run(figures: &mut Figures) -> Result<()> {
                 figures.at_most(
                     &format!("  {what}, ratio"),
                     ours.as_secs_f64() / theirs.as_secs_f64(),
-                    "",
-                    0.5,
+                    Limits { aim: 0.5, bound: 0.75 },
                 );
             }
         }

@@ -9,7 +9,7 @@ use integration::task::{is_terminal, program, task};
 use serde_json::Value;
 
 use super::{Clusters, tear_down};
-use crate::figures::{Figures, millis, percentile};
+use crate::figures::{Figures, Limits, millis, percentile};
 
 const TASKS: usize = 300;
 /// Room for twenty tasks.
@@ -29,10 +29,15 @@ pub(super) fn run(figures: &mut Figures) -> Result<()> {
     }
     let [ours, theirs] = times.map(|times| TASKS as f64 / percentile(&times, 50).as_secs_f64());
     figures.note("short tasks per second, default flags", &format!("{ours:.1}; Mesos: {theirs:.1}"));
-    figures.at_least("  ratio to Mesos", ours / theirs, "", 12.0);
+    figures.at_least("  tasks per second: ratio to Mesos", ours / theirs, Limits { aim: 12.0, bound: 6.0 });
     let [ours, theirs] = waits.map(|waits| percentile(&waits, 50));
-    figures.at_most("from the end of a task to the next offer, p50", ours.as_secs_f64() * 1e3, " ms", 12.0);
+    figures.aim("from the end of a task to the next offer, p50", ours, Duration::from_millis(12));
     figures.note("  the same of Mesos", &millis(theirs));
+    figures.at_most(
+        "  time to the next offer: ratio to Mesos",
+        ours.div_duration_f64(theirs),
+        Limits { aim: 0.023, bound: 0.06 },
+    );
     Ok(())
 }
 

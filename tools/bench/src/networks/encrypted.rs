@@ -10,10 +10,10 @@ use serde_json::json;
 
 use super::stream::{Link, throughputs};
 use super::{gigabits, plain_vxlan};
-use crate::figures::Figures;
+use crate::figures::{Figures, Limits};
 
 const STREAM_BYTES: usize = 64 << 20;
-const MIN_RATIO: f64 = 0.8;
+const MIN_RATIO: Limits = Limits { aim: 0.8, bound: 0.6 };
 const DEVICE: &str = "wg-tepui";
 /// Addresses inside the plain WireGuard tunnel.
 const TUNNEL: [Ipv4Addr; 2] = [Ipv4Addr::new(10, 210, 0, 1), Ipv4Addr::new(10, 210, 0, 2)];
@@ -40,7 +40,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     ensure!(received > STREAM_BYTES, "the overlay's streams have bypassed the tunnel");
     figures.note("one TCP stream over an encrypted overlay network", &gigabits(ours));
     figures.note(&format!("the same over plain VXLAN and {implementation}"), &gigabits(plain));
-    figures.at_least("encrypted overlay: ratio to plain VXLAN over WireGuard", ours / plain, "", MIN_RATIO);
+    figures.at_least("encrypted overlay: ratio to plain VXLAN over WireGuard", ours / plain, MIN_RATIO);
     Ok(())
 }
 

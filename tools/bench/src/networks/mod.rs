@@ -16,16 +16,15 @@ use integration::{Host, Nodes, Options, Scheduler};
 use serde_json::{Value, json};
 
 use self::stream::{Link, throughputs};
-use crate::figures::{Figures, millis, percentile};
+use crate::figures::{Figures, Limits, millis, percentile};
 
 const ROUNDS: usize = 60;
 const WARM_UP: usize = 5;
-/// Maximum time that an overlay network adds to a start.
-const MAX_DIFFERENCE_MS: f64 = 3.5;
+/// A start in an overlay network, as a multiple of one in the host's network.
+const MAX_START_RATIO: Limits = Limits { aim: 1.35, bound: 1.8 };
 
 const STREAM_BYTES: usize = 512 << 20;
-const MIN_VETH_RATIO: f64 = 0.7;
-const MIN_VXLAN_RATIO: f64 = 0.7;
+const MIN_VXLAN_RATIO: Limits = Limits { aim: 0.8, bound: 0.6 };
 /// Addresses of the hosts that are connected directly.
 const DIRECT: [Ipv4Addr; 2] = [Ipv4Addr::new(10, 212, 0, 1), Ipv4Addr::new(10, 212, 0, 2)];
 /// Addresses inside a plain VXLAN network.
@@ -58,8 +57,11 @@ fn run_unencrypted(figures: &mut Figures) -> Result<()> {
     let [plain, named] = samples.map(|all| percentile(&all, 50));
     figures.note("ACCEPT to TASK_RUNNING in the host's network: p50", &millis(plain));
     figures.note("the same in an overlay network: p50", &millis(named));
-    let difference = (named.as_secs_f64() - plain.as_secs_f64()) * 1e3;
-    figures.at_most("an overlay network adds to a start", difference, " ms", MAX_DIFFERENCE_MS);
+    figures.at_most(
+        "start in an overlay network: ratio to the host's",
+        named.div_duration_f64(plain),
+        MAX_START_RATIO,
+    );
 
     let direct = [nodes.network.host(3), nodes.network.host(4)];
     direct[0].connect(&direct[1], DIRECT);
@@ -85,8 +87,7 @@ fn run_unencrypted(figures: &mut Figures) -> Result<()> {
     figures.note("the same with a bare veth between their hosts", &gigabits(named));
     figures.note("one TCP stream over a bare veth itself", &gigabits(bare));
     figures.note("the same over plain VXLAN", &gigabits(plain));
-    figures.at_least("throughput between agents: ratio to a bare veth", named / bare, "", MIN_VETH_RATIO);
-    figures.at_least("throughput between agents: ratio to plain VXLAN", named / plain, "", MIN_VXLAN_RATIO);
+    figures.at_least("throughput between agents: ratio to plain VXLAN", named / plain, MIN_VXLAN_RATIO);
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::cluster::{Process, sibling};
+use crate::cluster::{Process, tepui_binary};
 
 /// A running `tepui dev`.
 pub struct Dev(Process);
@@ -40,7 +40,7 @@ impl Dev {
 
 /// A command of the binary under test that uses the local cluster, whichever the user has logged in to.
 pub fn tepui() -> Result<Command> {
-    let mut command = Command::new(sibling("tepui")?);
+    let mut command = Command::new(tepui_binary()?);
     command.env("TEPUI_CONTEXT", "local");
     Ok(command)
 }

@@ -4,42 +4,39 @@ pub mod dev;
 pub mod engines;
 pub mod nomad;
 
-use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 
 use crate::figures::Figures;
+use crate::worker::results_of;
 
 /// Environment variable with the work directory. It is set only inside the sandbox.
 const SANDBOX_DIR: &str = "BENCH_SANDBOX_DIR";
-const VERDICTS_FILE: &str = "verdicts.json";
 
 /// The memory cap of the sandbox that this process runs in, in GiB.
 pub fn memory_cap_gib() -> Result<u64> {
     Ok(std::env::var("BENCH_MEMORY_CAP_KB")?.parse::<u64>()? >> 20)
 }
 
-/// Runs `measure` with an empty directory in the sandbox of `confine.sh`, by starting `bench NAME` again there.
+/// Runs `measure` with an empty directory in the sandbox of `confine.sh`, by starting `bench NAME` again there. Its
+/// results replace `figures`.
 pub fn in_sandbox(
     figures: &mut Figures,
     name: &str,
     measure: fn(&mut Figures, &Path) -> Result<()>,
 ) -> Result<()> {
     if let Some(dir) = std::env::var_os(SANDBOX_DIR) {
-        let dir = Path::new(&dir);
-        let mut sandbox_figures = Figures::default();
-        measure(&mut sandbox_figures, dir)?;
-        return Ok(fs::write(dir.join(VERDICTS_FILE), sandbox_figures.to_json()?)?);
+        return measure(figures, Path::new(&dir));
     }
     let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/var/tmp")?;
-    let status = Command::new("bash")
+    let mut command = Command::new("bash");
+    command
         .args(["-c", include_str!("confine.sh"), "confine.sh"])
         .arg(std::env::current_exe()?)
         .arg(name)
-        .env(SANDBOX_DIR, dir.path())
-        .status()?;
-    ensure!(status.success(), "its sandbox failed with {status}");
-    figures.add_json(&fs::read(dir.path().join(VERDICTS_FILE))?)
+        .env(SANDBOX_DIR, dir.path());
+    *figures = results_of(&mut command)?;
+    Ok(())
 }
