@@ -99,7 +99,7 @@ impl Mismatch {
                 "InsufficientPorts",
                 "needed ports missing",
                 "a port that the app needs isn't free",
-                "An agent offers the ports in its --resources, 31000 to 32000 by default, each to one task \
+                "An agent assigns the ports in its --resources, 31000 to 32000 by default, each to one task \
                  at a time. If an old instance of the app has the port, let it end first: set \
                  upgradeStrategy.minimumHealthCapacity to 0.",
             ],

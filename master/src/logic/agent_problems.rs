@@ -52,7 +52,7 @@ pub(super) fn of_agents(state: &State) -> Vec<Problem> {
 fn agent_down(state: &State, id: &AgentId, host: &str, problem: &AgentProblem) -> Problem {
     let subject = Subject::new("agent", if host.is_empty() { id.as_str() } else { host });
     let remedy = format!(
-        "start it (with a new join token if its own or the server's address has changed), check that no firewall keeps it from the master, or if it is lost, run `tepui agents remove {id}`"
+        "start it (with a new join token if its own or the server's address has changed), check that no firewall keeps it from the servers, or if it is lost, run `tepui agents remove {id}`"
     );
     let mut cause = problem.text.clone();
     let port = state.agents.recovered().get(id).map(|info| info.port());

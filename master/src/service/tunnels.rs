@@ -60,7 +60,7 @@ pub struct ClientRights {
 pub enum TunnelError {
     #[error("there is no such agent")]
     Unknown,
-    #[error("the agent is not connected to this master now; try again when it is back")]
+    #[error("the agent is not connected now; try again when it is back")]
     Away,
     /// The agent's version doesn't support tunnels.
     #[error("the agent is older than this master and can't be reached through it; upgrade the agent")]

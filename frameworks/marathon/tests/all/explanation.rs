@@ -24,8 +24,8 @@ fn each_agent_has_a_readable_reason() {
         (json!({"cpus": 4}), "1.75 cpus free, 4 requested"),
         (json!({"mem": 3000}), "2000 MiB of memory free, 3000 requested"),
         (json!({"disk": 64}), "0 MiB of disk free, 64 requested"),
-        (json!({"ports": [80], "requirePorts": true}), "port 80 isn't free, or isn't offered"),
-        (mapping([80, 81]), "one of the ports 80, 81 isn't free, or isn't offered"),
+        (json!({"ports": [80], "requirePorts": true}), "port 80 isn't free, or is outside the agent's range"),
+        (mapping([80, 81]), "one of the ports 80, 81 isn't free, or is outside the agent's range"),
         (
             json!({"constraints": [["rack", "LIKE", "r2"]]}),
             "it doesn't meet the constraint rack LIKE r2; its rack is r0",
@@ -53,7 +53,7 @@ fn each_agent_has_a_readable_reason() {
 fn large_cluster_explanation_groups_agents_by_reason() {
     let mut scheduler = Scheduler::new();
     scheduler.put("/web", json!({"cmd": "run 1", "cpus": 4}));
-    assert!(explain(&scheduler, "/web").remedies[0].starts_with("No agent has offered anything yet"));
+    assert!(explain(&scheduler, "/web").remedies[0].starts_with("No agent has reported free resources yet"));
     scheduler.offer(&["cpus:1;mem:2000;ports:[31000-32000]"; 100]);
     let explained = explain(&scheduler, "/web");
     let rows: Vec<_> = explained.rows.iter().map(|row| (row.place.as_str(), row.reason.as_str())).collect();

@@ -319,7 +319,7 @@ fn missing_data_is_never_replaced_silently() {
     fixture.scheduler.wait(100);
     assert!(fixture.run().is_empty() && fixture.agents == [total()]);
     let rows = fixture.scheduler.view().explanation(fixture.scheduler.now, &db(), true).rows;
-    assert!(rows[0].reason.contains("offers lack the volumes"), "{rows:?}");
+    assert!(rows[0].reason.contains("lacks the volumes"), "{rows:?}");
 }
 
 #[test]

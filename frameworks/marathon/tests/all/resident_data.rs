@@ -191,7 +191,7 @@ fn growing_a_volume_needs_only_the_additional_disk() {
 fn a_wipe_is_advised_only_when_the_volumes_are_gone() {
     let (mut fixture, launched) = Fixture::running(1, 1);
     fixture.scheduler.report(&launched[0].id, TaskState::Killed);
-    assert!(fixture.explanation().contains("next offer"), "{}", fixture.explanation());
+    assert!(fixture.explanation().contains("starts as soon as"), "{}", fixture.explanation());
     assert!(!fixture.explanation().contains("wipe"));
     fixture.scheduler.wait(100);
     assert!(fixture.explanation().contains("may be down") && !fixture.explanation().contains("wipe"));

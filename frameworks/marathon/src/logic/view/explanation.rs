@@ -161,7 +161,7 @@ impl View {
             return failure.fold(explained, Explanation::with_remedy);
         }
         if let Some(why) = self.quota_obstacle(spec) {
-            let remedy = "Raise the limit with `tepui quota`, or stop other tasks of the role. Volumes that are kept count, too.";
+            let remedy = "Raise the limit with `tepui quota`, or stop other tasks that share it. Volumes that are kept count, too.";
             return Explanation::new(format!("{waits} for quota: {why}")).with_remedy(remedy);
         }
         let mut explained = Explanation::new(format!("{waits} for an agent that fits"));
@@ -177,8 +177,8 @@ impl View {
             );
         }
         if role != "*" && explained.rows.is_empty() && now.since(since) > OFFER_DELAY {
-            explained = explained
-                .with_remedy(format!("`tepui explain {role}` says why the master offers its role nothing."));
+            explained =
+                explained.with_remedy(format!("`tepui explain {role}` says why it gets no resources."));
         }
         explained
     }
@@ -269,7 +269,7 @@ impl View {
                 let rows = holders.iter().take(MAX_AGENTS).map(|(agent, host)| ExplanationRow {
                     place: host.clone(),
                     agent_id: Some(agent.clone()),
-                    reason: "it has the app's named volumes, but sends no offer; it may be down, deactivated or full".to_owned(),
+                    reason: "it has the app's named volumes, but reports no free resources; it may be down, deactivated or full".to_owned(),
                 });
                 return with_table(explained, ["Agent", "In the way"], rows)
                     .with_remedy("`tepui agents list` shows its state.")
@@ -283,12 +283,12 @@ impl View {
     fn add_offers(&self, spec: &Spec, offers: &[CheckedOffer<'_>], explained: Explanation) -> Explanation {
         if offers.is_empty() {
             return explained.with_remedy(
-                "No agent has offered anything yet: `tepui agents list` shows whether there are agents, and what is in use.",
+                "No agent has reported free resources yet: `tepui agents list` shows whether there are agents, and what is in use.",
             );
         }
         if let Some((last, _)) = offers.iter().find(|(_, why)| why.is_none()) {
             return explained.with_remedy(format!(
-                "The last offer of {} fits. If nothing starts, that agent may be down or deactivated; `tepui agents list` \
+                "It fits the resources that {} last reported. If nothing starts, that agent may be down or deactivated; `tepui agents list` \
                  shows its state.",
                 last.offer.agent.host
             ));
@@ -333,8 +333,11 @@ impl View {
                 let fixed = spec.fixed_ports().map(|port| port.to_string());
                 match &fixed.collect::<Vec<_>>()[..] {
                     [] => why.text().to_owned(),
-                    [port] => format!("port {port} isn't free, or isn't offered"),
-                    ports => format!("one of the ports {} isn't free, or isn't offered", ports.join(", ")),
+                    [port] => format!("port {port} isn't free, or is outside the agent's range"),
+                    ports => format!(
+                        "one of the ports {} isn't free, or is outside the agent's range",
+                        ports.join(", ")
+                    ),
                 }
             }
             Mismatch::Constraint(index) => match spec.constraints.get(index) {

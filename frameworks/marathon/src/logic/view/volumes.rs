@@ -34,19 +34,19 @@ enum Absence {
 impl Absence {
     fn reason(self) -> &'static str {
         match self {
-            Absence::OfferDue => "it starts with the agent's next offer",
+            Absence::OfferDue => "it starts as soon as the agent reports free resources",
             Absence::NoRoom => "the agent has the volumes, but too few other free resources",
             Absence::NoOfferToRole => {
-                "the agent is active, but the master offers none of its resources to the app's role"
+                "the agent is active, but none of its resources are available to the app"
             }
-            Absence::NoOffer => "the agent sends no offer; it may be down, deactivated or drained",
+            Absence::NoOffer => "the agent reports no free resources; it may be down, deactivated or drained",
             Absence::Unreachable => "the agent is lost; the instance may still run",
             Absence::OtherAgent { .. } => {
-                "the agent was replaced by a new one on its host, whose offers lack the volumes; its work directory \
+                "the agent was replaced by a new one on its host, which lacks the volumes; its work directory \
                  was wiped or changed"
             }
             Absence::NoVolumes => {
-                "the agent's offers lack the volumes; they were destroyed, or another task has them. If \
+                "the agent lacks the volumes; they were destroyed, or another task has them. If \
                  `tepui volume list` shows them as trashed, run `tepui volume restore VOLUME APP`"
             }
         }
@@ -57,7 +57,7 @@ impl Absence {
         Some(match self {
             Absence::OfferDue => return None,
             Absence::NoRoom => format!("Stop other tasks on that agent, or lower the resources of {app}."),
-            Absence::NoOfferToRole => "`tepui explain ROLE` says why a role gets no offers.".to_owned(),
+            Absence::NoOfferToRole => "`tepui explain ROLE` says why.".to_owned(),
             Absence::NoOffer | Absence::Unreachable => {
                 "An instance runs only where its data is: `tepui agents list` shows whether the agent is there and active.".to_owned()
             }
