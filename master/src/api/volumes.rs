@@ -162,7 +162,8 @@ async fn read_part(api: &Api, operation_id: Option<String>, caller: Caller) -> H
 /// All volumes that the client may see, or the copies of one.
 fn list(view: &ClientView<'_>, grants: &AccessRecord, path: Option<&str>, now: Moment) -> VolumeList {
     let table = &view.whole.volumes;
-    let users = users(view);
+    // This reads all tasks, and each page of the console asks only for the agents that are down.
+    let users = std::cell::LazyCell::new(|| users(view));
     let is_shown = |record: &&VolumeRecord| {
         path.is_none_or(|path| record.path == path)
             && view.rights.may(Action::ViewRole, &Object::role(record.role()))
