@@ -5,8 +5,8 @@ use std::time::Duration;
 use http::{Method, StatusCode};
 use security::Caller;
 use security::access::{
-    AccessPolicy, Action, Grant, IssuedKind, IssuedToken, Maker, Object, Path, Redemption, Role, Subject,
-    TokenChange, Who,
+    AccessChange, AccessPolicy, Action, Grant, IssuedKind, IssuedToken, Maker, Object, Path, Redemption,
+    Role, Subject, TokenChange, Who,
 };
 use security::jwt::Key;
 use serde::Deserialize;
@@ -50,6 +50,8 @@ enum Update {
     },
     /// Only for servers.
     Redeem(Box<Redemption>),
+    /// Only for servers: whether an invitation with this grant could be redeemed.
+    CheckGrant(Grant),
     /// Only for servers.
     Renew {
         id: String,
@@ -199,9 +201,19 @@ impl Call<'_> {
             .map(drop)
     }
 
+    async fn check_grant(&self, grant: Grant) -> Result<Value, ErrorResponse> {
+        self.require_server()?;
+        audit::set_summary(format!("check the grant '{grant}' of a new invitation"));
+        let logins = self.api.guard.authenticator().principals();
+        let request = GrantsRequest { change: AccessChange::Grant(grant), logins, force: false, team: None };
+        operator::operate(self.api, OperatorAction::CheckGrants(request.into()), self.caller.clone()).await?;
+        Ok(json!({}))
+    }
+
     async fn update(&self, update: Update) -> Result<Value, ErrorResponse> {
         let change = match update {
             Update::Redeem(redemption) => return self.redeem(*redemption).await,
+            Update::CheckGrant(grant) => return self.check_grant(grant).await,
             Update::Renew { id, key } => {
                 self.require_server()?;
                 audit::set_summary(format!("move login {id} to the token key {key}"));

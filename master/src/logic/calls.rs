@@ -185,6 +185,7 @@ pub(super) fn operator(state: &mut State, call: OperatorCall<'_>, action: Operat
             agent_removal::mark_gone(state, call, agent);
         }
         OperatorAction::Grants(request) => super::grants::on_call(state, call, request),
+        OperatorAction::CheckGrants(request) => super::grants::on_check(state, call, &request),
         OperatorAction::Team(request) => super::teams::on_call(state, call, request),
         OperatorAction::Maintenance(action) => maintenance::on_call(state, call, action),
         OperatorAction::Stack(request) => super::stacks::on_call(state, call, *request),

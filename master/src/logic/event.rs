@@ -285,5 +285,7 @@ pub enum OperatorAction {
     /// Change the record of a stack.
     Stack(Box<model::stacks::StackRequest>),
     Grants(Box<GrantsRequest>),
+    /// A dry run of [`OperatorAction::Grants`].
+    CheckGrants(Box<GrantsRequest>),
     Team(Box<super::teams::TeamRequest>),
 }

@@ -62,6 +62,12 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: Box<Gr
     write(state, grants, call.id);
 }
 
+/// Answers whether a change of the grants would be accepted, without making it.
+pub(super) fn on_check(state: &mut State, call: OperatorCall<'_>, request: &GrantsRequest) {
+    let outcome = changed(state, &call.caller.subject(), request).map(drop);
+    state.answer(call.id, outcome);
+}
+
 /// Stores the next version of the grants, and then answers a call.
 pub(super) fn write(state: &mut State, grants: AccessRecord, call: CallId) {
     let grants = Arc::new(grants);

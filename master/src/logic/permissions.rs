@@ -206,7 +206,9 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
             rights.require(Action::ChangeSecret, &Object::at(Path::of(change.path.folder())))
         }
         OperatorAction::Network(_) => require_in_cluster(Action::ChangeNetworks),
-        OperatorAction::Grants(request) => state.policy.require_change(rights.subject(), &request.change),
+        OperatorAction::Grants(request) | OperatorAction::CheckGrants(request) => {
+            state.policy.require_change(rights.subject(), &request.change)
+        }
         OperatorAction::Team(request) => {
             super::teams::authorize(&state.policy, rights.subject(), &request.change)
         }

@@ -192,7 +192,10 @@ fn a_namesake_inherits_no_rights_claims_or_secrets() {
     cluster.operate("ops", team(json!({"create": {"name": "shop"}}))).unwrap();
     assert!(!cluster.may_edit("anna", "/shop") && !cluster.may_edit("ci", "/shop/web"));
     let OperatorAction::Grants(mut invitation) = grant("carl", "/shop") else { unreachable!() };
+    cluster.operate("ops", OperatorAction::CheckGrants(invitation.clone())).unwrap();
+    assert!(!cluster.may_edit("carl", "/shop"));
     invitation.team = Some(first);
+    cluster.assert_refused("ops", OperatorAction::CheckGrants(invitation.clone()), "has been deleted");
     cluster.assert_refused("ops", OperatorAction::Grants(invitation), "has been deleted");
     assert!(cluster.logins("r.example/web", "/shop").is_empty());
     cluster.operate("ops", team(json!({"create": {"name": "shop", "adopt_secrets": true}}))).unwrap();

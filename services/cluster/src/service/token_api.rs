@@ -7,8 +7,8 @@ use authority::now;
 use axum::extract::{Path as UrlPath, State};
 use axum::routing::{delete, get};
 use axum::{Extension, Router};
-use http::HeaderMap;
-use security::access::{AccessRecord, Action, Lapse, Maker, Object, Path, Role};
+use http::{HeaderMap, StatusCode};
+use security::access::{AccessRecord, Action, Grant, Lapse, Maker, Object, Path, Role};
 use security::{Caller, RequestGuard};
 use serde_json::{Value, json};
 use serving::{ErrorResponse, Json, audit};
@@ -152,11 +152,24 @@ async fn create(
         if limit.map_err(|why| Reason::Conflict.because(why.to_string()))?.is_some() {
             check_room(&handle, &policy.grants, &path.top_level()).await?;
         }
+        if let Some(grant) = invitation.grant().filter(|grant| policy.grants.needs_policy(grant)) {
+            check_grant(&handle, &grant).await?;
+        }
     }
     let token = handle.create_token_of(maker, request).await?;
     audit::set_target([format!("{} token {}{user}", token.kind, token.id())]);
     tracing::info!(id = token.id(), kind = %token.kind, by = caller.name, "created a join token");
     Ok(Json(CreatedToken { id: token.id(), token: token.reveal() }))
+}
+
+/// Refuses an invitation that its recipient couldn't accept. An earlier master doesn't know the request, and answers 400.
+async fn check_grant(handle: &Handle, grant: &Grant) -> Result<(), Refusal> {
+    match super::login::update_tokens(handle, &json!({ "check_grant": grant })).await {
+        Ok(response) if response.status == StatusCode::CONFLICT => {
+            Err(Reason::Conflict.because(response.message()))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Keeps the admins of a team from using up the cluster's tokens. Also revokes the void invitations that it finds.
