@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use authority::{CreatedToken, JoinToken, NewToken, ServerAddress, TokenKind, User};
 use clap::{Arg, ArgMatches, Command};
-use client::new_tokens::{ci_token, ci_token_request};
+use client::new_tokens::{ci_token, ci_token_request, demotion_warning};
 use command_line::cluster_api::ClusterApi;
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, block_on, failed, run_async, usage};
@@ -17,7 +17,7 @@ use security::access::{Path, Role};
 use serde_json::{Value, json};
 
 use super::api::{JOIN_TOKENS, TokenApi, TokenApiFlags, note_if_shortened};
-use super::holder::review;
+use super::holder::{review, review_invitee};
 
 model::flags! {
     pub struct CreateFlags {
@@ -78,9 +78,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let api = ClusterApi::connect(flags)?;
     block_on(async {
         if let Some(user) = &mut request.user {
-            let has_roles =
-                Box::pin(review(&TokenApi::of_masters(api.masters()), user, create_flags.path.is_given()))
-                    .await;
+            let has_roles = Box::pin(review_invitee(
+                &TokenApi::of_masters(api.masters()),
+                user,
+                create_flags.path.is_given(),
+            ))
+            .await;
             if user.role.is_none() && !has_roles {
                 create_flags.path.refuse("needs --role, too, unless the user has a role already")?;
             }
@@ -168,7 +171,10 @@ fn create_for_ci(
     let as_json = flags.json()?;
     let api = TokenApi::connect(flags)?;
     run_async(async {
-        Box::pin(review(&api, &mut user, create_flags.path.is_given())).await;
+        let record = Box::pin(review(&api, &mut user, create_flags.path.is_given())).await;
+        if let Some(warning) = record.and_then(|record| demotion_warning(&record, &user)) {
+            print::note(print::visible(&format!("warning: {warning}")));
+        }
         let mut created: Value = api.send(&ci_token_request(&user.name, role, &user.path, lifetime)).await?;
         note_if_shortened(&created, lifetime);
         let jwt = created["token"].as_str().unwrap_or_default().to_owned();

@@ -1,16 +1,16 @@
 //! The name, role and path of an invitation or CI token: defaults for a team's admin, and warnings about likely mistakes.
 
 use authority::User;
-use client::new_tokens::holder_warning;
+use client::new_tokens::{holder_warning, namesake_warning};
 use command_line::print::{self, visible};
 use sdk::http::HttpRequest;
 use security::access::{AccessRecord, Role};
 
 use super::api::TokenApi;
 
-/// Completes and checks a holder, and returns whether its name has roles. It changes nothing without a master; the
+/// Completes and checks a holder, and returns the grants. It changes nothing without a master; the
 /// server makes the decisions.
-pub(super) async fn review(api: &TokenApi, user: &mut User, has_path: bool) -> bool {
+pub(super) async fn review(api: &TokenApi, user: &mut User, has_path: bool) -> Option<AccessRecord> {
     let record: Option<AccessRecord> = api.send(&HttpRequest::get("/access")).await.ok();
     let has_roles = record.as_ref().is_some_and(|record| record.roles_by_name().contains_key(&user.name));
     if !has_path
@@ -25,8 +25,19 @@ pub(super) async fn review(api: &TokenApi, user: &mut User, has_path: bool) -> b
         let effect = if user.role.is_none() { ", whose roles stay as they are" } else { "" };
         print::note(visible(&format!("the token is for {user}{effect}")));
     }
-    if let Some(warning) = record.and_then(|record| holder_warning(&record, user, has_path)) {
+    if let Some(warning) = record.as_ref().and_then(|record| holder_warning(record, user, has_path)) {
         print::note(visible(&format!("warning: {warning}")));
     }
-    has_roles
+    record
+}
+
+/// Like [`review`], for an invitation. Returns whether its name has roles.
+pub(super) async fn review_invitee(api: &TokenApi, user: &mut User, has_path: bool) -> bool {
+    let Some(record) = review(api, user, has_path).await else { return false };
+    if !user.is_default_role
+        && let Some(warning) = namesake_warning(&record, user)
+    {
+        print::note(visible(&format!("warning: {warning}")));
+    }
+    record.roles_by_name().contains_key(&user.name)
 }

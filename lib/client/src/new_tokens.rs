@@ -68,6 +68,35 @@ pub fn holder_warning(record: &AccessRecord, user: &User, has_path: bool) -> Opt
         .then(|| format!("{path} belongs to no team, and will be restricted; see `tepui team list`"))
 }
 
+/// Says that an invitation is for an existing user with other roles than it shows. Its recipient would get these too.
+pub fn namesake_warning(record: &AccessRecord, user: &User) -> Option<String> {
+    let roles = record.roles_by_name().remove(&user.name)?;
+    let shows_all = match user.role {
+        Some(role) => roles == [(role, user.path.clone())],
+        None => roles.iter().all(|(_, path)| user.path.covers(path)),
+    };
+    if shows_all {
+        return None;
+    }
+    let roles: Vec<String> = roles.iter().map(|(role, path)| format!("{role} at {path}")).collect();
+    Some(format!(
+        "the user {} exists, with {}, and the invitation signs in as that user",
+        user.name,
+        roles.join(", ")
+    ))
+}
+
+/// Says that a CI token would lower the role of its name, and with it that of the name's other tokens.
+pub fn demotion_warning(record: &AccessRecord, user: &User) -> Option<String> {
+    let User { name, path, .. } = user;
+    let new_role = user.role?;
+    let row = record
+        .rows
+        .iter()
+        .find(|row| row.who.to_string() == *name && row.path == *path && row.role > new_role)?;
+    Some(format!("{name} has the role {} at {path}, which its other tokens lose by this one", row.role))
+}
+
 /// A token that the user of a page asks for.
 pub struct TokenOrder {
     pub user: User,

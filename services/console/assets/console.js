@@ -21,7 +21,7 @@
     return s < 60 ? `${Math.round(s)} s` : s < 5400 ? `${Math.round(s / 60)} min` : s < 129600 ? `${Math.round(s / 3600)} h` : `${Math.round(s / 86400)} d`;
   };
   const tick = () => {
-    for (const el of $$("time[datetime]:not([data-clock])")) {
+    for (const el of $$("time[datetime]:not([data-clock], [datetime=''])")) {
       const at = Date.parse(el.dateTime), gone = Date.now() + skew - at;
       const text = "age" in el.dataset ? words(gone) : gone < 0 ? `in ${words(gone)}` : `${words(gone)} ago`;
       if (el.textContent !== text) el.textContent = text;
@@ -179,9 +179,16 @@
     event.preventDefault();
     if (isLeaving) return;
     isLeaving = true;
-    if (await isReady()) { isDraft = false; ready.add(form); form.requestSubmit(submitter) }
-    isLeaving = false;
+    if (!await isReady()) { isLeaving = false; return }
+    isDraft = false;
+    ready.add(form);
+    form.requestSubmit(submitter);
+    // A double click must not submit twice. No event tells that the user has stopped the loading.
+    setTimeout(() => { isLeaving = false }, 5000);
   });
+  addEventListener("pageshow", () => { isLeaving = false });
+  // Reloading the page of a new token would create another one.
+  if ($("[data-reload]")) history.replaceState(null, "", $("[data-reload]").dataset.reload);
   const follow = async (event, link) => {
     const isPlain = !event.defaultPrevented && !event.ctrlKey && !event.metaKey && !event.shiftKey && !event.altKey && !link.target && !link.hasAttribute("download");
     if (!isPlain || link.origin !== location.origin || (link.hash && link.pathname + link.search === location.pathname + location.search)) return;

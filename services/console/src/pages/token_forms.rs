@@ -4,7 +4,9 @@ use askama::Template;
 use axum::response::Response;
 use bytes::Bytes;
 use client::delegated::RequestError;
-use client::new_tokens::{ServerAddress, TokenOrder, User, holder_warning};
+use client::new_tokens::{
+    ServerAddress, TokenOrder, User, demotion_warning, holder_warning, namesake_warning,
+};
 use http::StatusCode;
 use model::time::parse_duration;
 use security::access::{AccessRecord, Path};
@@ -65,7 +67,7 @@ fn inputs(roles: &'static [(&str, &str)], lifetime_hint: &'static str) -> Vec<In
             name: "path",
             label: "Path",
             kind: Kind::Required,
-            hint: "Where the role applies: a team such as /shop, or / for the whole cluster.",
+            hint: "Where the role applies: a team such as /shop, or / for the whole cluster. There, edit gives root access to the agents.",
         },
         Input { name: "valid", label: "Valid for", kind: Kind::Optional, hint: lifetime_hint },
         Input {
@@ -90,6 +92,20 @@ fn parse(values: &Query) -> Result<TokenOrder, RequestError> {
         lifetime: value("valid").map(parse_duration).transpose().map_err(invalid)?,
         servers: value("server").map(ServerAddress::parse_list).transpose().map_err(invalid)?,
     })
+}
+
+/// The recipients of two invitations for one name are the same user, with the roles of both.
+async fn refuse_other_invitation(request: &PageRequest, user: &User) -> Result<(), RequestError> {
+    let tokens = super::tokens::fetch(request).await?.tokens;
+    let mut invitees = tokens.into_iter().filter(|token| token.kind == "user").filter_map(|token| token.user);
+    if invitees.any(|other| other.name == user.name && (other.role != user.role || other.path != user.path)) {
+        let why = format!(
+            "{} has an open invitation with another role. Revoke it, or choose another name.",
+            user.name
+        );
+        return Err(invalid(why));
+    }
+    Ok(())
 }
 
 impl Purpose {
@@ -141,21 +157,31 @@ impl Purpose {
         let user = order.user.clone();
         let master = request.master();
         let cluster = request.cluster();
-        let record = master.get::<AccessRecord>("/access").await.ok();
+        let record = master.get::<AccessRecord>("/access").await;
+        let warning = record.as_ref().ok().and_then(|record| holder_warning(record, &user, true));
         let (noun, created) = match self {
             Purpose::Invitation => {
                 let cluster = cluster.ok_or_else(|| invalid("only `tepui server` has invitations"))?;
+                if let Some(warning) = namesake_warning(&record?, &user) {
+                    return Err(invalid(format!(
+                        "{warning}. Choose another name, or keep that user's roles, with a path that covers them."
+                    )));
+                }
+                refuse_other_invitation(request, &user).await?;
                 ("Invitation", order.invite(&cluster).await?)
             }
             Purpose::Ci => {
                 let role = user.role.ok_or_else(|| invalid("a CI token needs a role"))?;
+                if let Some(warning) = demotion_warning(&record?, &user) {
+                    return Err(invalid(format!("{warning}. Choose another name.")));
+                }
                 ("CI token", order.create_for_ci(role, &master, cluster.as_ref()).await?)
             }
         };
         let title = format!("{noun} for {}", user.name);
         let mut frame = Frame::load(request, self.form().nav_item, title, String::new()).await;
         frame.is_live = false;
-        if let Some(warning) = record.and_then(|record| holder_warning(&record, &user, true)) {
+        if let Some(warning) = warning {
             frame.notes.push(warning);
         }
         let expiry = created.expires.map(|at| Time::ago(at as f64, time::now()));
