@@ -289,7 +289,12 @@ impl Refusal {
         let scheduler = if subject == Subject::App { "marathon" } else { "chronos" };
         let sign_in =
             matches!(why, RequestError::Unauthorized).then(|| link("/ui/sign-in", &[("for", scheduler)]));
-        Refusal { errors: vec![why.text()], sign_in }
+        let mut error = why.text();
+        // Marathon: this is the message for an app that has nothing to run.
+        if error.contains("AppDefinition must either contain") {
+            "Give the app an image, a command, or both.".clone_into(&mut error);
+        }
+        Refusal { errors: vec![error], sign_in }
     }
 
     fn of_conflicts(conflicts: &[Conflict]) -> Refusal {
@@ -321,6 +326,9 @@ async fn open(request: &PageRequest, mut target: Target) -> Response {
             return error_page(request, target.nav_item(), noun, &why);
         }
     };
+    if target.name.is_none() && !Roles::load(request).await.may_edit_some() {
+        return error_page(request, target.nav_item(), "form", &super::short_form::needs_role("edit"));
+    }
     if target.is_read_only(request, &target.opened).await {
         return target.show_masked(request, base).await;
     }

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use client::delegated::RequestError;
 use client::secrets::{set_request, without_line_end};
 use model::secrets::SecretPath;
+use security::access::AccessRecord;
 use wire::query::Query;
 
 use super::link;
@@ -54,11 +55,19 @@ pub async fn submit(request: PageRequest, body: Bytes) -> Response {
 
 async fn store(request: &PageRequest, values: &Query) -> Result<SecretPath, RequestError> {
     let path = values.get("path").unwrap_or_default().trim();
-    // A plain name would be at the root, where the workloads of all teams may use it.
-    if !path.contains('/') {
-        return Err(invalid("give the whole path, such as /shop/db-password"));
+    // A plain name, or a team's directory without one, would be at the root, where the workloads of all teams may use it.
+    if !path.contains('/') || path.ends_with('/') {
+        return Err(invalid("give the whole path with a name, such as /shop/db-password"));
     }
     let path: SecretPath = path.parse().map_err(invalid)?;
+    if path.folder() == "/"
+        && let Ok(record) = request.master().get::<AccessRecord>("/access").await
+        && record.team_paths().iter().any(|team| team.as_str() == path.as_str())
+    {
+        return Err(invalid(format!(
+            "{path} is a team; give the whole path with a name, such as {path}/db-password"
+        )));
+    }
     // Browsers submit each line break as CR LF.
     let value = values.get("value").unwrap_or_default().replace("\r\n", "\n");
     request.master().send(set_request(&path, without_line_end(value.into())).map_err(invalid)?).await?;

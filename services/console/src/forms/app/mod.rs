@@ -23,7 +23,7 @@ pub const SECTIONS: &[Section] = &[
             &[Field::new("id", "Path", Kind::Name)
                 .hint("Lower-case letters, digits and dashes, such as /shop/web. /shop is its group.")],
             &[Field::line("image", "Image").hint("Leave empty to run the command without an image.")],
-            &[Field::new("cmd", "Command", Kind::Lines(2)).hint("Leave empty to use the image's default.")],
+            &[Field::new("cmd", "Command", Kind::Lines(2)).hint("Leave empty to keep the app's arguments, or else the image's default.")],
         ],
         list: None,
     },
@@ -266,6 +266,9 @@ fn write_check(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String>
     let protocol = typed.text("check");
     check.protocol = protocol.into();
     match protocol {
+        "" if typed.changed("target").is_some_and(|target| !target.is_empty()) => {
+            return Err("choose a protocol, or clear the path or command".to_owned());
+        }
         "" => return Ok(()),
         // The form doesn't show the arguments of a command that runs without a shell.
         "COMMAND" if typed.changed("target").is_none() && check.command.get().is_some() => {}

@@ -213,3 +213,10 @@ fn secrets_are_added_changed_and_removed() {
         assert!(errors.len() == 1 && errors[0].starts_with("Secrets: "), "{form}: {errors:?}");
     }
 }
+
+#[test]
+fn a_health_check_without_a_protocol_is_refused() {
+    let form = Query::parse("id=/web&image=nginx&check=&target=/health");
+    let errors = Subject::App.write(&Subject::App.new_definition(), &form).unwrap_err();
+    assert!(format!("{errors:?}").contains("choose a protocol"), "{errors:?}");
+}
