@@ -181,9 +181,10 @@ impl Operators {
         if is_registry {
             registry::use_password_as_token(request.headers_mut());
         }
+        let to_response = error_format(request.headers());
         let respond = |request| async {
             serving::audit::set_is_change(false);
-            self.respond(request, connection).await.unwrap_or_else(json_error)
+            self.respond(request, connection).await.unwrap_or_else(to_response)
         };
         let mut response = self.audit.record(request, connection.peer().ip(), respond).await;
         if is_registry && response.status() == StatusCode::UNAUTHORIZED {
@@ -251,10 +252,11 @@ impl Operators {
             let policy = self.grants.access_policy().await;
             self.admit(policy, check, &exchange)?;
         }
+        let to_response = error_format(exchange.request.headers());
         let revocation = self.revocation(route, &exchange);
         exchange.request.extensions_mut().insert(revocation.clone());
         let response =
-            std::pin::pin!(async { self.dispatch(route, exchange).await.unwrap_or_else(json_error) });
+            std::pin::pin!(async { self.dispatch(route, exchange).await.unwrap_or_else(to_response) });
         Ok(revocation.guard(response).await)
     }
 
@@ -548,6 +550,16 @@ fn without_failure(mut response: Response<Body>) -> Result<Response<Body>, Error
 /// 501 for a part of DC/OS that isn't there.
 fn unavailable(why: &str) -> ErrorResponse {
     ErrorResponse::new(StatusCode::NOT_IMPLEMENTED, why)
+}
+
+/// A browser shows the error of a page or a form to a person, so it stays text. Java's clients accept HTML too, but lack
+/// this header.
+fn error_format(headers: &http::HeaderMap) -> fn(ErrorResponse) -> Response<Body> {
+    if headers.get("sec-fetch-mode").is_some_and(|mode| mode == "navigate") {
+        Response::from
+    } else {
+        json_error
+    }
 }
 
 /// Errors in plain text become `{"message": …}`.

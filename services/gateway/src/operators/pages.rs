@@ -48,7 +48,7 @@ impl Operators {
             }
             Route::Unavailable(why) => Err(unavailable(why)),
             _ => {
-                let why = "There is nothing at this path. Servers are at /mesos/, /marathon/, /service/NAME/ and /agent/ID/";
+                let why = "There is nothing at this path. The console is at /ui/. Servers are at /mesos/, /marathon/, /service/NAME/ and /agent/ID/";
                 Err(ErrorResponse::new(StatusCode::NOT_FOUND, why))
             }
         }

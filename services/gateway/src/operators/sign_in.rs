@@ -96,7 +96,7 @@ fn page(status: StatusCode, parameters: &Query, error: &str, provider: Option<&s
     let name = escape(parameters.get("uid").unwrap_or_default());
     let redirect = escape(redirect);
     let content = format!(
-        r#"<div class="head"><div><h1>Sign in</h1><p>To this cluster's gateway.</p></div></div>
+        r#"<div class="head"><div><h1>Sign in</h1><p>As a user of this cluster.</p></div></div>
 {above_form}
 <form class="form" method="post" action="/login">
   <input type="hidden" name="redirect" value="{redirect}">
