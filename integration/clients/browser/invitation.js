@@ -75,8 +75,9 @@ const useForms = async page => {
   const invitation = await copy(".form");
   await submit(page, "tokens", "Create a CI token", { Name: "pipeline", Path: "/shop" });
   const token = await copy(".form");
+  await page.reload();
   await page.goto(`${gateway}/ui/stack/shop`);
-  report("copied", { invitation, token, rollback: await copy("[aria-labelledby=releases] header") });
+  report("copied", { invitation, token, rollback: await copy("#release-rows") });
 };
 
 withBrowser(folder, ["--no-proxy-server"], async (/** @type {(options: object) => Promise<Page>} */ newPage) => {

@@ -116,6 +116,7 @@ const failRollout = async page => {
   await shows(page, "#merged-log", /ERROR broken/);
   await shows(page, "[aria-labelledby=versions]", /Failing/);
   await check(page, "rollout");
+  await page.click("#deployment header button");
   await open(page, "button[value=undo]");
   await shows(page, "[aria-labelledby=versions]", /Failed/);
   await check(page, "rolled-back");

@@ -75,7 +75,7 @@ pub fn pages(settings: ConsoleSettings) -> Pages {
         .route("/ui/", get(pages::home))
         .route("/ui/cluster", get(pages::cluster::show))
         .route("/ui/stacks", get(pages::stacks::list))
-        .route("/ui/stack/{name}", get(pages::stacks::show).post(pages::stack_actions::act))
+        .route("/ui/stack/{*name}", get(pages::stacks::show).post(pages::stack_actions::act))
         .route("/ui/apps", get(pages::apps::show))
         .route("/ui/new", get(pages::edit::app).post(pages::edit::send_app))
         .route("/ui/edit/{*id}", get(pages::edit::app).post(pages::edit::send_app))

@@ -44,7 +44,10 @@ pub fn message(text: &str) -> Prose {
 impl Prose {
     /// Formats tepui's own advice, without each clause that has a command which the user may not run at `path`.
     pub fn advice(text: &str, roles: &Roles, path: Option<&str>) -> Prose {
-        let is_allowed = |code: &str| !is_command(code) || roles.may_run(code, path);
+        let is_allowed = |code: &str| {
+            let mut parts = code.split(['|', '&']).map(|part| part.trim().trim_start_matches("sudo "));
+            parts.all(|part| !is_command(part) || roles.may_run(part, path))
+        };
         let may_follow = |step: &str| step.split('`').skip(1).step_by(2).all(is_allowed);
         let mut kept = String::new();
         for clause in clauses(text) {
@@ -81,12 +84,14 @@ impl Prose {
     }
 }
 
-/// Replaces Mesos' names for the states of tasks, such as `TASK_FAILED`.
+/// Replaces Mesos' names for resources and for the states of tasks, such as `TASK_FAILED`.
 fn in_words(text: &str) -> String {
     let words = text.split_inclusive([' ', ':', ',', '(', ')']).map(|word| {
         let state = word.trim_end_matches([' ', ':', ',', '(', ')']);
         match wire::v1::TaskState::from_str_name(state) {
             Some(_) => word.replace(state, &Status::of_task(state, None).text.to_lowercase()),
+            None if state == "cpus" => word.replace(state, "CPUs"),
+            None if state == "gpus" => word.replace(state, "GPUs"),
             None => word.to_owned(),
         }
     });
@@ -144,6 +149,19 @@ mod tests {
         let text = "TASK_FAILED: TASK_X; see `tepui job logs a`, and repeat it with `tepui job run a`";
         let html = Prose::advice(text, &Roles::only(Role::View, "/"), None).to_string();
         assert!(html.starts_with("failed: TASK_X; see <") && !html.contains("repeat"), "{html}");
+    }
+
+    #[test]
+    fn a_viewer_gets_no_command_that_follows_a_pipe_or_sudo() {
+        for text in ["run `tar -c . | tepui volume import /a`", "run `sudo tepui agents drain h`"] {
+            assert!(Prose::advice(text, &Roles::only(Role::View, "/"), None).is_empty(), "{text}");
+            assert!(!Prose::advice(text, &Roles::only(Role::Admin, "/"), None).is_empty(), "{text}");
+        }
+    }
+
+    #[test]
+    fn resources_keep_their_names_only_in_code() {
+        assert_eq!(message("2 cpus free; lower `cpus`").to_string(), "2 CPUs free; lower <code>cpus</code>");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::overview::FieldChange;
+use model::secrets::copies::without_digest;
 use model::text::shell_word;
 use serde_json::Value;
 
@@ -10,12 +11,14 @@ use crate::amounts::number;
 use crate::labels::is_internal;
 
 /// The forms' words for fields, and for the beginnings of their paths. Other fields keep the API's names.
-const NAMES: [(&str, &str); 14] = [
+const NAMES: [(&str, &str); 16] = [
     ("cmd", "Command"),
     ("command", "Command"),
     ("args", "Arguments"),
     ("cpus", "CPUs"),
     ("mem", "Memory, MiB"),
+    ("resourceLimits.cpus", "CPU limit"),
+    ("resourceLimits.mem", "Memory limit, MiB"),
     ("disk", "Disk, MiB"),
     ("instances", "Instances"),
     ("container.docker.image", "Image"),
@@ -61,7 +64,7 @@ pub fn settings(line: &str) -> String {
         if let Some((name, json)) = word.split_once('=')
             && let Ok(value @ (Value::Array(_) | Value::Object(_))) = serde_json::from_str(json)
         {
-            return format!("{name} ({})", text(&value));
+            return format!("{name} ({})", text(&value).replace("cpus:", "CPUs:").replace("mem:", "memory:"));
         }
         word.to_owned()
     });
@@ -85,7 +88,21 @@ fn leaves(path: &str, value: &Value) -> BTreeMap<String, String> {
     }
 }
 
+/// Rewrites the API's `healthChecks[0].path` as a path of [`leaves`].
+fn with_item_numbers(field: &str) -> String {
+    if let Some((list, rest)) = field.split_once('[')
+        && let Some((index, rest)) = rest.split_once(']')
+        && let Ok(index) = index.parse::<u16>()
+    {
+        return format!("{list}.{}{rest}", u32::from(index) + 1);
+    }
+    field.to_owned()
+}
+
 fn name_of(path: &str) -> String {
+    // Users choose the names of variables and labels.
+    let is_chosen = path.starts_with("env.") || path.starts_with("labels.");
+    let path = &if is_chosen { path.to_owned() } else { with_item_numbers(path) };
     let name = NAMES.iter().find_map(|(field, name)| match path.strip_prefix(field)? {
         "" => Some((*name).to_owned()),
         rest => {
@@ -113,6 +130,14 @@ pub fn changes(fields: &[FieldChange]) -> Vec<Change> {
     for field in fields {
         let old = leaves(&field.field, &field.old);
         let new = leaves(&field.field, &field.new);
+        // The defaults of a first health check, for example, would crowd out the other changes.
+        if old.is_empty() != new.is_empty() && (field.old.is_array() || field.new.is_array()) {
+            let name = name_of(&field.field);
+            let old = (!old.is_empty()).then(|| text(&field.old));
+            let new = (!new.is_empty()).then(|| text(&field.new));
+            changes.push(Change { name, old, new, is_internal: false });
+            continue;
+        }
         let mut paths: BTreeSet<&String> =
             old.keys().chain(new.keys()).filter(|path| old.get(*path) != new.get(*path)).collect();
         // Masked values look alike, but have changed.
@@ -126,7 +151,21 @@ pub fn changes(fields: &[FieldChange]) -> Vec<Change> {
             is_internal: path.strip_prefix("labels.").is_some_and(is_internal),
         }));
     }
-    changes
+    changes.into_iter().map(|change| edited_file(&change).unwrap_or(change)).collect()
+}
+
+/// A stack's files are stored as secrets with a digest in their names, so an edit shows as another secret.
+fn edited_file(change: &Change) -> Option<Change> {
+    let secret = without_digest(change.old.as_ref()?)?;
+    if without_digest(change.new.as_ref()?)? != secret {
+        return None;
+    }
+    Some(Change {
+        name: format!("Content of {}", secret.rsplit_once("/stack-")?.1),
+        old: Some("earlier".to_owned()),
+        new: Some("edited".to_owned()),
+        is_internal: change.is_internal,
+    })
 }
 
 #[cfg(test)]
@@ -139,7 +178,7 @@ mod tests {
     fn settings_lose_their_json() {
         assert_eq!(
             settings(r#"lab add=["ben"] quota={"cpus":2.0} a=[b"#),
-            "lab add (ben) quota (cpus: 2) a=[b"
+            "lab add (ben) quota (CPUs: 2) a=[b"
         );
     }
 
@@ -147,8 +186,11 @@ mod tests {
     fn changes_name_only_the_values_that_differ() {
         let fields = json!([
             {"field": "healthChecks", "old": [{"path": "/", "port": 1}], "new": [{"path": "/up", "port": 1}]},
+            {"field": "healthChecks[1].path", "old": "/", "new": "/up"},
             {"field": "args", "new": ["sh", "-c", "a b"]},
             {"field": "env.PW", "old": "(not shown)", "new": "(not shown)"},
+            {"field": "healthChecks", "old": [], "new": [{"path": "/", "port": 1}]},
+            {"field": "secrets.file0.source", "old": "/a/stack-b.conf-0123456789abcdef", "new": "/a/stack-b.conf-fedcba9876543210"},
         ]);
         let fields: Vec<FieldChange> = serde_json::from_value(fields).unwrap();
         let row =
@@ -157,8 +199,11 @@ mod tests {
             Vec::from_iter(changes(&fields).into_iter().map(row)),
             [
                 ["Health check 1, path", "/", "/up"],
+                ["Health check 2, path", "/", "/up"],
                 ["Arguments", "", "sh -c 'a b'"],
-                ["Variable PW", "(not shown)", "(not shown)"]
+                ["Variable PW", "(not shown)", "(not shown)"],
+                ["Health check", "", "path: /, port: 1"],
+                ["Content of b.conf", "earlier", "edited"],
             ]
         );
     }

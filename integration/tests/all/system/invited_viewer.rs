@@ -45,6 +45,9 @@ pub(super) fn check_console(site: &Site, server: &FreshHost) {
     super::builds::write_project(user);
     fs::write(user.path("shop/compose.yaml"), COMPOSE).or_fail("compose.yaml");
     user.run("TEPUI_BUILDER=buildah tepui apply -f shop --context=dora");
+    // A second release, so that there is one to return to.
+    user.run("echo '  idle: {build: ., command: [/bin/true], deploy: {replicas: 0}}' >>shop/compose.yaml");
+    user.run("TEPUI_BUILDER=buildah tepui apply -f shop --context=dora");
     site.wait_for("tepui app logs /shop/web | tail -n 1", |output| output.stdout.contains("request 6000"));
     server.run(BACKDATE);
     let link = user.run("tepui token create user --name=vera --role=view --link --context=dora");
@@ -61,7 +64,7 @@ pub(super) fn check_console(site: &Site, server: &FreshHost) {
         ("app", &["request 6000", "web@sha256:", "traefik.http"]),
         ("Tokens-vera", &["vera within /shop", "dora", &address, "current"]),
         ("team-shop", &["dora", "vera view /shop"]),
-        ("stack", &["://store.example", "Releases", "1 latest"]),
+        ("stack", &["://store.example", "Releases", "2 deployed last"]),
         ("app", &[user.run("tepui compose -p shop ps --format=json web | jq -r .Name").as_str()]),
         ("secrets-result", &["/shop/typed"]),
         ("team-bank", &["There is no such team"]),
@@ -152,6 +155,27 @@ fn check_refusals(site: &Site, server: &FreshHost) {
             assert!(reply.status == status && !reply.text.contains("hunter7"), "{path}: {}", reply.text);
         }
     }
+    for (path, body, cause) in [
+        ("invite", "name=admin&role=view&path=/shop", "the user admin exists"),
+        ("invite", "name=vera&role=edit&path=/shop", "the user vera exists"),
+        ("new-token", "name=pipeline&role=view&path=/shop", "its other tokens lose"),
+        ("invite", "name=admin&role=&path=/shop", "the user admin exists"),
+        ("invite", "name=ines&role=admin&path=/", "has an open invitation"),
+        ("set-secret", "path=/shop&value=hunter7", "is a team"),
+        ("set-secret", "path=/shop/&value=hunter7", "with a name"),
+    ] {
+        let reply = form(site, server, "default", path, body).send();
+        assert!(reply.status == 422 && reply.text.contains(cause), "{body}: {}", reply.text);
+    }
+    let foreign =
+        form(site, server, "default", "invite", body).with("--header", "Origin: https://other.example");
+    let shown = foreign.with("--header", "Sec-Fetch-Mode: navigate").send().text;
+    assert!(shown.starts_with("Refused"), "{shown}");
+    // A policy for the invitee would restrict this app too, so nobody could accept the invitation.
+    site.user.run("tepui app create --id=/loose/app --cpus=0.01 --mem=32 --command='exec sleep 999'");
+    let reply = form(site, server, "default", "invite", "name=eve&role=edit&path=/loose").send();
+    assert!(reply.status == 409 && reply.text.contains("has no workload policy"), "{}", reply.text);
+    site.user.run("tepui app delete /loose/app");
     assert_eq!(state(), before);
 }
 
@@ -160,7 +184,7 @@ fn check_results(site: &Site, server: &FreshHost, browser: &ThirdPartyClient) {
     let user = &site.user;
     let event = browser.events.iter().find(|event| event["event"] == "copied").or_fail("copied texts");
     let copied = |name: &str| event[name].as_str().or_fail(name);
-    assert_eq!(copied("rollback"), "tepui rollback -p shop");
+    assert_eq!(copied("rollback"), "tepui rollback -p shop 1");
     assert!(!json!(browser.events).to_string().contains("hunter7") && !server.log().contains("hunter7"));
     server.try_run("grep -rqF --include='*.log' hunter7 /var/lib/tepui").expect(1);
     user.run(&format!(
@@ -172,6 +196,7 @@ fn check_results(site: &Site, server: &FreshHost, browser: &ThirdPartyClient) {
     let value = user.run(&format!("{run} sh -c 'echo \"<$V>\"'"));
     assert_eq!(value, "<hunter7 +&ü\nb\n>");
 
+    assert_eq!(user.run("tepui token list | grep -c pipeline"), "1", "the page was reloaded");
     let pipeline = format!("TEPUI_TOKEN={} tepui app list", copied("token"));
     assert_contains(&user.run(&pipeline), &["/shop/web"]);
     let unused = user.run("tepui token create user --name=unwanted --role=view --path=/shop");

@@ -133,8 +133,12 @@ impl AgentPage {
         containers: Result<Vec<ExecutorUsage>, RequestError>,
         now: f64,
     ) -> AgentPage {
+        let is_silent = agent.disconnected.is_some() || (agent.problem.is_some() && containers.is_err());
         let containers = containers.unwrap_or_else(|why| {
-            frame.add_missing("The agent did not report its tasks' resource usage", &why);
+            frame.notes.push(format!(
+                "The agent did not report its tasks' resource usage. {}",
+                super::task::agent_failure(&why)
+            ));
             Vec::new()
         });
         let usage_by_task: BTreeMap<&str, &ExecutorUsage> =
@@ -143,6 +147,9 @@ impl AgentPage {
             let row = TaskRow::new(task, now);
             match usage_by_task.get(task.id.as_str()) {
                 Some(container) => row.using(memory_use(&container.statistics)),
+                None if is_silent && task.state == "TASK_RUNNING" => {
+                    TaskRow { status: Status::of_task("TASK_UNREACHABLE", None), ..row }
+                }
                 None => row,
             }
         });

@@ -1,9 +1,12 @@
 //! `/ui/agents`: list of agents with their state and utilisation.
 
+use std::time::Duration;
+
 use askama::Template;
 use axum::response::Response;
 use http::StatusCode;
 use model::overview::{Agent, AgentCounts, Agents, Named};
+use model::volumes::VolumeList;
 
 use super::{Pager, Search, agent_link, chips, link};
 use crate::amounts::{count, counted};
@@ -11,6 +14,8 @@ use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Look, Status, Time, UsageBar};
 use crate::session::PageRequest;
 use crate::time;
+
+const SILENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Sortable columns by the master's names for them.
 const SORTED: [(&str, &str); 7] = [
@@ -147,6 +152,12 @@ fn column(filter: &AgentFilter, key: &'static str, name: &'static str) -> Column
             (true, true) => "descending",
         },
     }
+}
+
+/// The ids of the agents that don't respond; none if the master doesn't tell in time.
+pub async fn silent(request: &PageRequest) -> Vec<String> {
+    let list = request.master().get_within::<VolumeList>("/volumes?path=/", SILENT_TIMEOUT).await;
+    list.into_iter().flat_map(|list| list.down).collect()
 }
 
 /// The state of an agent.

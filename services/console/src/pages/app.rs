@@ -107,6 +107,10 @@ pub async fn show(request: PageRequest, Path(path): Path<String>) -> Response {
     let id = id_of(&path);
     match read(&request, &id).await {
         Ok(mut data) => {
+            // The overview doesn't count instances on silent agents as running.
+            if data.overview.apps.iter().any(|row| (row.running as u64) < data.app.tasks_running) {
+                Box::pin(mark_unreachable(&request, &mut data.app.typed)).await;
+            }
             let as_data = match data.app.pod {
                 Some(_) => format!("GET {}::status", pod_path(&id)),
                 None => format!("GET {}?embed=app.tasks", api_path(&id)),
@@ -128,6 +132,14 @@ pub async fn show(request: PageRequest, Path(path): Path<String>) -> Response {
             )
         }
         Err(why) => error_page(&request, NavItem::Apps, "app", &why),
+    }
+}
+
+/// Marks the instances on agents that don't respond. Marathon learns of that only after the master's timeout.
+async fn mark_unreachable(request: &PageRequest, app: &mut App) {
+    let silent = super::agents::silent(request).await;
+    for instance in app.tasks.iter_mut().filter(|instance| silent.contains(&instance.slave_id)) {
+        "TASK_UNREACHABLE".clone_into(&mut instance.state);
     }
 }
 
@@ -192,6 +204,11 @@ impl AppPage {
     fn shows_requests(&self) -> bool {
         self.requests.charts.is_some()
             || self.addresses.addresses.iter().any(|address| is_web_url(&address.url))
+    }
+
+    /// Whether the deployment can be rolled back. Without an earlier version, that would delete the app.
+    fn may_undo(&self) -> bool {
+        self.frame.roles.may_edit(&self.app.id) && self.versions.changes.len() > 1
     }
 
     fn instance_name(&self, id: &str) -> String {
@@ -345,7 +362,7 @@ fn facts(app: &App, digests: &BTreeMap<String, String>) -> Vec<(String, String)>
     for (name, digest) in digests {
         add("Digest", if digests.len() == 1 { digest.clone() } else { format!("{name}@{digest}") });
     }
-    add("Command", app.cmd.clone());
+    add("Command", if app.cmd.is_empty() { app.args.join(" ") } else { app.cmd.clone() });
     for container in app.pod_containers() {
         let image = container.image.get().map_or("no image", |image| image.id.as_str());
         add(&format!("Container {}", container.name.as_str()), image.to_owned());

@@ -292,7 +292,9 @@ impl Source<'_> {
                 "The agent of {label} is of an older version, which can't search or page logs. Upgrade it, or download \
                  the log from the task's page."
             )),
-            Ok(Err(why)) => Err(format!("The log of {label} can't be read. {}", why.text())),
+            Ok(Err(why)) => {
+                Err(format!("The log of {label} can't be read. {}", super::task::agent_failure(&why)))
+            }
             Err(_) => Err(format!("The agent of {label} didn't answer in time.")),
         }
     }

@@ -80,7 +80,7 @@ pub async fn read(request: &PageRequest, framework: &str, app: &App) -> Usage {
         notes.push(format!(
             "The charts have no data for {}. {}",
             counted(failed.len(), "agent", "agents"),
-            why.text()
+            super::task::agent_failure(why)
         ));
     }
     let executors = answers.iter().flatten().flat_map(|history| &history.executors);

@@ -150,6 +150,7 @@ fn run_status(run: &JobRun) -> Status {
         "succeeded" => (Look::Ok, "Succeeded"),
         "failed" => (Look::Bad, "Failed"),
         "running" => (Look::Run, "Running"),
+        "waiting" if run.attempts > 0 => (Look::Wait, "Waiting to retry"),
         "waiting" => (Look::Wait, "Waiting"),
         "missed" => (Look::Warn, "Missed"),
         "killed" => (Look::Off, "Stopped"),

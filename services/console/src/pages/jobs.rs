@@ -111,6 +111,10 @@ pub fn state(job: &JobRow, now: f64) -> Status {
         "failing" => (Look::Bad, "Failed".to_owned()),
         "missed" => (Look::Warn, "Missed".to_owned()),
         "waiting" => (Look::Wait, format!("Waiting, {since}")),
+        // A run that is open, but not in the queue, waits for its next attempt.
+        _ if job.runs.last().is_some_and(|run| run == "waiting") => {
+            (Look::Wait, "Waiting to retry".to_owned())
+        }
         "succeeded" => (Look::Ok, "Succeeded".to_owned()),
         _ => (Look::Off, "Not run yet".to_owned()),
     };

@@ -16,11 +16,14 @@ const SCHEDULER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Asks the master, and the schedulers that the console is configured with.
 async fn fetch_users(request: &PageRequest) -> SecretUsers {
     let Ok(inventory) = request.master().get::<Inventory>(INVENTORY_PATH).await else {
-        return SecretUsers::unavailable("the master doesn't list them".to_owned());
+        return SecretUsers::unavailable("the cluster doesn't list them".to_owned());
     };
     let mut definitions = Vec::new();
     let mut unknown = Vec::new();
-    for (name, scheduler) in [("Marathon", request.marathon().ok()), ("Chronos", request.chronos().ok())] {
+    for (name, scheduler) in [
+        ("the scheduler of apps", request.marathon().ok()),
+        ("the scheduler of jobs", request.chronos().ok()),
+    ] {
         let Some(scheduler) = scheduler else { continue };
         match Box::pin(scheduler.get_within::<Definitions>(DEFINITIONS_PATH, SCHEDULER_TIMEOUT)).await {
             Ok(reported) => definitions.push(reported),
@@ -56,7 +59,7 @@ pub async fn show(request: PageRequest) -> Response {
         title: "Secrets",
         noun: "secrets",
         source: "tepui secret list",
-        summary: "Only workloads get the values.",
+        summary: "Only the workloads in a secret's directory get its value, when they start.",
         button: Some(Button {
             text: "Set a secret",
             href: "/ui/set-secret",

@@ -104,7 +104,7 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
                 is_known = is_for_master;
             }
             Err(why) if is_for_master => {
-                return refused(&format!("The master can't verify the credentials. {}", why.text())).await;
+                return refused(&format!("The cluster can't verify the credentials. {}", why.text())).await;
             }
             Ok(false) | Err(_) => {}
         }

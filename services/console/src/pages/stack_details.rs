@@ -101,6 +101,12 @@ impl Details {
         }
     }
 
+    /// Whether a good release may differ from what runs, so that a rollback needs no number.
+    pub fn has_rollback_target(&self) -> bool {
+        let runs_newest = self.history.first().is_some_and(|result| result.is_success);
+        self.releases.iter().skip(usize::from(runs_newest)).any(|release| release.is_good)
+    }
+
     pub async fn read(request: &PageRequest, stack: &str, apps: &[WithJson<App>]) -> Details {
         Details::new(apps, &record(request, stack).await.unwrap_or_default())
     }
@@ -188,4 +194,26 @@ async fn last_run(request: &PageRequest, framework: &str, job: &str) -> Option<(
     let history: WithJson<History> = request.chronos().ok()?.get(&path).await.ok()?;
     let task = history.runs.iter().find_map(|run| run.task.as_ref())?;
     Some((job.to_owned(), app_log::locate(framework, &App::default(), &task.id, &task.agent)))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_rollback_without_a_number_needs_a_good_release_that_does_not_run() {
+        for (good, is_success, expected) in
+            [(1, true, true), (2, true, false), (2, false, true), (0, false, false)]
+        {
+            let releases = [2, 1].map(|number| json!({"number": number, "is_good": number == good}));
+            let details = Details {
+                releases: serde_json::from_value(json!(releases)).unwrap(),
+                history: vec![StackResult { is_success, ..StackResult::default() }],
+                ..Details::new(&[], &StackRecord::default())
+            };
+            assert_eq!(details.has_rollback_target(), expected, "{good} {is_success}");
+        }
+    }
 }

@@ -164,7 +164,7 @@ async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestErr
     // The record outlasts the apps and jobs, and so do their logs.
     let record = Box::pin(stack_details::record(request, name)).await;
     if summary.is_none() && record.is_none() {
-        let why = format!("No app or job that you may see has the label {STACK_LABEL}={name}.");
+        let why = format!("No stack that you may see is named {name}.");
         return Err(RequestError::Refused(StatusCode::NOT_FOUND, why));
     }
     let summary = summary.unwrap_or_default();

@@ -11,6 +11,7 @@ use client::{ExecutorUsage, Statistics};
 use http::StatusCode;
 use model::overview::Task;
 use model::text::shell_word;
+use sdk::http::HttpError;
 use security::access::PATH_LABEL;
 use wire::query::encode;
 
@@ -56,7 +57,7 @@ impl TaskRow {
             cpus: number(task.resources.cpus),
             mem: megabytes(task.resources.mem),
             mem_used: String::new(),
-            age: Time::age(task.began, now),
+            age: if task.began > 0.0 { Time::age(task.began, now) } else { Time::unknown() },
         }
     }
 
@@ -122,7 +123,7 @@ pub async fn find(request: &PageRequest, framework: &str, id: &str) -> Result<Ta
 }
 
 pub async fn show(request: PageRequest, Path((framework, id)): Path<(String, String)>) -> Response {
-    let task = match find(&request, &framework, &id).await {
+    let mut task = match find(&request, &framework, &id).await {
         Ok(task) => task,
         Err(why) => return error_page(&request, NavItem::Other, "task", &why),
     };
@@ -142,6 +143,12 @@ pub async fn show(request: PageRequest, Path((framework, id)): Path<(String, Str
         container(&request, &task),
         Box::pin(InstanceNames::fetch_name(&request, &task.id)),
     );
+    if task.state == "TASK_RUNNING"
+        && files.is_err()
+        && super::agents::silent(&request).await.contains(&task.agent_id)
+    {
+        "TASK_UNREACHABLE".clone_into(&mut task.state);
+    }
     let name = name.unwrap_or_else(|| task_name(&task));
     let title = format!("{name} on {}", task.hostname.as_deref().unwrap_or_default());
     let data = link("/overview/task", &[("task_id", &id), ("framework_id", &framework)]);
@@ -156,6 +163,18 @@ async fn container(request: &PageRequest, task: &Task) -> Option<ExecutorUsage> 
     let path = format!("/agent/{agent}/containers?container_id={container}");
     let containers = request.master().get_within::<Vec<ExecutorUsage>>(&path, STATISTICS_TIMEOUT).await;
     containers.ok()?.into_iter().next()
+}
+
+/// Why a request to an agent has failed. The error itself names the master that passes it on, or Mesos' path of a sandbox.
+pub fn agent_failure(why: &RequestError) -> String {
+    match why {
+        RequestError::Refused(StatusCode::NOT_FOUND, text) if text.contains("/executors/") => {
+            "Its agent has no such file. The task may never have started, or its files were cleaned up."
+                .to_owned()
+        }
+        RequestError::Unreachable(HttpError::Late { .. }) => "The agent didn't answer in time.".to_owned(),
+        _ => why.text(),
+    }
 }
 
 /// Data from the task's agent.
@@ -191,11 +210,11 @@ impl TaskPage {
             addresses: addresses(&task, container),
             uses: container.map(|container| uses(&container.statistics, &task, now)).unwrap_or_default(),
             now,
-            logs: agent_data.logs.map_err(|why| why.text()),
+            logs: agent_data.logs.map_err(|why| agent_failure(&why)),
             log: MergedLog::default(),
             directory: agent_data.directory,
             dir_up,
-            files: agent_data.files.map_err(|why| why.text()),
+            files: agent_data.files.map_err(|why| agent_failure(&why)),
             streams: [stream("Both", ""), stream("stdout", "stdout"), stream("stderr", "stderr")],
             terminal,
             // Frameworks choose the ids of their tasks, so an id in a copied command must not run anything.
