@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use authority::{CiToken, GATEWAY_PORT, Login, ServerAddress};
 use clap::{ArgMatches, Command};
 use client::MASTER_PREFIX;
 use client::context::ContextName;
 use client::sso::messages::SignedIn;
-use client::sso::{DevicePoll, SignInClient};
+use client::sso::{DevicePoll, SignInClient, SignInError};
 use command_line::connection::{self, Connection};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed, usage};
@@ -96,7 +96,13 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let masters = Connection::new(&flags).anonymous_masters()?;
     let signed_in = block_on(async {
         let master = masters.leader().await.map_err(failed)?;
-        sign_in(&SignInClient::new(&masters.http, master.address)).await.map_err(failed)
+        let signed_in = sign_in(&SignInClient::new(&masters.http, master.address.clone())).await;
+        signed_in.map_err(|error| match error.downcast_ref() {
+            Some(SignInError::Unreachable(why)) if !login_flags.master.master.is_given() => {
+                failed(anyhow!(client::no_server("master", &[(&master.address, why)])))
+            }
+            _ => failed(error),
+        })
     })?;
     let written = write_token(&file, &signed_in.token);
     written.with_context(|| format!("can't write the token to {}", file.display())).map_err(failed)?;

@@ -59,7 +59,8 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         Err(CommandError::Failed(error)) if error.is::<NoCluster>() && !needs_server => {
             let (master, list) =
                 block_on(daemons::fetch(Connection::new(&flags)))?.ok_or_else(|| failed(error))?;
-            let text = format!("Master: {master}, without `tepui server`\n{}", sections(&list.problems));
+            let text =
+                format!("Master: {master}, of `tepui dev` or separate daemons\n{}", sections(&list.problems));
             print::result(as_json, &json!(list), &text).map_err(failed)?;
             return Ok(exit_code(&list.problems, is_strict));
         }

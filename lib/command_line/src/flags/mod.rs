@@ -527,7 +527,15 @@ fn arg(flag: &Flag) -> Arg {
 
 /// The help shows flags of all commands after those of the command.
 fn heading(flag: &str) -> Option<&'static str> {
-    let common_flags = ["config_dir", "log_format", "context", "credential", "token_file"];
+    let common_flags = [
+        "config_dir",
+        "log_format",
+        "context",
+        "credential",
+        "token_file",
+        "content_type",
+        "reconnect_timeout",
+    ];
     (common_flags.contains(&flag) || flag.starts_with("ssl_")).then_some(CONNECTION_HEADING)
 }
 
