@@ -94,12 +94,15 @@ fn find_unsupported(key: &Key, before: &Routes, after: &Routes, warnings: &[Prob
 type Routes = BTreeMap<Key, Vec<Exposures>>;
 
 pub(crate) fn routes_of(definition: &Definition) -> Vec<Exposures> {
+    if let Some(app) = definition.app()
+        && !app.pod.is_set()
+    {
+        return vec![app_routes(app, &app.labels.to_json().unwrap_or_default())];
+    }
     let json = definition.to_json();
     // Marathon lists a pod as an app, with its definition in `pod`.
-    if let Some(containers) = json["containers"].as_array().or(json["pod"]["containers"].as_array()) {
-        return containers.iter().map(container_routes).collect();
-    }
-    definition.app().map(|app| app_routes(app, &json["labels"])).into_iter().collect()
+    let containers = json["containers"].as_array().or(json["pod"]["containers"].as_array());
+    containers.into_iter().flatten().map(container_routes).collect()
 }
 
 fn app_routes(app: &AppDefinition, labels: &Value) -> Exposures {

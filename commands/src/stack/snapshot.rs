@@ -78,9 +78,14 @@ pub(super) struct Snapshot {
 
 impl Snapshot {
     pub async fn fetch(clients: &Clients) -> anyhow::Result<Snapshot> {
+        Ok(Snapshot::fetch_with_apps(clients, "/v2/apps").await?.0)
+    }
+
+    /// A snapshot with only the apps that Marathon lists at `path`, and that list.
+    pub async fn fetch_with_apps(clients: &Clients, path: &str) -> anyhow::Result<(Snapshot, Vec<Value>)> {
         let Clients { marathon, chronos, master, .. } = clients;
         let (apps, resident, deployments, networks, jobs) = tokio::join!(
-            Box::pin(marathon.get::<BTreeMap<String, Vec<Value>>>("/v2/apps")),
+            Box::pin(marathon.get::<BTreeMap<String, Vec<Value>>>(path)),
             Box::pin(marathon.get::<Volumes>("/v2/volumes")),
             Box::pin(marathon.get("/v2/deployments")),
             Box::pin(master.networks()),
@@ -89,8 +94,9 @@ impl Snapshot {
         let mut snapshot = Snapshot { deployments: deployments?, networks: networks?, ..Snapshot::default() };
         let mut resident: BTreeMap<_, _> =
             resident?.apps.into_iter().map(|app| (app.id, app.volumes)).collect();
-        for json in apps?.remove("apps").unwrap_or_default() {
-            let definition = Definition::of_app(&json);
+        let apps = apps?.remove("apps").unwrap_or_default();
+        for json in &apps {
+            let definition = Definition::of_app(json);
             let kind =
                 if definition.app().is_some_and(|app| app.pod.is_set()) { Kind::Pod } else { Kind::App };
             let key = Key::new(kind, definition.id());
@@ -111,7 +117,7 @@ impl Snapshot {
         {
             snapshot.objects.insert(Key::new(kind, definition.id()), Deployed { definition, volumes: None });
         }
-        Ok(snapshot)
+        Ok((snapshot, apps))
     }
 
     /// Files the stack's jobs under their names in the files. Chronos lists a job as `TEAM.NAME` if its name belongs to

@@ -149,8 +149,8 @@ impl Release {
     /// Identifies what a rollback would restore. It ignores one-shot jobs, counts, restarts, and pins that follow data.
     pub fn digest(&self) -> String {
         let restored = self.objects.iter().filter(|object| !object.traits.one_shot);
-        let parts: Vec<Value> = restored.map(|object| json!([object.id, self.essence(object)])).collect();
-        hash(json!(parts).to_string().as_bytes())
+        let parts: Value = restored.map(|object| vec![json!(object.id), self.essence(object)]).collect();
+        hash(parts.to_string().as_bytes())
     }
 
     /// The part of a definition that counts for the digest.
@@ -170,7 +170,7 @@ impl Release {
         if self.is_tied_to_host(object) {
             set_pin(&mut definition, None);
         }
-        json!([definition, is_global])
+        Value::Array(vec![definition.to_json(), is_global.into()])
     }
 
     pub fn is_placed(&self, object: &StoredObject) -> bool {

@@ -13,11 +13,13 @@ mod tests;
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
+use api::responses::{IdOnly, view};
 use api::{Count, PathId};
 use client::stack_apps::{StackApps, stopped_count};
 use client::{App, Error, pod_path};
 use http::StatusCode;
 use model::image_pull::RESOLVED_FIELD;
+use model::overview::STACK_LABEL;
 use model::releases::{NewRelease, ReleaseSummary};
 use model::stacks::{StackChange, StackRecord};
 use serde_json::{Value, json};
@@ -120,20 +122,18 @@ pub(super) async fn keep_restored(lease: &Lease<'_>, restored: &Restored, outcom
 async fn capture(clients: &Clients, plan: &Plan) -> anyhow::Result<Release> {
     let marathon = &clients.marathon;
     let path = format!("{}&embed={RESOLVED_FIELD}", StackApps::PATH);
-    let (snapshot, apps) =
-        tokio::join!(Box::pin(Snapshot::fetch(clients)), Box::pin(marathon.get::<StackApps>(&path)));
-    let mut snapshot = snapshot?;
+    let (mut snapshot, apps) = Box::pin(Snapshot::fetch_with_apps(clients, &path)).await?;
     snapshot.match_job_names(&plan.stack);
     let mut shown = BTreeMap::new();
-    for app in apps?.of_stack(&plan.stack.name) {
-        let mut definition = app.json;
+    for mut definition in apps.into_iter().filter(|app| app["labels"][STACK_LABEL] == plan.stack.name) {
+        let id = view::<IdOnly>(&definition).id;
         // The list presents a pod as an app.
-        if app.typed.pod.is_some() {
+        if definition["pod"].is_object() {
             let images = definition[RESOLVED_FIELD].take();
-            definition = marathon.get::<Value>(&pod_path(&PathId::new(&app.typed.id))).await?;
+            definition = marathon.get::<Value>(&pod_path(&PathId::new(&id))).await?;
             definition[RESOLVED_FIELD] = images;
         }
-        shown.insert(app.typed.id, definition);
+        shown.insert(id, definition);
     }
     Ok(Release::capture(plan, &snapshot, &shown))
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize as _;
-use serde_json::{Number, Value, json};
+use serde_json::{Map, Number, Value, json};
 
 use crate::Count;
 
@@ -33,7 +33,27 @@ macro_rules! scalars {
         }
     )*};
 }
-scalars!(bool, u16, Number, String, Count, Value);
+scalars!(bool, u16, Number, Count);
+
+impl Json for String {
+    fn read(json: &Value) -> Option<Self> {
+        json.as_str().map(str::to_owned)
+    }
+
+    fn to_json(&self) -> Value {
+        self.as_str().into()
+    }
+}
+
+impl Json for Value {
+    fn read(json: &Value) -> Option<Self> {
+        Some(json.clone())
+    }
+
+    fn to_json(&self) -> Value {
+        self.clone()
+    }
+}
 
 impl<T: Json> Json for Vec<T> {
     fn read(json: &Value) -> Option<Self> {
@@ -67,7 +87,12 @@ pub enum Field<T> {
 
 impl<T: Json + Clone> Field<T> {
     pub fn from_json(json: Option<Value>) -> Self {
-        json.map_or(Field::Absent, |json| T::read(&json).map_or(Field::Raw(json), Field::Typed))
+        Field::read(json.as_ref())
+    }
+
+    pub(super) fn read(json: Option<&Value>) -> Self {
+        let Some(json) = json else { return Field::Absent };
+        T::read(json).map_or_else(|| Field::Raw(json.clone()), Field::Typed)
     }
 
     pub fn to_json(&self) -> Option<Value> {
@@ -199,12 +224,12 @@ macro_rules! objects {
 
         impl $name {
             pub fn from_json(json: &Value) -> Self {
-                let Some(mut keys) = json.as_object().cloned() else {
+                let Some(keys) = json.as_object() else {
                     return Self { unknown: Some(json.clone()), ..Self::default() };
                 };
                 Self {
-                    $($field: Field::from_json(keys.remove(objects!(@key $field $($key)?))),)*
-                    unknown: (!keys.is_empty()).then(|| keys.into()),
+                    $($field: Field::read(keys.get(objects!(@key $field $($key)?))),)*
+                    unknown: super::field::unknown_keys(keys, &[$(objects!(@key $field $($key)?)),*]),
                 }
             }
 
@@ -247,6 +272,13 @@ macro_rules! objects {
     )*};
 }
 pub(super) use objects;
+
+/// The keys of an object that aren't declared; `None` if there is none.
+pub(super) fn unknown_keys(keys: &Map<String, Value>, declared: &[&str]) -> Option<Value> {
+    let unknown = keys.iter().filter(|(key, _)| !declared.contains(&key.as_str()));
+    let unknown: Map<String, Value> = unknown.map(|(key, value)| (key.clone(), value.clone())).collect();
+    if unknown.is_empty() { None } else { Some(unknown.into()) }
+}
 
 /// Joins declared and unknown keys. A value that was not an object stays until one of its fields is set.
 pub(super) fn write_object(fields: Vec<(&str, Option<Value>)>, unknown: Option<Value>) -> Value {

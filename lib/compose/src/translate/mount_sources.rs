@@ -497,13 +497,13 @@ fn note_unreachable_agents(service: &Service<'_>, decided: &Decided<'_>) {
 /// Notes a mount that doesn't share its files with one around it, although it would on Docker.
 fn note_separation(service: &Service<'_>, inner: &Decided<'_>, all: &[Decided<'_>]) {
     // The nearest such mount, with the path from there.
-    let separate = all.iter().filter_map(|outer| {
+    let written = all.iter().filter(|outer| outer.mount.is_writable || inner.mount.is_writable);
+    let separate = written.filter_map(|outer| {
         let rest = inner.mount.real.strip_prefix(&outer.mount.real).ok()?;
         let is_nested_alike = outer.bind.service == inner.bind.service
             && Path::new(outer.bind.target).join(rest) == Path::new(inner.bind.target);
         let is_shared = below(&outer.place, rest).as_ref() == Some(&inner.place);
-        let is_written = outer.mount.is_writable || inner.mount.is_writable;
-        (is_written && !is_shared && !is_nested_alike).then_some((outer, rest))
+        (!is_shared && !is_nested_alike).then_some((outer, rest))
     });
     let Some((outer, rest)) = separate.min_by_key(|(_, rest)| rest.components().count()) else { return };
     let context = service.context;
