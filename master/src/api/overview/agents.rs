@@ -96,14 +96,15 @@ pub fn list(view: &ClientView<'_>, query: &Query) -> Agents {
     let list_query = ListQuery::new(|name| query.get(name));
     let wanted_state = query.get("state").filter(|state| !["", "all"].contains(state));
     let id = query.get("agent_id").filter(|id| !id.is_empty());
-    let mut tasks = tasks_by_agent(view);
+    // Each list of problems asks for the recovered agents, of which there are mostly none.
+    let tasks = std::cell::LazyCell::new(|| tasks_by_agent(view));
     let wanted = rows(view.whole).filter(|row| {
         id.is_none_or(|id| row.id == id)
             && wanted_state.is_none_or(|wanted| row.state == wanted)
             && list_query.matches(|| text(row))
     });
     let mut rows: Vec<Row<'_>> =
-        wanted.map(|row| Row { tasks: tasks.remove(row.id).unwrap_or(0), ..row }).collect();
+        wanted.map(|row| Row { tasks: tasks.get(row.id).copied().unwrap_or(0), ..row }).collect();
     let sort = query.get("sort").unwrap_or_default();
     let descends = query.get("order") == Some("desc");
     rows.sort_by(|a, b| {

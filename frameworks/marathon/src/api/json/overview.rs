@@ -131,7 +131,7 @@ impl View {
         let lost = self.count_lost_residents(id, spec);
         // Instances on silent agents don't count as running.
         let on_silent_agents = self.silent_hosts(id, silent).len();
-        let state = match self.app_state(now, id, app, goal) {
+        let state = match self.app_state(now, id, app, goal, &counts) {
             "running" | "healthy" if on_silent_agents > 0 => UNKNOWN_STATE,
             state => state,
         };

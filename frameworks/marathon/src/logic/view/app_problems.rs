@@ -9,6 +9,7 @@ use model::problems::{Problem, ProblemKind, Subject};
 use model::{Moment, TaskState};
 
 use super::explanation::Gist;
+use super::tasks::TaskCounts;
 use crate::logic::spec::Spec;
 use crate::logic::state::{AppState, Goal, InstanceState, View};
 
@@ -91,8 +92,14 @@ impl View {
     }
 
     /// The state of an app in one word. The first that applies wins, so problems hide the other states.
-    pub fn app_state(&self, now: Moment, id: &PathId, app: &AppState, goal: &Goal) -> &'static str {
-        let counts = self.task_counts(now, id);
+    pub fn app_state(
+        &self,
+        now: Moment,
+        id: &PathId,
+        app: &AppState,
+        goal: &Goal,
+        counts: &TaskCounts,
+    ) -> &'static str {
         let spec = &goal.spec;
         let instances = goal.count.number().unwrap_or(app.agents);
         let exits = &app.record.exits;
@@ -143,7 +150,8 @@ impl View {
                     .push(Problem::warning(ProblemKind::VolumeMoving, subject, cause, remedy).owned_by(id));
                 continue;
             }
-            if matches!(self.app_state(now, id, app, goal), "finished" | "failed") {
+            let state = self.app_state(now, id, app, goal, &self.task_counts(now, id));
+            if matches!(state, "finished" | "failed") {
                 problems.extend(exit_problem(id, app, &goal.spec));
                 continue;
             }
@@ -151,7 +159,7 @@ impl View {
             let is_down = goal.count.number() != Some(0)
                 && !self.instances_of(id).any(|(_, instance)| instance.can_serve());
             let is_overdue = app.record.rollout.is_some() && now.since(app.rollout_began) > DEPLOYMENT_TIME;
-            let failure = problem_kind(self.app_state(now, id, app, goal));
+            let failure = problem_kind(state);
             unsuspended_apps += usize::from(goal.count.number() != Some(0));
             has_failures |= is_down && failure.is_some();
             let (kind, prefix) = match failure {

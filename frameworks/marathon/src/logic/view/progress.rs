@@ -61,7 +61,7 @@ impl View {
             .find(|ended| exits.finished() > 0 && ended.is_failure == (exits.failed() > 0));
         let awaiting_ports = self.instances_of(id).filter(|(_, instance)| instance.awaits_ports());
         Some(Progress {
-            state: self.app_state(now, id, app, goal),
+            state: self.app_state(now, id, app, goal, &self.task_counts(now, id)),
             is_held,
             is_unhealthy,
             is_server: goal.spec.is_server(),

@@ -15,6 +15,9 @@ const MAX_HOSTS: usize = 3;
 impl View {
     /// The host of each running instance whose agent has one of these ids.
     pub fn silent_hosts(&self, app: &PathId, agents: &BTreeSet<String>) -> Vec<&str> {
+        if agents.is_empty() {
+            return Vec::new();
+        }
         let mut hosts = Vec::new();
         for (_, instance) in self.instances_of(app) {
             let agent = &instance.record.agent;
