@@ -247,11 +247,13 @@ fn a_second_kill_can_shorten_the_grace_period() {
     let cluster = Cluster::start();
     let mut scheduler = cluster.scheduler();
     scheduler.start(|offer| {
-        let mut task = task("slow", offer, shell("trap '' TERM; while :; do sleep 0.05; done"));
+        let mut task = task("slow", offer, shell("trap '' TERM; touch ready; while :; do sleep 0.05; done"));
         task["kill_policy"] = json!({"grace_period": {"nanoseconds": 600_000_000_000_u64}});
         task
     });
     scheduler.wait_for("slow", "TASK_RUNNING");
+    let ready = cluster.sandbox(scheduler.id(), "slow").join("ready");
+    eventually("the task ignores SIGTERM", || ready.exists().then_some(()));
     scheduler.kill("slow");
     scheduler.wait_for("slow", "TASK_KILLING");
     // Mesos: a repeated KILL with a kill_policy overrides the grace period that runs.

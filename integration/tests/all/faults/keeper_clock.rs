@@ -62,6 +62,8 @@ fn a_grace_period_keeps_its_length_when_the_clock_jumps() {
     for (number, by) in [HOUR, -HOUR, 0].into_iter().enumerate() {
         let id = format!("killed-{number}");
         start_stubborn_task(&mut scheduler, &id, &fields);
+        let mark = cluster.sandbox(scheduler.id(), &id).join("now");
+        eventually("the task ignores SIGTERM", || mark.exists().then_some(()));
         let start = Instant::now();
         scheduler.kill(&id);
         scheduler.wait_for(&id, "TASK_KILLING");
