@@ -56,6 +56,8 @@ pub(super) async fn handle(
         });
     }
     let chunk = CHUNKS.read(request).await?;
-    let is_written = blocking(move || job.write(offset, &chunk)).await?.map_err(refusal)?;
+    // This thread frees the buffer, since mimalloc is slow to reuse blocks that other threads have freed.
+    let shared = chunk.clone();
+    let is_written = blocking(move || job.write(offset, &shared)).await?.map_err(refusal)?;
     Ok(empty(if is_written { StatusCode::OK } else { StatusCode::ACCEPTED }))
 }

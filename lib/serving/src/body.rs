@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt as _};
 use http::header::CONTENT_ENCODING;
 use http::{Request, StatusCode};
-use http_body::{Frame, SizeHint};
+use http_body::{Body as _, Frame, SizeHint};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, LengthLimitError, Limited, StreamBody};
 use tokio::sync::{Semaphore, mpsc};
@@ -98,6 +98,8 @@ impl http_body::Body for Body {
 const SMALL_BODY: usize = 64 << 10;
 /// Maximum number of larger bodies that are read at a time.
 const MAX_LARGE_BODIES: usize = 32;
+/// How much of an announced length is allocated at once. A buffer that doubles takes up to three times its content.
+const MAX_RESERVED_BYTES: u64 = 4 << 20;
 /// Timeout for receiving a body.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -146,6 +148,7 @@ impl BodyReader {
         if !self.take(&mut body, &mut bytes, SMALL_BODY).await? {
             // The semaphore is never closed.
             let _permit = self.permits.acquire().await.ok();
+            bytes.reserve(body.size_hint().lower().min(MAX_RESERVED_BYTES) as usize);
             self.take(&mut body, &mut bytes, usize::MAX).await?;
         }
         if is_gzip { self.unpack(bytes.freeze()).await } else { Ok(bytes.freeze()) }
