@@ -112,10 +112,8 @@ pub fn exceeded_limit(quotas: &Quotas, role: &str, needed: &Resources) -> Option
             let quota = quotas.get(role)?.get(*name)?;
             let amount = needed.scalar(name);
             (amount > Milli::ZERO && quota.consumed + amount > quota.limit).then(|| {
-                let text = format!(
-                    "the role {role} has a limit of {} {unit} and uses {}",
-                    quota.limit, quota.consumed
-                );
+                let text =
+                    format!("{role} has a limit of {} {unit} and uses {}", quota.limit, quota.consumed);
                 (text, amount)
             })
         })

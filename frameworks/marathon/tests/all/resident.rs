@@ -448,6 +448,6 @@ fn role_quota_limit_is_reported() {
     let disk = QuotaLimit { limit: Milli::from_millis(150_000), consumed: Milli::from_millis(100_000) };
     let quotas = [("marathon".to_owned(), [("disk".to_owned(), disk)].into())].into();
     fixture.scheduler.step(Event::Check(CheckEvent::Quotas(Arc::new(quotas))));
-    let expected = "1 instance waits for quota: the role marathon has a limit of 150 MiB of disk and uses 100; an instance needs 100";
+    let expected = "1 instance waits for quota: marathon has a limit of 150 MiB of disk and uses 100; an instance needs 100";
     assert_eq!(fixture.headline(), expected);
 }
