@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use authority::{CreatedToken, JoinToken, NewToken, ServerAddress, TokenKind, User};
 use clap::{Arg, ArgMatches, Command};
-use client::new_tokens::{ci_token, ci_token_request, demotion_warning};
+use client::new_tokens::{ci_token, ci_token_request, demotion_warning, second_invitation_warning};
+use client::tokens::Token;
 use command_line::cluster_api::ClusterApi;
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, block_on, failed, run_async, usage};
@@ -86,6 +87,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             .await;
             if user.role.is_none() && !has_roles {
                 create_flags.path.refuse("needs --role, too, unless the user has a role already")?;
+            }
+            let tokens: Vec<Token> = Box::pin(api.get(JOIN_TOKENS)).await.unwrap_or_default();
+            if let Some(warning) = second_invitation_warning(&tokens, user) {
+                print::note(print::visible(&format!("warning: {warning}; see `tepui token list`")));
             }
         }
         create_join_token(&api, &request, servers, as_json, as_link).await.map_err(failed)?;

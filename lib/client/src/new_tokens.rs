@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::delegated::{RequestError, Server};
 use crate::json_request;
-use crate::tokens::{ISSUED_TOKENS, JOIN_TOKENS};
+use crate::tokens::{ISSUED_TOKENS, JOIN_TOKENS, Token};
 
 /// Default lifetime of a CI token.
 pub const CI_LIFETIME: Duration = Duration::from_secs(90 * authority::DAY);
@@ -83,6 +83,19 @@ pub fn namesake_warning(record: &AccessRecord, user: &User) -> Option<String> {
         "the user {} exists, with {}, and the invitation signs in as that user",
         user.name,
         roles.join(", ")
+    ))
+}
+
+/// Says that the name has an open invitation with another role or path. Both recipients would be the same user.
+pub fn second_invitation_warning(tokens: &[Token], user: &User) -> Option<String> {
+    let other = tokens
+        .iter()
+        .filter(|token| token.kind == "user")
+        .filter_map(|token| token.user.as_ref())
+        .find(|other| other.name == user.name && (other.role != user.role || other.path != user.path))?;
+    Some(format!(
+        "{} has an open invitation with another role, and both sign in as the same user",
+        other.name
     ))
 }
 

@@ -40,7 +40,12 @@ fn a_team_admin_manages_logins_without_changing_roles() {
     }
 
     let early = user.run("tepui token create user --name=vera --context=anna");
-    log_in(&site, "anna", "--name=vera --role=view", "vera");
+    let second = user.try_run("tepui token create user --name=vera --role=view --context=anna").expect(0);
+    assert_has(&second.stderr, "vera has an open invitation with another role");
+    user.run(&format!(
+        "tepui login --join={} --context=vera && tepui context use default",
+        second.stdout.trim()
+    ));
     user.run(&format!("tepui login --join={early} --context=early && tepui context use default"));
     log_in(&site, "anna", "--name=vera", "laptop");
     log_in(&site, "anna", "--name=erik --path=/shop", "erik2");

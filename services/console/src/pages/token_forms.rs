@@ -6,6 +6,7 @@ use bytes::Bytes;
 use client::delegated::RequestError;
 use client::new_tokens::{
     ServerAddress, TokenOrder, User, demotion_warning, holder_warning, namesake_warning,
+    second_invitation_warning,
 };
 use http::StatusCode;
 use model::time::parse_duration;
@@ -94,20 +95,6 @@ fn parse(values: &Query) -> Result<TokenOrder, RequestError> {
     })
 }
 
-/// The recipients of two invitations for one name are the same user, with the roles of both.
-async fn refuse_other_invitation(request: &PageRequest, user: &User) -> Result<(), RequestError> {
-    let tokens = super::tokens::fetch(request).await?.tokens;
-    let mut invitees = tokens.into_iter().filter(|token| token.kind == "user").filter_map(|token| token.user);
-    if invitees.any(|other| other.name == user.name && (other.role != user.role || other.path != user.path)) {
-        let why = format!(
-            "{} has an open invitation with another role. Revoke it, or choose another name.",
-            user.name
-        );
-        return Err(invalid(why));
-    }
-    Ok(())
-}
-
 impl Purpose {
     fn form(self) -> ShortForm {
         match self {
@@ -167,7 +154,10 @@ impl Purpose {
                         "{warning}. Choose another name, or keep that user's roles, with a path that covers them."
                     )));
                 }
-                refuse_other_invitation(request, &user).await?;
+                let tokens = super::tokens::fetch(request).await?.tokens;
+                if let Some(warning) = second_invitation_warning(&tokens, &user) {
+                    return Err(invalid(format!("{warning}. Revoke the first one, or choose another name.")));
+                }
                 ("Invitation", order.invite(&cluster).await?)
             }
             Purpose::Ci => {
