@@ -28,11 +28,7 @@ pub(super) fn awaited_backups(
     let mut known_uuids = Vec::new();
     for (id, reservation) in reservations_of(reservations, app) {
         known_uuids.push(id.uuid.to_string());
-        if reservation.lost
-            && reservation.released.is_none()
-            && !reservation.replaced
-            && !reservation.suspended
-        {
+        if reservation.awaits_replacement() {
             let mut ids = reservation.volumes.keys().map(|name| reservation.label(id).volume_id(name));
             awaited.extend(ids.find(|volume| backed_up.contains_key(volume)));
         }

@@ -118,6 +118,11 @@ impl Reservation {
         self.replaced && self.stage == Stage::Used && (self.lost || self.returned)
     }
 
+    /// Whether it is lost, and its app still needs another one in its place.
+    pub(super) fn awaits_replacement(&self) -> bool {
+        self.lost && self.released.is_none() && !self.replaced && !self.suspended
+    }
+
     /// The id in its labels.
     pub fn label(&self, id: &ReservationId) -> ReservationId {
         ReservationId { app: self.origin.as_ref().unwrap_or(&id.app).clone(), uuid: id.uuid }
@@ -382,7 +387,7 @@ impl State {
         launches: u32,
         out: &mut Vec<Effect>,
     ) -> u32 {
-        self.suspend_surplus(app, &goal.spec, count as usize, out);
+        self.suspend_surplus(app, goal, count as usize, out);
         let active = reservations_of(&self.reservations, app);
         let active: Vec<_> = active
             .filter(|(_, reservation)| reservation.is_usable(&goal.spec) && !reservation.suspended)
@@ -415,10 +420,14 @@ impl State {
 
     /// Suspends and resumes reservations until `count` of them aren't suspended. Otherwise an instance could come back
     /// with the data of one that was scaled away. Those with data and older ones are preferred.
-    fn suspend_surplus(&mut self, app: &PathId, spec: &Spec, count: usize, out: &mut Vec<Effect>) {
+    ///
+    /// One that has been idle since a restore doesn't take the place of a lost one, which may have replaced it after the
+    /// backup.
+    fn suspend_surplus(&mut self, app: &PathId, goal: &Goal, count: usize, out: &mut Vec<Effect>) {
         let snapshot = self.reservations.clone();
-        let mut usable: Vec<_> =
-            reservations_of(&snapshot, app).filter(|(_, reservation)| reservation.is_usable(spec)).collect();
+        let mut usable: Vec<_> = reservations_of(&snapshot, app)
+            .filter(|(_, reservation)| reservation.is_usable(&goal.spec))
+            .collect();
         let is_stopping =
             |id, reservation| self.instance_on(id, reservation).map(|instance| instance.record.is_stopping());
         // Best first: those with an instance that stays, unsuspended ones, idle ones, those with data, older ones.
@@ -434,8 +443,14 @@ impl State {
         });
         let staying =
             usable.iter().filter(|(id, reservation)| is_stopping(id, reservation) == Some(false)).count();
+        let lost =
+            reservations_of(&snapshot, app).filter(|(_, reservation)| reservation.awaits_replacement());
+        // For an app on all agents, a lost agent no longer counts.
+        let lost = if goal.count.number().is_some() { lost.count() } else { 0 };
         for (rank, (id, reservation)) in usable.into_iter().enumerate() {
-            let suspended = rank >= count.max(staying);
+            let may_be_stale = reservation.suspended && self.precedes_restore(&reservation.instance_id(id));
+            let places = if may_be_stale { count.saturating_sub(lost) } else { count };
+            let suspended = rank >= places.max(staying);
             if suspended != reservation.suspended {
                 self.update_reservation(id, out, |record| record.suspended = suspended);
             }

@@ -256,3 +256,29 @@ fn recreated_resident_app_starts_over_when_its_agent_is_removed() {
     fixture.scheduler.wait(60);
     assert_eq!((0..3).flat_map(|_| launches(&fixture.offer(&[first]))).count(), 1);
 }
+
+#[test]
+fn a_volume_that_was_replaced_after_the_backup_does_not_stand_in_for_a_lost_one() {
+    let (mut fixture, stale) = Fixture::running(2, 1);
+    let backup = back_up(&fixture.scheduler);
+    let first_agent = resident::agent(&stale[0]);
+    let replace = |fixture: &mut Fixture, lost: &Launch, agent: usize| {
+        fixture.scheduler.report(&lost.id, TaskState::GoneByOperator);
+        (0..2).flat_map(|_| launches(&fixture.offer(&[agent]))).collect::<Vec<_>>()
+    };
+    fixture.scheduler.wait(1);
+    let current = replace(&mut fixture, &stale[0], 1 - first_agent);
+    fixture.scheduler = restore(&fixture.scheduler, backup, &current);
+    fixture.scheduler.wait(700);
+    assert_eq!(fixture.states(), ["in use", "kept"]);
+
+    let next = replace(&mut fixture, &current[0], first_agent);
+    assert_eq!(next.len(), 1);
+    assert_ne!(resident::volume(&next[0]), resident::volume(&stale[0]));
+
+    // It may have belonged to another instance, so scaling up still uses it.
+    fixture.scheduler.report(&next[0].id, TaskState::Running);
+    fixture.scheduler.put("/db", json!({"instances": 2}));
+    let added = launches(&fixture.offer(&[first_agent]));
+    assert_eq!(added.iter().map(resident::volume).collect::<Vec<_>>(), [resident::volume(&stale[0])]);
+}
