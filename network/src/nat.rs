@@ -7,6 +7,7 @@
 //! ```
 //!
 //! The namespace of an overlay network has the same table, with some more rules ([`create_for_bridge`]).
+use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -163,6 +164,29 @@ pub(crate) fn withdraw(published: &Published<'_>) -> Result<(), Errno> {
         transaction.commit(filter)?;
     }
     if published.is_shared { keep_selves(filter, published) } else { Ok(()) }
+}
+
+/// Removes the port mappings and masks of all other containers. Only in a table of [`create_for_bridge`].
+pub(crate) fn withdraw_others(filter: &Netlink, name: &str, kept: &[Published<'_>]) -> Result<(), Errno> {
+    let mut wanted = BTreeSet::new();
+    for published in kept {
+        wanted.extend(published.ports.iter().map(|port| port_key(port.protocol, port.host_port).to_vec()));
+    }
+    let mut ports = nftables::elements(filter, INET, name, "ports4")?;
+    ports.retain(|(port, _)| !wanted.contains(port));
+    if ports.is_empty() {
+        return Ok(());
+    }
+    let mut transaction = Transaction::new(INET, name);
+    for (port, _) in &ports {
+        transaction.delete_element("ports4", port);
+    }
+    for address in nftables::addresses(filter, INET, name, "masked4")? {
+        if kept.iter().all(|published| !published.addresses.contains(&address.into())) {
+            transaction.delete_element("masked4", &address.octets());
+        }
+    }
+    transaction.commit(filter)
 }
 
 /// Restores the elements of `selves` that other ports need, in case another keeper has published them meanwhile.

@@ -319,11 +319,13 @@ fn add_container(batch: &mut Batch, bridge: u32, subnet: Subnet, interface: &Ove
     links::add_neighbour(batch, bridge, interface.address.into(), interface.mac(subnet));
 }
 
-/// Creates the table with the ports of these interfaces in the calling thread's namespace, if it is missing.
+/// Gives the calling thread's namespace a table with the ports of these interfaces, and no others.
 fn restore_table(interfaces: &[OverlayInterface]) -> Result<(), Error> {
     let filter = filter_socket()?;
     if nftables::has_table(&filter, INET, TABLE).map_err(Error::of_nftables)? {
-        return Ok(());
+        // A restarted agent forgets the containers that are gone before it opens their networks.
+        let kept: Vec<_> = interfaces.iter().map(OverlayInterface::published).collect();
+        return nat::withdraw_others(&filter, TABLE, &kept).map_err(Error::of_nftables);
     }
     nat::create_for_bridge(&filter, TABLE).map_err(Error::of_nftables)?;
     // An error of one container must not prevent the others.

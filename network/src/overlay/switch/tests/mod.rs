@@ -132,6 +132,29 @@ fn containers_reach_each_other_across_hosts() {
 
 #[test]
 #[ignore = "needs root"]
+fn a_repair_frees_the_ports_of_forgotten_containers() {
+    on_another_host(|| {
+        let host = NetworkNamespace::create().unwrap();
+        let site = Site::new(&host, 7, ["127.0.0.1:4789", "127.0.0.1:4790"]);
+        site.maintain(&[]).unwrap();
+        let (running, forgotten) = (site.start(2), Container::new(3, false));
+        site.connect(&forgotten);
+        site.maintain(&[&running]).unwrap();
+        let take_port_of = |former: &Container, address| {
+            let Container { namespace, mut interface, .. } = Container::new(address, true);
+            interface.ports.clone_from(&former.interface.ports);
+            site.switch.connect(&site.network, MTU, &interface, &namespace, "c")
+        };
+        take_port_of(&forgotten, 4).unwrap();
+        let why = model::error_chain(&take_port_of(&running, 5).unwrap_err());
+        assert!(why.contains("mapped to another container"), "{why}");
+        let filter = run_in(&site.switch.namespace, filter_socket).unwrap();
+        assert!(nftables::addresses(&filter, INET, TABLE, "masked4").unwrap().is_empty());
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
 fn networks_with_the_same_subnet_are_separate() {
     on_another_host(|| {
         let hosts = connected_hosts();
