@@ -44,7 +44,7 @@ impl State {
             self.dirty.insert(id.app.clone());
             self.stop(now, id, out);
             if scale && let Some(reservation) = self.reservation_of(id) {
-                self.update_reservation(&reservation, out, |record| record.suspended = true);
+                self.update_reservation(&reservation, out, |record| record.set_suspension(Some(version)));
             }
         }
         Ok(Accepted { deployment, version })

@@ -64,6 +64,9 @@ pub struct Reservation {
     /// The app was scaled down. The reservation is used again when it is scaled up.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub suspended: bool,
+    /// The version of the goal that had no place for it, while it is suspended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspended_by: Option<Version>,
     /// Its agent was marked gone, or never got the volumes. It is replaced, but not released: it may come back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost: bool,
@@ -105,6 +108,7 @@ impl Reservation {
             instance: id.uuid,
             config: goal.config,
             suspended: false,
+            suspended_by: None,
             lost: false,
             replaced: false,
             returned: false,
@@ -121,6 +125,11 @@ impl Reservation {
     /// Whether it is lost, and its app still needs another one in its place.
     pub(super) fn awaits_replacement(&self) -> bool {
         self.lost && self.released.is_none() && !self.replaced && !self.suspended
+    }
+
+    /// Suspends it for the goal with this version, or resumes it.
+    pub(super) fn set_suspension(&mut self, goal: Option<Version>) {
+        (self.suspended, self.suspended_by) = (goal.is_some(), goal);
     }
 
     /// The id in its labels.
@@ -419,10 +428,8 @@ impl State {
     }
 
     /// Suspends and resumes reservations until `count` of them aren't suspended. Otherwise an instance could come back
-    /// with the data of one that was scaled away. Those with data and older ones are preferred.
-    ///
-    /// One that has been idle since a restore doesn't take the place of a lost one, which may have replaced it after the
-    /// backup.
+    /// with the data of one that was scaled away. For the same reason the last one suspended is the first one resumed,
+    /// and none takes the place of a lost one.
     fn suspend_surplus(&mut self, app: &PathId, goal: &Goal, count: usize, out: &mut Vec<Effect>) {
         let snapshot = self.reservations.clone();
         let mut usable: Vec<_> = reservations_of(&snapshot, app)
@@ -430,7 +437,8 @@ impl State {
             .collect();
         let is_stopping =
             |id, reservation| self.instance_on(id, reservation).map(|instance| instance.record.is_stopping());
-        // Best first: those with an instance that stays, unsuspended ones, idle ones, those with data, older ones.
+        // Best first: those with an instance that stays, unsuspended ones, idle ones, those with data, recently suspended
+        // ones, older ones.
         usable.sort_by_key(|(id, reservation)| {
             let stopping = is_stopping(id, reservation);
             (
@@ -438,6 +446,7 @@ impl State {
                 reservation.suspended,
                 stopping.is_some(),
                 Reverse(reservation.stage),
+                Reverse(reservation.suspended_by),
                 reservation.created,
             )
         });
@@ -448,11 +457,12 @@ impl State {
         // For an app on all agents, a lost agent no longer counts.
         let lost = if goal.count.number().is_some() { lost.count() } else { 0 };
         for (rank, (id, reservation)) in usable.into_iter().enumerate() {
-            let may_be_stale = reservation.suspended && self.precedes_restore(&reservation.instance_id(id));
-            let places = if may_be_stale { count.saturating_sub(lost) } else { count };
+            let places = if reservation.suspended { count.saturating_sub(lost) } else { count };
             let suspended = rank >= places.max(staying);
             if suspended != reservation.suspended {
-                self.update_reservation(id, out, |record| record.suspended = suspended);
+                self.update_reservation(id, out, |record| {
+                    record.set_suspension(suspended.then_some(goal.version));
+                });
             }
         }
     }

@@ -219,6 +219,40 @@ fn scaling_down_keeps_each_instances_volume() {
 }
 
 #[test]
+fn a_kept_volume_does_not_stand_in_for_a_lost_one() {
+    let (mut fixture, launched) = Fixture::running(2, 2);
+    let effects = fixture.scheduler.put("/db", json!({"instances": 1}));
+    let (kept, lost): (Vec<&Launch>, Vec<&Launch>) =
+        launched.iter().partition(|launch| launch.id == kills(&effects)[0]);
+    assert_ne!(agent(kept[0]), agent(lost[0]));
+    fixture.end(&effects);
+    fixture.scheduler.report(&lost[0].id, TaskState::GoneByOperator);
+    fixture.scheduler.wait(10);
+    let next: Vec<_> = (0..2).flat_map(|_| launches(&fixture.offer(&[agent(kept[0])]))).collect();
+    assert_eq!(next.len(), 1, "{}", fixture.headline());
+    assert_ne!(volume(&next[0]), volume(kept[0]));
+}
+
+#[test]
+fn a_kept_volume_that_blocks_a_replacement_is_used_after_a_wipe_of_the_lost_one() {
+    let (mut fixture, mut app) = (Fixture::new(2), database());
+    (app["instances"], app["constraints"]) = (json!(2), json!([["hostname", "UNIQUE"]]));
+    fixture.scheduler.put("/db", app);
+    fixture.run();
+    let launched = fixture.run();
+    let effects = fixture.scheduler.put("/db", json!({"instances": 1}));
+    let (kept, lost): (Vec<&Launch>, Vec<&Launch>) =
+        launched.iter().partition(|launch| launch.id == kills(&effects)[0]);
+    fixture.end(&effects);
+    fixture.scheduler.report(&lost[0].id, TaskState::GoneByOperator);
+    fixture.scheduler.wait(10);
+    fixture.offer(&[agent(kept[0])]);
+    assert_eq!(fixture.states(), ["kept", "lost"]);
+    fixture.scheduler.request(Request::Wipe(vec![lost[0].id.clone()])).0.unwrap();
+    assert_eq!(volume(&launches(&fixture.offer(&[agent(kept[0])]))[0]), volume(kept[0]));
+}
+
+#[test]
 fn a_wipe_and_a_deletion_release_everything() {
     let (mut fixture, launched) = Fixture::running(1, 1);
     let (_, effects) = fixture.scheduler.request(Request::Wipe(vec![launched[0].id.clone()]));

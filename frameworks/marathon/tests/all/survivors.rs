@@ -258,12 +258,13 @@ fn recreated_resident_app_starts_over_when_its_agent_is_removed() {
 }
 
 #[test]
-fn a_volume_that_was_replaced_after_the_backup_does_not_stand_in_for_a_lost_one() {
+fn a_volume_that_was_replaced_after_the_backup_is_used_only_by_an_added_instance() {
     let (mut fixture, stale) = Fixture::running(2, 1);
     let backup = back_up(&fixture.scheduler);
     let first_agent = resident::agent(&stale[0]);
     let replace = |fixture: &mut Fixture, lost: &Launch, agent: usize| {
         fixture.scheduler.report(&lost.id, TaskState::GoneByOperator);
+        fixture.scheduler.wait(10);
         (0..2).flat_map(|_| launches(&fixture.offer(&[agent]))).collect::<Vec<_>>()
     };
     fixture.scheduler.wait(1);
@@ -272,7 +273,14 @@ fn a_volume_that_was_replaced_after_the_backup_does_not_stand_in_for_a_lost_one(
     fixture.scheduler.wait(700);
     assert_eq!(fixture.states(), ["in use", "kept"]);
 
-    let next = replace(&mut fixture, &current[0], first_agent);
+    let effects = fixture.scheduler.put("/db", json!({"instances": 0}));
+    fixture.end(&effects);
+    fixture.scheduler = fixture.scheduler.fail_over(std::time::Duration::ZERO);
+    fixture.scheduler.put("/db", json!({"instances": 1}));
+    let resumed = fixture.run();
+    assert_eq!(resumed.iter().map(resident::volume).collect::<Vec<_>>(), [resident::volume(&current[0])]);
+
+    let next = replace(&mut fixture, &resumed[0], first_agent);
     assert_eq!(next.len(), 1);
     assert_ne!(resident::volume(&next[0]), resident::volume(&stale[0]));
 
