@@ -29,7 +29,7 @@ struct Failure {
 }
 
 /// A line that a stateful app has acknowledged.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct Acknowledged {
     pub number: u64,
     pub began: Instant,
@@ -39,7 +39,7 @@ pub struct Acknowledged {
 #[derive(Default)]
 struct History {
     is_stopping: AtomicBool,
-    acknowledged: Mutex<Vec<Acknowledged>>,
+    acknowledged: Mutex<Vec<Arc<Acknowledged>>>,
     failures: Mutex<Vec<Failure>>,
     /// Since when all requests of a client have failed.
     outages: Mutex<BTreeMap<(App, Route), Instant>>,
@@ -69,7 +69,7 @@ impl Clients {
     }
 
     /// The lines that an app has acknowledged, oldest first.
-    pub fn acknowledged(&self, app: App) -> Vec<Acknowledged> {
+    pub fn acknowledged(&self, app: App) -> Vec<Arc<Acknowledged>> {
         let lines = self.history.acknowledged.lock().or_fail("the history");
         lines.iter().filter(|line| line.writer.app == app).cloned().collect()
     }
@@ -104,11 +104,8 @@ fn send_requests(history: &History, app: App, route: Route, to: SocketAddr) {
         drop(outages);
         match result {
             Ok(writer) if app.is_stateful() => {
-                history.acknowledged.lock().or_fail("the history").push(Acknowledged {
-                    number,
-                    began,
-                    writer,
-                });
+                let line = Arc::new(Acknowledged { number, began, writer });
+                history.acknowledged.lock().or_fail("the history").push(line);
             }
             Ok(_) => {}
             Err(error) => {

@@ -28,12 +28,17 @@ pub(super) fn check_lines(run: &Run, observed: &Observed) -> Check {
     // Before the files are read, which only grow.
     let acknowledged = run.clients.acknowledged(observed.app);
     let volumes = read_volumes(run);
-    acknowledged.iter().try_for_each(|line| {
-        let is_kept =
-            volumes.get(&line.writer.volume).is_some_and(|lines| lines.contains(&line.number.to_string()));
-        let is_rolled_back = observed.app == App::Database && run.expected.rolled_back.contains(&line.number);
-        ensure(is_kept || is_rolled_back, || format!("an acknowledged line is lost: {line:?}"))
-    })
+    for lines in acknowledged.chunk_by(|first, second| first.writer.volume == second.writer.volume) {
+        let text = volumes.get(&lines[0].writer.volume).map_or("", String::as_str);
+        let mut kept: Vec<u64> = text.lines().filter_map(|line| line.parse().ok()).collect();
+        kept.sort_unstable();
+        for line in lines.iter().filter(|line| kept.binary_search(&line.number).is_err()) {
+            let is_rolled_back =
+                observed.app == App::Database && run.expected.rolled_back.contains(&line.number);
+            ensure(is_rolled_back, || format!("an acknowledged line is lost: {line:?}"))?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn check_writers(run: &Run, observed: &Observed) -> Check {
@@ -58,10 +63,10 @@ pub(super) fn check_kept_files(run: &Run, _: &Observed) -> Check {
 }
 
 /// The lines of each volume, by its name.
-fn read_volumes(run: &Run) -> BTreeMap<String, BTreeSet<String>> {
+fn read_volumes(run: &Run) -> BTreeMap<String, String> {
     let read = |volume: PathBuf| {
         let lines = fs::read_to_string(volume.join("lines")).ok()?;
-        Some((fs::read_to_string(volume.join("name")).ok()?, lines.lines().map(str::to_owned).collect()))
+        Some((fs::read_to_string(volume.join("name")).ok()?, lines))
     };
     run.system.volume_directories().into_iter().filter_map(read).collect()
 }
