@@ -13,6 +13,10 @@ use super::plan::{Action, Plan};
 use super::watch::Feed;
 use super::{Clients, Findings};
 
+/// How often room must be lacking before a plan is refused. Instances and the resources in use come from separate requests,
+/// so an instance that starts between them, as in a crash loop, seems to belong to someone else.
+const READINGS: usize = 3;
+
 /// An app, pod or one-shot job that a plan launches.
 struct Demand<'a> {
     object: &'a Object,
@@ -85,12 +89,30 @@ pub(super) async fn check(
     agents: &[AgentState],
     findings: &mut Findings,
 ) -> anyhow::Result<()> {
-    let launches = |(object, action): &(&Object, &Action)| {
-        !matches!(action, Action::Keep) && (object.one_shot || matches!(object.kind, Kind::App | Kind::Pod))
-    };
     if !findings.errors.is_empty() || !plan.steps().any(|step| launches(&step)) {
         return Ok(());
     }
+    for _ in 0..READINGS {
+        findings.errors.clear();
+        check_once(clients, plan, agents, findings).await?;
+        if findings.errors.is_empty() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn launches((object, action): &(&Object, &Action)) -> bool {
+    !matches!(action, Action::Keep) && (object.one_shot || matches!(object.kind, Kind::App | Kind::Pod))
+}
+
+/// Compares the plan with one reading of the instances and the quotas.
+async fn check_once(
+    clients: &Clients,
+    plan: &Plan,
+    agents: &[AgentState],
+    findings: &mut Findings,
+) -> anyhow::Result<()> {
     let live = Feed::new(&clients.marathon, &plan.stack.name).next().await?.apps;
     // A user who may not see the quotas learns of them when an instance waits.
     let quotas: RoleQuotas = clients.master.get("/roles").await.unwrap_or_default();
