@@ -31,7 +31,8 @@ services:
     command: sh -c 'trap "sleep 1; echo >>/runs/graceful; exit" USR2; sleep 1000 & wait'
     stop_signal: SIGUSR2
     stop_grace_period: 1m
-  once: {<<: *box, command: sh -c 'echo >>/runs/once; echo seeded'}
+  # Docker gives a restarted container the lowest free address, so the one that this frees must lie above that of web.
+  once: {<<: *box, depends_on: [web], command: sh -c 'echo >>/runs/once; echo seeded'}
 
   never: {<<: *box, profiles: [exits], restart: "no", command: sh /runs/exit never 3 9}
   default: {<<: *box, profiles: [exits], command: sh /runs/exit default 3 1}

@@ -83,7 +83,8 @@ impl Comparison {
         let [theirs, ours] = runs.map(|run| run.wait_within(testkit::timeout_secs(SCENARIO_SECONDS)));
         println!("--- steps on tepui\n{}--- observed on Docker\n{}", ours.stderr, theirs.stdout);
         let theirs = theirs.expect(0);
-        assert!(!theirs.stdout.contains("TIMEOUT"), "the scenario is wrong about Docker:\n{}", theirs.stderr);
+        let timeouts: Vec<&str> = theirs.stdout.lines().filter(|line| line.contains("TIMEOUT")).collect();
+        assert!(timeouts.is_empty(), "the scenario is wrong about Docker: {timeouts:?}\n{}", theirs.stderr);
         let found = differences(scenario, &theirs, &ours);
         let listed = fs::read_to_string(scripts().join("differences.txt")).or_fail("differences.txt");
         let deliberate: BTreeSet<String> =
