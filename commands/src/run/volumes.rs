@@ -41,6 +41,11 @@ pub fn read(task: &mut TaskDescription, texts: &[String]) -> Result<Vec<HostVolu
         };
         host_volumes.push(HostVolume { host, container: container.to_owned(), writable: mode == Mode::Rw });
     }
+
+    // `:ro` means what it does in Docker, whatever the container's type.
+    if host_volumes.iter().any(|volume| !volume.writable) {
+        super::container::add_label(task, (api::labels::PROPAGATION_LABEL, "[]"));
+    }
     Ok(host_volumes)
 }
 

@@ -20,6 +20,8 @@ pub const PIPED_OUTPUT_LABEL: &str = "tepui.piped_output";
 pub const STACK_FORMAT_LABEL: &str = "tepui.stack.format";
 /// Makes `/` the default working directory of a task with an image, as in Docker. Mesos uses the sandbox.
 pub const ROOT_WORKDIR_LABEL: &str = "tepui.root_workdir";
+/// The mount points of the only read-only volumes that receive the host's later mounts, as a JSON array.
+pub const PROPAGATION_LABEL: &str = "tepui.propagation";
 /// When instances that exit are restarted: `always`, `on-failure` or `no`, optionally with `:ATTEMPTS`.
 pub const RESTART_LABEL: &str = "TEPUI_RESTART";
 /// Counts the restarts of a Compose service without a change. As part of the definition they follow the order of

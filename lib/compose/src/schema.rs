@@ -199,7 +199,8 @@ const MOUNT: Shape = Record(&[
 
 const BIND_OPTIONS: Shape = Record(&[
     works("create_host_path", Flag).remark("a note for a host path"),
-    warning("propagation", Text).defaults("private rprivate"),
+    works("propagation", Text)
+        .remark("a warning for `shared` and `rshared`; a writable host path is always `rslave`"),
     note("recursive", Text).defaults("enabled").remark("the mounts below the source are always included"),
     note("selinux", Choice("z Z")).remark("containers have no SELinux labels, so :z and :Z relabel nothing"),
 ]);

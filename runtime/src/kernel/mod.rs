@@ -67,6 +67,8 @@ pub(crate) trait Mounts {
     fn restrict(&self, mount: BorrowedFd<'_>, forbidden: MountAttrFlags) -> io::Result<()>;
     /// Makes a mount read-only, but not those below it.
     fn make_read_only(&self, mount: BorrowedFd<'_>) -> io::Result<()>;
+    /// Keeps the host's later mounts and unmounts from reaching a detached mount and all mounts below it.
+    fn make_private(&self, mount: BorrowedFd<'_>) -> io::Result<()>;
     /// Maps the owners of files on a detached mount, and on all below it, as in a user namespace.
     fn map_ids(&self, mount: BorrowedFd<'_>, users: BorrowedFd<'_>) -> io::Result<()>;
     /// Attaches a detached mount on an open file or directory.

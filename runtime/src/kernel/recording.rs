@@ -91,6 +91,10 @@ impl Mounts for Recording {
         self.note("make read-only".to_owned())
     }
 
+    fn make_private(&self, _: BorrowedFd<'_>) -> io::Result<()> {
+        self.note("make private".to_owned())
+    }
+
     fn map_ids(&self, _: BorrowedFd<'_>, _: BorrowedFd<'_>) -> io::Result<()> {
         self.note("map ids".to_owned())
     }

@@ -174,7 +174,12 @@ impl VolumeMounter<'_> {
                 self.file_of(number, &self.image(number, files, &target)?, path).map_err(failed)?
             }
         };
+
         if let VolumeSource::Host(path) | VolumeSource::Sandbox(path) = &volume.source {
+            // A later mount would arrive writable. This precedes the restrictions, so that none arrives in between.
+            if volume.read_only && !self.spec.propagated_volumes.contains(&volume.target) {
+                self.mounts.make_private(mount.as_fd()).map_err(failed)?;
+            }
             if self.spec.data_volumes.contains(path) {
                 let what = format_args!("can't change the owner of root's files in {}", path.display());
                 ownership::remap_root(&mount, self.spec).or_failure(Stage::Rootfs, what)?;
@@ -195,6 +200,7 @@ impl VolumeMounter<'_> {
                 users.map_data(self.mounts, mount.as_fd(), path)?;
             }
         }
+
         let is_sealed_last =
             volume.read_only && matches!(volume.source, VolumeSource::Memory(_) | VolumeSource::Image(_));
         if volume.read_only && !is_sealed_last {

@@ -196,6 +196,9 @@ pub struct ContainerSpec {
     /// host's root owns there are given to the container's root. In other volumes they have no owner in the container.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub data_volumes: Vec<PathBuf>,
+    /// Read-only volumes that receive the host's later mounts, as writable ones do, by their [`Volume::target`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub propagated_volumes: Vec<PathBuf>,
     /// Permission bits of secret volumes, by their [`Volume::target`]. Others are readable by all users.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub secret_modes: BTreeMap<PathBuf, u32>,
@@ -299,6 +302,7 @@ impl ContainerSpec {
             user_namespace: None,
             remaps_root: false,
             data_volumes: Vec::new(),
+            propagated_volumes: Vec::new(),
             secret_modes: BTreeMap::new(),
             secret_owners: BTreeMap::new(),
             capabilities: Capability::defaults(),

@@ -12,7 +12,7 @@ use runtime::{ContainerSpec, LaunchError, Network, Runtime, SecretOwner, Volume,
 use super::keeper::KeeperConnection;
 use super::outcome::{blocking, failed, failure_of, invalid};
 use super::start::{Prepared, Start};
-use super::volumes::Mounts;
+use super::volumes::{self, Mounts};
 use super::{declared, mount_points, parameters, policy, process, spec};
 use crate::cdi::Edits;
 use crate::config::Config;
@@ -60,6 +60,7 @@ pub(super) async fn launch(
     }
     spec.device_edits = edits.devices;
     add_mounts(&mut spec, mounts, is_service);
+    spec.propagated_volumes = volumes::propagated(&start.task, &spec.volumes);
     add_secret_permissions(&mut spec, start);
     // Mesos writes the output of checks to the task's log, and Docker doesn't.
     spec.captures_check_output = is_service;

@@ -1,6 +1,6 @@
 //! Converts launches to Mesos' `TaskInfo`.
 
-use api::labels::ROOT_WORKDIR_LABEL;
+use api::labels::{PROPAGATION_LABEL, ROOT_WORKDIR_LABEL};
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
 use model::services::{EXTERNAL_NETWORK_LABEL, STACK_LABEL};
 use model::stack_networks::NETWORKS_LABEL;
@@ -63,6 +63,7 @@ fn service_labels(launch: &Launch) -> impl Iterator<Item = (String, String)> {
     [
         model::task_input::LABEL.0,
         ROOT_WORKDIR_LABEL,
+        PROPAGATION_LABEL,
         STACK_LABEL,
         COPIED_LABEL,
         OWNERS_LABEL,

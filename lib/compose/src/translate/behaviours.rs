@@ -46,6 +46,8 @@ pub enum Behaviour {
     ReadOnlyTmpfs,
     /// Without a working directory, the command starts in `/` instead of the sandbox.
     RootWorkdir,
+    /// A read-only host path receives the host's later mounts only if its `propagation` asks for them.
+    Propagation,
 }
 
 impl Behaviour {
@@ -67,6 +69,7 @@ impl Behaviour {
             | Self::WritableFiles
             | Self::OpenStdin
             | Self::RootWorkdir
+            | Self::Propagation
             | Self::ReadOnlyTmpfs => Earlier::SecondFormat,
         }
     }
@@ -86,7 +89,7 @@ pub struct Addition {
 }
 
 /// The behaviours that were added after the last format.
-pub const ADDITIONS: [Addition; 3] = [
+pub const ADDITIONS: [Addition; 4] = [
     Addition {
         behaviour: Behaviour::OpenStdin,
         name: Some("open-stdin"),
@@ -104,6 +107,12 @@ pub const ADDITIONS: [Addition; 3] = [
         name: None,
         is_requested: super::process::may_start_in_sandbox,
         is_applied: |deployed| deployed.label(api::labels::ROOT_WORKDIR_LABEL).is_some(),
+    },
+    Addition {
+        behaviour: Behaviour::Propagation,
+        name: None,
+        is_requested: |service| service.list("volumes").iter().any(|mount| mount.flag("read_only")),
+        is_applied: super::propagation::is_applied,
     },
 ];
 

@@ -231,6 +231,9 @@ impl<'a> Workload<'a> {
         if !self.mounts.owners.is_empty() {
             set(OWNERS_LABEL, &json!(self.mounts.owners).to_string());
         }
+        if let Some(targets) = &self.mounts.propagated {
+            set(api::labels::PROPAGATION_LABEL, &json!(targets).to_string());
+        }
         for (key, value) in network::labels(self) {
             set(key, value);
         }

@@ -34,6 +34,7 @@ mod placement;
 mod ports;
 mod process;
 mod project_mounts;
+mod propagation;
 mod resources;
 mod secret_files;
 mod separation;

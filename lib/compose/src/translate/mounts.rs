@@ -81,6 +81,8 @@ pub(super) struct Mounts {
     pub shared_host_paths: Vec<String>,
     /// Whether it mounts a path that hosts may differ in.
     pub has_host_path: bool,
+    /// The value of [`api::labels::PROPAGATION_LABEL`].
+    pub propagated: Option<BTreeSet<String>>,
 }
 
 /// Collects the mounts of one service.
@@ -159,7 +161,10 @@ impl Builder<'_> {
             Err(why) => return service.refuse(node, &why),
         };
         match self.storage.sources.of(service.name, node) {
-            Some(Source::Project(path)) => self.add_project_path(mount, &path),
+            Some(Source::Project(path)) => {
+                self.ignore_propagation(mount);
+                self.add_project_path(mount, &path);
+            }
             Some(Source::Host(path)) => self.add_host_path(mount, &path),
             Some(Source::Volume(key)) => self.add_named(mount, &key, subpath.as_deref()),
             None => self.add_other(mount),
@@ -326,6 +331,7 @@ impl Builder<'_> {
                 .shared_host_paths
                 .extend(outermost_written.map(|path| path.to_string_lossy().into_owned()));
             self.mounts.has_host_path = true;
+            self.add_propagation(mount);
         }
         self.mounts.volumes.push(definition::Volume { host_path: text[..].into(), ..mount.volume() });
     }

@@ -124,6 +124,12 @@ impl Mounts for Linux {
         set_attributes(mount, 0, RDONLY, None)
     }
 
+    fn make_private(&self, mount: BorrowedFd<'_>) -> io::Result<()> {
+        let propagation = MountPropagationFlags::PRIVATE.bits().into();
+        let attributes = libc::mount_attr { attr_set: 0, attr_clr: 0, propagation, userns_fd: 0 };
+        mount_setattr(mount, libc::AT_RECURSIVE, attributes)
+    }
+
     fn map_ids(&self, mount: BorrowedFd<'_>, users: BorrowedFd<'_>) -> io::Result<()> {
         set_attributes(mount, libc::AT_RECURSIVE, MountAttrFlags::MOUNT_ATTR_IDMAP, Some(users))
     }
@@ -144,6 +150,10 @@ fn set_attributes(
     let userns_fd =
         user_namespace.map_or(0, |user_namespace| u64::from(user_namespace.as_raw_fd().unsigned_abs()));
     let attributes = libc::mount_attr { attr_set: set.bits().into(), attr_clr: 0, propagation: 0, userns_fd };
+    mount_setattr(mount, scope, attributes)
+}
+
+fn mount_setattr(mount: BorrowedFd<'_>, scope: libc::c_int, attributes: libc::mount_attr) -> io::Result<()> {
     let flags = (scope | libc::AT_EMPTY_PATH).unsigned_abs();
     let size = size_of::<libc::mount_attr>();
     let (call, mount, path) = (libc::SYS_mount_setattr, mount.as_raw_fd(), c"".as_ptr());

@@ -4,6 +4,7 @@
 mod named;
 mod parse;
 mod persistent;
+mod propagation;
 
 use std::fs::{Permissions, canonicalize, set_permissions};
 use std::io;
@@ -33,6 +34,7 @@ pub(super) use named::{ImageFacts, WantedNamedVolumes, layers_of};
 use parse::WantedVolume;
 pub(super) use persistent::Mounts;
 use persistent::PersistentVolumes;
+pub(super) use propagation::propagated;
 
 /// Mode of a directory that tasks share: they may have different users.
 const SHARED_MODE: u32 = 0o777;
