@@ -15,6 +15,8 @@ use crate::spec::{Isolation, Network};
 
 /// Oldest supported kernel: 5.14 added `cgroup.kill`; pidfd, openat2 and mount_setattr are older.
 const OLDEST_KERNEL: (u32, u32) = (5, 14);
+/// Has an entry for each kind of namespace that the kernel supports.
+const NAMESPACES: &str = "/proc/self/ns";
 
 /// The result of probing the host.
 #[derive(Clone, Debug)]
@@ -25,6 +27,8 @@ pub struct Host {
     pub missing: Vec<Missing>,
     /// Features that work differently than on a plain cgroup v2 host.
     pub warnings: Vec<String>,
+    /// All isolation that the kernel offers, whether it was requested or not.
+    pub available: Isolation,
 }
 
 impl Host {
@@ -96,11 +100,32 @@ impl Runtime {
     pub fn probe(wanted: &Isolation) -> Result<Host, ProbeError> {
         let layout = usable()?;
         let mut missing = missing_controllers(&layout, wanted)?;
-        missing.extend(missing_namespaces(wanted, Path::new("/proc/self/ns")));
+        missing.extend(missing_namespaces(wanted, Path::new(NAMESPACES)));
         missing.extend(missing_features(wanted));
         let warnings = layout.warning().into_iter().chain(absent_features(Path::new("/proc"))).collect();
-        Ok(Host { layout, missing, warnings })
+        let available = available_isolation(&layout)?;
+        Ok(Host { layout, missing, warnings, available })
     }
+}
+
+fn available_isolation(layout: &Layout) -> Result<Isolation, ProbeError> {
+    let has_namespace = |name: &str| Path::new(NAMESPACES).join(name).exists();
+    let mut available = Isolation {
+        pid: has_namespace("pid"),
+        ipc: has_namespace("ipc"),
+        uts: has_namespace("uts"),
+        cgroup: has_namespace("cgroup"),
+        seccomp: has_seccomp(),
+        ..Isolation::default()
+    };
+
+    let lacking = layout.lacking(&available.controllers).map_err(ProbeError::Cgroups)?;
+    available.controllers.retain(|controller| !lacking.contains(controller));
+    Ok(available)
+}
+
+fn has_seccomp() -> bool {
+    Path::new("/proc/sys/kernel/seccomp/actions_avail").exists()
 }
 
 /// Two mechanisms apply I/O weights: io.cost, where it is enabled, and the scheduler BFQ (CFQ on older kernels).
@@ -184,7 +209,7 @@ fn missing_user_namespace(proc: &Path) -> Option<Missing> {
 
 fn missing_features(wanted: &Isolation) -> Vec<Missing> {
     let mut missing = Vec::new();
-    if wanted.seccomp && !Path::new("/proc/sys/kernel/seccomp/actions_avail").exists() {
+    if wanted.seccomp && !has_seccomp() {
         let remedy = "use a kernel that has CONFIG_SECCOMP_FILTER";
         missing.push(Missing::new("linux/seccomp", "the kernel was built without it", remedy));
     }

@@ -1,7 +1,7 @@
 //! `--host_access`: what workloads may use without further flags if they could take it anyway, as root on the host.
 
 use model::flags::BadFlag;
-use runtime::{Capability, Controller};
+use runtime::Capability;
 
 use super::Config;
 use crate::Flags;
@@ -61,18 +61,6 @@ impl HostAccess {
                 config.shares_pid = true;
                 config.shares_ipc = true;
             }
-        }
-    }
-}
-
-impl Config {
-    /// Replaces our stricter defaults by Docker's, if tasks may request any capability. Images use them for `ping` and `sudo`.
-    pub(crate) fn use_docker_privileges(&mut self) {
-        if self.host_access.contains(&HostAccess::Capabilities) && self.user_namespace.is_none() {
-            let mknod = self.isolation.controllers.contains(&Controller::Devices).then_some("MKNOD");
-            let names = mknod.into_iter().chain(["NET_RAW"]);
-            self.privileges.default.extend(names.filter_map(|name| name.parse::<Capability>().ok()));
-            self.isolation.no_new_privileges = false;
         }
     }
 }

@@ -4,7 +4,7 @@ use integration::files::{FileServer, gzip, tar};
 use integration::images::{Layer, busybox};
 use integration::marathon::ids;
 use integration::registry::{USER, basic};
-use integration::{Chronos, Cluster, Marathon, OrFail, Registry, eventually, needs};
+use integration::{Chronos, Cluster, Marathon, Options, OrFail, Registry, eventually, needs};
 use serde_json::{Value, json};
 
 fn start_marathon(cluster: &Cluster) -> Marathon {
@@ -89,4 +89,48 @@ fn jobs_use_the_entrypoint_and_an_init_in_cmd_is_pid_1() {
         marathon.send("POST", "/v2/apps", &app(id, cmd, "DOCKER", &image)).expect(201);
         wait_for_output(&cluster, &marathon, id, "pid 1.");
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn docker_tasks_are_confined_whatever_the_isolators() {
+    needs!("docker-registry", "skopeo");
+    let registry = Registry::start();
+    let image = registry.push("tool", &busybox()).name;
+    let options =
+        Options::default().agent("--isolation=filesystem/linux,docker/runtime").agent("--allow_privileged");
+    let cluster = Cluster::start_with(options);
+    let marathon = start_marathon(&cluster);
+
+    let mut look = "echo shares $(".to_owned();
+    for kind in ["pid", "ipc", "uts"] {
+        let namespace = std::fs::read_link(format!("/proc/self/ns/{kind}")).or_fail(kind);
+        look += &format!("[ $(readlink /proc/self/ns/{kind}) = '{}' ] && echo {kind}; ", namespace.display());
+    }
+    // 1:11 is /dev/kmsg.
+    look += r"); echo $(grep -E '^(NoNewPrivs|Seccomp):' /proc/self/status)
+        mknod /dev/other c 1 11 && if (: >/dev/other); then echo opened; else echo denied; fi
+        echo $(grep CapEff /proc/self/status); exec sleep 1000";
+    let confined = "shares\nNoNewPrivs: 0 Seccomp: 2\ndenied\nCapEff: 00000000a804";
+    let added = json!({"parameters": [{"key": "cap-add", "value": "NET_ADMIN"}]});
+    for (id, kind, mut docker, expected) in [
+        ("plain", "DOCKER", json!({}), format!("{confined}25fb")),
+        ("added", "DOCKER", added, format!("{confined}35fb")),
+        ("privileged", "DOCKER", json!({"privileged": true}), "Seccomp: 0\nopened".to_owned()),
+        ("mesos", "MESOS", json!({}), "shares pid ipc uts\nNoNewPrivs: 0 Seccomp: 0".to_owned()),
+    ] {
+        let mut app = app(id, &look, kind, &image);
+        docker["image"] = image.as_str().into();
+        app["container"]["docker"] = docker;
+        marathon.send("POST", "/v2/apps", &app).expect(201);
+        wait_for_output(&cluster, &marathon, id, &expected);
+    }
+
+    let greedy =
+        app("greedy", "dd if=/dev/zero of=/dev/null bs=200M count=1 && sleep 1000", "DOCKER", &image);
+    marathon.send("POST", "/v2/apps", &greedy).expect(201);
+    let failure = eventually("the task exceeds its memory", || {
+        marathon.app("greedy")["lastTaskFailure"]["message"].as_str().map(str::to_lowercase)
+    });
+    assert!(failure.contains("memory"), "{failure}");
 }

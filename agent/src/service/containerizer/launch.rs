@@ -1,5 +1,6 @@
 //! The last step: the runtime starts the container's keeper and command.
 
+use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -34,7 +35,13 @@ pub(super) async fn launch(
 ) -> Result<KeeperConnection, LaunchFailure> {
     let enforces_nnp = config.enforces_nnp;
     let allows_privileged = config.privileges.allow_privileged;
-    let mut config = policy::config_for(config, &start.confinement);
+
+    // This comes first, so that the policy can narrow it.
+    let mut config = Cow::Borrowed(config);
+    if process::is_docker(start.task.container.as_ref()) && !start.launch.program.is_nested() {
+        config.to_mut().add_docker_isolation(&runtime.host().available);
+    }
+    let mut config = policy::config_for(&config, &start.confinement);
     // Like the operator's variables, those of devices override the image's, but not the task's.
     for (name, value) in edits.env {
         config.to_mut().environment.entry(name).or_insert(value);
@@ -46,6 +53,7 @@ pub(super) async fn launch(
     if must_move_sandbox(&config.sandbox_directory, &mounts, is_service, prepared.sandbox).await {
         config.to_mut().sandbox_directory = OTHER_SANDBOX.into();
     }
+
     let mut spec = spec::spec(&config, &start.launch, prepared).map_err(invalid)?;
     if spec.rootfs.is_image() && start.confinement.may_be_host_root() {
         spec.isolation.no_new_privileges &=
@@ -54,6 +62,7 @@ pub(super) async fn launch(
     // With `linux/nnp`, only privileged containers under the operator's own `--allow_privileged` are exempt.
     spec.isolation.no_new_privileges |= enforces_nnp && !(allows_privileged && spec.exposes_host);
     policy::confine(&mut spec, &start.confinement).map_err(invalid)?;
+
     if let Network::Attached(_) = prepared.network {
         // Mesos: a container with its own network has its id as the default host name.
         spec.hostname.get_or_insert_with(|| start.container().to_string());
@@ -66,6 +75,7 @@ pub(super) async fn launch(
     spec.captures_check_output = is_service;
     declared::apply(&config, &start.task, prepared.image.map(|(image, _)| image), &mut spec)
         .map_err(invalid)?;
+
     start.reports.send(Event::ContainerPrepared { container: start.container().clone() });
     let launch = move || {
         mount_points::add_layer(&mount_points, &mut spec);
