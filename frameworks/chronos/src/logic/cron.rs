@@ -8,6 +8,7 @@
 //! them.
 
 use std::fmt;
+use std::ops::Range;
 use std::str::FromStr as _;
 
 use croner::Cron;
@@ -20,6 +21,8 @@ use super::zone::Zone;
 /// No zone sets its clock back by more minutes than this.
 const MAX_CLOCK_CHANGE: i64 = 180;
 const DAY: i64 = 24 * 60;
+/// Bounds the work of a count after a clock has jumped by centuries. It suffices for three years of any line.
+const MAX_COUNT_STEPS: usize = 25_000;
 
 const NICKNAMES: [(&str, &str); 7] = [
     ("@yearly", "0 0 1 1 *"),
@@ -116,6 +119,42 @@ impl CronLine {
             earliest = earliest.into_iter().chain(self.first(self.local(set_back_at), set_back_at)).min();
         }
         u64::try_from(earliest?).ok()
+    }
+
+    /// The number of runs in `from..end`. All ordinary days with runs have equally many, so only one is searched.
+    pub(super) fn count(&self, mut from: u64, end: u64) -> u64 {
+        let mut count = 0;
+        let mut runs_per_day = None;
+        for _ in 0..MAX_COUNT_STEPS {
+            let Some(run) = self.next(from).filter(|run| *run < end) else { break };
+            if let Some(day) = self.ordinary_day(run)
+                && from <= day.start
+                && day.end <= end
+            {
+                count += *runs_per_day.get_or_insert_with(|| self.count_each(run, day.end));
+                from = day.end;
+            } else {
+                count += 1;
+                from = run + 1;
+            }
+        }
+        count
+    }
+
+    fn count_each(&self, from: u64, end: u64) -> u64 {
+        let runs = std::iter::successors(self.next(from), |run| self.next(run + 1));
+        runs.take_while(|run| *run < end).count() as u64
+    }
+
+    /// The minutes of a run's local day; `None` if a clock change may affect that day.
+    fn ordinary_day(&self, run: u64) -> Option<Range<u64>> {
+        let run = i64::try_from(run).ok()?;
+        let start = run - self.local(run).rem_euclid(DAY);
+        let end = start + DAY;
+        if self.offset(start - MAX_CLOCK_CHANGE) != self.offset(end + MAX_CLOCK_CHANGE) {
+            return None;
+        }
+        Some(u64::try_from(start).ok()?..u64::try_from(end).ok()?)
     }
 
     /// The first run at or after `from` whose local time is at or after `local`.
@@ -219,6 +258,22 @@ mod tests {
             next = run + 1;
         }
         runs
+    }
+
+    #[test]
+    fn counting_by_days_finds_every_run() {
+        // Santiago changes its clocks at midnight, and Lord Howe by half an hour.
+        for zone in ["Europe/Berlin", "America/Santiago", "Australia/Lord_Howe"] {
+            for text in ["10,40 * * * *", "0,30 0,2,23 * * 0,6"] {
+                let line = CronLine::new(text, Zone::named(zone).unwrap()).unwrap();
+                for start in ["2026-03-25T11:20:00Z", "2026-09-03T00:15:00Z"] {
+                    let start: jiff::Timestamp = start.parse().unwrap();
+                    let from = u64::try_from(start.as_second() / 60).unwrap();
+                    let end = from + 55 * 24 * 60;
+                    assert_eq!(line.count(from, end), line.count_each(from, end), "{text} {zone} {start}");
+                }
+            }
+        }
     }
 
     #[test]

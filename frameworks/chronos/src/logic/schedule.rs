@@ -9,9 +9,6 @@ use super::cron::CronLine;
 use super::interval::Interval;
 use super::time::Time;
 
-/// Runs of a cron line are counted up to this number.
-const MAX_COUNTED: u64 = 1000;
-
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Schedule {
@@ -70,18 +67,12 @@ impl Schedule {
         Some(low)
     }
 
-    /// The number of runs in `from..end`; at most a thousand for a cron line.
+    /// The number of runs in `from..end`.
     pub(super) fn count(&self, from: u64, end: u64) -> u64 {
-        if let Schedule::Interval(_) = self {
-            return end.saturating_sub(from);
+        match self {
+            Schedule::Interval(_) => end.saturating_sub(from),
+            Schedule::Cron(line) => line.count(from, end),
         }
-        let (mut count, mut next) = (0, from);
-        while count < MAX_COUNTED
-            && let Some(run) = self.next(next).filter(|run| *run < end)
-        {
-            (count, next) = (count + 1, run + 1);
-        }
-        count
     }
 
     /// Whether `other` means the same schedule, maybe beginning with a later run.
@@ -129,7 +120,7 @@ mod tests {
         assert_eq!(line.last(friday, monday + 1), Some(monday));
         assert_eq!((line.after(friday), line.next(friday)), (monday, Some(friday)));
         assert_eq!(line.count(minute("2026-06-22T00:00:00Z"), monday), 45);
-        assert_eq!(line.count(0, monday), MAX_COUNTED);
+        assert_eq!(line.count(minute("2025-06-30T00:00:00Z"), monday), 52 * 45);
         let due = line.due(monday).unwrap();
         assert_eq!(line.due_end(due), monday + 1);
     }
