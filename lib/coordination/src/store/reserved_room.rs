@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use rustix::fs::{FallocateFlags, fallocate, fstatvfs};
+use rustix::fs::fstatvfs;
 
 /// Bytes by which a store can grow on a full disk.
 const ROOM: u64 = 2 << 20;
@@ -30,7 +30,18 @@ pub(super) fn reserve(path: &Path, allocated_before: u64) -> io::Result<()> {
     // A store takes at most its share of the free space.
     let target_bytes = (metadata.len() + ROOM).min(allocated_before.max(allocated + available / STORES));
     if target_bytes > allocated {
-        fallocate(&file, FallocateFlags::KEEP_SIZE, 0, target_bytes)?;
+        allocate(&file, target_bytes)?;
     }
     Ok(())
+}
+
+#[cfg(target_os = "linux")]
+fn allocate(file: &File, bytes: u64) -> io::Result<()> {
+    Ok(rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes)?)
+}
+
+/// Other systems run only the client, which has no store.
+#[cfg(not(target_os = "linux"))]
+fn allocate(_: &File, _: u64) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
