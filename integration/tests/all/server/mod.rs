@@ -12,6 +12,7 @@ mod logins;
 pub mod notifications;
 mod one_server;
 mod problems;
+mod propagation;
 mod recovery;
 mod remote;
 pub mod resolver;
