@@ -37,6 +37,8 @@ const HISTORIES: [(&str, &str); 2] = [
     ("blog", "tepui compose -p shop/blog history --format=json"),
     ("versions", "tepui app history /notes/db --json"),
 ];
+/// The same for a stack with two releases.
+const RELEASES: (&str, &str) = ("releases", "tepui compose -p news history --format=json");
 /// Prints the ids of the backups of the cluster's state in the target.
 const LIST_CLUSTER_BACKUPS: &str = "ls /var/lib/tepui/target/cluster/snapshots";
 /// An image in the servers' registry. The agent has never pulled it.
@@ -52,6 +54,11 @@ fn has_operations(archive: &Path) -> bool {
     !is_oldest(archive) && !archive.ends_with("d35e3099.tar.gz")
 }
 
+/// Whether an archive has releases of a stack, backups with a line, and encryption between hosts.
+fn has_releases(archive: &Path) -> bool {
+    has_operations(archive) && !archive.ends_with("644b0bac.tar.gz")
+}
+
 fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("released/servers")
 }
@@ -65,17 +72,26 @@ fn archives() -> Vec<PathBuf> {
 
 /// Puts the user's files on the user's machine, and returns a host with the server's work directory and backup target.
 fn unpack(site: &Site, archive: &Path) -> FreshHost {
-    let archive = archive.display();
-    site.user.run(&format!("{TAR} -xzf {archive} --strip-components=1 home"));
+    let file = archive.display();
+    site.user.run(&format!("{TAR} -xzf {file} --strip-components=1 home"));
     // Certificates, logins and tokens expire, so the hosts live an hour after the backup was made.
     let age: i64 =
         site.user.run("echo $(($(date +%s) - $(stat -c %Y cluster.backup)))").parse().or_fail("an age");
     HostClock::new(site.user.path("clock")).jump(3600 - age);
-    let server = site.host(1);
     set_clock(site, &site.user);
-    set_clock(site, &server);
-    server.run(&format!("{TAR} -xzf {archive} -C /var/lib/tepui --anchored --exclude=home"));
+
+    let server = boot_host(site, 1, archive);
+    server.run(&format!("{TAR} -xzf {file} -C /var/lib/tepui --anchored --exclude=home"));
     server
+}
+
+fn boot_host(site: &Site, number: usize, archive: &Path) -> FreshHost {
+    let mut host = site.host(number);
+    if has_releases(archive) {
+        host.start_wireguard();
+    }
+    set_clock(site, &host);
+    host
 }
 
 fn set_clock(site: &Site, host: &FreshHost) {
@@ -139,6 +155,22 @@ fn assert_complete(site: &Site, server: &mut FreshHost, archive: &Path) {
             server.run(LIST_CLUSTER_BACKUPS).lines().any(|id| !released.contains(id)).then_some(())
         });
     }
+    if has_releases(archive) {
+        assert_stack_rolls_back(site);
+        site.wait_for("tepui network encryption", |output| output.stdout.starts_with("encryption is on"));
+    }
+}
+
+fn assert_stack_rolls_back(site: &Site) {
+    wait_for_same_output(site, RELEASES.0, RELEASES.1);
+    site.user.run("EDITION=second tepui diff -f news");
+    site.user.run("tepui rollback -p news");
+    site.user.run("EDITION=first tepui diff -f news");
+}
+
+/// The number of lines among the release's backup of a volume and this version's.
+fn count_backup_lines(site: &Site) -> String {
+    site.user.run("tepui volume backups /notes/files --json | jq '[.backups[].line | select(length > 0)] | unique | length'")
 }
 
 /// The stack `shop/blog` is down. It still owns its host name, and its next apply extends its history.
@@ -217,6 +249,10 @@ fn a_server_opens_the_work_directory_of_each_release() {
         if has_operations(&archive) {
             assert_restore_finishes(&site);
         }
+        if has_releases(&archive) {
+            assert_eq!(count_backup_lines(&site), "1", "an upgrade continues the line");
+            assert_eq!(server.run("wg show wg-tepui public-key"), site.user.run("cat tunnel.key"));
+        }
         let tasks =
             || site.user.run("tepui app show notes/db --json | grep -o 'notes_db[.][0-9a-f-]*' | sort -u");
         let before = tasks();
@@ -224,8 +260,7 @@ fn a_server_opens_the_work_directory_of_each_release() {
         assert_eq!(tasks(), before);
         site.user.run("sed -i 's/^  db:/&\\n    restart: on-failure:3/' notes/compose.yaml");
         assert!(site.user.try_run("tepui diff -f notes").expect(1).stdout.contains("on-failure:3"));
-        let mut agent = site.host(2);
-        set_clock(&site, &agent);
+        let mut agent = boot_host(&site, 2, &archive);
         agent.start(&format!("tepui agent --join={}", site.user.run("cat agent.token")));
         site.wait_until_healthy(Size { servers: 1, agents: 2 });
         if is_oldest(&archive) {
@@ -275,6 +310,9 @@ fn a_server_restores_the_backup_of_each_release() {
         assert_complete(&site, &mut server, &archive);
         if has_operations(&archive) {
             assert_restore_is_dropped(&site);
+        }
+        if has_releases(&archive) {
+            assert_eq!(count_backup_lines(&site), "2", "a restore begins a line");
         }
     }
 }
@@ -327,6 +365,9 @@ secrets:
     scale: 0
     expose: [80]
     labels: {traefik.http.routers.blog.rule: Host(`blog.example`)}
+";
+    const NEWS_FILE: &str = "services:
+  web: {image: 'IMAGE', command: [/program], scale: 0, environment: [EDITION], volumes: ['/srv:/srv:ro']}
 ";
     const SET_TARGET: &str = "tepui volume target set /var/lib/tepui/target --passphrase_file=passphrase";
     /// Runs in place of restic, and never finishes a restore.
@@ -384,6 +425,18 @@ exec /usr/bin/restic "$@"
         user.run("tepui token create ci --name=staging --role=edit --path=/shop/staging >staging.token");
     }
 
+    fn add_releases(user: &FreshHost) {
+        user.run("mkdir news");
+        fs::write(user.path("news/compose.yaml"), NEWS_FILE.replace("IMAGE", TOOL_IMAGE))
+            .or_fail("compose.yaml");
+        user.run("EDITION=first tepui apply -f news && EDITION=second tepui apply -f news");
+    }
+
+    fn add_encryption(user: &FreshHost, server: &FreshHost) {
+        user.run("tepui network encryption on");
+        fs::write(user.path("tunnel.key"), server.run("wg show wg-tepui public-key")).or_fail("tunnel.key");
+    }
+
     /// Begins a restore that doesn't finish, and then has the cluster's state saved in the target.
     fn add_unfinished_restore(site: &Site, server: &FreshHost) {
         let _command = site.user.spawn("exec tepui volume restore /wiki/pages --backup=latest --yes");
@@ -425,6 +478,7 @@ exec /usr/bin/restic "$@"
         let site = Site::new();
         let user = &site.user;
         let mut server = site.host(1);
+        server.start_wireguard();
         let program = compile(SERVICE, &server.path("program"));
         server.network.enter();
         let registry = Registry::start();
@@ -457,13 +511,15 @@ exec /usr/bin/restic "$@"
         add_volumes(user);
         add_images(&site, &server);
         add_history(user);
+        add_releases(user);
+        add_encryption(user, &server);
         add_unfinished_restore(&site, &server);
         user.run("tepui backup cluster.backup --passphrase_file=passphrase");
         wait_for_starts(&server, 1);
         for command in LISTS {
             user.run(&format!("tepui {command} list --json >{command}.json"));
         }
-        for (name, command) in RECORDS.into_iter().chain(LOGINS).chain(HISTORIES) {
+        for (name, command) in RECORDS.into_iter().chain(LOGINS).chain(HISTORIES).chain([RELEASES]) {
             user.run(&format!("{command} >{name}.json"));
         }
 

@@ -63,7 +63,8 @@ impl<'a> Cluster<'a> {
         let started = Instant::now();
         let release = released_binary();
         let boot = |number: usize| {
-            let host = site.host(number);
+            let mut host = site.host(number);
+            host.start_wireguard();
             host.install(&release);
             // Service addresses need a route that covers them.
             host.network.shell("ip route replace default dev eth0");

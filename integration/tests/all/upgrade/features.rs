@@ -30,7 +30,7 @@ const FEATURES: &[Feature] = &[
     Feature { set_up: create_mixed_volume, check: check_backup_order },
     Feature { set_up: |_| {}, check: check_history },
     Feature { set_up: deploy_and_delete_blog, check: check_host_names },
-    Feature { set_up: deploy_stack_without_release, check: check_rollback },
+    Feature { set_up: deploy_first_edition, check: check_rollback },
     Feature { set_up: |_| {}, check: check_traffic },
 ];
 
@@ -42,15 +42,12 @@ pub fn check_all(cluster: &Cluster<'_>) {
     FEATURES.iter().for_each(|feature| (feature.check)(cluster));
 }
 
-/// A switch that can't go ahead is taken back. The other checks show that it has upset no host of the release.
+/// Each step switches it, so that hosts are upgraded and all other checks run both with and without tunnels.
 fn check_encryption(cluster: &Cluster<'_>) {
-    let command = format!("{} network encryption", integration::cluster::binary().display());
-    if cluster.step <= SERVERS + AGENTS {
-        cluster.site.user.try_run(&format!("{command} on --timeout=5secs")).expect(1);
-    }
-    if cluster.step > SERVERS {
-        assert_eq!(cluster.run(&command), "encryption is off");
-    }
+    let wanted = if cluster.step.is_multiple_of(2) { "on" } else { "off" };
+    cluster.run(&format!("tepui network encryption {wanted}"));
+    let state = cluster.run("tepui network encryption");
+    assert!(state.starts_with(&format!("encryption is {wanted}")), "{state}");
 }
 
 fn check_status(cluster: &Cluster<'_>) {
@@ -75,13 +72,10 @@ fn check_history(cluster: &Cluster<'_>) {
     assert_eq!(found, "[true,[]]");
 }
 
-/// This version's CLI explains a routed app with any master, and shows its requests once all servers report them.
+/// This version's CLI explains a routed app with any master, and shows its requests.
 fn check_traffic(cluster: &Cluster<'_>) {
     let explain = format!("{} app explain /shop/web", integration::cluster::binary().display());
-    cluster.run(&explain);
-    if cluster.step == LAST_STEP {
-        cluster.site.wait_for(&explain, |output| output.stdout.contains(" succeeded"));
-    }
+    cluster.site.wait_for(&explain, |output| output.stdout.contains(" succeeded"));
 }
 
 /// Creates and runs a job. Those of the earlier steps are still there.
@@ -213,22 +207,16 @@ fn check_host_names(cluster: &Cluster<'_>) {
     assert!(refusal.contains("belongs to the stack /blog"), "{refusal}");
 }
 
-fn deploy_stack_without_release(cluster: &Cluster<'_>) {
+fn deploy_first_edition(cluster: &Cluster<'_>) {
     let compose_file = "services: {app: {image: 'IMAGE', command: sleep 9999, stop_grace_period: 1s,\n  \
                         environment: {EDITION: '${EDITION:-first}'}, deploy: {update_config: {monitor: 1s}}}}";
     apply_stack(cluster, "news", compose_file);
 }
 
-/// The earlier version has recorded no release of the stack. An apply that changes nothing records the first one.
+/// The user's CLI returns from a release of this version's CLI to the first one.
 fn check_rollback(cluster: &Cluster<'_>) {
-    if cluster.step != LAST_STEP {
-        return;
-    }
     let edition = || cluster.run("tepui exec /news/app -- sh -c 'echo $EDITION'");
-    let refusal = cluster.run("! tepui rollback -p news 2>&1");
-    assert!(refusal.to_lowercase().contains("no release"), "{refusal}");
-    assert_eq!(cluster.run("tepui apply -f news"), "news: up to date");
-    cluster.run("EDITION=second tepui apply -f news");
+    cluster.run(&format!("EDITION=second {} apply -f news", integration::cluster::binary().display()));
     assert_eq!(edition(), "second");
     cluster.run("tepui rollback -p news");
     assert_eq!(edition(), "first");

@@ -156,9 +156,12 @@ impl<'a> Workloads<'a> {
         cluster.run("tepui diff -f ledger && tepui diff -f earlier && tepui apply -f earlier");
         assert_eq!(steady_tasks(&cluster.run("tepui ps --quiet")), self.tasks, "a task has restarted");
         assert_eq!(seen(), "600\n172.28.0.9");
-        cluster.run("tepui exec /earlier/worker touch /scratch/file");
+        let propagation = "tepui app show /earlier/tool --json | grep tepui.propagation";
+        cluster.run(&format!("! {propagation}"));
+
         cluster.run("EDIT=0 tepui apply -f earlier && EDIT=0 tepui diff -f earlier");
-        // The update makes the tmpfs read-only, and each mount keeps its data.
+        // The update makes the host path private, and each mount keeps its mode and data.
+        cluster.run(propagation);
         let refusal = cluster.run("! tepui exec /earlier/worker touch /scratch/file 2>&1");
         assert!(refusal.contains("Read-only file system"), "{refusal}");
         let files = cluster.run("tepui exec /earlier/worker cat /spool/file /data/file /inner/file");
