@@ -4,7 +4,7 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .ONESHELL:
 .DEFAULT_GOAL := help
-.PHONY: help build release install packages demo check test test-system test-frameworks test-applications test-upgrade lint docs deny bench soak deps
+.PHONY: help build release install packages demo check test test-system test-packages test-frameworks test-applications test-upgrade lint docs deny bench soak deps
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 PREFIX ?= /usr/local
@@ -38,11 +38,14 @@ demo: ## show a cluster on this machine: two schedulers, and an app that survive
 check: ## formatting, clippy, unit tests and the simulation; needs no root and installs nothing
 	@tools/scripts/check.sh
 
-test: ## the tests, also with real clusters and registries; ONLY='test(NAME)' selects some
+test: ## unit tests, the simulation, and the main path with real containers; ONLY='test(NAME)' selects others too
 	@tools/scripts/test.sh
 
-test-system: ## the slow tests: virtual machines, three servers, faults; ONLY selects some
+test-system: ## all other tests and lints, as root: the manual, a virtual machine, three servers, faults; ONLY selects some
 	@tools/scripts/test.sh system
+
+test-packages: ## install and upgrade the optimised package in virtual machines; PACKAGE= or BINARY= saves the build
+	@tools/scripts/test_packages.sh
 
 test-frameworks: ## run Spark, Airflow, Toil and other real frameworks; ONLY='toil spark' selects some
 	@tools/scripts/test_frameworks.sh $(ONLY)
@@ -70,7 +73,9 @@ deny: ## check licences, sources and duplicates of dependencies
 	cargo deny check bans licenses sources
 
 bench: ## run the benchmarks, each next to another tool in the same run
-	@tools/scripts/deps.sh bench
+	@. tools/scripts/common.sh
+	require_containers
+	tools/scripts/deps.sh bench
 	cargo build --release --locked --workspace --bins
 	"$(TARGET)/release/bench"
 

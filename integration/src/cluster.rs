@@ -107,11 +107,6 @@ pub fn binary() -> PathBuf {
     found.or_fail(format!("tepui in {}; build it with: cargo build -p tepui", target_dir().display()))
 }
 
-/// [`binary`], linked as it is shipped. `make test` links the other one at a fixed address, so that it starts faster.
-pub fn packaged_binary() -> PathBuf {
-    std::env::var_os("TEST_PACKAGED_BIN").map_or_else(binary, PathBuf::from)
-}
-
 impl Cluster {
     /// Starts a cluster and waits until its agent is registered.
     #[track_caller]

@@ -1,4 +1,4 @@
-//! Runs a virtual machine under software emulation. The scripts in `vm/` build it. It either runs a script that reports
+//! Runs a virtual machine, with KVM if possible. The scripts in `vm/` build it. It either runs a script that reports
 //! lines `RESULT name value`, or takes commands from the test as a [`Machine`].
 //!
 //! Each step has a timeout, but a machine's lifetime has none. Every wait fails as soon as the machine has exited.
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 
-use crate::cluster::{binary, packaged_binary};
+use crate::cluster::binary;
 use crate::process::{TestCommand, pdeathsig_command};
 use crate::{CommandOutput, Daemon, Host, OrFail, within};
 
@@ -30,9 +30,8 @@ pub const STEP_TIMEOUT: Duration = Duration::from_secs(180);
 pub const SHELL_PORT: u16 = 23;
 /// Precedes a command's exit code in the shell's output.
 const EXIT_MARK: &str = "--- exit code ";
-/// Files that are downloaded once for all machines, with the script that downloads them.
-const DOWNLOADS: [(&str, &str); 3] =
-    [("kernel", "kernel.sh"), ("debian", "debian.sh"), ("stock", "stock.sh")];
+/// Directories that are downloaded once for all machines, each by the script of its name.
+const DOWNLOADS: [&str; 3] = ["kernel", "debian", "stock"];
 /// Timeout for a script's next result. The script's own waits are shorter, since their messages say more.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(480);
 /// What `vm/guest.sh` prints after a scenario's script.
@@ -101,12 +100,17 @@ pub struct Scenario<'a> {
 /// Downloads what all machines need, and returns its directory. A test must call it before it leaves the host's network.
 #[track_caller]
 pub fn download() -> PathBuf {
+    download_only(&DOWNLOADS)
+}
+
+#[track_caller]
+fn download_only(names: &[&str]) -> PathBuf {
     let shared = workspace().join("target/vm");
     fs::create_dir_all(&shared).or_fail(shared.display());
     let lock = fs::File::create(shared.join("lock")).or_fail(shared.display());
     lock.lock().or_fail("waiting for the downloads of another test");
-    for (_, fetch) in DOWNLOADS {
-        check_status(script(fetch).arg(&shared));
+    for name in names {
+        check_status(script(&format!("{name}.sh")).arg(&shared));
     }
     shared
 }
@@ -116,17 +120,19 @@ pub fn download() -> PathBuf {
 fn build(scenario: &Scenario<'_>) -> PathBuf {
     let dir = build_dir().join("vm").join(scenario.name);
     fs::create_dir_all(&dir).or_fail(dir.display());
-    let shared = download();
-    for (name, _) in DOWNLOADS {
+
+    let names: &[&str] = if scenario.name == "shell" { &DOWNLOADS } else { &["kernel", "debian"] };
+    let shared = download_only(names);
+    for name in names {
         if !dir.join(name).exists() {
             // The link dangles if the workspace was moved.
             let _ = fs::remove_file(dir.join(name));
             symlink(shared.join(name), dir.join(name)).or_fail(name);
         }
     }
+
     let mut build = script("build.sh");
-    let tepui = if scenario.name == "units" { packaged_binary() } else { binary() };
-    build.arg(&dir).arg(tepui).arg(image(&dir));
+    build.arg(&dir).arg(binary()).arg(image(&dir));
     for (program, path) in scenario.programs {
         build.arg(program).arg(path);
     }
@@ -246,8 +252,8 @@ pub struct Forward {
     pub private: u16,
 }
 
-/// A running machine behind NAT, with systemd-resolved and ufw. Version 1 of the package is installed, and
-/// version 2 is in /packages.
+/// A running machine behind NAT, with systemd-resolved and ufw. The package `TEST_PACKAGE` is installed, and a
+/// copy with a higher version is in /packages.
 #[derive(Debug)]
 pub struct Machine {
     qemu: Qemu,

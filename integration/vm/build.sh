@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the virtual machine's initramfs and root disk: Debian with systemd, packages of the binary under test, an image,
+# Builds the virtual machine's initramfs and root disk: Debian with systemd, the binary under test or TEST_PACKAGE, an image,
 # and the test scripts. Nothing is mounted or installed on the host.
 # Usage: SCENARIO=cgroups|units|shell build.sh DIR TEPUI OCI_LAYOUT [PROGRAM PATH]...   (DIR has kernel/, debian/ and stock/; PATH is where a program goes)
 set -euo pipefail
@@ -20,19 +20,22 @@ echo "$SCENARIO" >"$root/scenario"
 # The tests of cpusets need a choice.
 if [ "$SCENARIO" = cgroups ]; then echo 2; else echo 1; fi >"$dir/cpus"
 echo "${TEST_TIMEOUT_SCALE:-1}" >"$root/timeout-scale"
-add_package() {
-    COMPRESSION=none ONLY_PACKAGE=1 "$here/../../tools/scripts/packages.sh" "$tepui" "$root/packages" "$1"
+# The package under test, and an uncompressed copy with a higher version.
+add_packages() {
+    install -D "$TEST_PACKAGE" "$root/packages/tepui_1_tested.deb"
+    dpkg-deb --raw-extract "$TEST_PACKAGE" "$root/packages/files"
+    sed -i 's/^Version: .*/&+1/' "$root/packages/files/DEBIAN/control"
+    dpkg-deb -Znone --build "$root/packages/files" "$root/packages/tepui_2_upgrade.deb"
+    rm -r "$root/packages/files"
 }
 case $SCENARIO in
 # dpkg is slow under emulation, and this scenario needs no units.
 cgroups) add_program "$tepui" /usr/bin/tepui ;;
-units) for version in 1 2; do add_package "$version"; done ;;
+units) add_packages ;;
 # `units` tests the first installation, so it needn't be emulated again.
 shell)
-    package=$(add_package 1)
-    chroot "$root" /usr/bin/dpkg --force-depends --force-unsafe-io --install "${package#"$root"}"
-    rm "$package"
-    add_package 2
+    add_packages
+    chroot "$root" /usr/bin/dpkg --force-depends --force-unsafe-io --install /packages/tepui_1_tested.deb
     ;;
 esac
 while [ $# -ge 2 ]; do

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Boots the virtual machine under software emulation, with its console on standard output, until it powers off.
+# Boots the virtual machine with KVM or else under software emulation, with its console on standard output, until it powers off.
 # Usage: run.sh DIR [NIC]   (NIC is the value of qemu's -nic)
 set -euo pipefail
 dir=$1
@@ -13,8 +13,11 @@ dir=$1
 cpus=$(<"$dir/cpus")
 # Unoptimised code makes the emulator look up translated blocks all the time. Huge pages on the host speed that up.
 export GLIBC_TUNABLES=glibc.malloc.hugetlb=1
+# QEMU takes the first accelerator that works.
+accelerators=(-accel 'tcg,thread=single,tb-size=1024')
+[ ! -w /dev/kvm ] || accelerators=(-accel kvm "${accelerators[@]}")
 exec nice -n -10 setpriv --pdeathsig KILL qemu-system-x86_64 \
-    -machine q35 -accel tcg,thread=single,tb-size=1024 -cpu qemu64 -m 1536 -smp "$cpus" -nographic -no-reboot -nic "${2:-none}" \
+    -machine q35 "${accelerators[@]}" -cpu qemu64 -m 1536 -smp "$cpus" -nographic -no-reboot -nic "${2:-none}" \
     -kernel "$dir/kernel/vmlinuz" -initrd "$dir/initrd.img" \
     -drive "file=$dir/root.img,if=virtio,format=raw,cache=unsafe" \
     -append "console=ttyS0 quiet panic=-1 cgroup_no_v1=all psi=1 mitigations=off norandmaps init_on_alloc=0 tsc=reliable transparent_hugepage=never"

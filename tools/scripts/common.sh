@@ -49,6 +49,27 @@ as_root() {
     fi
 }
 
+# Whether as_root works. At a terminal, sudo may ask for a password.
+can_be_root() {
+    [ "$(id -u)" -eq 0 ] || sudo -n true 2>/dev/null || { [ -t 0 ] && sudo -v 2>/dev/null; }
+}
+
+# Prints why containers can't run here, not even through sudo; nothing if they can.
+container_obstacle() {
+    if can_be_root; then
+        as_root tools/scripts/host.sh 2>&1 || true
+    else
+        echo "containers need root, and this user can't use sudo"
+    fi
+}
+
+# Exits with the reason unless this very user can run containers.
+require_containers() {
+    local obstacle
+    [ "$(id -u)" -eq 0 ] || die "this runs containers, which need root: sudo env \"PATH=\$PATH\" \"HOME=\$HOME\" make …"
+    obstacle=$(tools/scripts/host.sh) || die "$obstacle"
+}
+
 # Replaces the entities of XML on standard input with their characters.
 unescape_xml() {
     sed -e 's/&apos;/'"'"'/g; s/&quot;/"/g; s/&lt;/</g; s/&gt;/>/g; s/&amp;/\&/g'
@@ -68,22 +89,26 @@ check_formatting() {
 build_with_lints() {
     step "building and lints"
     export RUSTC_WORKSPACE_WRAPPER=$PWD/tools/scripts/rustc_with_lints.sh
-    TEST_PACKAGED_BIN=${TEPUI_BIN:-$(target_dir)/debug/tepui-pie}
-    export TEST_PACKAGED_BIN
     # With huge pages that it never returns, rustc's allocator causes a seventh of the page faults.
     MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1,narenas:1 cargo build --workspace --all-targets --locked
 }
 
+# Says what is skipped and why. Under .ci/run that is a failure.
+allow_skip() {
+    [ -z "${TEST_STRICT:-}" ] || die "CI must not skip $1"
+    echo "skipping $1"
+}
+
 # One ZooKeeper ensemble for all tests that don't stop its servers; it ends with this script.
 share_ensemble() {
-    [ -x /usr/bin/java ] || return 0
+    command -v java >/dev/null || return 0
     coproc ENSEMBLE { exec "$(target_dir)/debug/ensemble"; }
     read -r SHARED_ENSEMBLE <&"${ENSEMBLE[0]}" || die "the ensemble that tests share did not start"
     export SHARED_ENSEMBLE
 }
 
 # Programs that tools/scripts/deps.sh installs.
-PATH=$PATH:$(target_dir)/tools
+PATH=$PATH:/usr/sbin:/sbin:$(target_dir)/tools
 
 # A port of the loopback that nobody listens on, from $1 upwards.
 free_port() {

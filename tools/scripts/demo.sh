@@ -9,11 +9,13 @@ cd "$(dirname "$0")/../.."
 
 if [ "${1:-}" != cluster ]; then
     step "what this machine lacks"
+    obstacle=$(container_obstacle)
+    [ -z "$obstacle" ] || die "the demo can't run here: $obstacle"
     tools/scripts/deps.sh demo
     step "building; the first time this takes some minutes"
     cargo build --profile demo --locked --bin tepui
     # Containers need root; building doesn't.
-    as_root env STARTED="$STARTED" CI="${CI:-}" CARGO_TARGET_DIR="$(target_dir)" "$0" cluster
+    as_root env PATH="$PATH" STARTED="$STARTED" CI="${CI:-}" CARGO_TARGET_DIR="$(target_dir)" "$0" cluster
     exit
 fi
 

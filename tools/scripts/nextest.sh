@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
 # Runs tests with cargo-nextest: chooses the ones that this host can run, the number of threads and the timeouts.
-# Usage: nextest.sh check|default|system|soak [FILTER]   (a profile of .config/nextest.toml, and a nextest filter)
+# Usage: nextest.sh PROFILE [FILTER]   (a profile of .config/nextest.toml, and a nextest filter)
 #   TEST_TIMEOUT_SCALE   multiplies all timeouts (1 to 100)
 #   TEST_MAY_SKIP        with CI set, the only host features whose tests may be skipped, separated by commas
+#   RUN_IGNORED=only     leaves out the tests that need nothing from the host
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 # shellcheck source=tools/scripts/common.sh
@@ -47,13 +48,28 @@ tests_needing() {
     esac
 }
 
-options=(--workspace --locked --profile "$profile")
+# Only the tests run as root, so that cargo's files stay this user's.
+run_through_sudo() {
+    cargo nextest list "${build[@]}" --list-type binaries-only --message-format json >"$scratch/binaries.json"
+    cargo metadata --locked --no-deps --format-version 1 >"$scratch/cargo.json"
+    mkdir -p "$(target_dir)/nextest/$profile"
+    sudo env "PATH=$PATH" "TEST_TIMEOUT_SCALE=$scale" cargo-nextest nextest run \
+        --binaries-metadata "$scratch/binaries.json" --cargo-metadata "$scratch/cargo.json" "$@"
+}
+
+build=(--locked --workspace)
+# The package brings its own tepui.
+[ "$profile" != packages ] || build=(--locked --package integration --test all)
+
+options=(--profile "$profile")
 if [ "$profile" = check ]; then
     options+=(--test-threads $(($(nproc) * 2)))
-elif [ "$(id -u)" -eq 0 ]; then
-    # Most of these tests wait for other processes. Those of the default tier have the smallest clusters.
-    if [ "$profile" = default ]; then per_processor=4; else per_processor=3; fi
-    options+=(--run-ignored all --test-threads $(($(nproc) * per_processor)))
+elif [[ $profile == main-path || $profile == packages ]]; then
+    # Their callers have checked the host.
+    options+=(--run-ignored all --test-threads $(($(nproc) * 4)))
+elif obstacle=$(tools/scripts/host.sh); then
+    # Most of these tests wait for other processes.
+    options+=(--run-ignored "${RUN_IGNORED:-all}" --test-threads $(($(nproc) * 4)))
     while read -r feature; do
         names=$(tests_needing "$feature" | paste -sd '|')
         if [ -n "${CI:-}" ] && [[ ,${TEST_MAY_SKIP:-}, != *",$feature,"* ]]; then
@@ -63,16 +79,22 @@ elif [ "$(id -u)" -eq 0 ]; then
         filter="($filter) and not test(/(^|::)($names)\$/)"
     done < <(missing_features)
 elif [ -n "${CI:-}" ]; then
-    die "CI must not skip tests, and many need root"
+    die "CI must not skip tests, but $obstacle"
 else
-    echo "not root: skipping the tests that need root or other programs; to run them: sudo -E env \"PATH=\$PATH\" make test"
+    echo "skipping the tests that need root or other programs: $obstacle"
 fi
 
 # nextest reads its timeouts only from a file.
-config=$(mktemp --suffix=.toml)
-trap 'rm -f "$config"' EXIT
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
 awk -v scale="$scale" '
     match($0, /terminate-after = [0-9]+/) { sub(/terminate-after = [0-9]+/, "terminate-after = " substr($0, RSTART + 18) * scale) }
     { print }
-' .config/nextest.toml >"$config"
-cargo nextest run --config-file "$config" "${options[@]}" -E "$filter"
+' .config/nextest.toml >"$scratch/nextest.toml"
+options+=(--config-file "$scratch/nextest.toml" -E "$filter")
+
+if [ "$profile" = main-path ] && [ "$(id -u)" -ne 0 ]; then
+    run_through_sudo "${options[@]}"
+else
+    cargo nextest run "${build[@]}" "${options[@]}"
+fi

@@ -2,16 +2,7 @@
 # Compiles and lints in one pass, for RUSTC_WORKSPACE_WRAPPER: a clippy pass of its own would check every dependency again.
 
 # Tests start programs thousands of times, and a position-independent one applies all its relocations each time.
-if [[ " $* " == *" --test "* ]]; then
-    set -- "$@" -C relocation-model=static
-elif [[ " $* " == *" --crate-name tepui "*" --emit=dep-info,link "* ]]; then
-    # The tests of packages get a position-independent copy, as shipped. The second compilation reports the errors.
-    arguments=("$@")
-    for index in "${!arguments[@]}"; do
-        [ "${arguments[index]}" != --out-dir ] || copy=${arguments[index + 1]}/../tepui-pie
-    done
-    rm -f "$copy"
-    "${arguments[@]/#--emit=*/--emit=link=$copy}" 2>/dev/null
+if [[ " $* " == *" --test "* || " $* " == *" --crate-name tepui "* ]]; then
     set -- "$@" -C relocation-model=static
 fi
 

@@ -47,7 +47,7 @@ seeds() {
     step "the simulation: as many seeds of the switch of encryption"
     SIM_SEEDS="$SIM_SEEDS" cargo nextest run --profile soak --cargo-profile soak -p cluster -E 'test(encryption_model)'
     step "the simulation: 50,000 agents and 500,000 tasks"
-    SOAK=1 cargo nextest run --profile soak --cargo-profile soak --no-capture -p simulation -E 'test(/^large::/)'
+    SOAK=1 cargo nextest run --profile soak --cargo-profile soak --no-capture -p simulation --run-ignored all -E 'test(/^large::/)'
 }
 
 tests() {
@@ -85,8 +85,9 @@ kills() {
     KILLS="$KILLS" "$(target_dir)/release/bench" kills
 }
 
-tools/scripts/deps.sh test
 if [ $# -eq 0 ]; then set -- seeds tests system year fuzz kills; fi
+if [[ $* =~ tests|system|year|kills ]]; then require_containers; fi
+tools/scripts/deps.sh test
 for part in "$@"; do
     # In a subshell, so that its build settings and its ensemble end with it.
     case "$part" in

@@ -23,7 +23,7 @@ case ${ENGINE:-} in
 docker | tepui) engines=("$ENGINE") ;;
 *) die "unknown engine $ENGINE; choose docker or tepui" ;;
 esac
-[ "$(id -u)" -eq 0 ] || die "these tests run containers; run them as root"
+require_containers
 
 target=$(realpath -m "$(target_dir)")
 export CLIENTS=$target/clients

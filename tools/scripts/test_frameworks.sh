@@ -16,7 +16,7 @@ done
 for name; do
     [[ " ${all[*]} " == *" $name "* ]] || die "unknown framework $name; choose from: ${all[*]}"
 done
-[ "$(id -u)" -eq 0 ] || die "these tests run containers; run them as root"
+require_containers
 
 tools/scripts/deps.sh frameworks
 if [ -z "${BINARY:-}" ]; then

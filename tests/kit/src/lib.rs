@@ -1,7 +1,7 @@
 //! Helpers for the tests of all crates: scaled timeouts, reserved ports, and checks of what a test needs from its host.
 //!
 //! A test that needs more than the Rust toolchain is marked `#[ignore = "needs …"]`, so the test runner reports it as
-//! skipped unless it is selected, as `make test` does for root. A test never returns early: if it runs and the host lacks
+//! skipped unless it is selected, as `make test-system` does. A test never returns early: if it runs and the host lacks
 //! something, it fails.
 
 #![forbid(unsafe_code)]
@@ -9,7 +9,6 @@
 pub mod constraints;
 mod ports;
 
-use std::path::Path;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -18,7 +17,6 @@ pub use ports::{PortBlock, reserve_port};
 /// The variable that multiplies every timeout of the tests, for slow or busy machines.
 pub const TIMEOUT_SCALE_VARIABLE: &str = "TEST_TIMEOUT_SCALE";
 const MAX_TIMEOUT_SCALE: u32 = 100;
-const PROGRAM_DIRECTORIES: [&str; 4] = ["/usr/bin", "/usr/sbin", "/bin", "/sbin"];
 
 /// Scales the time after which a test gives up waiting. A passing test never reaches it.
 #[must_use]
@@ -76,11 +74,12 @@ pub fn require_root() {
     assert!(rustix::process::geteuid().is_root(), "this test needs root");
 }
 
-/// Fails the test unless these programs are installed.
+/// Fails the test unless these programs are on the `PATH`.
 #[track_caller]
 pub fn require_programs(programs: &[&str]) {
+    let path = std::env::var_os("PATH").unwrap_or_default();
     for program in programs {
-        let is_installed = PROGRAM_DIRECTORIES.iter().any(|dir| Path::new(dir).join(program).exists());
+        let is_installed = std::env::split_paths(&path).any(|dir| dir.join(program).exists());
         assert!(is_installed, "this test needs {program}; `make deps` installs it");
     }
 }

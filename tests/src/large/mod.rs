@@ -235,6 +235,7 @@ mod system {
     use super::*;
 
     #[test]
+    #[ignore = "needs time"]
     fn cluster_scales_to_many_agents_with_ten_tasks_each() {
         let agents = agents();
         let tasks = agents * TASKS_PER_AGENT;

@@ -315,7 +315,7 @@ fn tests_are_not_disabled_and_read_no_files_beside_the_repository() {
     for (name, text) in sources().into_iter().filter(|(name, _)| name != "integration/tests/all/rules/mod.rs")
     {
         for (number, line) in (1..).zip(text.lines()) {
-            // `make test` runs the tests that are ignored for what they need.
+            // `make test-system` runs the tests that are ignored for what they need.
             let is_disabled =
                 line.trim_start().starts_with("#[ignore") && !line.contains("#[ignore = \"needs ");
             if is_disabled || ["SKIPPED:", "FIXME", "../shared"].iter().any(|token| line.contains(token)) {

@@ -1,5 +1,4 @@
-//! Heavy tests: virtual machines, clusters of many hosts, browsers and steady load. `make test-system` runs each alone,
-//! unless `.config/nextest.toml` says that it needs fewer processors.
+//! Heavy tests: a virtual machine, clusters of many hosts, browsers and steady load.
 
 mod builders;
 mod builds;

@@ -1,12 +1,13 @@
-//! The contents of the packages that `make packages` builds, here with the binary under test. The virtual machine
-//! installs the package (`system::vm`).
+//! The contents of the packages that `make packages` builds, here with the binary under test.
+
+mod shipped;
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use integration::OrFail;
-use integration::cluster::packaged_binary;
+use integration::cluster::binary;
 use integration::docs::repository;
 use integration::process::{check_output, pdeathsig_command};
 
@@ -38,14 +39,13 @@ fn a_package_and_an_archive_contain_the_binary_and_its_files() {
     testkit::require_programs(&["dpkg-deb"]);
     let dir = tempfile::tempdir().or_fail("a directory");
     let script = repository().join("tools/scripts/packages.sh");
-    let made =
-        check_output(Command::new(script).arg(packaged_binary()).arg(dir.path()).env("COMPRESSION", "none"));
+    let made = check_output(Command::new(script).arg(binary()).arg(dir.path()).env("COMPRESSION", "none"));
     let made: Vec<PathBuf> = made.lines().map(PathBuf::from).collect();
     let [package, archive] = made.as_slice() else { panic!("a package and an archive: {made:?}") };
 
     let field = |name: &str| check_output(Command::new("dpkg-deb").arg("--field").arg(package).arg(name));
     // The commit may follow the version.
-    assert!(version(&packaged_binary()).starts_with(&format!("tepui {}", field("Version").trim())));
+    assert!(version(&binary()).starts_with(&format!("tepui {}", field("Version").trim())));
     // The binary runs here, so the libraries that it needs are installed.
     let needs = field("Depends");
     for needed in needs.trim().split(", ") {
@@ -62,7 +62,7 @@ fn a_package_and_an_archive_contain_the_binary_and_its_files() {
 
     let unpacked = dir.path().join("unpacked");
     check_output(Command::new("dpkg-deb").arg("--extract").arg(package).arg(&unpacked));
-    assert_eq!(version(&unpacked.join("usr/bin/tepui")), version(&packaged_binary()));
+    assert_eq!(version(&unpacked.join("usr/bin/tepui")), version(&binary()));
     assert_units(&unpacked.join("usr"), "/usr/bin");
     for file in [
         "etc/tepui/agent/master",
@@ -83,31 +83,23 @@ fn a_package_and_an_archive_contain_the_binary_and_its_files() {
     check_output(
         Command::new("tar").arg("-xzf").arg(archive).arg("--strip-components=1").arg("-C").arg(&local),
     );
-    assert_eq!(version(&local.join("bin/tepui")), version(&packaged_binary()));
+    assert_eq!(version(&local.join("bin/tepui")), version(&binary()));
     assert_units(&local, "/usr/local/bin");
 }
 
-mod system {
-    use super::*;
+#[test]
+#[ignore = "needs dpkg-deb"]
+fn a_release_candidate_sorts_before_its_release() {
+    testkit::require_programs(&["dpkg-deb"]);
+    let dir = tempfile::tempdir().or_fail("a directory");
+    let mut make = Command::new(repository().join("tools/scripts/packages.sh"));
+    // The version doesn't depend on the program, so a small one will do.
+    make.arg("/bin/true")
+        .arg(dir.path())
+        .arg("0.2.0-rc.1")
+        .envs([("COMPRESSION", "none"), ("ONLY_PACKAGE", "1")]);
+    let package = check_output(&mut make);
 
-    #[test]
-    #[ignore = "needs lintian"]
-    fn release_candidate_package_sorts_before_the_release_and_passes_lintian() {
-        testkit::require_programs(&["lintian"]);
-        let dir = tempfile::tempdir().or_fail("a directory");
-        let script = repository().join("tools/scripts/packages.sh");
-        let mut make = Command::new(script);
-        make.arg(packaged_binary()).arg(dir.path()).arg("0.2.0-rc.1").envs([
-            ("COMPRESSION", "gzip"),
-            ("DPKG_DEB_COMPRESSOR_LEVEL", "1"),
-            ("ONLY_PACKAGE", "1"),
-        ]);
-        let package = check_output(&mut make).trim().to_owned();
-        let version = check_output(Command::new("dpkg-deb").args(["--field", &package, "Version"]));
-        check_output(Command::new("dpkg").args(["--compare-versions", version.trim(), "lt", "0.2.0"]));
-        // The spelling check of a binary's strings takes half of the time, and reports neither errors nor warnings.
-        let flags = ["--fail-on", "error,warning", "--dont-check-part", "binaries/spelling"];
-        let found = check_output(Command::new("lintian").args(flags).arg(&package));
-        assert_eq!(found, "");
-    }
+    let version = check_output(Command::new("dpkg-deb").args(["--field", package.trim(), "Version"]));
+    check_output(Command::new("dpkg").args(["--compare-versions", version.trim(), "lt", "0.2.0"]));
 }

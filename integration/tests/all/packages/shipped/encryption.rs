@@ -1,5 +1,5 @@
 //! Encryption between hosts with the kernel's WireGuard. The machine is an agent under systemd, with ufw and the manual's
-//! rules. Its server uses `wireguard-go`, and a router between the two captures their packets. Only `make soak` runs it.
+//! rules. Its server uses `wireguard-go`, and a router between the two captures their packets.
 
 use std::net::{Ipv4Addr, UdpSocket};
 
