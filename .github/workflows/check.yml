@@ -27,14 +27,9 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - name: Install the toolchain of rust-toolchain.toml
-        run: rustup toolchain install
-      - uses: actions/cache@v5
+      - uses: ./.github/actions/prepare
         with:
-          path: |
-            ~/.cargo/registry
-            target
-          key: check-${{ hashFiles('rust-toolchain.toml', 'Cargo.toml', 'Cargo.lock') }}
+          cache: check
       - run: make check
 
   client:

@@ -15,8 +15,9 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - name: Install the toolchain of rust-toolchain.toml
-        run: rustup toolchain install
+      - uses: ./.github/actions/prepare
+        with:
+          cache: client
       - run: cargo install --locked --path cli --no-default-features --root target/client
       - name: Check that it runs
         run: |

@@ -31,14 +31,13 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - name: Let root use the runner's checkout
-        run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - name: Install rustup
         run: |
           curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --default-toolchain none
           echo "$HOME/.cargo/bin" >>"$GITHUB_PATH"
-      - name: Install the toolchain of rust-toolchain.toml
-        run: rustup toolchain install
+      - uses: ./.github/actions/prepare
+        with:
+          cache: release
       - name: Check that the tag matches Cargo.toml
         run: |
           version=$(cargo pkgid --locked --package tepui | sed 's/.*[#@]//')
@@ -63,9 +62,33 @@ jobs:
           path: target/packages
           if-no-files-found: error
 
+  test-packages:
+    needs: build
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    # The same container as in test.yml, which explains it. Being privileged, it has the runner's /dev/kvm.
+    container:
+      image: rust:bookworm
+      options: --privileged --cgroupns=host --init --shm-size=2g
+      volumes:
+        - /tmp
+        - /var/tmp
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+        with:
+          cache: test-packages
+      - uses: actions/download-artifact@v7
+        with:
+          name: packages-ubuntu-24.04
+          path: target/packages
+      - run: make test-packages PACKAGE="$(echo target/packages/*.deb)"
+
   # The only job with write access. It runs none of the repository's code.
   publish:
-    needs: [check, test, build]
+    needs: [check, test, build, test-packages]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:

@@ -44,21 +44,26 @@ jobs:
       options: --privileged --cgroupns=host --init --shm-size=2g
       volumes:
         - /tmp
+        - /var/tmp
     env:
       CARGO_INCREMENTAL: 0
       CARGO_PROFILE_DEV_DEBUG: 0
       PART: ${{ matrix.part }}
-      # Hosted runners have only cgroup v2, and no micromamba to install cosign, rclone, Caddy, Traefik and Compose.
-      TEST_MAY_SKIP: hybrid cgroups,cosign,rclone,Caddy,Traefik,Docker,current Docker
+      # Hosted runners have only cgroup v2.
+      TEST_MAY_SKIP: hybrid cgroups
       TEST_TIMEOUT_SCALE: 2
     steps:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - name: Let root use the runner's checkout
-        run: git config --system --add safe.directory '*'
-      - name: Install the toolchain of rust-toolchain.toml
-        run: rustup toolchain install
+      - uses: ./.github/actions/prepare
+        with:
+          cache: soak-${{ matrix.part }}
+      - name: Install micromamba, which fetches Python 2.7 and the tests' other programs that Debian lacks
+        uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+          micromamba-binary-path: /usr/local/bin/micromamba
       # A tenth of the default, to stay within the time limit. Each run continues where the previous one stopped.
       - name: Choose the simulation seeds
         if: matrix.part == 'seeds'

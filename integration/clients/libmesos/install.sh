@@ -23,7 +23,12 @@ python2=${PYTHON2:-}
 for candidate in "${PYENV_ROOT:-$HOME/.pyenv}"/versions/2.7.*/bin/python2.7 /usr/bin/python2.7 /usr/local/bin/python2.7; do
     if [ -z "$python2" ] && [ -x "$candidate" ]; then python2=$candidate; fi
 done
-[ -n "$python2" ] || fail "libmesos needs Python 2.7 with pip; install it, for example by pyenv, or set PYTHON2"
+if [ -z "$python2" ] && command -v micromamba >/dev/null; then
+    python2=$into/python2/bin/python2.7
+    [ -x "$python2" ] ||
+        micromamba create --quiet --yes --prefix "$into/python2" --override-channels --channel conda-forge python=2.7.15 pip
+fi
+[ -n "$python2" ] || fail "libmesos needs Python 2.7 with pip; install it or micromamba, or set PYTHON2"
 
 # The package is a built tree in the form of a source package. pip checks and unpacks it, and then fails to build it.
 TMPDIR=$into/download python3 -m pip download --quiet --no-deps --no-clean --require-hashes -r "$here/library.txt" \
