@@ -23,6 +23,8 @@ pub fn pdeathsig_command(program: impl AsRef<Path>) -> Command {
             command.env_remove(name);
         }
     }
+    // Cargo sets it, and each program would search all its directories for each library.
+    command.env_remove("LD_LIBRARY_PATH");
     // A test must never reach a cluster that the developer has logged in to.
     command.env("TEPUI_CONTEXT", "local");
     command

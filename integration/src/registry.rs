@@ -16,6 +16,9 @@ use crate::{OrFail, eventually};
 
 /// Name of the user who may log in to a registry with a password.
 pub const USER: &str = "docker";
+const PASSWORD: &str = "test-registry-password";
+/// Bcrypt at its lowest cost, since the registry checks it for each request.
+const PASSWORD_HASH: &str = "$2y$04$abcdefghijklmnopqrstuuqHPUDBavRgDQV9hDoEdm56VbMHn5zIK";
 
 #[derive(Debug)]
 pub struct Registry {
@@ -53,22 +56,16 @@ impl Registry {
         registry
     }
 
-    /// Starts an empty registry that accepts only [`USER`], and returns it with the password, which the registry
-    /// generates and writes to its log.
+    /// Starts an empty registry that accepts only [`USER`], and returns it with the password.
     #[track_caller]
     pub fn with_password() -> (Registry, String) {
         let mut registry = Registry { daemon: None, env: TestEnv::new(), password: None };
         let path = registry.env.dir().join("htpasswd");
         registry.configure(&format!("auth:\n  htpasswd:\n    realm: test\n    path: {}\n", path.display()));
+        fs::write(&path, format!("{USER}:{PASSWORD_HASH}\n")).or_fail(path.display());
         registry.resume();
-        let password = eventually("a password", || {
-            let log = fs::read_to_string(registry.log()).ok()?;
-            let rest = log.split_once("password=")?.1.trim_start_matches('"');
-            let password = rest.split(['"', ' ', '\n']).next()?;
-            (!password.is_empty()).then(|| password.to_owned())
-        });
-        registry.password = Some(password.clone());
-        (registry, password)
+        registry.password = Some(PASSWORD.to_owned());
+        (registry, PASSWORD.to_owned())
     }
 
     fn configure(&self, more: &str) {

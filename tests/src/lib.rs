@@ -144,3 +144,8 @@ mod update_checker;
 mod virtual_addresses;
 #[cfg(test)]
 mod world;
+
+/// As in the product. The C library's takes a tenth of the simulation's time.
+#[cfg(test)]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -28,7 +28,7 @@ fn shell(script: &str, arguments: &[&str]) -> String {
 }
 
 pub fn login(principal: &str, secret: &str) -> String {
-    format!("Basic {}", shell("printf %s \"$1:$2\" | openssl base64 -A", &[principal, secret]))
+    format!("Basic {}", integration::registry::basic(principal, secret))
 }
 
 /// Makes a token with OpenSSL, independently of the product.
