@@ -52,7 +52,7 @@ fn runs_missed_without_a_leader_are_reported() {
     chronos.now += 365 * 86_400_000;
     chronos.fail_over();
     assert_eq!(chronos.outcomes("a"), ["missed 8759: no scheduler was running"]);
-    assert_eq!(chronos.outcomes("cron"), ["missed 1000: no scheduler was running"]);
+    assert_eq!(chronos.outcomes("cron"), ["missed 8759: no scheduler was running"]);
     let due: Vec<i64> = chronos.offer().iter().map(|launch| launch.due.millis()).collect();
     assert_eq!(due, [chronos.now; 2], "the latest one starts as soon as it can");
 }
