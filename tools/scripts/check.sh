@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the checks that need only the Rust toolchain and a C compiler: formatting, clippy, unit tests and the simulation.
-# It needs no root and installs nothing. Tests marked `#[ignore = "needs …"]` are reported as skipped; test.sh runs them.
+# It needs no root and installs nothing. Tests marked `#[ignore = "needs …"]` are reported as skipped; `test.sh system` runs them.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 # shellcheck source=tools/scripts/common.sh

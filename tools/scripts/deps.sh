@@ -157,7 +157,7 @@ forbid_services() {
 }
 
 # The tests' tools come from PyPI.
-if [[ $1 == main-path || $1 == packages ]] && ! command -v cargo-nextest >/dev/null && command -v apt-get >/dev/null; then
+if [[ $1 =~ ^(runner|main-path|packages)$ ]] && ! is_present cargo-nextest && is_present apt-get && can_be_root; then
     wanted+=$'\npython3-venv|/usr/share/doc/python3-venv|fetches cargo-nextest'
 fi
 

@@ -34,12 +34,12 @@ report() {
         "the tests with a real registry, containers, master and agent, ZooKeeper, Marathon, Chronos and Compose" "$obstacle"
 }
 
-# Builds, and installs what any test needs.
-prepare_all() {
-    # It mostly downloads, and is needed only once everything is compiled.
+# Runs a command while it installs what any test needs, which mostly waits for downloads.
+while_installing() {
     tools/scripts/deps.sh test >"$logs/prepare.log" 2>&1 &
     local preparing=$!
-    build_with_lints
+    "$@"
+
     step "what tests need beside it"
     wait "$preparing" || die "$(cat "$logs/prepare.log")"
     cat "$logs/prepare.log"
@@ -48,7 +48,7 @@ prepare_all() {
 run_selected() {
     obstacle=$(tools/scripts/host.sh) || true
     if [ -z "$obstacle" ]; then
-        prepare_all
+        while_installing build_with_lints
         share_ensemble
     else
         tools/scripts/deps.sh runner
@@ -88,12 +88,16 @@ run_default() {
     tools/scripts/nextest.sh main-path "$MAIN_PATH" || die "tests failed"
 }
 
-run_system() {
+run_self_contained() {
     check_formatting
-    prepare_all
-
+    build_with_lints
     step "the crates' integration tests that need nothing from the host"
     tools/scripts/nextest.sh check 'kind(test)' || die "tests failed"
+}
+
+run_system() {
+    tools/scripts/deps.sh runner
+    while_installing run_self_contained
 
     step "tests with real components"
     # Many tests wait for other processes, which leaves CPU time for these.
