@@ -25,6 +25,8 @@ pub fn pdeathsig_command(program: impl AsRef<Path>) -> Command {
     }
     // Cargo sets it, and each program would search all its directories for each library.
     command.env_remove("LD_LIBRARY_PATH");
+    // Without it, as on a CI runner, nothing is drawn on the tests' terminals.
+    command.env("TERM", "xterm");
     // A test must never reach a cluster that the developer has logged in to.
     command.env("TEPUI_CONTEXT", "local");
     command
