@@ -6,6 +6,9 @@ export STARTED
 
 STEPS=()
 
+# The longest comparisons with Docker, which `make test-applications` runs instead of `make test-system`.
+LONG_COMPARISONS='package(integration) and test(/^system::docker::(shop::|networks_and_mounts::|crashes_edits_)/)'
+
 # The idle time of all processors since boot, in seconds.
 idle_seconds() {
     local idle=0

@@ -66,10 +66,10 @@ if [ "$profile" = check ]; then
     options+=(--test-threads $(($(nproc) * 2)))
 elif [[ $profile == main-path || $profile == packages ]]; then
     # Their callers have checked the host.
-    options+=(--run-ignored all --test-threads $(($(nproc) * 4)))
+    options+=(--run-ignored all --test-threads $(($(nproc) * 3)))
 elif obstacle=$(tools/scripts/host.sh); then
     # Most of these tests wait for other processes.
-    options+=(--run-ignored "${RUN_IGNORED:-all}" --test-threads $(($(nproc) * 4)))
+    options+=(--run-ignored "${RUN_IGNORED:-all}" --test-threads $(($(nproc) * 3)))
     while read -r feature; do
         names=$(tests_needing "$feature" | paste -sd '|')
         if [ -n "${CI:-}" ] && [[ ,${TEST_MAY_SKIP:-}, != *",$feature,"* ]]; then

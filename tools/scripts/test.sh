@@ -113,7 +113,7 @@ run_system() {
     } >"$logs/checks.log" 2>&1 &
     local checking=$!
     share_ensemble
-    RUN_IGNORED=only tools/scripts/nextest.sh system "not ($MAIN_PATH)" || die "tests failed"
+    RUN_IGNORED=only tools/scripts/nextest.sh system "not ($MAIN_PATH) and not ($LONG_COMPARISONS)" || die "tests failed"
 
     step "lints of scripts, the manual, licences, examples in doc comments, the client-only build and the fuzzer"
     wait "$checking" || die "$(cat "$logs/checks.log")"

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs real applications from Compose files, on tepui and on Docker. See integration/applications/README.md.
-# Usage: test_applications.sh [NAME]…     all of them if none is named
+# Usage: test_applications.sh [NAME]…     if none is named, all of them and the longest comparisons with Docker
 #   ENGINE=tepui|docker   uses only this engine
 #   BINARY=path           tests this tepui instead of building one
 set -euo pipefail
@@ -12,6 +12,7 @@ cd "$(dirname "$0")/../.."
 projects=integration/applications/projects
 all=("$projects"/*)
 all=("${all[@]##*/}")
+named=$#
 [ $# -gt 0 ] || set -- "${all[@]}"
 compose_files=()
 for name; do
@@ -61,6 +62,10 @@ for name; do
         [ ! -d "$work" ] || echo "the logs are in $work"
     done
 done
+if [ "$named" -eq 0 ] && [ -z "${ENGINE:-}" ]; then
+    step "the longest comparisons with Docker"
+    TEPUI_BIN=$BINARY ONLY=$LONG_COMPARISONS tools/scripts/test.sh system || failed+=("the comparisons with Docker")
+fi
 seconds_per_step
 if [ "${#failed[@]}" -gt 0 ]; then
     printf 'failed: %s\n' "${failed[@]}" >&2
