@@ -67,12 +67,15 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/cluster/images", "the [pushed images](../workloads/builds.md), whose content is below `/v2/`"),
     ("/cluster/install.sh", "the script that installs that binary; needs no authentication"),
     ("/cluster/keys", "[key rotation](../security/keys.md)"),
-    ("/cluster/local_problems", "the [problems](../operations/problems.md) of the server that answers"),
+    (
+        "/cluster/local_problems",
+        "the [problems](../operations/monitoring.md#problems) of the server that answers",
+    ),
     ("/cluster/login", "exchanges a user's join token for a JWT"),
     ("/cluster/metrics", "metrics of problems, backups and ZooKeeper"),
     (
         "/cluster/notifier",
-        "what the server that answers has [announced](../operations/notifications.md); a POST tests its receivers",
+        "what the server that answers has [announced](../operations/monitoring.md#notifications); a POST tests its receivers",
     ),
     ("/cluster/notify_test", "makes every server send a test notification"),
     ("/cluster/servers", "the servers and their states"),
