@@ -88,7 +88,6 @@ pages! {
     tasks: "docs/workloads/tasks.md",
     logs: "docs/workloads/logs.md",
     volumes: "docs/workloads/volumes.md",
-    volume_backups: "docs/operations/volume-backups.md",
     secrets: "docs/workloads/secrets.md",
     images: "docs/workloads/images.md",
     gpus: "docs/workloads/gpus.md",
