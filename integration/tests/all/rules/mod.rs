@@ -350,12 +350,11 @@ fn each_promise_of_the_threat_model_names_tests_that_exist() {
         let forms = [format!("fn {name}()"), format!("(\"{name}\", |world|")];
         sources.iter().any(|(_, text)| forms.iter().any(|form| text.contains(form)))
     };
-    let promises: Vec<&str> =
-        model.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| Guarantee")).collect();
+    let promises: Vec<&str> = model.lines().filter_map(|line| line.strip_prefix("- ")).collect();
     assert!(promises.len() > 10, "the test must see the promises");
     let is_covered = |promise: &str| {
-        let (_, tests) = promise.trim_end_matches(" |").rsplit_once(" | ").unwrap();
-        tests.split(", ").all(|name| exists(name.trim_matches('`')))
+        let mut rows = include_str!("guarantees.txt").lines().filter_map(|row| row.rsplit_once(" | "));
+        rows.any(|(text, tests)| text == promise && tests.split(", ").all(exists))
     };
     let uncovered: Vec<String> =
         promises.into_iter().filter(|row| !is_covered(row)).map(str::to_owned).collect();
