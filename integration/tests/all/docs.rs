@@ -16,6 +16,7 @@ const ISOLATION_PAGE: &str = "integration/transcripts/isolation.md";
 const SIGNATURES_PAGE: &str = "docs/security/image-signatures.md";
 const BACKUPS_GUIDE: &str = "docs/guides/backups.md";
 const TEAM_GUIDE: &str = "docs/guides/team.md";
+const EVERYDAY_GUIDE: &str = "docs/guides/everyday.md";
 const DOCKER_GUIDE: &str = "docs/guides/from-docker.md";
 
 #[track_caller]
@@ -35,7 +36,8 @@ macro_rules! pages {
             }
         )*
         /// The pages whose commands are run.
-        const PAGES: &[&str] = &[ISOLATION_PAGE, SIGNATURES_PAGE, BACKUPS_GUIDE, TEAM_GUIDE, DOCKER_GUIDE, $($page),*];
+        const PAGES: &[&str] =
+            &[ISOLATION_PAGE, SIGNATURES_PAGE, BACKUPS_GUIDE, TEAM_GUIDE, EVERYDAY_GUIDE, DOCKER_GUIDE, $($page),*];
     };
 }
 
@@ -64,6 +66,13 @@ mod system {
     fn team_guide() {
         integration::needs!("buildah");
         super::run_page(super::TEAM_GUIDE);
+    }
+
+    #[test]
+    #[ignore = "needs root, idmapped mounts"]
+    fn everyday_guide() {
+        integration::needs!("buildah");
+        super::run_page(super::EVERYDAY_GUIDE);
     }
 
     #[test]
