@@ -8,6 +8,7 @@
 
 mod erased;
 mod join_set;
+mod runtime;
 
 use std::marker::PhantomData;
 use std::pin::Pin;
@@ -17,6 +18,7 @@ pub use tokio::task::{AbortHandle, JoinError};
 
 use erased::{AnyFuture, AnyOutput};
 pub use join_set::JoinSet;
+pub use runtime::build_runtime;
 
 /// Runs a future on the current runtime. It continues if the handle is dropped.
 pub fn spawn<F>(future: F) -> JoinHandle<F::Output>

@@ -309,15 +309,15 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, CommandError>>) -> Resul
 /// Not generic, so that tokio's `block_on` isn't compiled for each command.
 fn poll_on_new_runtime(poll: &mut dyn FnMut(&mut task::Context<'_>) -> Poll<()>) -> Result<(), CommandError> {
     let nice = rustix::process::getpriority_process(None).unwrap_or(0);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        // A thread inherits the priority of the one that starts it, and the master's main loop has a higher one.
-        .on_thread_start(move || {
-            // This only lowers an inherited priority. If it isn't allowed, little is lost.
-            let _ = rustix::process::setpriority_process(None, nice);
-        })
-        .build();
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    // A thread inherits the priority of the one that starts it, and the master's main loop has a higher one.
+    builder.on_thread_start(move || {
+        // This only lowers an inherited priority. If it isn't allowed, little is lost.
+        let _ = rustix::process::setpriority_process(None, nice);
+    });
+    let runtime = background::build_runtime(&mut builder);
     let runtime = runtime.context("cannot start worker threads").map_err(failed)?;
+
     runtime.block_on(std::future::poll_fn(poll));
     // A thread that hangs on an unreachable file system must not keep the process alive.
     runtime.shutdown_timeout(std::time::Duration::from_secs(2));

@@ -91,7 +91,7 @@ impl Worker {
             // Threads for blocking work would inherit the worker's processor.
             builder.on_thread_start(move || run_on(&affinity.allowed));
         }
-        let runtime = builder.enable_all().build()?;
+        let runtime = background::build_runtime(&mut builder)?;
         let handle = runtime.handle().clone();
         let (end, ended) = oneshot::channel::<()>();
         thread::Builder::new().name(name).spawn(move || {
