@@ -173,6 +173,42 @@ fn every_test_is_run() {
     fail_if_any("tests that no test program has", &violations);
 }
 
+/// rustdoc takes seconds to find that a crate has no examples, so such crates have `doctest = false`.
+#[test]
+fn exactly_the_crates_with_examples_have_doc_tests() {
+    let sources = sources();
+    let has_example = |text: &str| {
+        let fences =
+            text.lines().map(str::trim).filter(|line| line.starts_with("//") && line.contains("```"));
+        fences.step_by(2).any(|opening| !opening.ends_with("```text"))
+    };
+
+    let mut violations = Vec::new();
+    for package in packages() {
+        let source_dir = format!("{}src/", directory(&package, "manifest_path"));
+        let has_examples =
+            sources.iter().any(|(name, text)| name.starts_with(&source_dir) && has_example(text));
+        if has_examples != all(&package, "targets").any(|target| target["doctest"] == true) {
+            violations.push(format!("{}: doctest must be {has_examples}", text(&package, "name")));
+        }
+    }
+    fail_if_any("wrong settings under [lib]", &violations);
+}
+
+/// nextest doesn't mind a name that matches nothing, so a renamed test would drop out of `make test`.
+#[test]
+fn the_main_path_names_tests_that_exist() {
+    let script = fs::read_to_string(root().join("tools/scripts/test.sh")).unwrap();
+    let paths: Vec<&str> = script.split("test(=").skip(1).filter_map(|rest| rest.split(')').next()).collect();
+    assert!(paths.len() > 5, "the rule must see the main path");
+
+    let listing = Command::new(std::env::current_exe().unwrap()).arg("--list").output().unwrap();
+    let listing = String::from_utf8(listing.stdout).unwrap();
+    for path in paths {
+        assert!(listing.lines().any(|line| line.strip_suffix(": test") == Some(path)), "{path} is no test");
+    }
+}
+
 #[test]
 fn logic_is_pure() {
     let mut violations = Vec::new();
