@@ -22,7 +22,7 @@ cp -a "$dir/kernel/lib/modules" "$root/lib/"
 chroot "$root" systemd-sysusers 2>>"$dir/stock.log"
 for name in ip{,6}tables{,-save,-restore}; do ln -s xtables-nft-multi "$root/usr/sbin/$name"; done
 cp "$root"/usr/share/ufw/{ufw.conf,iptables/*.rules} "$root/etc/ufw/"
-systemctl --quiet --root="$root" enable ufw systemd-resolved
+chroot "$root" systemctl --quiet --root=/ enable ufw systemd-resolved
 ln -sf /run/systemd/resolve/stub-resolv.conf "$root/etc/resolv.conf"
 # Compiles its Python modules, which is slow under emulation.
 chroot "$root" /usr/sbin/ufw --version >/dev/null
