@@ -156,6 +156,19 @@ forbid_services() {
     as_root chmod 755 /usr/sbin/policy-rc.d
 }
 
+require_cargo() {
+    if [ -n "${SUDO_USER:-}" ] && ! command -v cargo >/dev/null; then
+        die "cargo is not on sudo's PATH; run make without sudo, and it calls sudo where it needs root. \
+To run the tests as root: sudo env \"PATH=\$PATH\" \"HOME=\$HOME\" make test-system"
+    fi
+    command -v cargo >/dev/null || die "cargo is missing; install Rust with rustup: \
+curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --profile minimal, then open a new shell. \
+Debian's own rustc is too old"
+}
+
+# These tests can run a prebuilt binary, without Rust.
+[ "$1" = applications ] || require_cargo
+
 # The tests' tools come from PyPI.
 if [[ $1 =~ ^(runner|main-path|packages)$ ]] && ! is_present cargo-nextest && is_present apt-get && can_be_root; then
     wanted+=$'\npython3-venv|/usr/share/doc/python3-venv|fetches cargo-nextest'
@@ -199,16 +212,8 @@ if [ "${#missing[@]}" -gt 0 ]; then
     done
 fi
 
-# These tests can run a prebuilt binary, without Rust.
 [ "$1" != applications ] || exit 0
 
-if [ -n "${SUDO_USER:-}" ] && ! command -v cargo >/dev/null; then
-    die "cargo is not on sudo's PATH; run make without sudo, and it calls sudo where it needs root. \
-To run the tests as root: sudo env \"PATH=\$PATH\" \"HOME=\$HOME\" make test-system"
-fi
-command -v cargo >/dev/null || die "cargo is missing; install Rust with rustup: \
-curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --profile minimal, then open a new shell. \
-Debian's own rustc is too old"
 # The version in rust-toolchain.toml; rustup fetches it when it isn't there.
 if ! cargo --version >/dev/null 2>&1; then
     step "installing the Rust of rust-toolchain.toml"

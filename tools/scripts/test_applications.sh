@@ -29,16 +29,17 @@ require_containers
 target=$(realpath -m "$(target_dir)")
 export CLIENTS=$target/clients
 export IMAGES=$target/applications
-tools/scripts/deps.sh applications
-if [ "${ENGINE:-}" != tepui ]; then
-    integration/docker/install.sh "$CLIENTS/docker" || die "failed to install Docker, which needs micromamba; ENGINE=tepui runs without it"
-fi
 if [ "${ENGINE:-}" != docker ] && [ -z "${BINARY:-}" ]; then
     step "building"
     tools/scripts/deps.sh build
     cargo build --locked --bin tepui
 fi
 export BINARY=${BINARY:-$target/debug/tepui}
+
+tools/scripts/deps.sh applications
+if [ "${ENGINE:-}" != tepui ]; then
+    integration/docker/install.sh "$CLIENTS/docker" || die "failed to install Docker, which needs micromamba; ENGINE=tepui runs without it"
+fi
 
 step "images"
 mapfile -t images < <(sed -n 's/^ *image: //p' "${compose_files[@]}" | sort -u)
