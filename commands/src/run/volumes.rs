@@ -43,7 +43,8 @@ pub fn read(task: &mut TaskDescription, texts: &[String]) -> Result<Vec<HostVolu
     }
 
     // `:ro` means what it does in Docker, whatever the container's type.
-    if host_volumes.iter().any(|volume| !volume.writable) {
+    let has_label = task.labels.iter().any(|(key, _)| key == api::labels::PROPAGATION_LABEL);
+    if !has_label && host_volumes.iter().any(|volume| !volume.writable) {
         super::container::add_label(task, (api::labels::PROPAGATION_LABEL, "[]"));
     }
     Ok(host_volumes)

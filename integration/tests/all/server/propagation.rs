@@ -38,6 +38,10 @@ fn later_mounts_reach_a_read_only_path_only_on_request() {
         ("tepui compose exec -T viewer", "/slave"),
         ("tepui compose run -T --rm viewer", "/slave"),
         ("tepui run -v /srv:/private:ro --image=oci:$HOME/image --", "/*"),
+        (
+            r#"tepui run -v /srv:/private:ro -l 'tepui.propagation=["/private"]' --image=oci:$HOME/image --"#,
+            "/private",
+        ),
     ];
     let commands = viewers.map(|(command, _)| user.spawn(&format!("{command} sh -c '{FIND_PHOTO}'")));
     integration::eventually("all containers run", || {
