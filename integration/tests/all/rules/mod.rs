@@ -57,6 +57,7 @@ const IMPURE: &[(&str, &str)] = &[
     ("getrandom", "randomness is seeded"),
 ];
 
+/// For the code of one file. Blank lines and comments are free, since counting them would reward density.
 const MAX_LINES: usize = 600;
 
 fn root() -> PathBuf {
@@ -333,13 +334,23 @@ fn every_file_begins_with_a_description() {
     fail_if_any("files without a first line that says what they are for", &undocumented);
 }
 
+fn count_code_lines(text: &str) -> usize {
+    let lines = product(text).into_iter().map(|(_, line)| line.trim_start());
+    lines.filter(|line| !line.is_empty() && !line.starts_with("//")).count()
+}
+
+#[test]
+fn blank_lines_and_comments_are_not_code() {
+    assert_eq!(count_code_lines("//! A.\n\n/// B.\nfn a() {\n    // C.\n    b(); // D.\n\n}\n"), 3);
+}
+
 #[test]
 fn files_stay_short() {
     let mut violations = Vec::new();
     for (name, text) in sources() {
-        let lines = product(&text).len();
+        let lines = count_code_lines(&text);
         if lines > MAX_LINES {
-            violations.push(format!("{name}: {lines} lines"));
+            violations.push(format!("{name}: {lines} lines of code"));
         }
     }
     fail_if_any("too long", &violations);
