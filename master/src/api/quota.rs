@@ -121,6 +121,7 @@ fn field_error(body: &[u8], error: &JsonError) -> String {
         }
         _ => return error.to_string(),
     };
+
     // Matches on the last segment of the path, the string at that path if there is one, and the error.
     match (path.rsplit('.').next().unwrap_or_default(), text_at(body, path), error) {
         (field @ ("weight" | "value"), Some(text), _) => {

@@ -30,6 +30,7 @@ fn parse_call(call: Call) -> Result<(v1::AgentId, Operation), String> {
         let why = "Expecting 'agent_id' to be present; only agent default resources are supported right now";
         agent.ok_or_else(|| why.to_owned())
     };
+
     Ok(match call.r#type() {
         CallType::ReserveResources => {
             let request = call.reserve_resources.unwrap_or_default();

@@ -36,9 +36,11 @@ pub async fn handle(
     leader_readiness::wait(&api.about, &api.leading, &api.leader).await;
     api.need_leader(request.uri())?;
     need_post(request.method())?;
+
     let headers = request.headers().clone();
     let revocation = request.extensions_mut().remove().unwrap_or_default();
     let call = read::<Call>(api, request).await?;
+
     match calls::parse_call(call).map_err(|why| invalid(&why.to_string()))? {
         ParsedCall::Subscribe(mut subscription) => {
             check_principal(caller.principal.clone(), &mut subscription.info)?;
@@ -52,6 +54,7 @@ pub async fn handle(
             if matches!(action, SchedulerAction::ReconcileOperations { .. }) {
                 media::accept(&headers)?;
             }
+
             // Mesos: 200 for UPDATE_FRAMEWORK, 202 for all other calls.
             let success_status = match action {
                 SchedulerAction::UpdateFramework { .. } => StatusCode::OK,
@@ -61,6 +64,7 @@ pub async fn handle(
             act(api, caller, framework, stream_id(&headers), action).await?;
             // This is the connection for calls of a subscribed scheduler, which must stay open while idle.
             connection.keep_when_idle();
+
             // Mesos: a call of type UNKNOWN crashes the master.
             if is_unknown {
                 return Err(not_implemented());
@@ -150,9 +154,11 @@ async fn subscribe(
     if headers.contains_key(STREAM_ID) {
         return Err(bad_request("Subscribe calls should not include the 'Mesos-Stream-Id' header"));
     }
+
     let audit = SubscriptionAudit::new(api, &caller, &subscription.info);
     let (token, mut events) = open_stream(api, caller, connection, subscription).await?;
     events.revocation = revocation;
+
     let stream_id_header = HeaderValue::try_from(token).expect("a UUID is a header value");
     let about = api.about.clone();
     // Events are encoded only when the connection can take them.
@@ -160,6 +166,7 @@ async fn subscribe(
         audit.observe(&event);
         media::encode_record(media, &super::stream::message(event, &about))
     });
+
     let mut response = Response::new(Body::records(stream));
     // Mesos: the Content-Type of the records, although the body is in recordio format.
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media.content_type()));

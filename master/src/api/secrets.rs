@@ -51,6 +51,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
             Err(not_allowed(&method, "GET, POST"))
         };
     }
+
     let path: SecretPath = segments.join("/").parse().map_err(bad_request)?;
     match method {
         Method::PUT => {
@@ -72,18 +73,21 @@ async fn set(api: &Api, path: SecretPath, secret: Arc<StoredSecret>, caller: Cal
     let change = SecretChange { path: path.clone(), secret: Some(secret.clone()) };
     let write = || operator::operate(api, OperatorAction::Secret(change.clone()), caller.clone());
     let Some(history) = &api.about.config.secret_history else { return write().await };
+
     for _ in 0..MAX_EVICTIONS {
         // The first attempt also checks the caller's permission.
         let refusal = match write().await {
             Err(refusal) if refusal.status() == StatusCode::CONFLICT => refusal,
             result => return result,
         };
+
         let secrets = api.handle.view().await.map_err(stopped)?.secrets.clone();
         let Some(shortage) = secrets.shortage(&path, &secret, &api.policy(), &caller) else { break };
         // With an unreadable secret, the write would fail in any case.
         if secrets.count_unreadable() > 0 {
             return Err(refusal);
         }
+
         let Ok(Some(evicted)) = tokio::time::timeout(HISTORY_TIMEOUT, history.choose_evicted(shortage)).await
         else {
             let why = format!(
@@ -95,6 +99,7 @@ async fn set(api: &Api, path: SecretPath, secret: Arc<StoredSecret>, caller: Cal
         if evicted.is_empty() {
             return Err(refusal);
         }
+
         // Evicts as the server, because the caller's rights may cover only one of the team's stacks.
         let name = format!("the eviction for {}", caller.name);
         let server = Caller {
@@ -109,6 +114,7 @@ async fn set(api: &Api, path: SecretPath, secret: Arc<StoredSecret>, caller: Cal
             let _ = delete(api, path, server.clone()).await;
         }
     }
+
     write().await
 }
 
@@ -129,11 +135,13 @@ async fn seal(
     if value.is_empty() && !may_be_empty {
         return Err(bad_request("the value is empty"));
     }
+
     let secrets = api.handle.view().await.map_err(stopped)?.secrets.clone();
     let keys = secrets.keys.as_deref().map_err(|why| ErrorResponse::new(StatusCode::CONFLICT, why))?;
     let sealed = keys.seal(path.as_str(), &value);
     let sealed =
         sealed.map_err(|why| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why.to_string()))?;
+
     let changed_by = caller.principal.clone().unwrap_or_default();
     let revision = secrets.next_revision(keys, path, &value);
     Ok(Arc::new(StoredSecret { sealed, changed: clock::now().wall, changed_by, revision }))
@@ -203,6 +211,7 @@ fn live_tasks(view: &ClientView<'_>, is_restored: bool) -> LiveTasks {
         schedulers: names.filter(|name| ["marathon", "chronos"].contains(name)).map(str::to_owned).collect(),
         ..LiveTasks::default()
     };
+
     for task in view.tasks.values().filter(|task| !task.latest_state.is_terminal() && task.kill.is_none()) {
         let mut used = view.secrets.used_by(&task.info, task.is_reported);
         if !is_restored {
@@ -212,6 +221,7 @@ fn live_tasks(view: &ClientView<'_>, is_restored: bool) -> LiveTasks {
         if used.sources.is_empty() && !used.is_unlabelled {
             continue;
         }
+
         let Some(framework) = view.frameworks.get(&task.framework) else { continue };
         let origin = TaskOrigin {
             framework: framework.id.as_str().to_owned(),
@@ -224,5 +234,6 @@ fn live_tasks(view: &ClientView<'_>, is_restored: bool) -> LiveTasks {
             live.users.push(TaskSecrets { id: task.id.as_str().to_owned(), origin, ..used });
         }
     }
+
     live
 }

@@ -24,6 +24,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     if request.method() != Method::POST {
         return Err(not_allowed(request.method(), "GET, POST"));
     }
+
     let example = r#"{"name": "shop", "lease": "ID", "change": "acquire"}"#;
     let stack_request: StackRequest = api.read_json(request, example).await?;
     serving::audit::set_target([format!("/{}", stack_request.name)]);
@@ -41,9 +42,11 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         _ => "update the record of",
     };
     serving::audit::set_summary(format!("{verb} the stack /{}", stack_request.name));
+
     if matches!(stack_request.change, StackChange::KeepRelease(_)) {
         serving::full_disk::require_room()?;
     }
+
     let is_routine =
         matches!(stack_request.change, StackChange::Acquire | StackChange::Renew | StackChange::Release);
     let response = operator::operate(api, OperatorAction::Stack(stack_request.into()), caller).await?;

@@ -120,6 +120,7 @@ fn labelled_task(out: &mut MessageWriter<'_>, task: &Task, labels: Option<&v1::L
         user,
         limits,
     } = &*task.info;
+
     out.text((1, "name"), name);
     out.id((2, "task_id"), task.id.as_str());
     out.id((3, "framework_id"), task.framework.as_str());
@@ -134,6 +135,7 @@ fn labelled_task(out: &mut MessageWriter<'_>, task: &Task, labels: Option<&v1::L
     if let Some(uuid) = &task.unacknowledged {
         out.bytes((10, "status_update_uuid"), &uuid.clone().into());
     }
+
     out.message((11, "labels"), labels);
     out.message((12, "discovery"), discovery.as_ref());
     out.message((13, "container"), container.as_ref());

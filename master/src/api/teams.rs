@@ -13,6 +13,7 @@ pub(super) async fn change(api: &Api, request: HttpRequest, caller: &Caller) -> 
     let force = query_of(request.uri()).get("force") == Some("true");
     let is_checked = query_of(request.uri()).get("checked") == Some("true");
     let change: TeamChange = api.read_json(request, EXAMPLE).await?;
+
     serving::audit::set_target([match &change {
         TeamChange::Create(settings) => format!("create team {}", describe(settings)),
         TeamChange::Update(settings) => format!("update team {}", describe(settings)),
@@ -26,6 +27,7 @@ pub(super) async fn change(api: &Api, request: HttpRequest, caller: &Caller) -> 
         // A later team with the same name inherits nothing, not even the entry of the deletion.
         serving::audit::set_cluster_only();
     }
+
     let request = TeamRequest {
         change,
         logins: api.guard.authenticator().principals(),

@@ -94,6 +94,7 @@ pub(super) async fn handle(api: &Api, request: HttpRequest, caller: &Caller) -> 
         own_expiry: api.guard.authenticator().token_expiry(request.headers()),
         now: now(),
     };
+
     let method = request.method().clone();
     // The body may arrive much later than the head, so the policy is read again.
     if method == Method::POST {
@@ -150,6 +151,7 @@ impl Call<'_> {
         let mut tokens: Vec<_> =
             record.tokens.listed(self.now).filter(|(id, token)| self.manages(id, token)).collect();
         tokens.sort_by_key(|(_, token)| token.serial);
+
         let rows = tokens.into_iter().map(|(id, token)| {
             // The first condition that applies names the state.
             let state = if token.until <= self.now {
@@ -167,6 +169,7 @@ impl Call<'_> {
             } else {
                 "valid"
             };
+
             let role = token.limit.as_ref().map(|(role, _)| role);
             json!({
                 "id": id, "kind": token.kind, "created": token.created(), "until": token.until, "state": state,
@@ -177,6 +180,7 @@ impl Call<'_> {
                 "is_current": self.own_id.as_ref() == Some(id),
             })
         });
+
         // The users that are visible to the client, but for whom the list may lack some tokens.
         let mut partial: Vec<_> =
             super::access::visible(&self.policy, self.caller).roles_by_name().into_keys().collect();
@@ -251,6 +255,7 @@ impl Call<'_> {
                 if keep { TokenChange::KeepRestored } else { TokenChange::RevokeRestored { except } }
             }
         };
+
         self.apply(change).await?;
         Ok(json!({}))
     }
@@ -304,6 +309,7 @@ impl Call<'_> {
         audit::set_target([format!("grant {who} {role} {path}")]);
         audit::add_paths([path.clone()]);
         audit::set_summary(format!("create CI token {id} for {who} {role} {path}"));
+
         self.require_admin(path.clone())?;
         let Who::Name(name) = &who else {
             return Err(bad_request("A token must belong to a single name, not to a team or everyone"));
@@ -313,6 +319,7 @@ impl Call<'_> {
         }
         let key = self.key()?;
         self.check_name(name)?;
+
         let caller_seconds_left = self.own_expiry.map(|expiry| {
             Duration::try_from_secs_f64(expiry)
                 .map_or(u64::MAX, |expiry| expiry.as_secs())
@@ -328,10 +335,12 @@ impl Call<'_> {
             }
             valid_seconds = left;
         }
+
         let grant = Grant { who, role, path };
         let until = self.now + valid_seconds;
         self.apply(TokenChange::Create { id: id.clone(), grant, until, maker: self.maker(), key: key.id() })
             .await?;
+
         let mut created = self.sign(&id, &key)?;
         created["valid_seconds"] = valid_seconds.into();
         Ok(created)

@@ -77,11 +77,13 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
     if !volume.is_valid() || transfer.job.len() > MAX_NAME {
         return Err(bad_request("The volume or the name of the job is invalid"));
     }
+
     audit::set_target([format!("{} {volume}", json!(transfer.step))]);
     audit_volume(&volume);
     if let Step::Fetch { from, .. } = &transfer.step {
         audit_volume(from);
     }
+
     // Job names are rewritten, so that clients can't cancel the master's jobs and viewers can't take others' job names.
     let is_list = transfer.step == Step::List;
     transfer.job = match transfer.step {
@@ -90,6 +92,7 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
         Step::Backup if transfer.job == "backup" => format!("client-backup-{}", transfer.request),
         _ => format!("client-{}", transfer.job),
     };
+
     let permissions = match &transfer.step {
         Step::List => vec![(Action::ViewRole, Object::role(&volume.role))],
         Step::Scan | Step::Verify => vec![(Action::ManageServers, Object::cluster())],
@@ -118,10 +121,12 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
         }
         _ => Vec::from(to_edit(&volume)),
     };
+
     let policy = api.policy();
     let rights = policy.rights(caller.subject());
     let allowed = permissions.iter().try_for_each(|(action, object)| rights.require(*action, object));
     allowed.map_err(|denied| denied.attempting(attempt(&transfer.step)))?;
+
     let service = service(api);
     let is_admin = rights.may(Action::ChangeGrants, &Object::role(&volume.role));
     match transfer.step {
@@ -133,6 +138,7 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
         }
         _ => {}
     }
+
     // A backup includes only those members that the caller may edit.
     let mut members = Vec::new();
     if transfer.step == Step::Backup {
@@ -141,12 +147,14 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
             to_edit(&member.volume).iter().all(|(action, object)| rights.may(*action, object))
         });
     }
+
     let mut progress = Box::pin(service.advance(transfer.clone(), members.clone())).await.map_err(refusal)?;
     if matches!(transfer.step, Step::Backup | Step::Verify) && progress.is_new && progress.outcome.is_none() {
         // The client may not wait for the result.
         background::spawn(service.follow(transfer, members));
     }
     audit::set_is_change(progress.is_new && !is_list);
+
     if !rights.may(Action::EditApp, &Object::cluster()) {
         // Hides the backups of a deleted team. A restore needs the full id, so a later team of the same name can't use them.
         let team = Path::of_role(&volume.role, None).top_level();
@@ -165,6 +173,7 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
     {
         lines.clear();
     }
+
     Ok(json_response(&json!(progress)))
 }
 
@@ -321,6 +330,7 @@ pub(super) fn overview(view: &ClientView<'_>, grants: &AccessRecord) -> BackupOv
     let may_view_role = |role: &str| view.rights.may(Action::ViewRole, &Object::role(role));
     let mut overview =
         BackupOverview { is_rehearsal: view.whole.volumes.is_read_only, ..BackupOverview::default() };
+
     for backup_entry in view.whole.volumes.backups.values() {
         match &**backup_entry {
             BackupEntry::Target(target) => overview.target = Some(target.url.clone()),
@@ -346,6 +356,7 @@ pub(super) fn overview(view: &ClientView<'_>, grants: &AccessRecord) -> BackupOv
             _ => {}
         }
     }
+
     let teams = grants.team_records.keys().filter(|team| may_view_role(team));
     overview.shares = view.whole.volumes.shares(&view.whole.roles, teams);
     overview

@@ -63,6 +63,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         if query.get("operation").or(query.get("fence")).is_some() {
             return read_part(api, query.get("operation").map(str::to_owned), caller).await;
         }
+
         let path = query.get("path").map(str::to_owned);
         let grants = api.policy().grants;
         let now = clock::now();
@@ -77,6 +78,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     if request.method() != Method::POST {
         return Err(not_allowed(request.method(), "GET, POST"));
     }
+
     let example = r#"{"forget": {"path": "/shop/data", "id": "0123456789ab", "agent_id": "ID"}}"#;
     match api.read_json::<Change>(request, example).await? {
         Change::Forget(forget) => {
@@ -173,12 +175,14 @@ fn list(view: &ClientView<'_>, grants: &AccessRecord, path: Option<&str>, now: M
             users.get(record.agent_id.as_str()).and_then(|users_by_path| users_by_path.get(&record.path));
         ListedVolume { record: record.clone(), users: users.cloned().unwrap_or_default() }
     };
+
     let silent = view.agents.iter().filter(|(_, row)| row.link.is_none() || row.silent_since.is_some());
     let down = silent.map(|(id, _)| id).chain(view.recovered.keys()).chain(view.unreachable.keys());
     // Agents whose first inventory is still awaited count as unlisted.
     let new_agents = table.awaited.keys().filter(|id| !table.inventories.contains(*id));
     let new_agents =
         new_agents.filter_map(|id| Some((id.to_string(), view.agents.get(id)?.facts.info.hostname.clone())));
+
     VolumeList {
         mounts_subpaths: true,
         volumes: table.map.all().filter(is_shown).map(row).collect(),

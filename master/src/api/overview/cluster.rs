@@ -25,6 +25,7 @@ pub fn overview(about: &ServerInfo, view: &ClientView<'_>, now: Timestamp) -> Cl
     let mut roles = roles(view.whole);
     let mut used = Amounts::default();
     roles.values().for_each(|(role, _)| used.add(*role));
+
     // Filtered only now, so that `used` includes the roles that the client may not see.
     roles.retain(|role, _| view.shows_role(Action::ViewRole, role));
     let (states, unhealthy) = live_tasks(view);
@@ -34,6 +35,7 @@ pub fn overview(about: &ServerInfo, view: &ClientView<'_>, now: Timestamp) -> Cl
         used: used.as_f64(),
         share: share(used.cpus, total.cpus).max(share(used.mem, total.mem)),
     });
+
     Cluster {
         cluster: about.config.cluster.clone(),
         hostname: about.hostname.clone(),
@@ -100,6 +102,7 @@ fn fill(view: &ClientView<'_>) -> Fill {
         }
         return Fill { tenths, agents: None };
     }
+
     let mut sorted_agents: Vec<&Arc<Agent>> = view.agents.values().collect();
     sorted_agents.sort_by(|a, b| a.facts.info.hostname.cmp(&b.facts.info.hostname));
     let rows = sorted_agents.into_iter().map(|agent| {
@@ -108,6 +111,7 @@ fn fill(view: &ClientView<'_>) -> Fill {
             let role = resource.kind.allocated_to.as_ref().map_or("*", |role| role.as_str());
             roles.entry(role).or_default().add_one(resource);
         }
+
         let agent = view.whole_agent(agent);
         FilledAgent {
             id: agent.facts.id.to_string(),

@@ -31,6 +31,7 @@ pub fn list(view: &ClientView<'_>, query: &Query) -> Reservations {
     // A parameter that is missing or empty matches every value.
     let is_wanted =
         |name: &str, value: &str| query.get(name).is_none_or(|wanted| wanted.is_empty() || wanted == value);
+
     let agents = view.agents.values().filter(|agent| is_wanted("agent_id", agent.facts.id.as_str()));
     let mut matches: Vec<Group<'_>> = agents.flat_map(|agent| groups(agent)).collect();
     matches.retain(|group| {
@@ -42,6 +43,7 @@ pub fn list(view: &ClientView<'_>, query: &Query) -> Reservations {
         let first = group.resources[0];
         (&group.agent.facts.info.hostname, first.reserved_for(), first.volume_id(), group.id.clone())
     });
+
     let (offset, page) = list_query.page(&matches);
     let users = users(view, page);
     let row_with_users = |group: &Group<'_>| {
@@ -116,6 +118,7 @@ fn row(view: &ClientView<'_>, Group { id, agent, resources }: &Group<'_>) -> Res
     let amounts = resources.iter().map(|resource| format!("{}:{}", resource.name, resource.amount));
     let json = |resource: &&Resource| wire::json::to_string(&resource.to_wire());
     let mut operations = operations_on(&view.whole.operations, &agent.facts.id);
+
     Reservation {
         id: id.clone(),
         agent: agent.facts.id.to_string(),

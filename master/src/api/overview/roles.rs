@@ -93,6 +93,7 @@ pub async fn explain(api: &Api, uri: &Uri, caller: Caller) -> HttpResult {
         (None, Some(id)) => ExplainSubject::Framework(id.into()),
         _ => return Err(bad_request("Expecting either 'role' or 'framework_id' in the query")),
     };
+
     let rights = api.policy().rights(caller.subject());
     let work = move |_: &ServerInfo, view: &View| {
         ClientView::with(view, &caller, &rights, |view| request_of(view, subject))
@@ -100,6 +101,7 @@ pub async fn explain(api: &Api, uri: &Uri, caller: Caller) -> HttpResult {
     let (permit, request) = api.read_view(&api.small_encoders, work).await?;
     let mut request =
         request.ok_or_else(|| ErrorResponse::new(StatusCode::NOT_FOUND, "No such role or framework"))?;
+
     let mut part = api.handle.explain(request.clone()).await.map_err(stopped)?;
     let mut combined: OfferExplanation = std::mem::take(&mut part.explanation);
     // The event loop returns the explanation in parts; `last` is the cursor for the next part.
@@ -114,6 +116,7 @@ pub async fn explain(api: &Api, uri: &Uri, caller: Caller) -> HttpResult {
         part = api.handle.explain(request.clone()).await.map_err(stopped)?;
         combined.agents.append(&mut part.explanation.agents);
     }
+
     let body = serving::responses::blocking(move || json!(combined).to_string()).await?;
     Ok(permit.held_by(with_type(StatusCode::OK, wire::media::JSON, body.into())))
 }

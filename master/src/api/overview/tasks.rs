@@ -35,6 +35,7 @@ pub fn list(view: &ClientView<'_>, query: &Query) -> Tasks {
     let framework = parameter("framework_id");
     let agent = parameter("agent_id");
     let state = parameter("state");
+
     let mut live_count = 0;
     let mut rows: Vec<&Arc<Task>> = Vec::new();
     for task in view.all_tasks() {
@@ -44,6 +45,7 @@ pub fn list(view: &ClientView<'_>, query: &Query) -> Tasks {
         if !is_in_scope || !list_query.matches(text) {
             continue;
         }
+
         let has_ended = task.latest_state.is_terminal();
         live_count += usize::from(!has_ended);
         let is_wanted = match state {
@@ -56,6 +58,7 @@ pub fn list(view: &ClientView<'_>, query: &Query) -> Tasks {
             rows.push(task);
         }
     }
+
     rows.sort_by_key(|task| Reverse(time_of(task.statuses.first())));
     let (offset, shown) = list_query.page(&rows);
     Tasks {
@@ -99,12 +102,14 @@ pub fn one(view: &ClientView<'_>, query: &Query) -> Option<overview::Task> {
         task.id.as_str() == id && framework.is_none_or(|framework| task.framework.as_str() == framework)
     });
     let task = matches.next()?;
+
     let info = &task.info;
     let executor = info.executor_id.as_ref().map(|id| id.value.as_str()).filter(|id| !id.is_empty());
     let container = task.statuses.iter().rev().find_map(|status| status.container_status.as_ref());
     let container_id = container.and_then(|container| container.container_id.as_ref());
     let networks = container.into_iter().flat_map(|container| &container.network_infos);
     let addresses = networks.flat_map(|network| &network.ip_addresses).filter_map(|ip| ip.ip_address.clone());
+
     let details = TaskDetails {
         role: task.role().map(ToString::to_string),
         executor_id: executor.unwrap_or(id).to_owned(),

@@ -111,6 +111,7 @@ impl TrafficHistory {
             let steps = app.into_iter().flat_map(|app| &app.steps);
             steps.filter(move |step| step.number + count > current)
         };
+
         let period = |count: u32| {
             let mut sum = Counts::default();
             last_steps(count).for_each(|step| sum.add(&step.counts));
@@ -126,6 +127,7 @@ impl TrafficHistory {
             seconds: (time.saturating_sub(step.number * TRAFFIC_STEP) + 1).min(TRAFFIC_STEP),
             ..self.traffic(&step.counts)
         };
+
         let hour = period(TRAFFIC_POINTS);
         let last_failure = match app {
             Some(app) if !hour.failures.is_empty() => app.last_failure.clone(),
@@ -158,6 +160,7 @@ impl TrafficHistory {
         if !has_room || report.path.len() > MAX_PATH {
             return false;
         }
+
         let mut counts = Counts {
             successes: report.successes,
             client_errors: report.client_errors,
@@ -172,6 +175,7 @@ impl TrafficHistory {
                 None => is_complete = false,
             }
         }
+
         let app = self.apps.entry(report.path.clone()).or_default();
         if !report.failures.is_empty() {
             app.last_failure = shortened(&report.last_failure);
