@@ -27,11 +27,13 @@ pub(super) fn accept(
     let taken: Vec<Offer> = offer_ids.iter().filter_map(|id| offers::take(state, framework, id)).collect();
     let offer_count = u64::try_from(taken.len()).unwrap_or(u64::MAX);
     state.counters.framework(framework, |counters| counters.offers_accepted += offer_count);
+
     let (agent, role) = match common {
         Ok(common) => common,
         // Mesos: the valid offers are returned without a filter.
         Err(why) => return drop_all(state, framework, &operations, &why),
     };
+
     let mut resources = Resources::none();
     taken.iter().for_each(|offer| resources.add(&offer.resources));
     let offered = resources.clone();
@@ -41,6 +43,7 @@ pub(super) fn accept(
     for operation in operations {
         execute(state, call, &mut remaining, operation);
     }
+
     // Mesos: the decline filter covers only resources that were offered, not those that operations have produced.
     let mut produced = remaining.resources.clone();
     produced.subtract_up_to(&offered);
@@ -67,6 +70,7 @@ fn common_agent_and_role(
         if offer.framework != *framework {
             return Err(format!("Offer {escaped_id} does not belong to framework {framework}"));
         }
+
         let (agent, role) = common.get_or_insert_with(|| (offer.agent.clone(), offer.role.clone()));
         if offer.role != *role {
             // Mesos: without closing quotes.
@@ -83,6 +87,7 @@ fn common_agent_and_role(
             ));
         }
     }
+
     common.ok_or_else(|| "No offers specified".to_owned())
 }
 

@@ -38,6 +38,7 @@ impl State {
         } else if self.writes.is_changing(id) {
             return Err("an update of the agent is being written to the registry".into());
         }
+
         let is_exclusive = |resource: &model::Resource| !resource.kind.shared;
         let mut free = agent.total.filter(is_exclusive);
         for taken in agent.used.values().chain(agent.offers.values()) {

@@ -30,6 +30,7 @@ pub(super) fn of_agents(state: &State) -> Vec<Problem> {
         if agent.link.is_none() || agent.silent_since.is_some() {
             return Some(agent_down(state, id, host, &problem));
         }
+
         let remedy = if state.is_low_on_disk(id) {
             "it gets no new tasks until that is fixed, except those whose volumes it has"
         } else {
@@ -40,6 +41,7 @@ pub(super) fn of_agents(state: &State) -> Vec<Problem> {
                 .on_agent(id),
         )
     });
+
     let not_back = AgentProblem::disconnected(state.elected.wall);
     let recovered =
         state.agents.recovered().iter().map(|(id, info)| agent_down(state, id, &info.hostname, &not_back));

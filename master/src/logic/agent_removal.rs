@@ -203,6 +203,7 @@ pub(super) fn finish_gone(state: &mut State, agent: &AgentId, at: Timestamp, cal
 fn remove_agent(state: &mut State, agent: &AgentId, removal: AgentRemoval) {
     state.liveness.unreachable_queue.remove(agent);
     let was_member = state.agents.recovered().contains(agent) || state.agents.contains(agent);
+
     offers::rescind_of_agent(state, agent);
     state.drop_stale_tasks(agent);
     if let AgentRemoval::Unreachable(_) = removal {
@@ -212,12 +213,14 @@ fn remove_agent(state: &mut State, agent: &AgentId, removal: AgentRemoval) {
         state.drop_executor(&key);
     }
     operations::on_agent_removed(state, agent);
+
     let hostname = state.agents.get(agent).map(|row| row.facts.info.hostname.clone()).unwrap_or_default();
     for key in state.tasks.keys_on(agent) {
         if let Some(task) = state.drop_task(&key) {
             update_lost_task(state, task, removal, &hostname);
         }
     }
+
     state.networks.needs.remove(agent);
     maintenance::on_agent_removed(state, agent);
     if let Some(row) = state.agents.remove(agent) {
@@ -229,6 +232,7 @@ fn remove_agent(state: &mut State, agent: &AgentId, removal: AgentRemoval) {
         state.publish(|_| Some(event(agent.clone())));
         state.effects.extend(row.link.map(|link| Effect::CloseLink { link }));
     }
+
     super::volumes::on_agent_removed(state, agent);
     if was_member {
         announce_failure(state, agent);
@@ -241,6 +245,7 @@ fn update_lost_task(state: &mut State, mut task: Task, removal: AgentRemoval, ho
         // The framework has received the terminal update; only its acknowledgement is missing.
         return state.complete(task);
     }
+
     let terminal_state = task.latest_state.is_terminal().then_some(task.latest_state);
     let default_reason = Reason::AgentRemoved;
     let update = match removal {
@@ -262,6 +267,7 @@ fn update_lost_task(state: &mut State, mut task: Task, removal: AgentRemoval, ho
             StatusUpdate::new(terminal_state.unwrap_or(TaskState::GoneByOperator), reason, MARKED_GONE)
         }
     };
+
     task.withhold_unless_running();
     state.update_task_state(&mut task, update);
     if task.unreachable_since.is_some() { state.add_unreachable_task(task) } else { state.complete(task) }

@@ -19,6 +19,7 @@ impl PeerAuthentication {
         if grants.is_open() || self.has_agent_credentials {
             return Ok(());
         }
+
         // Decides the clear cases at once. Otherwise yields the peer's description for the refusal below.
         let peer_name = match (&self.identity.principal, &self.identity.names[..]) {
             // This master doesn't authenticate agents: it listens on loopback, or has --insecure.
@@ -29,6 +30,7 @@ impl PeerAuthentication {
                 if policy.may(&subject, Action::ManageServers, &Object::cluster()) {
                     return Ok(());
                 }
+
                 let mut below_root = grants.rows.iter().filter(|row| !row.path.is_root());
                 if below_root.any(|row| row.who != Who::Everyone && grants.includes(&row.who, &subject)) {
                     return Err(format!(
@@ -38,6 +40,7 @@ impl PeerAuthentication {
                 format!("'{principal}'")
             }
         };
+
         if self.has_host_certificate || is_registered() {
             return Ok(());
         }

@@ -39,6 +39,7 @@ pub(super) fn register(state: &mut State, link: LinkId, registration: AgentRegis
     if state.is_machine_down(&registration.info.hostname, &registration.address) {
         return shut_down(state, link, MACHINE_DOWN.to_owned());
     }
+
     if let Some(pending_agent) = state.writes.at_address(&registration.address).cloned() {
         return join_registration(state, &pending_agent, link, registration);
     }
@@ -48,6 +49,7 @@ pub(super) fn register(state: &mut State, link: LinkId, registration: AgentRegis
     if let Some(why) = address_conflict(state, None, &registration) {
         return refuse(state, link, why);
     }
+
     let is_same_process =
         state.agents.get(&occupant).is_some_and(|agent| agent.incarnation == registration.incarnation);
     if state.writes.is_changing(&occupant) {
@@ -97,6 +99,7 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
     if let Some(why) = address_conflict(state, Some(&agent), &report.registration) {
         return refuse(state, link, why);
     }
+
     if state.agents.gone().contains_key(&agent) {
         let message = format!("Agent '{agent}' was marked gone: {GONE_HINT}");
         return shut_down(state, link, message);
@@ -109,6 +112,7 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
     if state.writes.is_changing(&agent) {
         return join_reregistration(state, &agent, link, report);
     }
+
     let info = registered_info(&report.registration, &agent);
     let is_info_stored = match state.agents.get(&agent) {
         Some(registered) if is_duplicate(registered, &report.registration) => {
@@ -124,6 +128,7 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
     };
     let owner =
         report.registration.proof.changed_identity(state.agents.owners().get(&agent).map(|owner| &**owner));
+
     // The registry is written only if the agent's description or owner has changed.
     if is_info_stored && owner.is_none() {
         reregistration::readmit(state, &agent, Some(link), report);
@@ -260,6 +265,7 @@ pub(super) fn add_registered_agent(
         images: Default::default(),
         incarnation: registration.incarnation.clone(),
     });
+
     if link.is_some() {
         send_registered(state, agent);
     } else {
@@ -267,6 +273,7 @@ pub(super) fn add_registered_agent(
     }
     problems::report(state, agent, registration.problem.clone());
     pings::start_pings(state, agent);
+
     state.publish(|state| state.agents.get(agent).cloned().map(OperatorEvent::AgentAdded));
     state.allocator.request_round();
 }
@@ -320,6 +327,7 @@ fn check(state: &State, agent: Option<&AgentId>, registration: &AgentRegistratio
             registration.version.escape_default()
         ));
     }
+
     // Mesos: an agent with a domain can't join a master without one.
     if registration.info.domain.is_some() && settings.domain.is_none() {
         return Err(
@@ -335,6 +343,7 @@ fn check(state: &State, agent: Option<&AgentId>, registration: &AgentRegistratio
                 .to_owned(),
         );
     }
+
     if registration.info.hostname.is_empty() || registration.address.is_empty() {
         return Err("the agent reported no hostname or no address".to_owned());
     }
@@ -347,6 +356,7 @@ fn check(state: &State, agent: Option<&AgentId>, registration: &AgentRegistratio
                 .to_owned(),
         );
     }
+
     check_right(state, agent, registration)
 }
 

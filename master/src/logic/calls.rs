@@ -168,6 +168,7 @@ pub(super) fn operator(state: &mut State, call: OperatorCall<'_>, action: Operat
     if let Err(denied) = super::permissions::check_operator(state, call.caller, &action) {
         return state.answer(call.id, Err(denied.into()));
     }
+
     match action {
         OperatorAction::Teardown { framework } => {
             let is_known = state.frameworks.contains(&framework);

@@ -32,6 +32,7 @@ impl Task {
         if running.is_none() && !self.statuses.is_empty() {
             return None;
         }
+
         let (state, agent, address, hostname) = if self.unreachable_since.is_some() {
             let row = lost.get(&self.agent)?;
             // Running is safe to assume: `withhold_unless_running` has withheld a task that was in any other state.
@@ -41,6 +42,7 @@ impl Task {
             let agent = if row.is_cut_off { Reachability::Silent } else { Reachability::Responding };
             (self.latest_state, agent, &row.facts.address, &row.facts.info.hostname)
         };
+
         // DC/OS: a task with a health check gets traffic only after its first success.
         let is_healthy =
             running.and_then(|status| status.healthy).unwrap_or(self.info.health_check.is_none());

@@ -30,6 +30,7 @@ pub(super) fn update_reported(state: &mut State, agent: &AgentId, reported: Vec<
             // The agent has already been told to shut the framework down.
             continue;
         }
+
         if state.frameworks.contains(&key.framework) {
             state.add_executor(key, Executor::new(info, resources));
         } else {
@@ -37,6 +38,7 @@ pub(super) fn update_reported(state: &mut State, agent: &AgentId, reported: Vec<
             send_shutdown(state, &key);
         }
     }
+
     for key in unreported {
         let launched_over = state.executors.get(&key).and_then(|row| row.launched_over);
         // An executor that was launched over the current link may be newer than the report.

@@ -48,6 +48,7 @@ pub(super) fn subscribe(
             return close_stream(state, stream, why);
         }
     };
+
     let id = match &spec.info.id {
         Some(id) => FrameworkId::from(id),
         None => state.next_framework_id(),
@@ -58,6 +59,7 @@ pub(super) fn subscribe(
     } else {
         CounterName::RegisterFramework
     });
+
     if is_known {
         update(state, &id, spec);
     } else {
@@ -68,6 +70,7 @@ pub(super) fn subscribe(
     state.record_subscriber(&id, caller);
     claims::on_framework(state, &id);
     connect(state, &id, stream, token);
+
     state.counters.framework(&id, |counters| *counters.calls.entry(call::Type::Subscribe).or_default() += 1);
     let event = if is_known { OperatorEvent::FrameworkUpdated } else { OperatorEvent::FrameworkAdded };
     state.publish_framework(&id, event);
@@ -87,6 +90,7 @@ fn update(state: &mut State, id: &FrameworkId, mut spec: FrameworkSpec) {
     if let Some(old_stream) = state.frameworks.disconnect(id) {
         close_stream(state, old_stream, SubscriptionError::FailedOver);
     }
+
     let Some(old_info) = state.frameworks.get(id).map(|row| row.info.clone()) else { return };
     // Mesos: user and checkpoint keep their old values silently.
     spec.info.user.clone_from(&old_info.user);
@@ -97,12 +101,14 @@ fn update(state: &mut State, id: &FrameworkId, mut spec: FrameworkSpec) {
             row.reregistered = Some(state.now.wall);
         }
     });
+
     let new_info = state.frameworks.describe(id, spec);
     let has_changed = new_info.is_some();
     let info = new_info.unwrap_or(old_info);
     if has_changed {
         state.update_virtual_ports_of(id);
     }
+
     // An agent that gets the update also resends at once all statuses that the framework hasn't acknowledged. Mesos
     // sends the update to all agents.
     let agents = if has_changed { state.agents_of(id) } else { state.agents_with_updates(id) };
@@ -186,10 +192,12 @@ pub(super) fn on_failover_timeout(state: &mut State, id: &FrameworkId) {
 pub(super) fn remove(state: &mut State, id: &FrameworkId, why: &str) {
     let name = state.frameworks.get(id).map_or("", |row| &row.info.name);
     tracing::info!(framework_id = %id, name, "framework removed: {why}");
+
     offers::drop_of_framework(state, id);
     for agent in state.agents_of(id) {
         state.send_to_agent(&agent, link::ShutdownFramework { framework_id: id.to_string() });
     }
+
     let stream = state.frameworks.disconnect(id);
     complete_tasks(state, id);
     for (agent, launch) in state.tasks.stale_of(id) {
@@ -200,6 +208,7 @@ pub(super) fn remove(state: &mut State, id: &FrameworkId, why: &str) {
         state.drop_executor(&key);
     }
     operations::on_framework_removed(state, id);
+
     state.allocator.deactivate_framework(id);
     state.timers.cancel_failover(id);
     state.effects.extend(stream.map(|stream| Effect::CloseStream { stream }));
@@ -207,6 +216,7 @@ pub(super) fn remove(state: &mut State, id: &FrameworkId, why: &str) {
     else {
         return;
     };
+
     state.counters.frameworks.remove(id);
     state.publish(|_| Some(OperatorEvent::FrameworkRemoved(row)));
     claims::on_framework_removed(state, id);

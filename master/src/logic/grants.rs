@@ -105,6 +105,7 @@ pub(super) fn enforce(state: &mut State, grants: Arc<AccessRecord>) {
     let before =
         AccessPolicy { acls: None, grants: std::mem::replace(&mut state.policy.grants, grants.clone()) };
     let after = AccessPolicy { acls: None, grants };
+
     // An attached `tepui run` that loses access can no longer kill its task, so its framework is removed. This includes
     // disconnected frameworks, whose token may have been revoked earlier.
     let attached = state.frameworks.values().filter(|row| is_user_command(row, &before) && !is_detached(row));
@@ -112,10 +113,12 @@ pub(super) fn enforce(state: &mut State, grants: Arc<AccessRecord>) {
     for framework in abandoned.map(|row| row.id.clone()).collect::<Vec<_>>() {
         super::frameworks::remove(state, &framework, "its user has lost access");
     }
+
     let losers = state.frameworks.values().filter(|row| loses_rights(state, row, &before, &after));
     for framework in losers.map(|row| row.id.clone()).collect::<Vec<_>>() {
         super::frameworks::revoke_subscription(state, &framework);
     }
+
     // Offer requirements depend on team membership.
     let has_membership_changed = |row: &&Arc<Framework>| {
         let subject = state.subject_of(row);
@@ -126,6 +129,7 @@ pub(super) fn enforce(state: &mut State, grants: Arc<AccessRecord>) {
     {
         super::offers::start_offers(state, &framework);
     }
+
     // Operator streams check their rights at each event, so a heartbeat applies the new grants to them at once.
     state.publish(|_| Some(super::watch::OperatorEvent::Heartbeat));
 }
@@ -177,6 +181,7 @@ fn changed(
     if request.team.as_ref().is_some_and(|team| !before.grants.has_team(team)) {
         return Err(CallError::Conflict("The team has been deleted".to_owned()));
     }
+
     let mut draft = AccessRecord::clone(&before.grants);
     let networks = match &request.change.grant() {
         Some(grant) if draft.needs_policy(grant) => {
@@ -187,6 +192,7 @@ fn changed(
         }
         _ => Vec::new(),
     };
+
     draft.apply(&request.change).map_err(CallError::Invalid)?;
     draft.update_team_records(state.now.wall);
     let now = super::tokens::unix_secs(state);
@@ -194,6 +200,7 @@ fn changed(
     if let AccessChange::Policy { policy: Some(policy), .. } = &request.change {
         policy.role.iter().try_for_each(|role| check_role(state, role))?;
     }
+
     // Any change may take rights away, except a grant that adds a row.
     let may_remove_rights = request.change.grant().is_none() || before.grants.rows.len() == after.rows.len();
     if may_remove_rights && !request.force {

@@ -62,6 +62,7 @@ impl PeerAuthentication {
                 .map_or("is unauthenticated".to_owned(), |name| format!("is '{name}'"));
             return Some(format!("it was registered by principal '{principal}', this link {this_link}"));
         }
+
         let has_common_name = identity
             .names
             .iter()
@@ -78,6 +79,7 @@ impl PeerAuthentication {
                 "it was registered with a certificate for {names}, this link has {this_link}"
             ));
         }
+
         None
     }
 

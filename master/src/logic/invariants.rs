@@ -38,6 +38,7 @@ impl State {
         let unreachable_changed = !self.tasks.unreachable().is_same(&checked.unreachable_tasks);
         let executors_changed = !self.executors.is_same(&checked.executors);
         let offers_changed = !self.offers.is_same(&checked.offers);
+
         if agents_changed || tasks_changed || executors_changed {
             for (id, agent) in self.agents.iter() {
                 let is_row_changed = checked.agents.get(id).is_none_or(|before| !Arc::ptr_eq(before, agent));
@@ -50,6 +51,7 @@ impl State {
                 }
             }
         }
+
         if tasks_changed || unreachable_changed {
             self.tasks.check()?;
         }
@@ -66,6 +68,7 @@ impl State {
             self.agents.check()?;
             self.frameworks.check()?;
         }
+
         self.writes.check()?;
         if !self.has_stepped_down() {
             self.check_maintenance(agents_changed)?;
@@ -82,6 +85,7 @@ impl State {
         {
             self.check_virtual_ports()?;
         }
+
         *checked = CheckedTables {
             agents: self.agents.clone(),
             frameworks: self.frameworks.clone(),
@@ -124,6 +128,7 @@ impl State {
         for task in self.tasks.on(id).filter(|task| !task.latest_state.is_terminal()) {
             used.entry(task.framework.clone()).or_default().add(&task.resources);
         }
+
         let stale_tasks =
             self.tasks.stale_on(id).map(|(launch, resources)| (&launch.task.framework, resources));
         let keys = self.executors.keys_on(id);
@@ -140,6 +145,7 @@ impl State {
                 used.entry(framework.clone()).or_default().add(resources);
             }
         }
+
         let is_consistent = used.len() == agent.used.len()
             && used.iter().all(|(id, sum)| {
                 agent.used.get(id).is_some_and(|recorded| recorded.contains(sum) && sum.contains(recorded))

@@ -43,6 +43,7 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
         // Mesos: only LAUNCH_GROUP requires that schedulers set this field.
         executor.framework_id.get_or_insert_with(|| framework.into());
     }
+
     let context = LaunchContext { state, framework: row, agent: &agent.facts, offer };
     let (resources, executor) = match admit_task(context, &mut info) {
         Ok(admitted) => admitted,
@@ -52,20 +53,24 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
         Ok(demands) => demands,
         Err(update) => return fail_task(state, framework, &info, update),
     };
+
     let row = row.clone();
     let has_launch_ids = agent.facts.runs_executors;
     demands.iter().for_each(|demand| volumes::bind(state, &offer.agent, demand, &mut info));
     volumes::on_launched(state, &row, offer, std::slice::from_ref(&info), &demands);
+
     if let (Some(executor), Some(executor_info)) = (executor, info.executor.clone()) {
         let tasks = vec![(info, resources)];
         let launch = ExecutorLaunch { info: executor_info, executor, tasks, group: false };
         return into_executor(state, &row, offer, launch);
     }
+
     // A task without an executor is sent by itself. An older agent chooses the launch id on its own.
     let launch = has_launch_ids.then(|| LaunchId::random(&mut state.generators.uuids));
     take(offer, &resources);
     complete(&mut info, &resources);
     let task = new_task(&row, &info, launch, resources);
+
     let message = link::RunTask {
         framework: Some((*row.info).clone()),
         task: Some(info),
@@ -84,6 +89,7 @@ pub(super) fn group(state: &mut State, framework: &FrameworkId, offer: &mut Offe
         tracing::warn!(framework_id = %framework, "LAUNCH_GROUP without tasks ignored");
         return;
     }
+
     for task in &mut launch.task_group.tasks {
         task.executor.get_or_insert_with(|| launch.executor.clone());
     }
@@ -97,11 +103,13 @@ pub(super) fn group(state: &mut State, framework: &FrameworkId, offer: &mut Offe
             return tasks.for_each(|info| fail_task(state, framework, info, update.clone()));
         }
     };
+
     let row = row.clone();
     for (task, demand) in launch.task_group.tasks.iter_mut().zip(&demands) {
         volumes::bind(state, &offer.agent, demand, task);
     }
     volumes::on_launched(state, &row, offer, &launch.task_group.tasks, &demands);
+
     let tasks = launch.task_group.tasks.into_iter().zip(resources).collect();
     let launch = ExecutorLaunch { info: launch.executor, executor, tasks, group: true };
     into_executor(state, &row, offer, launch);
@@ -201,6 +209,7 @@ fn into_executor(state: &mut State, framework: &Framework, offer: &mut Offer, la
         let path = Some(Path::of_task(labels, offer.role.as_str(), framework.info.principal.as_deref()));
         state.add_executor(key, Executor { launched_over, path, ..Executor::new(info.clone(), resources) });
     }
+
     let mut rows = Vec::new();
     let mut infos = Vec::new();
     let mut launch_ids = Vec::new();
@@ -213,6 +222,7 @@ fn into_executor(state: &mut State, framework: &Framework, offer: &mut Offer, la
         launch_ids.push(launch.to_string());
         infos.push(task);
     }
+
     let message = link::RunTasks {
         framework: Some((*framework.info).clone()),
         executor: Some(info),
@@ -272,6 +282,7 @@ fn new_task(
     let executor = info.executor.as_ref();
     let commands = [info.command.as_ref(), executor.and_then(|executor| executor.command.as_ref())];
     let user = commands.into_iter().flatten().find_map(|command| command.user.as_deref());
+
     let mut message = v1::Task {
         name: info.name.clone(),
         executor_id: executor.map(|executor| executor.executor_id.clone()),
@@ -286,6 +297,7 @@ fn new_task(
     };
     // Only the master's copy, for display: the agent gets the original task with its secrets.
     model::secrets::redact_task(&mut message);
+
     let is_withheld = super::endpoints::has_readiness_gate(&message);
     let launch = LaunchKey { task: TaskKey::new(&framework.id, &info.task_id), id: launch };
     let row = Task::new(launch, AgentId::from(&info.agent_id), message.into(), resources);

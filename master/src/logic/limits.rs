@@ -107,6 +107,7 @@ fn framework_problems(state: &State) -> Vec<Problem> {
 fn agent_problems(state: &State, agent: &Agent) -> Vec<Problem> {
     let host = &agent.facts.info.hostname;
     let mut problems = Vec::new();
+
     let mut volumes = BTreeMap::<&str, usize>::new();
     for path in state.volume_work.paths_on(&agent.facts.id).into_iter().flatten() {
         *volumes.entry(team_of_volume(path)).or_default() += 1;
@@ -115,6 +116,7 @@ fn agent_problems(state: &State, agent: &Agent) -> Vec<Problem> {
         let usage = Usage::count("named volumes on one agent", count, MAX_VOLUMES_PER_AGENT);
         problems.extend(usage.problem_at(Path::of(team), "delete some with `tepui volume delete`"));
     }
+
     let mut reservations = BTreeMap::<Path, usize>::new();
     for resource in agent.total.iter().filter(|resource| resource.is_checkpointed()) {
         *reservations.entry(Path::of(resource.reserved_for().as_str()).top_level()).or_default() += 1;
@@ -128,6 +130,7 @@ fn agent_problems(state: &State, agent: &Agent) -> Vec<Problem> {
             problems.extend(Usage::count(objects, count, MAX_RESERVATIONS).problem_at(team, remedy));
         }
     }
+
     problems.into_iter().map(|problem| problem.seen_on(host)).collect()
 }
 

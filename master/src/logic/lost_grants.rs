@@ -29,6 +29,7 @@ pub(super) fn on_copy(state: &mut State, link: LinkId, copy: AccessRecord) {
     if state.agents.on_link(link).is_some() {
         super::tokens::adopt_revocations(state, &copy);
     }
+
     let Some(agent) = state.agents.on_link(link) else { return };
     let current = state.access.unwritten.as_ref().unwrap_or(&state.policy.grants);
     // The version differs if the grants were changed after the adoption.
@@ -38,6 +39,7 @@ pub(super) fn on_copy(state: &mut State, link: LinkId, copy: AccessRecord) {
     if !should_adopt {
         return;
     }
+
     // After a registry loss, every agent sends a copy. If other agents have long been registered without sending one,
     // this copy comes from another cluster.
     let timeout = state.settings.agent_reregister_timeout;
@@ -49,12 +51,14 @@ pub(super) fn on_copy(state: &mut State, link: LinkId, copy: AccessRecord) {
              meta/grants.json from its --work_dir"
         );
     }
+
     tracing::error!(
         agent_id = %agent,
         "the registry has lost the grants and workload policies, so this master has restored them from an agent's copy. \
          Quotas, networks and secrets may be lost, too. {}",
         AccessRecord::LOSS_REMEDY
     );
+
     let replaceable_until = state.now + timeout;
     state.access.adopted = Some(AdoptedCopy { version: copy.version, replaceable_until });
     let grants = Arc::new(copy);

@@ -272,6 +272,7 @@ impl State {
                 Timer::OperatorHeartbeat(stream) => watch::heartbeat(self, stream),
             }
         }
+
         if self.allocator.next_batch().is_some_and(|batch| batch <= self.now) {
             self.allocator.request_round();
         }

@@ -122,6 +122,7 @@ pub(super) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> R
     if state.policy.is_open() && subject.scope.is_none() {
         return Ok(());
     }
+
     let info = &framework.info;
     let path = context.path_of(task);
     let executor_command = task.executor.as_ref().and_then(|executor| executor.command.as_ref());
@@ -132,6 +133,7 @@ pub(super) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> R
         task.command.as_ref().and_then(|command| command.user.as_deref()),
         executor_user,
     );
+
     // The framework may have lost its rights for the role since it subscribed.
     let role_path = Path::of_role(offer.role.as_str(), info.principal.as_deref());
     for user in [task_user].into_iter().chain(executor_command.map(|_| executor_user)) {
@@ -155,6 +157,7 @@ pub(super) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> R
 pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAction) -> Result<(), Denied> {
     let rights = state.policy.rights(caller.subject());
     let require_in_cluster = |action| rights.require(action, &Object::cluster());
+
     match action {
         OperatorAction::Teardown { framework } => {
             // Mesos: an unknown framework is 400 for every client.

@@ -55,6 +55,7 @@ fn current_status(
     if let Some(task) = state.tasks.get(&key) {
         return Some(known_status(state, framework, task));
     }
+
     let unreachable_task = state.tasks.unreachable().get(&key);
     // The request may name the wrong agent; the row of the task has the right one.
     let agent = unreachable_task.map(|task| &task.agent).or(agent);
@@ -65,6 +66,7 @@ fn current_status(
     if in_transition {
         return None;
     }
+
     let since = unreachable_task
         .and_then(|task| task.unreachable_since)
         .or_else(|| Some(state.agents.unreachable().get(agent?)?.since));
@@ -79,6 +81,7 @@ fn current_status(
         _ if since.is_some() => (TaskState::Unreachable, "Reconciliation: Task is unreachable"),
         _ => (TaskState::Unknown, "Reconciliation: Task is unknown"),
     };
+
     let update = StatusUpdate::new(task_state, Reason::Reconciliation, message);
     let mut status = master_status(state.now.wall, framework, task, agent, update);
     status.unreachable_time = if task_state == TaskState::Unreachable { since.map(time_info) } else { None };

@@ -25,6 +25,7 @@ pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
     );
     state.phase = Phase::Leading;
     state.elected = state.now;
+
     state.agents = Agents::load(contents.admitted, contents.unreachable, contents.gone, contents.owners);
     state.policy.grants = contents.grants;
     super::roles::on_elected(state, contents.roles);
@@ -39,6 +40,7 @@ pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
     super::releases::on_elected(state, contents.releases);
     super::claims::on_elected(state, contents.claims);
     maintenance::on_elected(state, contents.maintenance);
+
     state.liveness.recovered_at_election = state.agents.recovered().len();
     let timers = &mut state.timers;
     timers.set(state.now + state.settings.registry_gc_interval, Timer::Prune);
@@ -119,6 +121,7 @@ pub(super) fn on_written(state: &mut State, write_id: WriteId, done: bool) {
 fn on_agent_written(state: &mut State, write: AgentWrite) {
     let AgentWrite { agent, change, link, is_leaving, .. } = write;
     state.changed_agents.insert(agent.clone());
+
     match change {
         AgentChange::Register(registration) => {
             agents::record_owner(state, &agent, &registration.proof);
@@ -137,6 +140,7 @@ fn on_agent_written(state: &mut State, write: AgentWrite) {
         AgentChange::Unreachable(lost) => agent_removal::finish_unreachable(state, &agent, lost),
         AgentChange::Gone { at, call } => agent_removal::finish_gone(state, &agent, at, call),
     }
+
     if is_leaving {
         agent_removal::resume_unregistration(state, &agent);
     }

@@ -37,6 +37,7 @@ pub(super) fn readmit(state: &mut State, agent: &AgentId, link: Option<LinkId>, 
 pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, mut report: AgentReport) {
     tracing::info!(agent_id = %agent, tasks = report.tasks.len(), "agent re-registered");
     state.counters.increment(CounterName::Reregistrations);
+
     // A report that is repeated on the same link lacks the operations that are still on their way to the agent, so the
     // master keeps its own total and operations.
     let resources = &report.registration.info.resources;
@@ -46,12 +47,14 @@ pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, 
     if let Some(row) = unchanged_row {
         report.registration.total = row.total.clone();
     }
+
     agents::refresh(state, agent, &report.registration);
     let is_new_link = state.agents.link_of(agent) != Some(link);
     state.effects.extend(state.agents.connect(agent, link).map(|link| Effect::CloseLink { link }));
     state.agents.update(agent, |row| row.reregistered = Some(state.now));
     agents::send_registered(state, agent);
     pings::mark_responding(state, agent);
+
     state.drop_stale_tasks(agent);
     let reported_launches = report.tasks.iter().map(ReportedTask::launch_key).collect();
     add_reported_tasks(state, agent, &report.frameworks, report.tasks, Absence::Disconnected);
@@ -59,6 +62,7 @@ pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, 
     if !is_repeated {
         operations::on_report(state, agent, report.operations);
     }
+
     let is_overcommitted = |state: &State| state.agents.get(agent).is_some_and(|row| row.is_overcommitted());
     if is_overcommitted(state) {
         offers::rescind_of_agent(state, agent);
@@ -72,6 +76,7 @@ pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, 
         drops_missing,
         &ReportedEnds::of(&report.completed),
     );
+
     tasks::repeat_kills(state, agent);
     executors::repeat_shutdowns(state, agent);
     history::request_history_again(state, agent);
@@ -84,11 +89,13 @@ fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, repor
     tracing::info!(agent_id = %agent, tasks = report.tasks.len(), "agent reregistered");
     state.counters.increment(CounterName::Reregistrations);
     unreachable_queue::cancel(state, agent);
+
     // A recovered agent has not registered with this leader before. Both flags are read before the agent is added.
     let may_be_known = !state.agents.recovered().contains(agent);
     let was_unreachable = state.agents.unreachable().contains(agent);
     agents::add_registered_agent(state, agent, link, &report.registration);
     state.agents.update(agent, |row| row.reregistered = Some(state.now));
+
     let absence = if was_unreachable {
         Absence::Disconnected
     } else if may_be_known {
@@ -99,9 +106,11 @@ fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, repor
     if absence == Absence::Unknown {
         super::agent_removal::remove_predecessors(state, agent, &report.registration);
     }
+
     add_reported_tasks(state, agent, &report.frameworks, report.tasks, absence);
     executors::update_reported(state, agent, report.executors);
     operations::on_report(state, agent, report.operations);
+
     let ends = ReportedEnds::of(&report.completed);
     for key in state.tasks.unreachable_keys_on(agent) {
         let Some(task) = state.drop_unreachable_task(&key) else { continue };
@@ -115,11 +124,13 @@ fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, repor
         });
         complete_task(state, task, end);
     }
+
     if was_unreachable {
         tasks::repeat_kills(state, agent);
         state.executors.resume_shutdowns(agent);
         executors::repeat_shutdowns(state, agent);
     }
+
     super::reconcile::announce_tasks(state, agent);
     history::merge_history(state, agent, report.completed, may_be_known);
     history::request_history(state, agent);
@@ -147,6 +158,7 @@ fn add_reported_tasks(
     for info in frameworks {
         frameworks::recover_framework(state, agent, info);
     }
+
     let mut uncounted = UncountedResources::default();
     put_newest_first(&mut tasks);
     for mut task in tasks {
@@ -160,6 +172,7 @@ fn add_reported_tasks(
             announce(state, &added.key);
         }
     }
+
     state.count_resources(agent, &mut uncounted);
     super::volumes::on_tasks_reported(state, agent);
 }
@@ -196,6 +209,7 @@ fn add_reported_task(
         // The framework was removed, and the agent has been told to shut it down.
         return None;
     }
+
     // If the task id is in use, the report is about the same launch, a later one that replaces it, or a stale one.
     let vacant = match state.tasks.look_up(key) {
         Err(vacant) => vacant,
@@ -223,12 +237,14 @@ fn add_reported_task(
             return None;
         }
     };
+
     let is_other_launch = |row: &Arc<Task>| !row.is_launch(agent, report.launch);
     let is_id_taken = state.tasks.unreachable().get(key).is_some_and(is_other_launch);
     if is_id_taken || !state.frameworks.contains(&key.framework) {
         kill_stale_task(state, agent, report);
         return None;
     }
+
     let unreachable_row = state.drop_unreachable_task(key);
     // Before an agent's first report, none of its tasks is among the completed ones, so the slow search is skipped.
     if unreachable_row.is_none()
@@ -247,6 +263,7 @@ fn add_reported_task(
         }
         return None;
     }
+
     let was_unreachable = unreachable_row.as_ref().is_some_and(|task| task.unreachable_since.is_some());
     let key = key.clone();
     state.add_task_at(vacant, reported_task(agent, report, unreachable_row), uncounted);
@@ -385,6 +402,7 @@ fn complete_missing_tasks(
         if is_reported_with(task.launch) || is_reported_with(None) {
             continue;
         }
+
         let end = if let Some(end) = ends.of_launch(&key, task) {
             end
         } else if task.latest_state.is_terminal() {
@@ -403,6 +421,7 @@ fn complete_missing_tasks(
             complete_task(state, task, end);
         }
     }
+
     for (framework, request) in requests {
         state.send_to_agent(agent, link::ReconcileTasks { framework_id: framework.to_string(), ..request });
     }

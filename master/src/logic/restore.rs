@@ -70,6 +70,7 @@ pub(super) fn add_facts(state: &State, framework: &Framework, task: &Task, statu
         return;
     }
     let Some(agent) = state.agents.get(&task.agent) else { return };
+
     let mut labels = task.info.labels.iter().flat_map(|list| &list.labels);
     let mut facts = TaskFacts {
         definition: labels.rfind(|label| label.key == DEFINITION_LABEL).and_then(|label| label.value.clone()),
@@ -77,6 +78,7 @@ pub(super) fn add_facts(state: &State, framework: &Framework, task: &Task, statu
         since: task.statuses.first().and_then(|status| status.timestamp),
         ..TaskFacts::default()
     };
+
     // The facts cover all live tasks of the same executor.
     let mut group = vec![task];
     if let Some(executor) = &task.info.executor_id {
@@ -91,6 +93,7 @@ pub(super) fn add_facts(state: &State, framework: &Framework, task: &Task, statu
             other.framework == task.framework && other.info.executor_id == task.info.executor_id
         });
     }
+
     for member in group.into_iter().filter(|member| !member.latest_state.is_terminal()) {
         facts.group.push(member.id.to_string());
         facts.resources.extend(member.resources.to_wire());
@@ -100,6 +103,7 @@ pub(super) fn add_facts(state: &State, framework: &Framework, task: &Task, statu
         let demand = demand_of(&state.volumes.map, member, framework);
         facts.volumes.extend(demand.into_iter().flat_map(|demand| demand.mounts.into_keys()));
     }
+
     status.data = Some(facts.encode_to_vec().into());
 }
 

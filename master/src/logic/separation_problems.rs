@@ -29,6 +29,7 @@ fn advise(record: &StackRecord, now: f64) -> Option<Problem> {
     if record.last_result.is_none() || is_changing {
         return None;
     }
+
     let name = &record.name;
     let up = format!("tepui compose -p {name} up -d");
     // Native apps are recorded by their paths.
@@ -51,6 +52,7 @@ fn advise(record: &StackRecord, now: f64) -> Option<Problem> {
         ),
         _ => return None,
     };
+
     Some(
         Problem::advice(ProblemKind::StackNotSeparated, Subject::new("stack", name), cause, remedy)
             .owned_by(name),
@@ -65,6 +67,7 @@ pub(super) fn of_old_agents(state: &State) -> Vec<Problem> {
     if !state.stacks.values().any(|record| is_separated(record)) {
         return Vec::new();
     }
+
     let mut found = BTreeSet::new();
     for agent in state.agents.values() {
         let id = &agent.facts.id;
@@ -81,6 +84,7 @@ pub(super) fn of_old_agents(state: &State) -> Vec<Problem> {
             }
         }
     }
+
     let problem = |(stack, host): (&str, &String)| {
         let cause = "its networks don't separate the containers on an agent of an earlier version";
         let remedy = format!("upgrade that agent, and then run `tepui compose -p {stack} restart`");

@@ -62,6 +62,7 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, mut request: St
         StackChange::KeepRelease(release) => Some(release.content.take()),
         _ => None,
     };
+
     match decide(&state.stacks, state.now.wall, user, request) {
         Err(error) => state.answer(call.id, Err(error)),
         Ok(Some(record)) if is_renewal => {
@@ -189,6 +190,7 @@ fn decide(
     let lease = renew_or_take_lease(record.lease.take(), &request, &user, now)?;
     let has_begun = lease.has_begun;
     record.lease = Some(lease);
+
     let change = request.change;
     let sets_result = matches!(
         change,
@@ -201,6 +203,7 @@ fn decide(
     if !has_begun && sets_result {
         archive_result(&mut record);
     }
+
     let time = now.as_secs_f64();
     let kept_release = record.last_result.as_ref().and_then(|result| result.release);
     let result = |is_success, message: &str, origin: &Origin, release| {
@@ -214,6 +217,7 @@ fn decide(
             release,
         })
     };
+
     match change {
         StackChange::Acquire | StackChange::Seize | StackChange::Renew => {}
         StackChange::Begin { origin, settings } => {
@@ -254,6 +258,7 @@ fn decide(
             record.lease = None;
         }
     }
+
     if !is_needed(&record) {
         return Ok(None);
     }

@@ -47,6 +47,7 @@ pub(super) fn check(
     if !unlisted.is_empty() {
         return Err(format!("Roles {{ {} }} are not present in the master's --roles", unlisted.join(", ")));
     }
+
     let suppressed = suppressed_roles(&roles, suppressed)?;
     failover_timeout(&info)?;
     if model::user::names_root(&info.user) && !state.settings.root_submissions {
@@ -55,6 +56,7 @@ pub(super) fn check(
         let user = info.user.escape_default();
         return Err(format!("User '{user}' is not allowed to run frameworks without --root_submissions set"));
     }
+
     if let Some(id) = info.id.as_ref().map(FrameworkId::from) {
         id.check().map_err(|bad| format!("Invalid framework ID: {bad}"))?;
         if state.frameworks.is_completed(&id) {
@@ -70,6 +72,7 @@ pub(super) fn check(
             return Err("Changing framework's principal is not allowed".to_owned());
         }
     }
+
     minimums(&info)?;
     Ok(FrameworkSpec { info, roles, suppressed, constraints: None })
 }
@@ -84,6 +87,7 @@ pub(super) fn roles(info: &FrameworkInfo) -> Result<Vec<Role>, String> {
         let role = Role::new(info.role.as_deref().unwrap_or("*"));
         return Ok(vec![role.map_err(|bad| format!("'FrameworkInfo.role' is not a valid role: {bad}"))?]);
     }
+
     if info.role.is_some() {
         let text = "'FrameworkInfo.role' must not be set when the framework is MULTI_ROLE capable";
         return Err(text.to_owned());
@@ -91,6 +95,7 @@ pub(super) fn roles(info: &FrameworkInfo) -> Result<Vec<Role>, String> {
     let roles = info.roles.iter().map(|name| Role::new(name)).collect::<Result<Vec<_>, _>>();
     let mut roles = roles.map_err(|bad| format!("'FrameworkInfo.roles' contains invalid role: {bad}"))?;
     roles.sort();
+
     // After sorting, a run with a second element is a duplicate.
     let duplicates: Vec<&str> =
         roles.chunk_by(|a, b| a == b).filter_map(|run| run.get(1)).map(Role::as_str).collect();
@@ -141,6 +146,7 @@ fn minimums(info: &FrameworkInfo) -> Result<BTreeMap<Role, Minimum>, String> {
         });
         amounts.collect()
     }
+
     let mut by_role = BTreeMap::new();
     for (name, filters) in &info.offer_filters {
         let Some(minimum) = &filters.min_allocatable_resources else { continue };

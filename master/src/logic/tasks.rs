@@ -37,6 +37,7 @@ pub(super) fn on_status_update(state: &mut State, link: LinkId, mut update: Agen
         tracing::warn!(framework_id = %key.framework, task_id = %key.id, "update of an unknown framework ignored");
         return state.counters.increment(CounterName::InvalidStatusUpdates);
     }
+
     // None if the task id is unknown, and false if it belongs to another launch.
     let launch_match = state.tasks.get(key).map(|task| task.is_launch(&agent, update.launch.id));
     state.counters.increment(if launch_match == Some(true) {
@@ -44,6 +45,7 @@ pub(super) fn on_status_update(state: &mut State, link: LinkId, mut update: Agen
     } else {
         CounterName::InvalidStatusUpdates
     });
+
     update.latest_state =
         maintenance::mark_drained_status(state, &agent, key, &mut update.status, update.latest_state);
     let reported = TaskState::from(update.status.state());
@@ -67,6 +69,7 @@ pub(super) fn on_status_update(state: &mut State, link: LinkId, mut update: Agen
             tracing::debug!(framework_id = %key.framework, task_id = %key.id, "forwarded an update for an unknown task");
         }
     }
+
     let Some(framework) = state.frameworks.get(&key.framework) else { return };
     // The agent may not know the framework's current capabilities yet.
     update.status.set_state(reported.seen_by(framework.partition_aware()).into());
@@ -85,6 +88,7 @@ fn record_update(state: &mut State, update: &AgentUpdate) {
     let Some(task) = state.tasks.get(key) else { return };
     let old_state = task.latest_state;
     let is_first_terminal = !task.sent_state.is_terminal() && reported.is_terminal();
+
     state.set_latest_state(key, update.latest_state);
     state.tasks.update(key, |task| {
         task.sent_state = reported;
@@ -92,11 +96,13 @@ fn record_update(state: &mut State, update: &AgentUpdate) {
         record_status(task, status);
     });
     state.touch_endpoint(key);
+
     // A status without a UUID needs no acknowledgement.
     let is_complete = reported.is_terminal() && status.uuid.is_none();
     if is_complete {
         state.set_latest_state(key, reported);
     }
+
     let new_state = state.tasks.get(key).map_or(old_state, |task| task.latest_state);
     // The agent knows that the task has terminated, but this status is an earlier one.
     if new_state != old_state && new_state.is_terminal() && !reported.is_terminal() {
@@ -104,6 +110,7 @@ fn record_update(state: &mut State, update: &AgentUpdate) {
     } else {
         state.publish_task(&key.framework, old_state, new_state, status);
     }
+
     if is_first_terminal {
         state.counters.status(&key.framework, status);
     }
@@ -146,6 +153,7 @@ pub(super) fn acknowledge(state: &mut State, key: TaskKey, agent: &AgentId, uuid
     if !state.agents.is_connected(agent) {
         return state.counters.increment(CounterName::InvalidAcknowledgements);
     }
+
     // If this is the awaited acknowledgement: whether its update was terminal, and the task's launch id.
     let acknowledged = state
         .tasks
@@ -156,6 +164,7 @@ pub(super) fn acknowledge(state: &mut State, key: TaskKey, agent: &AgentId, uuid
         Some(_) => CounterName::ValidAcknowledgements,
         None => CounterName::InvalidAcknowledgements,
     });
+
     match acknowledged {
         // The acknowledged update was terminal.
         Some((true, _)) => {
@@ -166,6 +175,7 @@ pub(super) fn acknowledge(state: &mut State, key: TaskKey, agent: &AgentId, uuid
         Some((false, _)) => _ = state.tasks.update(&key, |task| task.unacknowledged = None),
         None => {}
     }
+
     // An acknowledgement that isn't the expected one has no launch id: the agent finds the update by its UUID.
     let launch = LaunchKey { task: key, id: acknowledged.and_then(|(_, launch)| launch) };
     send_acknowledgement(state, agent, &launch, uuid.into());

@@ -56,11 +56,13 @@ pub(super) fn check_frameworks(state: &State, subject: &Subject, spec: &Framewor
     if !is_member(&state.policy, subject) {
         return Ok(());
     }
+
     let roles = spec.roles.iter().map(Role::as_str).chain(spec.roles.is_empty().then_some("*"));
     let mut added: BTreeMap<Path, usize> = BTreeMap::new();
     for role in roles {
         *added.entry(Path::of_role(role, spec.info.principal.as_deref()).top_level()).or_default() += 1;
     }
+
     for (team, requested) in added {
         let roles_in_team = |row: &Framework| row.paths().filter(|path| path.top_level() == team).count();
         let existing = state.frameworks.named_in(&spec.info).map_or(0, |row| roles_in_team(row));
@@ -92,6 +94,7 @@ pub(super) fn check_reservation_count(agent: &Agent, steps: &[Conversion]) -> Re
         };
         let old_sizes = sizes(&agent.total);
         let new_sizes = sizes(&total);
+
         // A team that is already above a limit is refused only if it grows further.
         if new_sizes.len() > MAX_RESERVATIONS.max(old_sizes.len())
             || new_sizes.iter().sum::<usize>() > MAX_RESERVATION_BYTES.max(old_sizes.iter().sum())
@@ -117,12 +120,14 @@ pub(super) fn check_port_share(
     if requested.is_empty() || restrictions.policy.role.is_none() {
         return Ok(());
     }
+
     let count = |ports: &Ranges| {
         ports
             .pairs()
             .iter()
             .fold(0, |sum: u64, (first, last)| sum.saturating_add(last - first).saturating_add(1))
     };
+
     let team = team_of(role);
     let mut held = agent.total.filter(|resource| resource.reserved_for().is_within(&team)).ports();
     for used in agent.used.values() {
@@ -132,6 +137,7 @@ pub(super) fn check_port_share(
                 .ports(),
         );
     }
+
     let share = (count(&agent.total.ports()) / 2).max(MIN_PORT_SHARE);
     let held_before = count(&held);
     held.add(requested);
@@ -153,11 +159,13 @@ pub(super) fn check_reservation_quota(state: &State, steps: &[Conversion]) -> Re
     roles = roles.into_iter().flat_map(|role| std::iter::successors(Some(role), Role::parent)).collect();
     roles.sort();
     roles.dedup();
+
     let mut limited = Vec::new();
     for role in roles {
         let Some(quota) = state.roles.stored.get(&role).and_then(|config| config.quota.as_ref()) else {
             continue;
         };
+
         let is_in_role = |resource: &&Resource| resource.reserved_for().is_within(&role);
         let produced = Quantities::of(steps.iter().flat_map(|step| &step.given).filter(is_in_role));
         let added =
@@ -165,6 +173,7 @@ pub(super) fn check_reservation_quota(state: &State, steps: &[Conversion]) -> Re
         if added.positive().is_empty() {
             continue;
         }
+
         let usage = role_usage(&state.agents, std::iter::empty()).remove(&role).unwrap_or_default();
         let consumed = usage.consumed().plus(state.allocator.missing());
         let room = quota.quantities().limit.minus(&consumed).or_zero();

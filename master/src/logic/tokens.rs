@@ -159,6 +159,7 @@ pub(super) fn restored(state: &State) -> Vec<Problem> {
     if !tokens.needs_review() || state.settings.is_rehearsal {
         return Vec::new();
     }
+
     let now = unix_secs(state);
     let restored = tokens.current(now).filter(|(_, token)| tokens.is_restored(token));
     let mut names: Vec<String> = restored.map(|(id, token)| format!("{} ({id})", token.name)).collect();
@@ -168,6 +169,7 @@ pub(super) fn restored(state: &State) -> Vec<Problem> {
         names.push(format!("{others} more"));
     }
     names.push("any from SSO or older versions".to_owned());
+
     let demoted = state.policy.grants.review.iter().flat_map(|review| &review.demoted);
     let demoted: Vec<String> = demoted.map(ToString::to_string).collect();
     let adopted = if demoted.is_empty() {
@@ -178,6 +180,7 @@ pub(super) fn restored(state: &State) -> Vec<Problem> {
             super::teams::named(&demoted)
         )
     };
+
     let cause = format!(
         "the backup's grants, logins and tokens are valid, although some may have been revoked since: {}{adopted}",
         names.join(", ")

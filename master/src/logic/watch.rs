@@ -148,9 +148,11 @@ impl State {
         if self.subscribers.streams.is_empty() {
             return;
         }
+
         if matches!(old_state, TaskState::Staging | TaskState::Starting) {
             self.publish_task(framework, old_state, earlier.state().into(), earlier);
         }
+
         let mut status = v1::TaskStatus {
             task_id: earlier.task_id.clone(),
             agent_id: earlier.agent_id.clone(),

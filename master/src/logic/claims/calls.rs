@@ -98,12 +98,14 @@ fn declare(state: &mut State, rights: &Rights, declaration: Declaration) -> Resu
     let table = &mut state.claims.table;
     let mut outcome = Ok(());
     let mut dropped = Vec::new();
+
     for (holder, rows) in &apps {
         for row in rows {
             if let Err(refused) = table.acquire(row.clone(), vips) {
                 outcome = outcome.and(Err(CallError::Conflict(format!("{}: {refused}", holder.path))));
             }
         }
+
         // The declaration also replaces what launches have recorded for the app. Those rows are removed last, so that
         // the app keeps a name that it holds despite a conflict.
         let task_holder = Holder { source: Source::Task, ..holder.clone() };
@@ -115,11 +117,13 @@ fn declare(state: &mut State, rights: &Rights, declaration: Declaration) -> Resu
         if !rows.is_empty() {
             dropped.extend(outdated.iter().filter(|row| row.name.is_ownable()).copied().cloned());
         }
+
         let replaced = table.rows_held_by(&task_holder).filter(|row| table.is_declared(row));
         for row in outdated.into_iter().chain(replaced).cloned().collect::<Vec<_>>() {
             table.remove(&row);
         }
     }
+
     if !table.unwritten.is_empty() {
         let paths: BTreeSet<&Path> = apps.keys().map(|holder| &holder.path).collect();
         touch_tasks(state, |path| paths.contains(path));
@@ -136,6 +140,7 @@ fn share(state: &mut State, rights: &Rights, name: Claim, path: &Path) -> Result
             "names belong to top-level paths; give {owner} instead of {path}"
         )));
     }
+
     require_edit(rights, &owner)?;
     let table = &state.claims.table;
     let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.vips.addresses };
@@ -146,10 +151,12 @@ fn share(state: &mut State, rights: &Rights, name: Claim, path: &Path) -> Result
         require_edit(rights, rival).map_err(Denied::without_path)?;
     }
     table.check_room(&owner, 1).map_err(|refused| CallError::Conflict(refused.to_string()))?;
+
     // A shared name belongs to no framework.
     let holder = Holder { framework: FrameworkId::from(""), source: Source::Shared, path: owner.clone() };
     let old_table = table.clone();
     state.claims.table.insert(ClaimRow { holder, name });
+
     frameworks::reconsider_all(state);
     frameworks::publish_changes(state, &old_table);
     touch_tasks(state, |path| path.top_level() == owner);

@@ -56,6 +56,7 @@ pub(in crate::logic) fn on_framework(state: &mut State, id: &FrameworkId) {
         return;
     }
     let Some(framework) = state.frameworks.get(id) else { return };
+
     let held_rows =
         |table: &ClaimTable| table.rows_of(id, Source::Framework).cloned().collect::<BTreeSet<_>>();
     let old_rows = held_rows(&state.claims.table);
@@ -69,6 +70,7 @@ pub(in crate::logic) fn on_framework(state: &mut State, id: &FrameworkId) {
         let names = claims::of_framework(&framework.info).into_iter();
         new_rows.extend(names.map(|name| ClaimRow { holder: holder.clone(), name }));
     }
+
     old_rows.difference(&new_rows).for_each(|row| state.claims.table.remove(row));
     let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.vips.addresses };
     for row in new_rows {
@@ -79,6 +81,7 @@ pub(in crate::logic) fn on_framework(state: &mut State, id: &FrameworkId) {
     if held_rows(&state.claims.table) == old_rows {
         return;
     }
+
     // The names of tasks and VIPs contain the framework's name, so their claims change too.
     for task in tasks(state, id) {
         super::record_task(state, &task, false);

@@ -119,11 +119,13 @@ pub(super) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> R
     if !table.has_teams() {
         return Ok(());
     }
+
     let task_claims =
         TaskClaims::of(&context.framework.info.name, task.labels.as_ref(), task.discovery.as_ref());
     if let Some(excess) = task_claims.excess {
         return Err(excess);
     }
+
     let owner = context.path_of(task).top_level();
     let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.vips.addresses };
     let new_names: Vec<&Claim> =
@@ -132,6 +134,7 @@ pub(super) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> R
     room_check
         .and_then(|()| new_names.iter().try_for_each(|name| table.check(&owner, name, vips)))
         .map_err(|refused| refused.to_string())?;
+
     if !task_claims.explicit.iter().any(Claim::is_ownable) {
         return Ok(());
     }
@@ -141,6 +144,7 @@ pub(super) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> R
     if may_edit(owner.as_str()) {
         return Ok(());
     }
+
     let holders = table.holders(&state.stacks, &|path| owner.covers(path)).remove(&owner).unwrap_or_default();
     holders.check(&task_claims.explicit, &may_edit).map_err(|owned| owned.to_string())
 }
@@ -252,6 +256,7 @@ pub(super) fn prune(state: &mut State) {
     if !state.agents.recovered().is_empty() {
         return;
     }
+
     let is_candidate = |row: &&ClaimRow| match row.holder.source {
         Source::Task => true,
         Source::Framework => !state.frameworks.contains(&row.holder.framework),
@@ -266,6 +271,7 @@ pub(super) fn prune(state: &mut State) {
             }
         }
     }
+
     // A row expires if the previous pruning found it unused, too.
     let (expired, idle): (BTreeSet<_>, _) =
         unused.into_iter().partition(|row| state.claims.idle.contains(row));

@@ -139,6 +139,7 @@ fn describe_shared(
             reaches.push((&grant.path, edited));
         }
     }
+
     let mut reported_grants = BTreeSet::new();
     let mut problems = Vec::new();
     for holder in owners {
@@ -147,6 +148,7 @@ fn describe_shared(
         if !holder.is_stack && stacks_of(&state.stacks, &owner).next().is_some() {
             continue;
         }
+
         let found = reaches.iter().filter(|(grant, _)| !grant.covers(&owner)).find_map(|(grant, edited)| {
             Some((*grant, *edited.iter().find(|other| !is_own(state, &owner, other))?))
         });
@@ -155,6 +157,7 @@ fn describe_shared(
         if !holder.is_stack && !reported_grants.insert(grant) {
             continue;
         }
+
         let noun = if holder.is_stack { "stack" } else { "workload" };
         let cause = format!(
             "{other} uses it too, so the role edit at {grant} reaches this host name of the {noun} {owner}"

@@ -164,6 +164,7 @@ impl State {
         let config = self.pull_credentials(key)?;
         self.pulls.sweep(now);
         let id = self.pulls.id_of(key)?;
+
         let mut outcome = PullOutcome::default();
         for agent in agents {
             let hostname = self.agents.display_name(agent);
@@ -196,6 +197,7 @@ impl State {
             }
             outcome.agents.push(pull);
         }
+
         self.pulls.remove_if_finished(key, id);
         Ok(outcome)
     }
@@ -218,6 +220,7 @@ impl State {
             resolve_only: true,
             prefer_stored,
         };
+
         let usable_link = |agent: &AgentId| {
             if !self.knows_registry(agent, &message.image) {
                 return None;

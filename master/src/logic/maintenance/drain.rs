@@ -94,6 +94,7 @@ pub(super) fn plan_drain(
     if state.writes.is_marking_gone(&agent) {
         return Err(CallError::Conflict("Agent is currently being marked gone".to_owned()));
     }
+
     let has_killed = state.is_draining(&agent);
     let phase = if moves_first && !has_killed { DrainPhase::Moving } else { DrainPhase::Draining };
     tracing::info!(agent_id = %agent, mark_gone = config.mark_gone(), "drain of agent requested by {caller}");
@@ -140,10 +141,12 @@ pub(super) fn set_deactivation(state: &mut State, agent: &AgentId, deactivation:
         }
         None => drop(state.maintenance.deactivated.remove(agent)),
     }
+
     offers::rescind_of_agent(state, agent);
     if !state.agents.contains(agent) {
         return;
     }
+
     state.agents.update(agent, |row| row.deactivation = deactivation);
     let drain = drain_of(state, agent);
     // Inverse offers stay only if an earlier drain goes on in the Moving phase.
@@ -157,6 +160,7 @@ pub(super) fn set_deactivation(state: &mut State, agent: &AgentId, deactivation:
     if is_moving(state, agent) {
         inverse_offers::send(state, [agent]);
     }
+
     state.maintenance.queue.changed.insert(agent.clone());
     state.changed_agents.insert(agent.clone());
     state.allocator.request_round();
@@ -252,10 +256,12 @@ pub(in crate::logic) fn mark_drained_status(
     let Some(drain) = killing_drain_of(state, agent) else {
         return latest_state;
     };
+
     let reported = TaskState::from(status.state());
     if matches!(reported, TaskState::Killing | TaskState::Killed) {
         status.set_reason(Reason::AgentDraining);
     }
+
     // Whether KILLED becomes GONE_BY_OPERATOR. A terminated task keeps its state, even if the drain or its settings are newer.
     let is_gone = match state.tasks.get(key).map(|task| task.latest_state) {
         Some(stored_state) if stored_state.is_terminal() => stored_state == TaskState::GoneByOperator,
@@ -265,6 +271,7 @@ pub(in crate::logic) fn mark_drained_status(
         }
         None => false,
     };
+
     if is_gone && reported == TaskState::Killed {
         status.set_state(TaskState::GoneByOperator.into());
     }

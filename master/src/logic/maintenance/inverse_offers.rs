@@ -81,10 +81,12 @@ pub(super) fn send<'a>(state: &mut State, agents: impl IntoIterator<Item = &'a A
             let key = (framework.clone(), agent.clone());
             let Some(generation) = generation_if_due(state, &key) else { continue };
             remove_outstanding(state, &key);
+
             let id = state.next_offer_id();
             let agent = row.facts.clone();
             let sent = state.now.instant;
             let offer = InverseOffer { id, framework: framework.clone(), agent, unavailability, sent };
+
             state.maintenance.queue.inverse_offers.insert(offer.id.clone(), key.1.clone());
             let table = &mut state.maintenance.inverse_offers;
             let answer = table.get(&key).and_then(|before| before.answer);
@@ -93,6 +95,7 @@ pub(super) fn send<'a>(state: &mut State, agents: impl IntoIterator<Item = &'a A
             by_framework.entry(framework).or_default().push(offer);
         }
     }
+
     for (framework, offers) in by_framework {
         for batch in offers.chunks(MAX_PER_EVENT) {
             state.send_to_framework(&framework, SchedulerEvent::InverseOffers(batch.to_vec()));

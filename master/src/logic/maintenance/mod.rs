@@ -148,9 +148,11 @@ pub(super) fn finish_step(state: &mut State) {
     if state.has_stepped_down() {
         return;
     }
+
     for agent in std::mem::take(&mut state.maintenance.queue.changed) {
         review(state, &agent);
     }
+
     while !state.maintenance.queue.is_writing {
         if let Some(agent) = state.maintenance.queue.advancing.pop_first() {
             if let Some(change) = drain::advance(state, &agent) {
@@ -165,6 +167,7 @@ pub(super) fn finish_step(state: &mut State) {
             break;
         }
     }
+
     let queue = &mut state.maintenance.queue;
     if !queue.is_timer_set && !queue.watched.is_empty() {
         queue.is_timer_set = true;

@@ -159,12 +159,14 @@ impl Schedule {
         if ids.is_empty() {
             return Err("List of machines is empty".to_owned());
         }
+
         let mut keys = BTreeSet::new();
         for id in ids {
             if !keys.insert(checked_key(id)?) {
                 return Err(error_about(id, TWICE));
             }
         }
+
         for id in ids {
             let key = MachineKey::of(id);
             match self.get(&key) {

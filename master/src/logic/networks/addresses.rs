@@ -35,6 +35,7 @@ pub(super) fn assign(
             Err(reason) => refusals.push(NetworkRefusal { address: text.clone(), reason }),
         }
     }
+
     let chosen_in_blocks = member.chosen.iter().filter(|address| member.has_in_block(**address)).count();
     let block_addresses: u32 = member.blocks.iter().map(|block| block.size()).sum();
     let free = block_addresses.saturating_sub(u32::try_from(chosen_in_blocks).unwrap_or(u32::MAX));
@@ -48,6 +49,7 @@ pub(super) fn assign(
         }
         member.blocks.extend(blocks);
     }
+
     let has_addresses = !member.blocks.is_empty() || !member.chosen.is_empty();
     (has_addresses.then_some(member), refusals)
 }
@@ -71,9 +73,11 @@ fn choose(
             text.escape_default()
         )
     })?;
+
     let mut others = network.agents.iter().filter(|(other, _)| *other != agent);
     let owner = others.find(|(_, member)| member.chosen.contains(&address) || member.has_in_block(address));
     let Some((owner, member)) = owner else { return Ok(address) };
+
     let hostname = state.agents.display_name(owner);
     let conflict = if member.chosen.contains(&address) {
         format!("{address} of network '{network_name}' belongs to a task on agent {hostname}")
@@ -139,6 +143,7 @@ fn free_blocks(range: AddressRange, mut taken: Vec<AddressRange>, needed: u32) -
     let mut found_count = 0;
     let mut partial_blocks = Vec::new();
     let start = range.first.to_bits();
+
     // Walks the gaps between taken ranges from the top down. Each gap is `begin..end`.
     let mut end = range.last.to_bits().saturating_add(1);
     // Each taken range gives the beginning of the gap above it, and the end of the next gap below.
@@ -158,6 +163,7 @@ fn free_blocks(range: AddressRange, mut taken: Vec<AddressRange>, needed: u32) -
         }
         end = end.min(next_end);
     }
+
     partial_blocks.sort_by_key(|block| Reverse(block.size()));
     for block in partial_blocks {
         if found_count >= needed {

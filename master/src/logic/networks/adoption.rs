@@ -42,6 +42,7 @@ pub(super) fn adopt(
         |held: &&NetworkAssignment| held.restored_at != state.restored_at() || !networks.contains_key(name);
     let Some(held) = needs.held(name).filter(is_foreign) else { return Ok(()) };
     let Some(reported) = read_network(held) else { return Ok(()) };
+
     let is_known = networks.get(name).is_some_and(|known| has_settings_of(known, &reported));
     if is_known && needs.is_confirmed {
         return Ok(());
@@ -49,6 +50,7 @@ pub(super) fn adopt(
     if !is_known {
         adopt_network(state, networks, round, name, reported)?;
     }
+
     let Some(network) = networks.get(name).cloned() else { return Ok(()) };
     let mut adopted = read_member(held, &network, &needs.message.endpoint);
     // On an overlap, a record that its agent has confirmed wins over this report, which wins over a stale record.
@@ -63,6 +65,7 @@ pub(super) fn adopt(
             round.add(networks, assignment(name, other, rest));
         }
     }
+
     round.add(networks, assignment(name, agent, adopted));
     Ok(())
 }

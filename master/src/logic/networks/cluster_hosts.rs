@@ -65,6 +65,7 @@ pub(super) fn finish_step(state: &mut State) {
         }
         return;
     }
+
     // Moved out, so that `state` can be borrowed for sending. It is put back at the end.
     let mut hosts = take(hosts);
     let mut current = agent_addresses(state);
@@ -74,11 +75,13 @@ pub(super) fn finish_step(state: &mut State) {
         let removed = hosts.sent.difference(&current).copied().collect();
         send(state, &hosts.subscribers, &link::ClusterHosts { added, removed, replaces: false });
     }
+
     // While agents of the registry are missing, the list is incomplete and may only add addresses.
     let replaces = state.agents.recovered().is_empty();
     let snapshot =
         link::ClusterHosts { added: current.iter().copied().collect(), removed: Vec::new(), replaces };
     send(state, &hosts.waiting, &snapshot);
+
     hosts.subscribers.append(&mut hosts.waiting);
     let next_round = state.now + ROUND_INTERVAL;
     state.networks.hosts =

@@ -301,11 +301,13 @@ fn decide_needs(state: &State, networks: &mut Arc<NetworkTable>, round: &mut Net
     let Some(needs) = state.networks.needs.get(&agent).filter(|needs| Some(needs.link) == link) else {
         return;
     };
+
     let message = &needs.message;
     let changes_before = round.changes.len();
     for network in networks_left(networks, &agent, message) {
         round.add(networks, NetworkChange::Assign { network, agent: agent.clone(), member: None });
     }
+
     let mut refusals = Refusals::new();
     let mut conflicts = BTreeSet::new();
     for need in &message.networks {
@@ -326,10 +328,12 @@ fn decide_needs(state: &State, networks: &mut Arc<NetworkTable>, round: &mut Net
             refusals.insert(name.clone(), refuse_all(need, &reason));
             continue;
         };
+
         let (member, refused) = addresses::assign(state, network, &agent, &message.endpoint, need);
         if !refused.is_empty() {
             refusals.insert(name.clone(), refused);
         }
+
         // The first answer on a link always follows a write. A master that was replaced without noticing can't write,
         // and its addresses may belong to another agent by now.
         let is_unconfirmed = member.is_some() && !needs.is_confirmed;
@@ -339,6 +343,7 @@ fn decide_needs(state: &State, networks: &mut Arc<NetworkTable>, round: &mut Net
             round.add(networks, NetworkChange::Assign { network, agent, member });
         }
     }
+
     let is_change = round.changes.len() > changes_before;
     round.decisions.push(Decision {
         agent,

@@ -28,6 +28,7 @@ pub(in crate::logic) fn create(
                 "network '{name}' exists with other labels. Remove it first, or choose another name"
             )));
         }
+
         let is_same = (existing.subnet, existing.gateway, existing.range)
             == (new.subnet, new.gateway, new.range)
             && new.vni.is_none_or(|vni| vni == existing.vni);
@@ -41,6 +42,7 @@ pub(in crate::logic) fn create(
             )))
         };
     }
+
     if networks.len() >= MAX_NETWORKS {
         return Err(CallError::Conflict(format!("there are {MAX_NETWORKS} networks, which is the maximum")));
     }
@@ -49,6 +51,7 @@ pub(in crate::logic) fn create(
     if let Some((vni, other)) = new.vni.and_then(|vni| names_by_vni.get_key_value(&vni)) {
         return Err(CallError::Conflict(format!("network '{other}' has the vni {vni}; choose another one")));
     }
+
     let network = Network {
         vni: new.vni.unwrap_or_else(|| free_vni(state, networks)),
         subnet: new.subnet,

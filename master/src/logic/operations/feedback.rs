@@ -49,6 +49,7 @@ pub(in crate::logic) fn on_report(state: &mut State, agent: &AgentId, reported: 
         Some((OperationKey { agent: agent.clone(), uuid }, message))
     };
     let reported: BTreeMap<OperationKey, v1::Operation> = reported.into_iter().filter_map(with_key).collect();
+
     for (key, row) in state.operations.on(agent).into_iter().filter(|(key, _)| !reported.contains_key(key)) {
         if row.is_pending() {
             let why = "The agent reregistered without the operation, so it was not applied";
@@ -58,6 +59,7 @@ pub(in crate::logic) fn on_report(state: &mut State, agent: &AgentId, reported: 
         }
         remove(state, &key);
     }
+
     for (key, message) in reported {
         // A pending operation finishes with the reported status. One that this master doesn't know is added.
         match state.operations.get(&key).map(|row| row.is_pending()) {
@@ -238,6 +240,7 @@ fn unknown_status(state: &State, request: reconcile_operations::Operation) -> v1
     use OperationState::{
         OperationGoneByOperator, OperationRecovering, OperationUnknown, OperationUnreachable,
     };
+
     let (operation_state, why) = match request.agent_id.as_ref().map(AgentId::from) {
         None => (OperationUnknown, "Operation is unknown and no 'agent_id' was provided"),
         Some(agent) if state.agents.recovered().contains(&agent) => {
@@ -252,6 +255,7 @@ fn unknown_status(state: &State, request: reconcile_operations::Operation) -> v1
         }
         Some(_) => (OperationUnknown, "Both operation and agent are unknown"),
     };
+
     v1::OperationStatus {
         operation_id: Some(request.operation_id),
         state: operation_state.into(),

@@ -51,12 +51,14 @@ pub(super) fn check(
             Box::new(OperationDenied { denied, principal, name: object.name, resource: resource.clone() })
         })
     };
+
     let kind = operation.r#type();
     let source_count = match &operation.reserve {
         Some(reserve) if kind == Type::Reserve => reserve.source.len(),
         _ => 0,
     };
     let (targets, sources) = resources.split_at(resources.len().saturating_sub(source_count));
+
     for resource in targets {
         let role = resource.reserved_for();
         let (action, name) = match kind {
@@ -74,6 +76,7 @@ pub(super) fn check(
         };
         require(action, name, role.as_str(), resource)?;
     }
+
     // A RESERVE with a source removes the reservations that only the source has, and adds those of the target.
     for source in sources {
         for target in targets {

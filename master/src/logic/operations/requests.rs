@@ -34,6 +34,7 @@ pub(in crate::logic) fn of_framework(
     let (Some(row), Some(agent)) = (state.frameworks.get(framework), state.agents.get(&offer.agent)) else {
         return;
     };
+
     let kind = operation.r#type();
     let requester = Requester::Framework { framework: row, role: &offer.role };
     // The conversions are applied twice: unallocated to the agent's total, and allocated to the role to the offer.
@@ -69,10 +70,12 @@ pub(in crate::logic) fn of_framework(
             return refuse(state, framework, &operation, why);
         }
     };
+
     tracing::info!(framework_id = %framework, agent_id = %offer.agent, "{}", summary(kind, &steps));
     offer.resources = remaining;
     rescind_shared(state, &offer.agent, &steps);
     let key = start(state, &offer.agent, Some(framework), operation, total);
+
     if let (Type::GrowVolume | Type::ShrinkVolume, [step]) = (kind, steps.as_slice()) {
         // Mesos: the same ACCEPT can't use a resized volume, and the next offer lacks the disk that it has freed.
         offer.resources.subtract_up_to(&step.given);
@@ -115,6 +118,7 @@ pub(in crate::logic) fn of_operator(
         Ok(checked) => checked,
         Err(error) => return state.answer(call.id, Err(error)),
     };
+
     if team_limits::is_member(&state.policy, &call.caller.subject()) {
         match team_limits::check_reservation_quota(state, &steps) {
             Ok(limited) => team_limits::rescind_offers_of(state, &limited),
@@ -123,10 +127,12 @@ pub(in crate::logic) fn of_operator(
             }
         }
     }
+
     tracing::info!(agent_id = %agent, "{} by {}", summary(operation.r#type(), &steps), call.caller.name);
     rescind_needed(state, agent, &total);
     rescind_shared(state, agent, &steps);
     let key = start(state, agent, None, operation, total);
+
     if state.agents.is_connected(agent)
         && let Some(row) = state.operations.get_mut(&key)
     {
@@ -147,6 +153,7 @@ fn check_call(
     let Some(agent) = state.agents.get(agent) else {
         return Err(CallError::Invalid("No agent found with specified ID".to_owned()));
     };
+
     let kind = operation.r#type();
     let converted = validate(state, agent, Requester::Operator(caller), operation).and_then(|steps| {
         let mut unused = agent.total.clone();
@@ -156,6 +163,7 @@ fn check_call(
         let total = agent.total.converted(&steps).map_err(Refusal::Missing)?;
         Ok((steps, total))
     });
+
     let name = kind.as_str_name();
     converted.map_err(|refusal| match (refusal, kind) {
         (Refusal::Malformed(why), _) => CallError::Invalid(why),

@@ -86,6 +86,7 @@ pub(super) fn validate(
         Requester::Framework { framework, .. } => state.subject_of(framework),
         Requester::Operator(caller) => caller.subject(),
     };
+
     // A denial by the grants is returned before validation, whose errors reveal what an agent has. Mesos: a denial by the
     // ACL file is returned after it.
     let acl_check = match permissions::check(&state.policy, &subject, operation, &resources) {
@@ -98,6 +99,7 @@ pub(super) fn validate(
         .and_then(|steps| volumes_stay_apart(agent, &steps).map(|()| steps))
         .map_err(Refusal::Invalid)?;
     acl_check.map_err(Refusal::Denied)?;
+
     if !agent.facts.has_capability(AGENT_CAPABILITY) {
         let why =
             "The agent is older than its master and doesn't support reservations or volumes: upgrade it";
@@ -200,6 +202,7 @@ fn reserve(requester: Requester<'_>, resources: &[Resource], source: &[Resource]
             .and_then(|()| one_reservation(source))
             .map_err(|why| format!("Invalid source: {why}"))?;
         one_reservation(resources).map_err(invalid_resources)?;
+
         let unreserved = |reserved: &[Resource]| -> Resources {
             // Removes all reservations, one per iteration.
             let strip = |resource: &Resource| {
@@ -221,6 +224,7 @@ fn reserve(requester: Requester<'_>, resources: &[Resource], source: &[Resource]
             ));
         }
     }
+
     resources.iter().try_for_each(|resource| reservation(requester, resource))
 }
 
@@ -259,6 +263,7 @@ fn reservation(requester: Requester<'_>, resource: &Resource) -> Result<(), Stri
         }
         _ => return Ok(()),
     };
+
     Err(format!("A reserve operation was attempted {why}"))
 }
 
@@ -304,6 +309,7 @@ fn create(agent: &Agent, requester: Requester<'_>, volumes: &[Resource]) -> Resu
         {
             return Err(format!("{} is on a disk without a filesystem", volume.mesos_text()));
         }
+
         let persistence = volume.kind.disk.as_ref().and_then(|disk| disk.persistence.as_ref());
         let why = match (requester.principal(), persistence.and_then(|info| info.principal.as_deref())) {
             (Some(principal), None) => {

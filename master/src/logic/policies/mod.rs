@@ -74,9 +74,11 @@ fn check_task(workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String
     if grants.policies.is_empty() {
         return Ok(());
     }
+
     let path = workload.context.path_of(task);
     check_path_labels(task.labels.as_ref(), &path)?;
     check_path_labels(workload.executor.and_then(|executor| executor.labels.as_ref()), &path)?;
+
     let role = offer.role.as_str();
     // The task must be below its role's policy. Otherwise a path label would let it use a team's quota and volumes
     // without that team's policy.
@@ -90,11 +92,13 @@ fn check_task(workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String
             role_restrictions.path
         ));
     }
+
     let containers =
         task.container.iter().chain(workload.executor.and_then(|executor| executor.container.as_ref()));
     for interface in containers.flat_map(|container| wanted(Some(container))) {
         grants.check_network(&path, &interface.network).map_err(|why| why.to_string())?;
     }
+
     let Some(restrictions) = grants.restrictions_at(&path) else { return Ok(()) };
     restrictions.check_role(role).map_err(|why| why.to_string())?;
     let checked = match workload.executor {
@@ -106,6 +110,7 @@ fn check_task(workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String
         .check_memory(workload.executor, std::slice::from_ref(task))
         .map_err(|why| why.to_string())?;
     check_discovery(restrictions, workload, task).map_err(|why| why.to_string())?;
+
     if !agent.enforces_policies {
         return Err(format!(
             "agent {} is older than its master and can't enforce the workload policy of {}. Upgrade or deactivate it",
@@ -144,6 +149,7 @@ fn check_discovery(
         .and_then(|info| info.docker.as_ref())
         .is_some_and(|docker| docker.network() == DockerNetwork::None);
     let allocated = allocated_ports(workload);
+
     for port in task.discovery.iter().flat_map(|info| &info.ports).flat_map(|list| &list.ports) {
         let mut labels = port.labels.iter().flat_map(|list| &list.labels);
         let is_on_host =
@@ -191,6 +197,7 @@ fn check_executor(workload: &Workload<'_>) -> Result<(), String> {
         return Ok(());
     }
     let Some(executor) = workload.executor else { return Ok(()) };
+
     let mut paths: Vec<Path> = workload.tasks.iter().map(|task| workload.context.path_of(task)).collect();
     let key = ExecutorKey::new(&framework.id, &agent.id, &executor.executor_id);
     if let Some(running) = state.executors.get(&key) {
@@ -199,6 +206,7 @@ fn check_executor(workload: &Workload<'_>) -> Result<(), String> {
         // After a failover the master doesn't know what an idle executor ran. Only unrestricted tasks may join it.
         paths.push(running.path.clone().or_else(first_task_path).unwrap_or_else(Path::root));
     }
+
     let policies: Vec<Option<Restrictions<'_>>> =
         paths.iter().map(|path| grants.restrictions_at(path)).collect();
     if policies.windows(2).all(|pair| pair[0] == pair[1]) {

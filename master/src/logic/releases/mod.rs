@@ -147,6 +147,7 @@ pub(super) fn add_summary(record: &mut StackRecord, new: NewRelease, time: f64) 
         Some(result) if has_begun => result,
         _ => return Err(CallError::Invalid("a release is kept only after `begin`".to_owned())),
     };
+
     let mut summary = match record.releases.iter().position(|summary| summary.digest == new.digest) {
         Some(0) => record.releases.remove(0),
         Some(index) => ReleaseSummary { time, ..record.releases.remove(index) },
@@ -159,6 +160,7 @@ pub(super) fn add_summary(record: &mut StackRecord, new: NewRelease, time: f64) 
     summary.is_good |= new.is_good;
     result.release = Some(summary.number);
     record.releases.insert(0, summary);
+
     if record.releases.len() > MAX_HISTORY
         && let Some(oldest) = room::oldest_spare(record)
     {
@@ -186,6 +188,7 @@ pub(super) fn store_newest(
     if state.releases.contains(&key) {
         return Ok(());
     }
+
     let release = StoredRelease::new(key.clone(), content)?;
     for (stack, numbers) in room::make_room(state, record, &release)? {
         let stays = |summary: &ReleaseSummary| !numbers.contains(&summary.number);
@@ -197,6 +200,7 @@ pub(super) fn store_newest(
             stacks::replace(state, other);
         }
     }
+
     let release = Arc::new(release);
     state.releases.insert_arc(key.clone(), release.clone());
     state.persist(RegistryOperation::SetRelease(key, Some(release)), PendingWrite::Stack(None));

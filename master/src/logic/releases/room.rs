@@ -128,6 +128,7 @@ fn choose_evicted<'a>(
             }
             !goes
         });
+
         if used > limit {
             let place = scope.map_or_else(|| "the cluster".to_owned(), |top| format!("/{top}"));
             return Err(CallError::Invalid(format!(

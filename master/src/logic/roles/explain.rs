@@ -71,10 +71,12 @@ impl State {
         };
         roles.retain(|role| request.shows_role(role));
         frameworks.retain(|framework| request.shows_framework(&framework.id));
+
         let mut part = ExplainedPart::default();
         if request.after.is_none() {
             part.explanation = self.introduction(request, &roles, &frameworks);
         }
+
         // Without a role or a framework, the divisor is zero and there are no rows.
         let Some(agent_limit) = MAX_QUESTIONS.checked_div(roles.len() * frameworks.len()) else {
             return part;
@@ -112,6 +114,7 @@ impl State {
                 )
             }
         };
+
         // Quota of any ancestor affects a role, too.
         let chains = roles.iter().flat_map(|role| std::iter::successors(Some((*role).clone()), Role::parent));
         for role in chains.collect::<BTreeSet<Role>>().into_iter().filter(|role| request.shows_role(role)) {
@@ -131,6 +134,7 @@ impl State {
                 }
             }
         }
+
         if self.agents.is_empty() {
             notes.push("No agent is registered.".to_owned());
         }
@@ -166,6 +170,7 @@ impl State {
         if let Err(why) = self.available_on(id) {
             return row(None, "agent", why.into_owned());
         }
+
         // `min_by_key` with `Reverse` picks the first of the closest frameworks; `max_by_key` would pick the last.
         let obstacles = frameworks
             .iter()
@@ -175,6 +180,7 @@ impl State {
         else {
             return row(None, "disconnected", "no framework has the role".to_owned());
         };
+
         let offers = self.offers.on(agent);
         let (role_offers, other_offers): (Vec<_>, Vec<_>) = offers.partition(|offer| {
             offer.role == *role && frameworks.iter().any(|candidate| candidate.id == offer.framework)
@@ -187,10 +193,12 @@ impl State {
             Some(offer) if lacks_free_resources => self.competitor_clause(request, offer),
             _ => String::new(),
         };
+
         let Some(role_offer) = role_offers.first() else {
             let affected = if obstacle == Obstacle::NothingFree { None } else { Some(framework) };
             return row(affected, word, message + &competitor);
         };
+
         // The role already has an offer on this agent, so the row is about the framework that holds it.
         let holder = frameworks
             .iter()

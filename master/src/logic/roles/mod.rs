@@ -172,6 +172,7 @@ pub(super) fn team_quota(
     if !settings.changes_quota() {
         return Ok(Vec::new());
     }
+
     let mut quota =
         state.roles.planned.get(&role).and_then(|config| config.quota.clone()).unwrap_or_default();
     // Removes the named limits, or all with `clear_quota`. Those with a new value are set again below.

@@ -49,6 +49,7 @@ pub(crate) fn role_usage<'a>(
                 }
                 shared.push(volume);
             }
+
             let amount = counted([resource]);
             if let Some(role) = &resource.kind.allocated_to {
                 direct_usage.entry(role.clone()).or_default().allocated.add(&amount);
@@ -57,6 +58,7 @@ pub(crate) fn role_usage<'a>(
                 direct_usage.entry(resource.reserved_for()).or_default().reserved_used.add(&amount);
             }
         }
+
         for offered in agent.offers.values() {
             if let Some(role) = offered.allocated_role() {
                 direct_usage.entry(role.clone()).or_default().offered.add(&counted(offered));
@@ -66,6 +68,7 @@ pub(crate) fn role_usage<'a>(
             direct_usage.entry(resource.reserved_for()).or_default().reserved.add(&counted([resource]));
         }
     }
+
     // Each role's usage also counts for all of its ancestors.
     let mut totals: BTreeMap<Role, RoleUsage> = BTreeMap::new();
     for (role, usage) in direct_usage {

@@ -94,6 +94,7 @@ fn update_quota(state: &State, configs: &[QuotaConfig], force: bool) -> Result<V
     const HINT: &str = "(use 'force' flag to bypass this check)";
     let invalid = |why: String| CallError::Invalid(format!("Invalid QuotaConfig: {why}"));
     let settings = &state.settings.sharing;
+
     let mut changes = Vec::new();
     let mut usage = None;
     for config in configs {
@@ -104,10 +105,12 @@ fn update_quota(state: &State, configs: &[QuotaConfig], force: bool) -> Result<V
         if config.role.contains('/') && !settings.quota_for_subroles {
             return Err(CallError::SubroleQuota { verb: "Updating", role: name.to_string() });
         }
+
         let role =
             Role::new(&config.role).map_err(|bad| invalid(format!("Invalid 'QuotaConfig.role': {bad}")))?;
         let quota = RoleQuota::from_wire(config);
         check_quota(&quota).map_err(invalid)?;
+
         let limit = quota.quantities().limit;
         // The allocator's sum includes offers. So the tables are read only if the limit may be too low.
         if !force && !state.allocator.consumed(&role).fits_in(&limit) {
@@ -124,6 +127,7 @@ fn update_quota(state: &State, configs: &[QuotaConfig], force: bool) -> Result<V
         }
         changes.push(with_quota(state, role, Some(quota)));
     }
+
     let guaranteed = check_nesting(&changed(state, &changes)).map_err(invalid)?;
     let capacity = state.allocator.capacity();
     if !force && !guaranteed.fits_in(capacity) {
@@ -160,6 +164,7 @@ fn check_quota(quota: &RoleQuota) -> Result<(), String> {
             }
         }
     }
+
     let counted = quota.quantities();
     if counted.guarantee.fits_in(&counted.limit) {
         return Ok(());
@@ -213,12 +218,14 @@ fn set_quota(state: &State, request: &QuotaRequest) -> Result<Vec<RoleChange>, C
     // The round trip through the message drops guarantees of zero.
     let quota = RoleQuota::from_wire(&RoleQuota { guarantees: limits.clone(), limits }.to_wire(&role));
     check_quota(&quota).map_err(invalid)?;
+
     if !state.settings.sharing.allows(role.as_str()) {
         return Err(invalid(format!("Unknown role '{role}'")));
     }
     if planned(state, &role).quota.is_some() {
         return Err(invalid(format!("Cannot set quota for role '{role}' which already has quota")));
     }
+
     let changes = vec![with_quota(state, role.clone(), Some(quota))];
     let guaranteed = check_nesting(&changed(state, &changes)).map_err(invalid)?;
     if role.parent().is_some() && !state.settings.sharing.quota_for_subroles {
@@ -239,6 +246,7 @@ fn requested_amounts(resources: &[v1::Resource]) -> Result<NamedAmounts, String>
     if resources.is_empty() {
         return Err("QuotaInfo with empty 'guarantee'".to_owned());
     }
+
     let mut amounts = NamedAmounts::new();
     for resource in resources {
         let name = resource.name.escape_default();
@@ -249,6 +257,7 @@ fn requested_amounts(resources: &[v1::Resource]) -> Result<NamedAmounts, String>
         };
         let is_reserved =
             !resource.reservations.is_empty() || resource.reservation.is_some() || resource.role() != "*";
+
         let why = if resource.name.is_empty() {
             invalid("Empty resource name")
         } else if is_scalar

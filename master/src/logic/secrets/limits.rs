@@ -46,6 +46,7 @@ pub(in crate::logic) fn limit_problems(state: &State) -> Vec<Problem> {
             stored.bytes += secret.sealed.bytes.len();
         }
     }
+
     let mut problems = Vec::new();
     for usage in total.usages(MAX_SECRETS, MAX_TOTAL_BYTES) {
         problems.extend(usage.problem(Subject::cluster(), REMEDY));

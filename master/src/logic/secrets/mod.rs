@@ -170,6 +170,7 @@ fn check_team_limit(state: &State, caller: &Caller, change: &SecretChange) -> Re
     if !is_member(&state.policy, &caller.subject()) {
         return Ok(());
     }
+
     let team = Path::of(change.path.folder()).top_level();
     let pending = state.writes.iter().filter_map(|write| match write {
         PendingWrite::Secret { change, .. } => Some((&change.path, change.secret.as_ref()?)),
@@ -179,6 +180,7 @@ fn check_team_limit(state: &State, caller: &Caller, change: &SecretChange) -> Re
         state.secrets.table.iter().chain(pending).filter(|(path, _)| team.covers(&Path::of(path.folder())));
     let mut sizes: BTreeMap<&SecretPath, usize> =
         team_secrets.map(|(path, secret)| (path, secret.sealed.bytes.len())).collect();
+
     let size = new.sealed.bytes.len();
     let grows = sizes.insert(&change.path, size).is_none_or(|old_size| old_size < size);
     if grows && (sizes.len() > MAX_TEAM_SECRETS || sizes.values().sum::<usize>() > MAX_TEAM_BYTES) {

@@ -59,6 +59,7 @@ impl Resolver<'_> {
         if self.secrets.table.is_empty() {
             return Vec::new();
         }
+
         let required_name = registry_of(image).map(secret_name);
         let mut nearest: BTreeMap<&str, &SecretPath> = BTreeMap::new();
         let directory = format!("{}/", workload.as_str().trim_end_matches('/'));
@@ -67,6 +68,7 @@ impl Resolver<'_> {
             let Ok(prefix) = format!("{}{PREFIX}", &directory[..=end]).parse::<SecretPath>() else {
                 continue;
             };
+
             // The paths with the prefix are adjacent. Those in subdirectories are skipped below.
             let following = self.secrets.table.range(prefix.clone()..);
             for (path, secret) in following.take_while(|(path, _)| path.as_str().starts_with(prefix.as_str()))
@@ -80,6 +82,7 @@ impl Resolver<'_> {
                 }
             }
         }
+
         nearest.into_values().take(MAX_REGISTRIES).cloned().collect()
     }
 }

@@ -74,6 +74,7 @@ impl<'a> Resolver<'a> {
             .parse()
             .map_err(|why| StatusUpdate::new(TaskState::Error, Reason::TaskInvalid, why))?;
         let path = self.locate(path, workload);
+
         // The permission is checked first, so that errors reveal nothing about the secrets of others.
         path.check_use(workload.as_str())
             .map_err(|why| StatusUpdate::new(TaskState::Error, Reason::TaskUnauthorized, why))?;
@@ -82,6 +83,7 @@ impl<'a> Resolver<'a> {
         {
             return Err(failed(super::unreadable(&path, &why)));
         }
+
         let value = self.secrets.open(&path).map_err(failed)?;
         self.bytes += value.len();
         if self.bytes > MAX_LAUNCH_BYTES {
@@ -90,6 +92,7 @@ impl<'a> Resolver<'a> {
                 MAX_LAUNCH_BYTES >> 10
             )));
         }
+
         let Some(key) = &reference.key else { return Ok(value) };
         // Mesos: a key names one value within a secret that has several.
         let object: Value = serde_json::from_slice(&value).unwrap_or_default();

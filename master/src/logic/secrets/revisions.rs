@@ -87,6 +87,7 @@ impl Resolver<'_> {
                 names.swap_remove(index);
             }
         }
+
         let mut revisions = Revisions::new();
         for path in names.iter().filter_map(|name| name.parse().ok()) {
             let path = self.locate(path, workload);
@@ -97,6 +98,7 @@ impl Resolver<'_> {
                 revisions.insert(path.to_string(), revision);
             }
         }
+
         // Only the master sets this label, so one from the scheduler is removed.
         if let Some(labels) = &mut task.labels {
             labels.labels.retain(|label| label.key != LABEL);

@@ -48,6 +48,7 @@ impl Secrets {
         if path.folder() == "/" {
             return None;
         }
+
         let new = SecretSize::of(path, secret);
         let others = self.table.iter().filter(|(other, _)| *other != path);
         let mut neighbours: Vec<SecretSize> =
@@ -56,6 +57,7 @@ impl Secrets {
             let bytes = new.bytes + secrets.iter().map(|secret| secret.bytes).sum::<usize>();
             ((secrets.len() + 1).saturating_sub(max_count), bytes.saturating_sub(max_bytes))
         };
+
         // The cluster's limits apply to all other secrets. Only afterwards is the list narrowed to the top-level path.
         let (mut count, mut bytes) = excess(&neighbours, MAX_SECRETS, MAX_TOTAL_BYTES);
         let team = Path::of(path.folder()).top_level();
@@ -65,6 +67,7 @@ impl Secrets {
             count = count.max(team_count);
             bytes = bytes.max(team_bytes);
         }
+
         (count > 0 || bytes > 0).then_some(SecretShortage { new, count, bytes, neighbours })
     }
 }

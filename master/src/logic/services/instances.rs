@@ -46,9 +46,11 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<link::ServiceInsta
     {
         return None;
     }
+
     // Without a gate, a scheduler withholds a task only to drain it.
     let is_drained = task.is_withheld && !has_readiness_gate(&task.info);
     let status = if is_drained { status.max(EndpointStatus::Draining) } else { status };
+
     let labels = task.info.labels.as_ref();
     let path = task.object(&framework.info).path.to_string();
     let stack = verified_stack(labels, &path);
@@ -57,6 +59,7 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<link::ServiceInsta
         names.extend(path.rsplit('/').next().map(|name| name.replace('.', "-")));
         names.extend(parse_aliases(label(labels, ALIASES_LABEL).unwrap_or_default()).unwrap_or_default());
     }
+
     let stack_networks = StackNetworks::of_task(labels).ok().flatten();
     Some(link::ServiceInstance {
         id: id_of(key),

@@ -127,6 +127,7 @@ pub(super) fn finish_step(state: &mut State) {
     if state.has_stepped_down() {
         return;
     }
+
     update_rows(state);
     if !state.networks.services.incomplete.is_empty() {
         if is_recovered(state) {
@@ -138,11 +139,13 @@ pub(super) fn finish_step(state: &mut State) {
             wake_up(state, due);
         }
     }
+
     let services = &mut state.networks.services;
     let urgent = take(&mut services.urgent);
     if services.unsent.is_empty() {
         return;
     }
+
     let due = services.next_round;
     if state.now < due {
         if !urgent.is_empty() {
@@ -151,6 +154,7 @@ pub(super) fn finish_step(state: &mut State) {
         }
         return wake_up(state, due);
     }
+
     let changes = services.changes();
     services.unsent.clear();
     services.subscribers.retain(|agent, link| state.agents.link_of(agent) == Some(*link));

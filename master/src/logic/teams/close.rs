@@ -27,6 +27,7 @@ pub(super) fn close(
                 .to_owned(),
         ));
     }
+
     // `edit` goes only to followers of the grants that also have a framework: Marathon and Chronos. Other schedulers
     // don't isolate their users from each other.
     let role = |name: &str| {
@@ -38,6 +39,7 @@ pub(super) fn close(
     // Members must not get a role for the whole cluster because they happen to run a server.
     roles.retain(|name, _| draft.teams.values().all(|members| !members.contains(*name)));
     roles.insert(admin, Role::Admin);
+
     for (name, role) in roles {
         let who: Who = name.parse().map_err(CallError::Invalid)?;
         if !draft.rows.iter().any(|row| row.who == who && row.path.is_root() && row.role >= role) {
@@ -46,5 +48,6 @@ pub(super) fn close(
                 .map_err(CallError::Invalid)?;
         }
     }
+
     draft.apply(&AccessChange::Revoke { who: Who::Everyone, path: Path::root() }).map_err(CallError::Invalid)
 }

@@ -67,10 +67,12 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: Box<Te
         Ok(plan) => plan,
         Err(error) => return state.answer(call.id, Err(error)),
     };
+
     let change = serde_json::to_string(&request.change).unwrap_or_default();
     tracing::info!("{} changes a team: {change}", call.caller.name);
     roles::write_changes(state, plan.quota);
     networks::write_changes(state, plan.networks);
+
     let path = Path::of(request.change.name());
     match &request.change {
         TeamChange::Delete { .. } => {
@@ -87,6 +89,7 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: Box<Te
             }
         }
     }
+
     grants::write(state, plan.grants, call.id);
 }
 
@@ -99,6 +102,7 @@ fn plan(state: &State, author: &Subject, request: &TeamRequest) -> Result<Plan, 
     {
         return Err(CallError::UnknownTeam(name.escape_debug().take(100).collect()));
     }
+
     let mut draft = AccessRecord::clone(&old_policy.grants);
     draft.apply_team(&request.change).map_err(|why| CallError::Invalid(why.to_string()))?;
     let networks = match &request.change {
@@ -116,10 +120,12 @@ fn plan(state: &State, author: &Subject, request: &TeamRequest) -> Result<Plan, 
             network::remove(state, name, &old_policy.grants)?
         }
     };
+
     let quota = roles::team_quota(state, &request.change, request.force)?;
     if !quota.is_empty() {
         state.policy.require(author, Action::UpdateQuota, &Object::role(name))?;
     }
+
     draft.update_team_records(state.now.wall);
     let now = super::tokens::unix_secs(state);
     let grants =

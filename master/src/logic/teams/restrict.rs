@@ -33,6 +33,7 @@ pub(in crate::logic) fn restrict(
             remedy(path)
         )));
     }
+
     let name = network_name(state, draft, path);
     let changes = network::create(state, &name, None)?;
     // The policy's role is named after the path. The grant's holders may subscribe in it, and a later quota covers it.

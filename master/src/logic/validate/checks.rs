@@ -53,6 +53,7 @@ pub(super) fn health_check(check: &v1::HealthCheck) -> Result<(), String> {
             check.tcp.as_ref().ok_or("Expecting 'tcp' to be set for TCP health check")?;
         }
     }
+
     not_negative(&[
         ("delay_seconds", check.delay_seconds),
         ("interval_seconds", check.interval_seconds),

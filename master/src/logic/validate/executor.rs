@@ -30,6 +30,7 @@ pub(super) fn common(context: LaunchContext<'_>, info: &v1::ExecutorInfo) -> Res
             "Agent {hostname} is older than its master and runs command tasks only: upgrade it"
         ));
     }
+
     kind(info)?;
     let id = ExecutorId::from(&info.executor_id);
     id.check().map_err(|bad| bad.to_string())?;
@@ -45,10 +46,12 @@ pub(super) fn common(context: LaunchContext<'_>, info: &v1::ExecutorInfo) -> Res
     }
     networks::check(state, agent, info.container.as_ref())?;
     owner(framework, info)?;
+
     let resources = resources("Executor", &info.resources, &offer.role)?;
     if resources.iter().any(|resource| resource.kind.shared) {
         return Err("Executor resources should not contain any shared resources".to_owned());
     }
+
     // An executor that already runs must be described exactly as before.
     let running = state.executors.get(&ExecutorKey::new(&framework.id, &agent.id, id));
     let Some(running) = running else { return Ok(LaunchExecutor { resources, is_new: true }) };

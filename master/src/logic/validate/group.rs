@@ -28,6 +28,7 @@ pub(in crate::logic) fn group(
         let id = task.task_id.value.escape_default();
         task_resources.push(resources.map_err(|why| format!("Task '{id}' is invalid: {why}"))?);
     }
+
     let info = &launch.executor;
     let validated_executor = executor::common(context, info)?;
     match info.r#type() {
@@ -40,11 +41,13 @@ pub(in crate::logic) fn group(
     }
     same_executor(launch)?;
     minimum(info, &validated_executor.resources)?;
+
     // The resources of a running executor are not taken from the offer again.
     let parts =
         task_resources.iter().chain(validated_executor.is_new.then_some(&validated_executor.resources));
     let required_by = "required by task group and its executor are";
     enough(&parts.collect::<Vec<_>>(), &context.offer.resources, required_by)?;
+
     executor::own_cgroups(info)?;
     let running = if validated_executor.is_new { Vec::new() } else { tasks_in(context, info) };
     same_cgroups(launch, &running)?;

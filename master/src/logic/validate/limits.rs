@@ -19,6 +19,7 @@ pub(super) fn check(
     if !agent.has_capability("TASK_RESOURCE_LIMITS") {
         return Err("Task has 'limits' but its agent has no TASK_RESOURCE_LIMITS capability".to_owned());
     }
+
     for (name, limit) in limits {
         if !matches!(name.as_str(), "cpus" | "mem") {
             let name = name.escape_default();
@@ -28,6 +29,7 @@ pub(super) fn check(
         if request == Milli::ZERO {
             return Err(format!("Task has a limit of {name} but requests none"));
         }
+
         // Infinity is allowed and means no limit; NaN compares as too small.
         let enough = limit.value == f64::INFINITY
             || Milli::from_f64(limit.value).is_some_and(|limit| limit >= request);

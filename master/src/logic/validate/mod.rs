@@ -67,6 +67,7 @@ pub(super) fn task(
     if !container::shares_cgroups(info.container.as_ref()) {
         return Err("Only tasks in a task group may have 'share_cgroups' set to 'false'".to_owned());
     }
+
     let required_by = "required by task and its executor is";
     let new_executor_resources =
         executor.iter().filter(|executor| executor.is_new).map(|executor| &executor.resources);
@@ -89,6 +90,7 @@ fn fields(context: LaunchContext<'_>, info: &v1::TaskInfo) -> Result<Resources, 
             agent.id
         ));
     }
+
     let grace_period = info.kill_policy.as_ref().and_then(|policy| policy.grace_period.as_ref());
     not_negative("kill_policy.grace_period", grace_period)?;
     not_negative("max_completion_time", info.max_completion_time.as_ref())?;
@@ -98,10 +100,12 @@ fn fields(context: LaunchContext<'_>, info: &v1::TaskInfo) -> Result<Resources, 
     if let Some(check) = &info.health_check {
         checks::health_check(check).map_err(|why| format!("Task uses invalid health check: {why}"))?;
     }
+
     let resources = resources("Task", &info.resources, &offer.role)?;
     if resources.is_empty() {
         return Err("Task uses no resources".to_owned());
     }
+
     if let Some(command) = &info.command {
         environment(command.environment.as_ref())?;
     }
@@ -121,6 +125,7 @@ fn enough(parts: &[&Resources], offered: &Resources, required_by: &str) -> Resul
     {
         return Ok(());
     }
+
     let mut total = Resources::none();
     for part in parts {
         let earlier_parts = total.clone();
@@ -135,6 +140,7 @@ fn enough(parts: &[&Resources], offered: &Resources, required_by: &str) -> Resul
             ));
         }
     }
+
     if offered.contains(&total.without_copies()) {
         return Ok(());
     }
@@ -213,6 +219,7 @@ fn resources(owner: &str, messages: &[v1::Resource], role: &Role) -> Result<Reso
         // Mesos: same message as for the resources of an operation.
         super::operations::valid_resource(negative)?;
     }
+
     let invalid = |bad: model::resources::BadResource| format!("{owner} uses invalid resources: {bad}");
     let parsed = messages.iter().map(Resource::from_wire).collect::<Result<Vec<_>, _>>().map_err(invalid)?;
     let mut allocations = parsed.iter().filter_map(|resource| resource.kind.allocated_to.as_ref());
@@ -221,9 +228,11 @@ fn resources(owner: &str, messages: &[v1::Resource], role: &Role) -> Result<Reso
             "{owner} uses resources allocated to role '{other}', the offers are for '{role}'"
         ));
     }
+
     distinct_volumes(owner, &parsed)?;
     let disks = parsed.iter().try_for_each(super::operations::disk_info);
     disks.map_err(|why| format!("{owner} uses invalid resources: {why}"))?;
+
     let used: Resources = parsed.into_iter().map(|resource| resource.allocated_to(Some(role))).collect();
     if used.scalar("gpus").millis() % 1000 != 0 {
         return Err("The 'gpus' resource must be an unsigned integer".to_owned());

@@ -22,6 +22,7 @@ pub(super) fn check(
     if wanted.is_empty() {
         return Ok(());
     }
+
     let needs = state.networks.needs.get(&agent.id);
     if needs.is_none() && !is_new(state, agent) {
         let hostname = &agent.info.hostname;
@@ -29,6 +30,7 @@ pub(super) fn check(
             "Agent {hostname} is older than its master and doesn't support overlay networks: upgrade it"
         ));
     }
+
     let cni = match needs {
         Some(needs) => needs.cni_networks().to_vec(),
         // The agent hasn't reported its CNI networks yet, so all names pass here. It refuses unknown ones itself.
@@ -36,6 +38,7 @@ pub(super) fn check(
             wanted.iter().map(|interface| interface.network.clone()).filter(|name| !name.is_empty()).collect()
         }
     };
+
     // The error for an unknown network lists all networks. Otherwise only the requested ones are needed.
     let is_known = |name: &String| state.networks.table.contains_key(name) || cni.contains(name);
     let are_known = wanted.iter().all(|interface| is_known(&interface.network));

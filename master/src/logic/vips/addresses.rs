@@ -60,6 +60,7 @@ pub(super) fn run_round(state: &mut State) {
     if state.vips.decisions.is_writing {
         return;
     }
+
     let mut changes = Vec::new();
     // Computed by `decide` when the first new address is needed, and shared by the round.
     let mut free = None;
@@ -74,6 +75,7 @@ pub(super) fn run_round(state: &mut State) {
             }
         }
     }
+
     while changes.len() < MAX_CHANGES
         && let Some(change) = state.vips.decisions.unused.pop()
     {
@@ -81,6 +83,7 @@ pub(super) fn run_round(state: &mut State) {
             changes.push(change);
         }
     }
+
     if changes.is_empty() {
         return;
     }
@@ -115,6 +118,7 @@ fn decide(
     else {
         return Ok(None);
     };
+
     let stored = address_in(&state.vips.addresses, Some(range), name);
     let kept = match (name, stored) {
         (VirtualName::Named(_), Some(stored)) => Ok(StoredVip { unused_since: None, ..stored.clone() }),
@@ -131,6 +135,7 @@ fn decide(
             decide_owner(state, name, *address, stored, &task.framework, instance)
         }
     };
+
     let kept = kept.map_err(|why| (task.framework.clone(), why))?;
     Ok(Some(kept).filter(|kept| state.vips.addresses.get(name) != Some(kept)))
 }
@@ -155,6 +160,7 @@ fn decide_owner(
             return Err(format!("{address} belongs to {other}; choose another address"));
         }
     }
+
     let is_in_use = |owner: &&VipOwner| {
         let mut tasks = instances_of(&state.vips.ports, name);
         tasks.any(|(task, instance)| owner.admits(&task.framework, instance))
@@ -200,6 +206,7 @@ pub(in crate::logic) fn prune(state: &mut State) {
     if !state.agents.recovered().is_empty() {
         return;
     }
+
     let now = state.now;
     let settings = state.settings.clone();
     let is_old = |since: Instant| now.since(since) >= settings.registry_gc_interval;
@@ -208,6 +215,7 @@ pub(in crate::logic) fn prune(state: &mut State) {
         state.vips.ports.remove(&port);
         state.vips.messages.add_change(&port);
     }
+
     let unused = state.vips.addresses.iter().filter(|(name, _)| !is_used(state, name));
     // An address that is newly unused gets its time now. One that has a time is a candidate for expiry.
     let mut since = Vec::new();
@@ -221,12 +229,14 @@ pub(in crate::logic) fn prune(state: &mut State) {
             }
         }
     }
+
     let expired = outdated(
         since.into_iter(),
         |since| state.age_of(since),
         Retention { age: settings.registry_max_agent_age, count: MAX_UNUSED },
     );
     changes.extend(expired.into_iter().map(|name| VipChange { name, kept: None }));
+
     let decisions = &mut state.vips.decisions;
     decisions.unused = changes;
     decisions.logged.retain(|(name, _)| ports_of(&state.vips.ports, name).next().is_some());

@@ -24,6 +24,7 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPo
     if !may_have_labels(discovery, labels) {
         return None;
     }
+
     let Endpoint { status, host, .. } = task.endpoint(&state.agents, state.agents.unreachable());
     if status == EndpointStatus::Down {
         return Some(BTreeMap::new());
@@ -32,6 +33,7 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPo
     let (Some(framework), Some(network)) = (framework, TaskNetwork::of(state, task)) else {
         return Some(BTreeMap::new());
     };
+
     let ports = discovery.and_then(|discovery| discovery.ports.as_ref());
     let ports = ports.map(|ports| ports.ports.as_slice()).unwrap_or_default();
     let mut instances: BTreeMap<VirtualPort, Instance> = BTreeMap::new();

@@ -96,6 +96,7 @@ impl State {
         if self.settings.virtual_addresses.is_none() {
             return Ok(());
         }
+
         let labelled =
             self.tasks.iter().chain(self.tasks.unreachable().iter()).filter(|(_, task)| {
                 may_have_labels(task.info.discovery.as_deref(), task.info.labels.as_ref())
@@ -116,6 +117,7 @@ impl State {
             }
             count += ports.len();
         }
+
         let listed: usize = self.vips.ports.values().map(|row| row.instances.len()).sum();
         if listed != count {
             return Err(format!("{listed} instances are behind virtual ports, and tasks have {count}"));

@@ -104,6 +104,7 @@ fn of_entry(state: &State, entry: &BackupEntry) -> Option<Problem> {
             if is_chosen || table.share(&state.roles.stored, volume).limit.is_some() {
                 return None;
             }
+
             let cause = "its backups may fill the target of all teams";
             let remedy = format!("bound them with `tepui volume quota {name} SIZE`");
             return Some(Problem::advice(
@@ -115,6 +116,7 @@ fn of_entry(state: &State, entry: &BackupEntry) -> Option<Problem> {
         }
         _ => return None,
     };
+
     Some(problem.owned_by(entry.owner()?))
 }
 
@@ -170,6 +172,7 @@ fn problem_of(state: &State, source: &BackupSource) -> Option<Problem> {
     if history.is_replaced && source.member.is_idle {
         return None;
     }
+
     let subject = Subject::new("volume", volume);
     let remedy = format!("remove the cause, and run `tepui volume backup {volume}`");
     let is_overdue = schedule.is_some_and(|schedule| {
@@ -187,5 +190,6 @@ fn problem_of(state: &State, source: &BackupSource) -> Option<Problem> {
         let cause = format!("its last backup has failed: {}", history.error.as_ref()?);
         Problem::warning(ProblemKind::VolumeBackupFailed, subject, cause, remedy)
     };
+
     Some(problem.owned_by(Path::of_role(&volume.role, None)).on_agent(&source.agent))
 }

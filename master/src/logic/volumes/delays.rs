@@ -83,6 +83,7 @@ pub(in crate::logic) fn review(state: &mut State) {
         ["former", "purge", "operation"].into_iter().flat_map(|kind| state.volumes.entries_of(kind));
     let waiting: Vec<(u64, BackupEntry)> =
         entries.filter_map(|entry| Some((stored_secs(entry, date)?, entry.clone()))).collect();
+
     let mut ends = BTreeMap::new();
     for (stored_left, entry) in waiting {
         let key = entry.key();
@@ -90,6 +91,7 @@ pub(in crate::logic) fn review(state: &mut State) {
         // Rounded up to whole seconds, so that a delay never ends early.
         let left = end.since(now);
         let left = left.as_secs() + u64::from(left.subsec_micros() > 0);
+
         // A purge whose delay is over keeps its record, which is then due.
         if left == 0 && !matches!(entry, BackupEntry::Purge(_)) {
             remove(state, |other| *other == entry);
@@ -100,6 +102,7 @@ pub(in crate::logic) fn review(state: &mut State) {
             ends.insert(key, end);
         }
     }
+
     let next_review = ends.values().min().map(|end| (*end).min(now + Duration::from_secs(SAVE_INTERVAL)));
     let delays = &mut state.volume_work.delays;
     delays.ends = ends;

@@ -66,6 +66,7 @@ fn check_task(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<Demand,
         let message = format!("The task's persistent volume waits for {}", hold.operation);
         return Err(StatusUpdate::new(TaskState::Dropped, Reason::InvalidOffers, message));
     }
+
     let container_volumes = named_in(task.container.as_ref());
     let volumes = all_named_volumes(task);
     if volumes.is_empty() {
@@ -75,6 +76,7 @@ fn check_task(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<Demand,
         let why = format!("A task can have at most {MAX_MOUNTS} named volumes");
         return Err(StatusUpdate::new(TaskState::Error, Reason::TaskInvalid, why));
     }
+
     let map = &context.state.volumes.map;
     let workload = context.path_of(task);
     let role = context.offer.role.as_str();
@@ -92,6 +94,7 @@ fn check_task(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<Demand,
             OwnedVolume(path).to_string(),
         ));
     }
+
     let demand = map.demand(workload.as_str(), role, &volumes, read_label(task.labels.as_ref(), TERMS_LABEL));
     let agent = context.agent.id.as_str();
     let why = match map.place(&demand) {
@@ -121,6 +124,7 @@ pub(in crate::logic) fn bind(state: &mut State, agent: &AgentId, demand: &Demand
     if let Some(labels) = &mut task.labels {
         labels.labels.retain(|label| label.key != IDS_LABEL);
     }
+
     let mut expected = ExpectedVolumes::new();
     for (path, may_create) in &demand.mounts {
         let new_record = VolumeRecord {
@@ -132,6 +136,7 @@ pub(in crate::logic) fn bind(state: &mut State, agent: &AgentId, demand: &Demand
             origin: if demand.terms.copies.is_some() { Origin::Created } else { Origin::PerHost },
             ..VolumeRecord::default()
         };
+
         let copies = state.volumes.map.copies(path);
         let existing = demand.copy_on(copies, agent.as_str());
         // The agent's existing copy, or else the position of the new one if this mount may create it.
@@ -143,6 +148,7 @@ pub(in crate::logic) fn bind(state: &mut State, agent: &AgentId, demand: &Demand
             demand.bind(copies, index);
             copies[index].may_be_replaced = false;
         });
+
         let record = &state.volumes.map.copies(path)[index];
         let is_new = record.state == Presence::Creating;
         let id = (!record.is_unmarked).then(|| record.id.clone());
@@ -155,8 +161,10 @@ pub(in crate::logic) fn bind(state: &mut State, agent: &AgentId, demand: &Demand
     if expected.is_empty() {
         return;
     }
+
     let value = serde_json::to_string(&expected).ok();
     task.labels.get_or_insert_default().labels.push(v1::Label { key: IDS_LABEL.to_owned(), value });
+
     // The launch waits until the registry has all changed records, including those that this step will write.
     let work = &mut state.volume_work;
     let write_number = work.requested + u64::from(!work.unwritten.records.is_empty());

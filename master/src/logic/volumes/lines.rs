@@ -151,6 +151,7 @@ pub(super) fn problems(state: &State) -> Vec<Problem> {
     if state.volumes.target().is_none() {
         return problems;
     }
+
     if state.volumes.line().is_some_and(|line| line.is_undecided) {
         let cause =
             "the backup target has the backups of several clusters, so none of them counts as the latest";
@@ -158,6 +159,7 @@ pub(super) fn problems(state: &State) -> Vec<Problem> {
             "choose one with `tepui volume target set --line=ID`; `tepui volume backups --scan` lists them";
         problems.push(Problem::warning(ProblemKind::BackupTargetShared, Subject::cluster(), cause, remedy));
     }
+
     if state.volumes.is_read_only {
         return problems;
     }

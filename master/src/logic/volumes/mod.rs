@@ -185,6 +185,7 @@ pub(super) fn on_elected(state: &mut State, stored: StoredVolumes) {
     work.is_adopting = !work.has_census;
     work.last_number = stored.records.keys().next_back().copied().unwrap_or_default();
     work.last_restored = if work.is_adopting { work.last_number } else { 0 };
+
     let mut records = Vec::new();
     for (number, mut record) in stored.records {
         work.by_agent.entry(record.agent_id.clone()).or_default().insert(record.path.clone());
@@ -203,18 +204,21 @@ pub(super) fn on_elected(state: &mut State, stored: StoredVolumes) {
     }
     state.volumes.map = VolumeMap::of(records, Default::default());
     state.volumes.backups = stored.backups.into_iter().map(|(key, entry)| (key, Arc::new(entry))).collect();
+
     work.was_empty = state.agents.recovered().len() + state.agents.unreachable().len() == 0;
     let members = state.agents.recovered().keys().chain(state.agents.unreachable().keys());
     let unlisted = members
         .filter(|id| stored.unlisted.as_ref().is_none_or(|unlisted_ids| unlisted_ids.contains(id.as_str())));
     state.volumes.unlisted =
         unlisted.map(|id| (id.clone(), Arc::new(state.agents.display_name(id)))).collect();
+
     // An older leader removes agents without their volumes.
     let holders: Vec<AgentId> = work.by_agent.keys().map(|id| AgentId::from(id.as_str())).collect();
     holders.iter().for_each(|agent| on_agent_removed(state, agent));
     if state.volumes.map.all().any(|record| record.state == Presence::Creating) {
         plan_review(state);
     }
+
     state.volume_work.has_new_entries = true;
     state.volumes.needs_scan = state.volume_work.is_adopting && is_restored;
     lines::on_elected(state);
@@ -297,6 +301,7 @@ pub(super) fn on_timer(state: &mut State) {
     state.volume_work.is_review_due = false;
     state.volume_work.returning_until.take_if(|until| *until <= state.now);
     unmounted::on_timer(state);
+
     let was_idle = take(&mut state.volume_work.idle);
     let map = state.volumes.map.clone();
     let mut demands = BTreeMap::new();
@@ -308,12 +313,14 @@ pub(super) fn on_timer(state: &mut State) {
         if is_needed || !is_up(state, &record.agent_id) || state.volumes.awaited.contains(&agent) {
             continue;
         }
+
         if was_idle.contains(&record.number) {
             state.change_volume(&record.path, |copies| copies.retain(|copy| copy.number != record.number));
         } else {
             state.volume_work.idle.insert(record.number);
         }
     }
+
     if state.volume_work.returning_until.is_some() {
         plan_review(state);
     }

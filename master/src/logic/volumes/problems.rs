@@ -13,6 +13,7 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
     problems.extend(super::removed_writers::problems(state));
     problems.extend(super::operations::problems(state));
     problems.extend(shared_volumes(state));
+
     for (agent, copies) in state.volumes.outdated.iter() {
         let host = state.agents.display_name(agent);
         for (path, id) in copies.iter() {
@@ -23,6 +24,7 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
             );
         }
     }
+
     for copies in state.volumes.map.paths.values() {
         for copy in copies.iter() {
             let problem = if copy.is_lost() {
@@ -36,6 +38,7 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
             problems.push(if copy.is_only_backed_up() { problem } else { problem.on_agent(&copy.agent_id) });
         }
     }
+
     if state.volumes.map.context.awaits_scan {
         let cause = "the backup target has not been scanned since the restore, so workloads that need new volumes wait";
         problems.push(Problem::warning(ProblemKind::VolumesUnknown, Subject::cluster(), cause, SCAN_REMEDY));
@@ -75,6 +78,7 @@ fn shared_volumes(state: &State) -> Vec<Problem> {
     if narrow_grants.is_empty() {
         return Vec::new();
     }
+
     let describe = |copies: &[VolumeRecord]| {
         let volume: VolumePath = copies.first()?.path.parse().ok()?;
         // Skips volumes that no stack owns.
@@ -84,6 +88,7 @@ fn shared_volumes(state: &State) -> Vec<Problem> {
             let workload = Path::of(user);
             Some((user, narrow_grants.iter().find(|row| row.edits_without(&workload, &stack))?))
         })?;
+
         let cause = format!(
             "{user} has mounted it, so the role edit at {} reaches this volume of the stack {stack}",
             grant.path
@@ -95,6 +100,7 @@ fn shared_volumes(state: &State) -> Vec<Problem> {
                 .owned_by(stack),
         )
     };
+
     state.volumes.map.paths.values().filter_map(|copies| describe(copies)).collect()
 }
 
@@ -112,6 +118,7 @@ fn missing(state: &State, copy: &VolumeRecord) -> Problem {
             Problem::critical(ProblemKind::VolumeMissing, subject, cause, remedy)
         };
     }
+
     if copy.is_only_backed_up() {
         let cause = "only the backup target has it, and workloads that mount it wait";
         return Problem::advice(
@@ -121,6 +128,7 @@ fn missing(state: &State, copy: &VolumeRecord) -> Problem {
             copy.loss_remedy(Some(true)),
         );
     }
+
     let cause = match copy.state {
         Presence::Stranded => {
             format!("it is missing, because its agent on {} was removed or replaced", copy.host)
@@ -128,6 +136,7 @@ fn missing(state: &State, copy: &VolumeRecord) -> Problem {
         Presence::Deleted => format!("it was deleted on {} after the restored backup was taken", copy.host),
         _ => format!("it is missing on {}", copy.host),
     };
+
     let has_backup = state
         .volumes
         .statuses()
@@ -163,6 +172,7 @@ fn conflict(copy: &VolumeRecord, copies: &[VolumeRecord]) -> Option<Problem> {
             remedy,
         ));
     }
+
     if !copy.workloads.is_empty() {
         return None;
     }
@@ -171,6 +181,7 @@ fn conflict(copy: &VolumeRecord, copies: &[VolumeRecord]) -> Option<Problem> {
         other.agent_id != copy.agent_id && (other.id == copy.id || is_successor)
     };
     let other = copies.iter().find(is_rival)?;
+
     let cause =
         format!("the copy on {} is not used, and may have other data than that on {}", copy.host, other.host);
     let remedy = format!(

@@ -159,6 +159,7 @@ pub(super) fn set_coverage(
         (_, None) => check_room(state, path, "schedule")?,
         (_, Some(_)) => {}
     }
+
     let path_text = path.as_str().to_owned();
     // The schedule in force, which may be inherited or be a former one that still counts.
     let old_schedule = state.volumes.schedule_at(&path_text);
@@ -175,6 +176,7 @@ pub(super) fn set_coverage(
     }
     let former = former_key(&path_text);
     remove(state, |entry| entry.key() == former);
+
     // No schedule has ever protected a host path.
     if author.is_admin || path_text.ends_with(HOST_PATHS_SEGMENT) {
         return Ok(());

@@ -62,11 +62,13 @@ fn volumes_in_use(state: &State, agent: &AgentId) -> BTreeSet<VolumeRef> {
     });
     let mut volumes: BTreeSet<VolumeRef> =
         used_copies.map(|copy| VolumeRef { role: copy.role().to_owned(), name: copy.path.clone() }).collect();
+
     let unreachable = state.tasks.unreachable_keys_on(agent);
     let unreachable = unreachable.iter().filter_map(|key| state.tasks.unreachable().get(key));
     for task in state.tasks.on(agent).filter(|task| !task.latest_state.is_terminal()).chain(unreachable) {
         volumes.extend(persistent_volumes(state, task));
     }
+
     let backed_up = table.statuses().filter(|status| !is_registered && status.copy == agent.as_str());
     volumes.extend(
         backed_up

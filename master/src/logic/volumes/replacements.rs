@@ -112,6 +112,7 @@ pub(super) fn check(state: &State, Replacement { path, old, new }: &Replacement)
     if old == new || !copies.iter().any(|copy| copy.id == *new && copy.state == Presence::Present) {
         return Err(format!("no agent has reported the new copy of {path}"));
     }
+
     let old_copies: Vec<&VolumeRecord> = copies.iter().filter(|copy| copy.id == *old).collect();
     match old_copies[..] {
         [] if copies.iter().any(|copy| copy.id == *new && copy.replaces.contains(old)) => Ok(()),

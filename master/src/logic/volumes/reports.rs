@@ -43,6 +43,7 @@ pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &Held
     if is_polled && !is_first && previous.is_some_and(|previous| !previous.is_polled) {
         return;
     }
+
     let follows_restore = takeovers::is_returning(state, &agent);
     let inventory = Inventory { link, is_polled, has_trash: report.has_trash };
     if previous != Some(inventory) {
@@ -56,11 +57,13 @@ pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &Held
         origin: if is_first { Origin::Adopted } else { Origin::Created },
         deleted: report.deleted.iter().collect(),
     };
+
     let (outdated, current): (Vec<&HeldVolume>, Vec<&HeldVolume>) = report
         .volumes
         .iter()
         .partition(|volume| is_replaced(state.volumes.map.copies(&volume.path), &volume.id));
     note_outdated(state, &agent, &outdated);
+
     let held: BTreeMap<&String, &HeldVolume> =
         current.into_iter().map(|volume| (&volume.path, volume)).collect();
     let mut paths = state.volume_work.by_agent.get(agent.as_str()).cloned().unwrap_or_default();
@@ -73,10 +76,12 @@ pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &Held
         if let Some(held) = held {
             adopt_claims(state, &agent, held);
         }
+
         let is_being_replaced =
             state.volumes.operations().any(|operation| operation.is_running() && operation.concerns(path));
         state.change_volume(path, |copies| drop_recreated(copies, last_restored, is_being_replaced));
     }
+
     if follows_restore {
         takeovers::mark(state, &agent);
     }
@@ -139,6 +144,7 @@ impl Reporter<'_> {
             self.confirm(&mut copies[index], held);
             reported_number = Some(copies[index].number);
         }
+
         copies.retain_mut(|copy| {
             if copy.agent_id != self.agent.as_str() {
                 return true;
@@ -147,6 +153,7 @@ impl Reporter<'_> {
             if reported_number == Some(copy.number) {
                 return true;
             }
+
             // The agent did not report this copy, so it is deleted or missing.
             let is_deleted =
                 self.deleted.contains(&copy.id) || (copy.is_unmarked && self.deleted.contains(&copy.path));
@@ -154,6 +161,7 @@ impl Reporter<'_> {
                 copy.state = Presence::Deleted;
                 return held.is_none() && !copy.workloads.is_empty();
             }
+
             // An unused copy that only stood in for the reported one, such as the empty mount point of a detached disk.
             let was_stand_in = record_index.is_some() && copy.workloads.is_empty() && !copy.is_lost();
             if copy.state != Presence::Creating {

@@ -67,6 +67,7 @@ impl VolumeTable {
             let scheduled = since.unwrap_or_default();
             BackupSource { agent: agent.to_owned(), member, scheduled, users, is_in_use: false }
         };
+
         let named_source = |record: &VolumeRecord| {
             let volume = VolumeRef { role: record.role().to_owned(), name: record.path.clone() };
             let users = record.tied_workloads().cloned().collect();
@@ -80,12 +81,14 @@ impl VolumeTable {
             }
             named
         };
+
         let mut sources: Vec<BackupSource> = self
             .map
             .all()
             .filter(|candidate| candidate.state == Presence::Present)
             .map(named_source)
             .collect();
+
         for agent in agents {
             for resource in agent.total.volumes() {
                 let name = resource.volume_id().unwrap_or_default().to_owned();
@@ -100,6 +103,7 @@ impl VolumeTable {
                 sources.push(persistent);
             }
         }
+
         sources.retain(|source| source.member.volume.is_valid());
         sources
     }

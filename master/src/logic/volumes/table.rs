@@ -104,6 +104,7 @@ impl State {
         if copies == old_copies {
             return;
         }
+
         let work = &mut self.volume_work;
         // Starts with all old records. Those that are unchanged are taken out, so changed and removed ones remain.
         let mut stale: BTreeMap<u64, &VolumeRecord> =
@@ -118,6 +119,7 @@ impl State {
             if copy.id.is_empty() {
                 copy.id = format!("{:012x}", self.generators.uuids.next_u64() >> 16);
             }
+
             // A change of only `bytes` or `containers` needs no registry write.
             let is_stored = |old: &&VolumeRecord| {
                 **old == *copy
@@ -132,6 +134,7 @@ impl State {
         if !stale.is_empty() || !written.is_empty() {
             work.unpublished.insert(path.to_owned());
         }
+
         // A changed record is removed here and added again below, since its agent may have changed.
         for (number, old) in stale {
             work.unwritten.records.insert(number, None);
@@ -147,6 +150,7 @@ impl State {
             work.by_agent.entry(copy.agent_id.clone()).or_default().insert(path.to_owned());
             work.unwritten.records.insert(copy.number, Some(copy));
         }
+
         self.volumes.map.set(path.to_owned(), copies);
     }
 }

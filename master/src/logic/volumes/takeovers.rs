@@ -32,6 +32,7 @@ pub(super) fn mark(state: &mut State, agent: &AgentId) {
     for task in state.tasks.on(agent).filter(|task| task.is_reported) {
         let Some(framework) = state.frameworks.get(&task.framework) else { continue };
         let Some(demand) = demand_of(map, task, framework) else { continue };
+
         // All of a user's `tepui run` tasks have one path, so a record of it says nothing about this one.
         let mut labels = framework.info.labels.iter().flat_map(|list| &list.labels);
         let is_one_off = labels.any(|label| label.key == WATCH_LABEL && label.value() != "*");
@@ -39,6 +40,7 @@ pub(super) fn mark(state: &mut State, agent: &AgentId) {
         let read_only = named_among(mounts.filter(|volume| volume.mode() == Mode::Ro));
         let role = task.role().map_or("*", model::Role::as_str);
         let read_only = map.demand(&demand.workload, role, &read_only, Terms::default()).mounts;
+
         for path in demand.mounts.keys() {
             let copies = map.copies(path);
             let Some(index) = copies.iter().rposition(|copy| copy.agent_id == agent.as_str()) else {
@@ -51,6 +53,7 @@ pub(super) fn mark(state: &mut State, agent: &AgentId) {
             }
         }
     }
+
     for ((path, index), writers) in writers.into_iter().filter(|((path, _), _)| !still_mounted.contains(path))
     {
         state.change_volume(&path, |copies| copies[index].taken_over_by.extend(writers));

@@ -46,6 +46,7 @@ pub(in crate::logic) fn on_launched(
         return;
     }
     let Some(paths) = state.volume_work.paths_on(&offer.agent) else { return };
+
     let labels = tasks.first().and_then(|task| task.labels.as_ref());
     let workload =
         Path::of_task(labels, offer.role.as_str(), framework.info.principal.as_deref()).to_string();
@@ -60,6 +61,7 @@ pub(in crate::logic) fn on_launched(
         .filter(|path| !mounted.contains(without_replica(path)))
         .map(|path| Departure { agent: offer.agent.clone(), path: path.clone(), workload: workload.clone() })
         .collect();
+
     state
         .volume_work
         .departures

@@ -46,6 +46,7 @@ pub(super) fn publish(state: &mut State, has_new_entries: bool) {
     let awaits_scan =
         state.volumes.needs_scan && state.volumes.target().is_some() && state.settings.server_ports.is_some();
     let has_new_orders = has_new_entries && update_orders(state);
+
     let published = &state.volumes.map.context;
     // The host's name is updated only when no reports are awaited: each of thousands of returning agents would change it.
     let has_unlisted_changed = unlisted.is_some() != published.unlisted.is_some()
@@ -54,6 +55,7 @@ pub(super) fn publish(state: &mut State, has_new_entries: bool) {
         || has_backups != published.has_backups
         || awaits_scan != published.awaits_scan
         || has_unlisted_changed;
+
     if has_new_context {
         state.volume_work.grants = state.policy.grants.clone();
         let restricted = state.policy.grants.policies.keys().filter(|path| path.top_level() == **path);
@@ -64,12 +66,14 @@ pub(super) fn publish(state: &mut State, has_new_entries: bool) {
         context.awaits_scan = awaits_scan;
         context.restricted = restricted;
     }
+
     let has_new_disks = update_low_disks(state);
     let has_new_context = has_new_context || has_new_orders || has_new_disks;
     let changed = take(&mut state.volume_work.unpublished);
     if !has_new_context && changed.is_empty() {
         return;
     }
+
     let mut events = Vec::new();
     for stream in state.volume_work.watchers.keys() {
         // A framework may have got the right to see more.
@@ -162,6 +166,7 @@ fn updates<'a>(
     let Some((framework, watched)) = framework.zip(state.volume_work.watchers.get(&stream)) else {
         return Vec::new();
     };
+
     let rights = state.policy.rights(state.subject_of(framework));
     let sees_all = rights.may(Action::ViewApp, &Object::cluster());
     // Tasks may also mount the volumes of the directories above their path.
@@ -174,9 +179,11 @@ fn updates<'a>(
                 || rights.may(Action::ViewApp, &Object::at(directory))
         }
     };
+
     let paths = paths.filter(|path| watched.as_ref().is_none_or(|watched| watched.contains(*path)));
     let paths: Vec<&String> =
         paths.filter(|path| may_view(path.rsplit_once('/').unwrap_or_default().0)).collect();
+
     let map = &state.volumes.map;
     let mut context = MapContext::clone(&map.context);
     context.restricted.retain(|path| path == "/" || may_view(path));
@@ -190,6 +197,7 @@ fn updates<'a>(
             arrival.handover.is_some() || !arrival.paths.is_empty()
         });
     }
+
     let event = |paths: &[&String]| {
         let paths = paths.iter().map(|path| ((*path).clone(), map.copies(path).to_vec())).collect();
         let update = VolumeUpdate { paths, context: context.clone() };

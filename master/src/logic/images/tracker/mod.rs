@@ -188,6 +188,7 @@ pub(in crate::logic) fn on_message(state: &mut State, link: LinkId, message: to_
         return;
     }
     let Some(agent) = state.agents.on_link(link).cloned() else { return };
+
     let source = match message {
         to_tracker::Body::Peer(announced) => {
             if let Some(row) = state.agents.get(&agent) {
@@ -214,6 +215,7 @@ pub(in crate::logic) fn on_message(state: &mut State, link: LinkId, message: to_
             link::ImageSource { request: lookup.request, parent: None, known }
         }
     };
+
     state.send_to_agent(&agent, link::FromTracker { body: Some(from_tracker::Body::Source(source)) });
 }
 

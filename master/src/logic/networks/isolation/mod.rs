@@ -240,11 +240,13 @@ impl Active {
                 },
                 Content::Changes => self.changes_for(teams),
             };
+
             let size =
                 message.blocked.len() + message.unblocked.len() + message.opened.len() + message.closed.len();
             budget = budget.saturating_sub(MESSAGE_ENTRIES + size);
             state.send_to_agent(&agent, message);
         }
+
         self.due = if self.recipients.is_empty() { self.next_round } else { state.now + STEP_PAUSE };
     }
 

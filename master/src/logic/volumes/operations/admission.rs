@@ -29,6 +29,7 @@ pub(super) fn admit(state: &State, plan: &Plan) -> Result<Vec<PartState>, String
     if !is_well_formed(plan) {
         return Err(format!("the plan is invalid; an operation has 1 to {MAX_PARTS} volumes"));
     }
+
     let running = || state.volumes.operations().filter(|other| other.is_running());
     for part in &plan.parts {
         if let Some(other) = running().find(|other| other.concerns(&part.volume.name)) {
@@ -46,6 +47,7 @@ pub(super) fn admit(state: &State, plan: &Plan) -> Result<Vec<PartState>, String
             state.agents.display_name(&AgentId::from(plan.agent_id.as_str()))
         ));
     }
+
     let first_state = |part: &Part| {
         let needs_seal = match part.successor {
             Some(_) => check_persistent(state, plan, part)?,
@@ -71,12 +73,14 @@ fn is_well_formed(plan: &Plan) -> bool {
             }
             None => true,
         };
+
         // Persistent volumes have no path. They need a successor, and named volumes must have none.
         is_source_valid
             && is_successor_valid
             && part.volume.is_valid()
             && part.volume.path().is_none() == part.successor.is_some()
     };
+
     let names: BTreeSet<&String> = plan.parts.iter().map(|part| &part.volume.name).collect();
     (1..=MAX_ID).contains(&plan.id.len())
         && plan.id.bytes().all(|byte| byte.is_ascii_alphanumeric())

@@ -132,6 +132,7 @@ pub(super) fn begin(state: &mut State, plan: Plan, author: &str) -> Result<(), S
         return if existing.plan == plan { Ok(()) } else { Err("another operation has this id".to_owned()) };
     }
     let states = admission::admit(state, &plan)?;
+
     let repository = plan.parts[0].volume.repository();
     let related =
         state.volumes.operations().filter(|other| other.plan.parts[0].volume.repository() == repository);
@@ -147,6 +148,7 @@ pub(super) fn begin(state: &mut State, plan: Plan, author: &str) -> Result<(), S
             );
         }
     }
+
     let operation = Operation {
         host: state.agents.display_name(&AgentId::from(plan.agent_id.as_str())),
         plan,
@@ -201,6 +203,7 @@ pub(super) fn on_result(state: &mut State, order: &OperationOrder, result: StepR
     if !is_current {
         return;
     }
+
     let Some(mut operation) = state.volumes.operation(&order.operation).cloned() else { return };
     let (index, _) = orders::steps(&operation)[order.step];
     let volume = operation.plan.parts[index].volume.clone();
@@ -234,6 +237,7 @@ pub(super) fn on_result(state: &mut State, order: &OperationOrder, result: StepR
         (Phase::Install, StepResult::Done { outcome, .. }) => part_state.installed = outcome,
         (_, StepResult::Done { .. }) => {}
     }
+
     operation.step += 1;
     store(state, operation);
 }
@@ -376,6 +380,7 @@ fn stop_users(state: &mut State, operation: &Operation, elapsed: Duration) -> Ne
     if let Some((part, _)) = parts().find(|(part, _)| super::has_failed_disk(state, part)) {
         return Next::Fail(format!("the disk of {} fails to write", part.volume));
     }
+
     let users = users::of_old_copies(state, operation);
     if let Some(job) = users.iter().find(|user| !user.is_replaceable) {
         if elapsed <= JOB_TIMEOUT {
@@ -386,6 +391,7 @@ fn stop_users(state: &mut State, operation: &Operation, elapsed: Duration) -> Ne
             job.name
         ));
     }
+
     let mut stopped = operation.stopped.clone();
     for user in &users {
         if state.tasks.get(&user.task.key()).is_some_and(|task| task.kill.is_none()) {
@@ -399,6 +405,7 @@ fn stop_users(state: &mut State, operation: &Operation, elapsed: Duration) -> Ne
         store(state, Operation { stopped, ..operation.clone() });
         return Next::Wait;
     }
+
     if users.is_empty() || elapsed > STOP_TIMEOUT { Next::Phase } else { Next::Wait }
 }
 
@@ -409,6 +416,7 @@ fn switch(state: &mut State, operation: &Operation, elapsed: Duration) -> Next {
     let named_parts = || parts().filter(|(part, _)| part.successor.is_none());
     let replaced_copies: Vec<Replacement> =
         parts().filter_map(|(part, part_state)| orders::replacement(part, part_state)).collect();
+
     // The destination must have reported each new named copy, before the replacements are checked.
     let unreported = named_parts().find(|(part, part_state)| {
         let copies = state.volumes.map.copies(&part.volume.name);
@@ -423,6 +431,7 @@ fn switch(state: &mut State, operation: &Operation, elapsed: Duration) -> Next {
     if let Err(why) = checked {
         return if elapsed > REPORT_TIMEOUT { Next::Fail(why) } else { Next::Wait };
     }
+
     for replacement in &replaced_copies {
         replacements::apply(state, replacement);
     }
@@ -437,6 +446,7 @@ fn switch(state: &mut State, operation: &Operation, elapsed: Duration) -> Next {
             }
         });
     }
+
     for part in &plan.parts {
         if let Some(successor) = &part.successor {
             backups::pass_on(state, &part.volume, successor, &plan.agent_id);
