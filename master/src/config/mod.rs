@@ -157,6 +157,7 @@ impl Config {
         refuse_unsupported(values)?;
         let flags = &Flags::from(values);
         warn_of_gaps(flags)?;
+
         let tls = flags.tls.settings()?;
         let guard = guard(flags)?;
         let authenticate_agents = authenticate_agents(flags, &guard)?;
@@ -165,6 +166,7 @@ impl Config {
         let advertise_ip = flags.advertise_ip.get()?;
         let zk = zookeeper_url(flags, advertise_ip.unwrap_or(ip))?;
         let work_dir = flags.work_dir.path();
+
         Ok(Config {
             raise_loop_priority: None,
             console: None,

@@ -85,6 +85,7 @@ impl FrameworkWriter<'_> {
         self.counter("offers/accepted", counters.offers_accepted);
         self.counter("offers/declined", counters.offers_declined);
         self.counter("offers/rescinded", counters.offers_rescinded);
+
         let calls = known_types::<call::Type>().map(|kind| (kind, kind.as_str_name()));
         self.members("calls", "calls_by_type", calls, &counters.calls, MetricKind::Counter);
         let events = known_types::<event::Type>().map(|kind| (kind, kind.as_str_name()));
@@ -97,11 +98,13 @@ impl FrameworkWriter<'_> {
             &counters.operations,
             MetricKind::Counter,
         );
+
         let ended = TaskState::ALL.into_iter().filter(|state| state.is_terminal());
         let ended = ended.map(|state| (state, state.name()));
         self.members("tasks/terminal", "tasks_terminal", ended, &counters.ended, MetricKind::Counter);
         let active = ACTIVE.into_iter().map(|state| (state, state.name()));
         self.members("tasks/active", "tasks_active", active, tasks, MetricKind::Gauge);
+
         for role in &framework.roles {
             let suppressed = u64::from(framework.suppressed.contains(role));
             let key = format!("roles/{role}/suppressed");

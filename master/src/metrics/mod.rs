@@ -71,6 +71,7 @@ fn process(snapshot: &mut Snapshot, about: &ServerInfo, inputs: &MetricInputs) {
     snapshot.gauge_count("master/event_queue_messages", 0);
     snapshot.gauge_count("master/event_queue_http_requests", 0);
     snapshot.counter("master/http_cache_hits", inputs.cache_hits);
+
     let work_dir = match &about.config.registry {
         RegistryBackend::File(directory) => Some(&**directory),
         RegistryBackend::InMemory | RegistryBackend::Ensemble => None,
@@ -79,6 +80,7 @@ fn process(snapshot: &mut Snapshot, about: &ServerInfo, inputs: &MetricInputs) {
     if let Some(is_connected) = coordination::is_zookeeper_connected() {
         snapshot.gauge_count("tepui/zookeeper/connected", usize::from(is_connected));
     }
+
     let timings = inputs.service_metrics.timings();
     let longest = timings.longest_recent();
     snapshot.gauge("tepui/loop/longest_ms", longest.took.as_secs_f64() * 1000.0);

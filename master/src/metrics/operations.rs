@@ -27,6 +27,7 @@ pub(super) fn add(snapshot: &mut Snapshot, view: &View) {
     }
     let types: Vec<Type> =
         known_types().filter(|kind| !matches!(kind, Type::Launch | Type::LaunchGroup)).collect();
+
     // Adds the total of some types, and their number in each state.
     let mut add_gauges = |prefix: &str, counted_types: &[Type]| {
         let count = |wanted_state: Option<OperationState>| {
@@ -43,6 +44,7 @@ pub(super) fn add(snapshot: &mut Snapshot, view: &View) {
             snapshot.gauge_count(format!("{prefix}/{name}"), count(Some(state)));
         }
     };
+
     add_gauges("master/operations", &types);
     for kind in &types {
         add_gauges(&format!("master/operations/{}", kind.as_str_name().to_lowercase()), &[*kind]);

@@ -15,11 +15,13 @@ pub(super) fn add(snapshot: &mut Snapshot, view: &View) {
         let family = format!("allocator/mesos/{family}");
         snapshot.labelled(key, (MetricKind::Gauge, value), &family, labels);
     };
+
     let subscribed = view.frameworks.values().flat_map(|framework| &framework.roles);
     let subscribed: BTreeSet<&Role> = subscribed.chain(view.refusals.keys()).collect();
     let usage = role_usage(&view.agents, subscribed.iter().copied().chain(view.roles.keys()));
     let capacity = Quantities::of(view.agents.values().flat_map(|agent| &agent.total));
     let capacity = view.sharing.allocator.counted_in_shares(capacity);
+
     for (role, usage) in &usage {
         let config = view.roles.get(role);
         let label = ("role", role.as_str());
@@ -31,6 +33,7 @@ pub(super) fn add(snapshot: &mut Snapshot, view: &View) {
             let share = held.share_of(&capacity) / config.and_then(|config| config.weight).unwrap_or(1.0);
             gauge(format!("roles/{role}/shares/dominant"), share, "dominant_share", &[label]);
         }
+
         let Some(quota) = config.and_then(|config| config.quota.as_ref()) else { continue };
         let consumed = usage.consumed();
         for name in quota.guarantees.keys().chain(quota.limits.keys()).collect::<BTreeSet<_>>() {

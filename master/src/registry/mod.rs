@@ -221,6 +221,7 @@ pub(crate) fn to_text(contents: &RegistryState) -> String {
     };
     let lost = |(agent, lost): (&AgentId, &Arc<LostAgent>)| json!({"id": agent.as_str(), "micros": lost.since.micros(), "hostname": lost.hostname, "address": lost.address});
     let owner = |(agent, owner): (&AgentId, &Arc<Identity>)| json!({"id": agent.as_str(), "principal": owner.principal, "names": owner.names});
+
     let mut document = json!({
         "format": FORMAT,
         "epoch": contents.epoch,
@@ -238,6 +239,7 @@ pub(crate) fn to_text(contents: &RegistryState) -> String {
         "secrets": secrets::to_json(&contents.secrets),
         "virtual_addresses": vips::to_json(&contents.virtual_addresses),
     });
+
     if !contents.volumes.backups.is_empty() {
         document["volume_backups"] = json!(contents.volumes.backups);
     }
@@ -286,12 +288,14 @@ fn read_agents(document: &Value, contents: &mut RegistryState) -> Result<(), Str
             return Err(format!("the agent {id} is listed twice"));
         }
     }
+
     for name in ["unreachable", "gone"] {
         for entry in list(name)? {
             let id = entry["id"].as_str().ok_or("an entry has no id")?;
             let micros = entry["micros"].as_i64().ok_or_else(|| format!("{id} has no timestamp"))?;
             let id = checked(id)?;
             let since = Timestamp::from_micros(micros);
+
             let is_repeated = if name == "gone" {
                 contents.gone.insert(id.clone(), since).is_some()
             } else {
@@ -305,6 +309,7 @@ fn read_agents(document: &Value, contents: &mut RegistryState) -> Result<(), Str
             }
         }
     }
+
     if let Some(id) = contents.unreachable.keys().find(|id| contents.gone.contains_key(*id)) {
         return Err(format!("the agent {id} is both unreachable and gone"));
     }
@@ -338,6 +343,7 @@ fn read_optional_sections(document: &Value, contents: &mut RegistryState) -> Res
         // The export has no record numbers, so the rows get new ones.
         contents.claims = (1..).zip(rows).collect();
     }
+
     if let Some(stacks) = document.get("stacks") {
         contents.stacks =
             serde_json::from_value(stacks.clone()).map_err(|why| format!("its stacks: {why}"))?;
@@ -348,6 +354,7 @@ fn read_optional_sections(document: &Value, contents: &mut RegistryState) -> Res
         contents.releases =
             releases.into_iter().map(|release| (release.key.clone(), Arc::new(release))).collect();
     }
+
     if let Some(volumes) = document.get("volumes") {
         let records = Vec::deserialize(volumes).map_err(|why| format!("its volumes: {why}"))?;
         contents.volumes.records = (1..).zip(records).collect();

@@ -101,6 +101,7 @@ fn check_needs(needs: &link::NetworkNeeds) -> Result<(), String> {
     if needs.networks.iter().any(|need| need.chosen.len() > MAX_CHOSEN) {
         return Err(format!("more than {MAX_CHOSEN} static addresses in a network"));
     }
+
     if let Some(isolation) = &needs.isolation {
         if isolation.addresses.len() > MAX_HOST_ADDRESSES || isolation.teams.len() > MAX_TEAMS {
             return Err(format!("more than {MAX_HOST_ADDRESSES} addresses or {MAX_TEAMS} teams"));
@@ -109,6 +110,7 @@ fn check_needs(needs: &link::NetworkNeeds) -> Result<(), String> {
             return Err("a team with an invalid path".to_owned());
         }
     }
+
     if !needs.networks.is_empty() && needs.endpoint.parse::<SocketAddr>().is_err() {
         return Err(format!("'{}' is not a valid ip:port", needs.endpoint.escape_default()));
     }

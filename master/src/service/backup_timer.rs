@@ -62,6 +62,7 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Clust
     let mut surveys = Surveys { last: Instant::now(), last_volume_backup: 0 };
     let mut joining_since: Option<Instant> = None;
     let mut round = 0;
+
     loop {
         sleep(INTERVAL).await;
         while let Some(ended) = running.try_join_next() {
@@ -74,13 +75,16 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Clust
         sealing.try_join_next();
         tidying.try_join_next();
         surveying.try_join_next();
+
         if transfers.handle.epoch().is_none() {
             target.send_replace(None);
             continue;
         }
+
         let Ok(view) = transfers.handle.view().await else { continue };
         let now = unix_secs(clock::now().wall);
         let current = cluster_target(&view, now);
+
         // Agents take turns, so that one that fails or is too old holds nothing up.
         let mut next_agent = || {
             let up = agents_up(&view);
@@ -95,6 +99,7 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Clust
             surveying.spawn(transfers.clone().follow(survey, Vec::new()));
         }
         target.send_replace(current);
+
         let is_writable = !view.volumes.is_read_only;
         let purges: Vec<DuePurge> =
             view.volumes.purges().filter(|purge| is_writable && purge.is_due()).cloned().collect();
@@ -105,6 +110,7 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Clust
         {
             tidying.spawn(tidy(transfers.clone(), agent, needs_scan, purges));
         }
+
         if retiring.is_empty() && !view.volumes.outdated.is_empty() {
             let transfers = transfers.clone();
             retiring.spawn(async move { transfers.retire(None).await });
@@ -113,6 +119,7 @@ pub(super) async fn run(transfers: Transfers, target: watch::Sender<Option<Clust
             let transfers = transfers.clone();
             sealing.spawn(async move { transfers.seal_due(None).await });
         }
+
         if !view.volumes.line().is_some_and(|line| line.is_new_to_target) {
             joining_since = None;
         } else if joining_since.get_or_insert_with(Instant::now).elapsed() < FIRST_SCAN_TIME {
@@ -181,6 +188,7 @@ fn due(
     if table.target().is_none() || table.is_read_only {
         return jobs;
     }
+
     let agents = BTreeSet::from_iter(agents_up(view));
     for (volume, step, failures) in table.due_maintenance(now) {
         if !busy.contains(&volume.repository())
@@ -192,6 +200,7 @@ fn due(
             jobs.push((transfers.new_transfer(agent, volume.clone(), "maintain", step), Vec::new()));
         }
     }
+
     let sources = table.sources(view.agents.values().map(|row| &**row));
     for source in table.due_backups(&sources, now).into_iter().filter(|source| agents.contains(&source.agent))
     {

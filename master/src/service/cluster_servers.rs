@@ -74,6 +74,7 @@ pub(super) async fn report(
         });
         // This can't fail: the sender belongs to the handle.
         let _ = isolates.await.is_ok();
+
         let local_addresses =
             background::spawn_blocking(serving::address::own_addresses).await.unwrap_or_default();
         if let Some(mut hosts) = find_hosts(&about, session.as_ref()).await {
@@ -86,6 +87,7 @@ pub(super) async fn report(
                 let _ = handle.send(Event::ClusterServers(Box::new(servers))).await;
             }
         }
+
         tokio::select! {
             () = sleep(REFRESH_INTERVAL) => {}
             Ok(()) = ingress.changed() => {}

@@ -217,10 +217,12 @@ impl EventLoop {
         if !self.has_lease() {
             return;
         }
+
         self.handle_event(event);
         if self.state.next_wakeup().is_some_and(|when| when <= clock::now()) {
             self.step(Event::Tick);
         }
+
         let mut budget = MAX_EVENTS;
         while budget > 0 && began.elapsed() < MAX_TIME && self.term_end.is_none() {
             let Some(event) = self.next_event() else { break };
@@ -229,6 +231,7 @@ impl EventLoop {
         }
         self.flush();
         self.reclaimer.reclaim();
+
         let took = began.elapsed();
         if took > LONG_ITERATION {
             tracing::warn!(
@@ -346,6 +349,7 @@ impl EventLoop {
                 let _ = answer.send(outcome);
             }
         }
+
         if let Some(event) = self.disconnected.pop_front() {
             self.step(event);
         }

@@ -85,11 +85,13 @@ async fn run_terms(
         let (end, returned) =
             Box::pin(run_term(&mut context, &term, id, &mut leadership, sources, &mut stop)).await;
         sources = returned;
+
         let why = match end {
             TermEnd::Stopped => break Ok(()),
             TermEnd::Failed(error) => break Err(error),
             TermEnd::Lost(why) => why,
         };
+
         // If the lease still holds, this master has stepped down by itself, and must withdraw for another one to win.
         let gave_up = term.lease.holds();
         tracing::warn!(why, "this master stopped leading; it stands by until it is elected again");
@@ -152,6 +154,7 @@ async fn run_term(
         Ok(seed) => seed,
         Err(error) => return (TermEnd::Failed(error), sources),
     };
+
     let epoch = contents.epoch;
     context.handle.set_epoch(epoch);
     tracing::info!(epoch, agents = contents.admitted.len(), "leading");
@@ -161,6 +164,7 @@ async fn run_term(
     state.secrets.keys =
         Arc::new(registry_secrets::load_keys(&context.about.config, !contents.secrets.is_empty()));
     state.policy.acls.clone_from(&context.about.config.acls);
+
     let registrar = registrar::RegistrarContext {
         store,
         limit: context.about.config.registry_store_timeout,
@@ -174,6 +178,7 @@ async fn run_term(
         term.clone(),
         context.audit.clone(),
     );
+
     event_loop.elected(contents);
     context.leading.send_replace(true);
     let reporter = background::spawn(cluster_servers::report(
@@ -183,6 +188,7 @@ async fn run_term(
         term.session.clone(),
     ));
     let end = event_loop.run(leadership, stop).await;
+
     reporter.abort();
     context.leading.send_replace(false);
     context.handle.set_epoch(0);
@@ -205,6 +211,7 @@ async fn load(
             opened.ok_or(MasterError::Ended("election without an ensemble"))?
         }
     };
+
     // Agents ignore a master with a lower epoch than the last one. So a registry that was deleted, or is only in
     // memory, must not start at epoch one again. Milliseconds of wall time grow with every start.
     let min_epoch = u64::try_from(clock::now().wall.micros() / 1000).unwrap_or(0);
@@ -212,6 +219,7 @@ async fn load(
     let limit = context.about.config.registry_fetch_timeout;
     let slow = MasterError::Slow { what: "loading the registry", limit, flag: "registry_fetch_timeout" };
     let starts_closed = context.about.config.starts_closed;
+
     let loading = async {
         let mut contents = store.lead(min_epoch).await?;
         if starts_closed && *contents.grants == AccessRecord::default() {
@@ -221,6 +229,7 @@ async fn load(
         Ok::<_, MasterError>(contents)
     };
     let contents = tokio::time::timeout(limit, loading).await.map_err(|_| slow)??;
+
     context.handle.service_metrics().fetched(clock::now().instant, began.elapsed(), store.size());
     Ok((store, contents))
 }

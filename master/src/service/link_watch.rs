@@ -58,11 +58,13 @@ impl LinkWatch {
                 tls.as_ref().map_or(0, ServerTls::revocations),
                 policy.grants.version,
             ];
+
             links.retain(|link| link.alive.strong_count() > 0);
             // New links are always checked: a change may have come since their admission.
             let already_checked =
                 if std::mem::replace(&mut checked_versions, versions) == versions { links.len() } else { 0 };
             links.append(&mut lock(&self.0));
+
             for link in &links[already_checked..] {
                 if let Err(why) = link.check(&authenticator, tls.as_ref(), &policy) {
                     tracing::warn!(peer = %link.connection.peer(), "disconnected an agent: {why}");

@@ -233,6 +233,7 @@ impl LinkServer {
                 return Err(Status::unauthenticated(why));
             }
         };
+
         leader_readiness::wait(&self.about, &self.leading, &self.leader).await;
         let epoch = self.handle.epoch().ok_or_else(|| self.not_leading())?;
         let features = link_features(request.headers());
@@ -241,6 +242,7 @@ impl LinkServer {
             Some(header) if proof.identity.principal.is_some() => header.to_str().ok().map(str::to_owned),
             _ => None,
         };
+
         let mut incoming = LinkReader::new(request.into_body());
         let first = tokio::time::timeout(REGISTRATION_TIMEOUT, incoming.first(&self.large_registrations))
             .await
@@ -254,6 +256,7 @@ impl LinkServer {
                 return Ok(refusal(epoch, error.to_string()));
             }
         };
+
         if let Err(denied) = check_acls(&self.about.config, &message.report.registration) {
             tracing::warn!(%peer, "refused an agent: {denied}");
             return Ok(refusal(epoch, denied.to_string()));
@@ -268,12 +271,14 @@ impl LinkServer {
             let why = format!("the agent has seen epoch {seen}, but this master has {epoch}");
             return Err(Status::failed_precondition(why));
         }
+
         let registration = &mut message.report.registration;
         if let Some(certificate) = &registration.proof.certificate {
             let is_open = self.handle.policy().borrow().grants.is_open();
             registration.proof.has_host_certificate =
                 !is_open && is_for_host(certificate, registration).await;
         }
+
         let proof = registration.proof.clone();
         // The `LinkWatch` keeps the link only as long as this token lives, which the response stream owns.
         let _watched = Arc::new(());
@@ -285,6 +290,7 @@ impl LinkServer {
                 proof,
             });
         }
+
         let (link, mut drain) = self
             .handle
             .link(connection, features, |link| first_event(link, message))
@@ -293,6 +299,7 @@ impl LinkServer {
         let (_open, closed) = oneshot::channel();
         let messages = AgentMessages { link, incoming: Box::new(incoming), closed };
         background::spawn(read(self.handle.clone(), messages, has_heartbeats));
+
         // Waits for the first message of the event loop, so that it is sent together with the response in one write. If
         // it takes longer, the response is sent alone, and the agent knows that it is connected.
         let _ = tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, drain.filled()).await;
@@ -409,6 +416,7 @@ async fn read(handle: Arc<Handle>, mut messages: AgentMessages, has_heartbeats: 
             }
             Received::End => break,
         };
+
         // A message of any kind ends the silence.
         if was_silent && handle.send(Event::LinkSilence { link, since: None }).await.is_err() {
             return;
@@ -419,6 +427,7 @@ async fn read(handle: Arc<Handle>, mut messages: AgentMessages, has_heartbeats: 
             return;
         }
     }
+
     // If the loop has stopped, nothing needs the event.
     let _ = handle.send(Event::LinkLost { link }).await;
 }
@@ -452,6 +461,7 @@ impl AgentMessages {
                     return Poll::Ready(Received::End);
                 }
             };
+
             if let Some(from_agent::Body::Heartbeat(heartbeat)) = &body {
                 let report = agent_messages::host_problems(link, heartbeat);
                 return Poll::Ready(report.map_or(Received::Heartbeat, Received::Event));

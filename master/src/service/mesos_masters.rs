@@ -38,6 +38,7 @@ pub(super) async fn watch(
             }
             Eligibility::Unknown | Eligibility::Eligible => problems::clear(SOURCE),
         }
+
         if eligibility.changed().await.is_err() {
             return std::future::pending().await;
         }

@@ -91,11 +91,13 @@ pub fn start(
         let listen_error = |source| MasterError::Listen { address: (config.ip, config.port).into(), source };
         let listener = serving::server::listen(config.ip, config.port).map_err(listen_error)?;
         let address = listener.local_addr().map_err(listen_error)?;
+
         let tls = config.tls.clone().map(ServerTls::load).transpose()?;
         let guard = Arc::new(RequestGuard::load(&config.guard)?);
         guard.warn_of_listeners(config.ip, config.tls.as_ref());
         registry_secrets::check_keys(&config).map_err(security::GuardError::Secret)?;
         let store = leader_election::open_store(&config).await?;
+
         let id = MasterId::new(uuid()?);
         let about = Arc::new(ServerInfo::new(config, id.clone(), address, started).await);
         let config = &about.config;
@@ -105,6 +107,7 @@ pub fn start(
             RateLimiter::from_environment().map_err(|why| MasterError::Environment(why.to_string()))?;
         let leader = coordination.leader();
         let agents = AgentAuthenticator::of(config, guard.clone())?;
+
         // Dropping the set aborts its tasks.
         let mut background_tasks = JoinSet::new();
         background_tasks.spawn(agents.watch_files());
@@ -118,6 +121,7 @@ pub fn start(
             handle.service_metrics().clone(),
         ));
         background_tasks.spawn(await_optional(tls.as_ref().map(ServerTls::watch_files)));
+
         let api = Arc::new(Api::new(
             about.clone(),
             handle.clone(),
@@ -128,10 +132,12 @@ pub fn start(
         )?);
         let drivers = Arc::new(Drivers::load(api.clone())?);
         background_tasks.spawn(drivers.watch_files());
+
         let transfers = Transfers { handle: handle.clone(), tunnels: api.tunnels.clone() };
         background_tasks.spawn(operations::run(transfers.clone(), api.operations.clone()));
         background_tasks.spawn(backup_timer::run(transfers, config.backup_target.clone()));
         background_tasks.spawn(older_volumes::run(handle.clone(), api.tunnels.clone()));
+
         let (stop, stopped) = oneshot::channel();
         let service_metrics = handle.service_metrics().clone();
         tracing::info!(%address, master_id=%id, "listening");
@@ -151,6 +157,7 @@ pub fn start(
             let serving = Server { api, drivers, links, tunnels };
             Box::pin(supervise(context, sources, listener, tls, serving, stopped)).await
         });
+
         let advertised = about.address.clone();
         Ok(RunningMaster {
             address,

@@ -265,6 +265,7 @@ impl Driver {
             }
             sender => sender?,
         };
+
         let mut total = sender.total;
         let mut offset = receiver.bytes;
         loop {
@@ -278,11 +279,13 @@ impl Driver {
                 }
                 continue;
             };
+
             while self.chunk("write", to, &receiver.run, offset, data.clone()).await?.is_none() {}
             // An empty chunk marks the end of the stream.
             if data.is_empty() {
                 return self.complete(to, &receive).await;
             }
+
             // The sender has measured the volume by now.
             if total == 0 {
                 total = self.poll(from, &send).await?.total.max(1);

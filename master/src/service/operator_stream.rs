@@ -74,6 +74,7 @@ impl EncodedEvent {
         if let Some(form) = forms.of(media) {
             return form.clone();
         }
+
         let view = forms.view.as_deref().map(|shared| &**shared);
         let message = forms.message().unwrap_or_else(|| make(&self.event, view));
         let form = forms.of(media).insert(media::encode_record(media, &message)).clone();
@@ -83,6 +84,7 @@ impl EncodedEvent {
         if media == ContentType::Json && forms.view.is_some() {
             added_bytes += forms.protobuf.insert(media::encode_record(ContentType::Protobuf, &message)).len();
         }
+
         self.size.fetch_add(added_bytes, Ordering::Relaxed);
         if forms.view.take().is_some() {
             self.size.fetch_sub(VIEW, Ordering::Relaxed);

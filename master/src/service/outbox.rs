@@ -178,6 +178,7 @@ impl<T: MemorySize> Outbox<T> {
             // The peer is gone, and the event loop will get a report of that.
             return Ok(());
         }
+
         let is_tight = total_queued.load(Ordering::Relaxed) > limits.all;
         let limit = if is_tight { limits.bytes_when_tight } else { limits.bytes };
         let is_stale = queue.items.front().is_some_and(|(since, ..)| now.duration_since(*since) > limits.age);
@@ -185,6 +186,7 @@ impl<T: MemorySize> Outbox<T> {
         if is_stale || queue.has_no_room(size, limit, &self.0.budget) {
             return Err(Full);
         }
+
         queue.size += size;
         total_queued.fetch_add(size, Ordering::Relaxed);
         queue.items.push_back((now, size, item));

@@ -79,6 +79,7 @@ async fn serve(
         while let Ok(more) = requested.try_recv() {
             batch.extend(more);
         }
+
         let (write_ids, operations): (Vec<WriteId>, Vec<RegistryOperation>) = batch.into_iter().unzip();
         match tokio::time::timeout(limit, store.apply(&operations)).await {
             Ok(Ok(())) => {
@@ -99,6 +100,7 @@ async fn serve(
                 );
             }
         }
+
         // Mesos: the leading master exits after a failed write. Later changes are not written.
         let _ = written.send(Written { write_ids, done: false });
         return;

@@ -107,6 +107,7 @@ fn reregister(message: Reregister, tasks: &[&[u8]]) -> Result<RegistrationMessag
     let info = message.agent.as_ref().ok_or(RegistrationError::Missing("agent info"))?;
     let id: AgentId = info.id.as_ref().ok_or(RegistrationError::Missing("agent id"))?.into();
     id.check().map_err(|why| invalid("agent id", why))?;
+
     let registration = new_registration(Register {
         version: message.version,
         release: message.release,
@@ -121,6 +122,7 @@ fn reregister(message: Reregister, tasks: &[&[u8]]) -> Result<RegistrationMessag
         enforces_policies: message.enforces_policies,
         pulls_from_servers: message.pulls_from_servers,
     })?;
+
     let launches = launch_ids(message.launch_ids);
     let tasks = tasks.iter().zip(launches).map(|(task, launch)| {
         let (instance_fields, info) = decode_task(task)?;
@@ -214,10 +216,12 @@ fn new_registration(message: Register) -> Result<AgentRegistration, Registration
         let why = format!("{length} bytes exceed the registry's limit of {MAX_INFO}");
         return Err(invalid("description", why));
     }
+
     let total = Resources::from_wire(&info.resources).map_err(|why| invalid("resources", why))?;
     if total.iter().any(|resource| resource.kind.allocated_to.is_some()) {
         return Err(invalid("resources", "total resources must not be allocated to a role"));
     }
+
     Ok(AgentRegistration {
         version,
         release: shorten(message.release),
@@ -265,6 +269,7 @@ fn reported(
     let state = |number: i32| v1::TaskState::try_from(number).map(TaskState::from);
     state(task.state).map_err(|_| invalid(what, format!("'{id}' has an unknown state")))?;
     let resources = allocated(what, id, &task.resources)?;
+
     for status in &mut task.statuses {
         detach(status);
         // Mesos: the master keeps statuses without their data.
@@ -272,6 +277,7 @@ fn reported(
     }
     // Agents redact secrets before they send tasks. The master doesn't rely on that.
     model::secrets::redact_task(&mut task);
+
     let unacknowledged = task.status_update_state.and_then(|number| state(number).ok());
     Ok(ReportedTask::new(task, launch, resources, unacknowledged))
 }

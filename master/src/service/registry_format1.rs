@@ -42,10 +42,12 @@ pub(super) fn old_tables(transaction: &WriteTransaction) -> Result<BTreeMap<Stri
         let (agent, at) = row?;
         records.entry(agent.value().to_owned()).or_default().gone = Some(at.value());
     }
+
     transaction.delete_table(ADMITTED)?;
     transaction.delete_table(OWNERS)?;
     transaction.delete_table(UNREACHABLE)?;
     transaction.delete_table(GONE)?;
+
     let encoded = records.into_iter().map(|(agent, record)| (agent, prost::Message::encode_to_vec(&record)));
     Ok(encoded.collect())
 }

@@ -133,6 +133,7 @@ impl RegistryStore {
             self.state.apply(operation);
             changed_agents.extend(agents_of(operation));
         }
+
         // Agents come first: if a large batch is written in parts, no agent loses its addresses before it is removed.
         let state = &self.state;
         let mut changes: Vec<_> = changed_agents.into_iter().map(|agent| change_of(state, agent)).collect();
@@ -145,6 +146,7 @@ impl RegistryStore {
         changes.extend(registry_volumes::changes(operations));
         changes.extend(registry_stacks::changes(operations));
         changes.extend(registry_claims::changes(operations, &state.claims));
+
         let has_grants =
             operations.iter().any(|operation| matches!(operation, RegistryOperation::SetGrants(_)));
         if has_grants {
@@ -155,6 +157,7 @@ impl RegistryStore {
         if has_roles {
             changes.push(registry_roles::change_of(&state.roles));
         }
+
         Ok(self.store.write(changes).await?)
     }
 
@@ -264,6 +267,7 @@ fn state_of(contents: StoreContents) -> Result<RegistryState, RegistryError> {
             }
             continue;
         }
+
         let record: Record = prost::Message::decode(&*value)
             .map_err(|source| RegistryError::Damaged { agent: key.escape_default().to_string(), source })?;
         if let Some(roles) = record.roles {
@@ -287,6 +291,7 @@ fn state_of(contents: StoreContents) -> Result<RegistryState, RegistryError> {
             state.maintenance.schedule = schedule.into_schedule().map_err(RegistryError::Schedule)?;
             continue;
         }
+
         let agent = AgentId::from(key.as_str());
         if let Some(deactivation) = record.deactivation {
             state.maintenance.deactivated.insert(agent.clone(), Arc::new(deactivation.into()));
@@ -307,6 +312,7 @@ fn state_of(contents: StoreContents) -> Result<RegistryState, RegistryError> {
             state.gone.insert(agent, Timestamp::from_micros(micros));
         }
     }
+
     state.forget_unknown_agents();
     Ok(state)
 }

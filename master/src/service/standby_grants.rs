@@ -31,6 +31,7 @@ impl StandbyGrants {
         if guard.authenticator().has_no_credentials() {
             return AccessPolicy { acls, ..AccessPolicy::default() };
         }
+
         let (last_attempt, cached) = &mut *self.0.lock().await;
         if config.registry == RegistryBackend::Ensemble
             && let Some(url) = &config.zk
@@ -44,6 +45,7 @@ impl StandbyGrants {
             }
             *last_attempt = Some(Instant::now());
         }
+
         if config.starts_closed && cached.as_ref().is_none_or(|cached| **cached == AccessRecord::default()) {
             return AccessPolicy { acls, grants: AccessRecord::closed().into() };
         }

@@ -30,6 +30,7 @@ pub(super) async fn watch_key(
         return;
     }
     let Some(url) = &config.zk else { return };
+
     tokio::time::sleep(START_DELAY).await;
     loop {
         let is_leading = *leading.borrow();
@@ -40,6 +41,7 @@ pub(super) async fn watch_key(
             let key_ids = secrets.values().map(|secret| &secret.sealed.key_id);
             let missing: Vec<&String> =
                 key_ids.filter(|id| keys.as_ref().is_none_or(|keys| !keys.has(id))).collect();
+
             let previous_count = metrics.set_unreadable_secrets(missing.len());
             if previous_count != missing.len()
                 && let Some(needed) = missing.first()
@@ -53,6 +55,7 @@ pub(super) async fn watch_key(
                 );
             }
         }
+
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }

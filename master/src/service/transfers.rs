@@ -192,6 +192,7 @@ impl Transfers {
         let view = self.handle.view().await?;
         require_writable(&view)?;
         let keys = view.secrets.keys.as_deref().map_err(refused)?;
+
         let passphrase = passphrase.or_else(|| open_cluster_passphrase(&view));
         if passphrase.as_ref() == Some(&target.passphrase) {
             return Err(refused(
@@ -201,10 +202,12 @@ impl Transfers {
         let passphrase = passphrase.map(|text| keys.seal(PASSPHRASE_PURPOSE, text.as_bytes())).transpose();
         let cluster_passphrase = passphrase.map_err(refused)?.map(|sealed| sealed.bytes);
         let stored = StoredTarget { cluster_passphrase, ..seal_target(keys, target)? };
+
         let agents = agents_up(&view);
         if agents.is_empty() {
             return Err(refused("no agent is connected that could test the target"));
         }
+
         let _turn = CREATING.lock().await;
         // The first agent runs alone, because it creates the root of the target. The others follow in parallel.
         let (first, others) = agents.split_at(1);
@@ -281,12 +284,14 @@ impl Transfers {
     async fn poll_order(&self, order: &mut Order) -> Result<Progress> {
         let progress = self.dispatch(order).await?;
         let Some(outcome) = &progress.outcome else { return Ok(progress) };
+
         let Transfer { volume, step, .. } = &order.transfer;
         let volume = if let Step::Fetch { from, .. } = step { from } else { volume };
         if progress.has_found_damage || (*step == Step::Verify && outcome.is_ok()) {
             let cause = outcome.as_ref().err().map(|why| shorten(why));
             self.record(BackupChange::Verified(volume.clone(), cause)).await?;
         }
+
         // The volumes come before the lines: once those are stored, no later leader repeats the scan.
         if *step == Step::Scan && outcome.is_ok() {
             self.record(BackupChange::Found(progress.found.clone())).await?;
@@ -299,6 +304,7 @@ impl Transfers {
                 self.record(BackupChange::Listed(lines.clone())).await?;
             }
         }
+
         if let Some(bytes) = progress.stored {
             let may_shrink = *step != Step::Backup;
             self.record(BackupChange::Measured { volume: volume.clone(), bytes, may_shrink }).await?;
@@ -314,6 +320,7 @@ impl Transfers {
         if transfer.step.writes_to_target() {
             require_writable(&view)?;
         }
+
         if members.iter().any(|member| view.volumes.history(member).is_none()) {
             // Without a target, `open_target` fails with the message for users, before any status is recorded.
             if view.volumes.target().is_none() {
@@ -324,6 +331,7 @@ impl Transfers {
         if transfer.step == Step::Unseal && view.volumes.due_seals().any(|(_, due)| *due == transfer.volume) {
             self.record(BackupChange::SealSettled(transfer.volume.clone())).await?;
         }
+
         let share = view.volumes.share(&view.roles, &transfer.volume);
         drop(view);
         let mut order = Order { members, share, ..Order::of(transfer) };
@@ -334,6 +342,7 @@ impl Transfers {
             // The job still runs, or the agent is unavailable: there is nothing to record yet.
             _ => return result,
         };
+
         let Order { transfer, mut members, .. } = order;
         let change = match (transfer.step, &result) {
             (Step::Backup, Ok(progress)) if error.is_none() => {
@@ -354,6 +363,7 @@ impl Transfers {
             (Step::Purge, _) if error.is_none() => BackupChange::Purged(transfer.volume),
             _ => return result,
         };
+
         self.record(change).await?;
         result
     }
@@ -433,6 +443,7 @@ impl Transfers {
                 if is_diverged && !is_upgraded(&view, agent.as_str()) {
                     continue;
                 }
+
                 let Ok(path) = path.parse() else { continue };
                 orders.push(self.new_transfer(
                     agent.as_str(),
@@ -442,6 +453,7 @@ impl Transfers {
                 ));
             }
         }
+
         for transfer in orders {
             if let Err(error) = self.complete(transfer, None).await {
                 tracing::debug!("a replaced volume stays in place for now: {error}");

@@ -116,6 +116,7 @@ impl Tunnels {
                 Some(tunnel) => tunnel,
                 None => self.open_tunnel(handle, agent.clone(), rights.clone()).await?,
             };
+
             let mut error = match tunnel.try_send_request(request).await {
                 Ok(response) => {
                     // An agent with too many tunnels opens further ones only to refuse requests.
@@ -126,6 +127,7 @@ impl Tunnels {
                 }
                 Err(error) => error,
             };
+
             if !was_idle {
                 return Err(TunnelError::Broken);
             }
@@ -207,6 +209,7 @@ impl Tunnels {
         let (opened, opening) = oneshot::channel();
         lock(&self.requested).insert(token, opened);
         let _guard = TokenGuard(self, token);
+
         let ClientRights { authenticated, may_write, caller } = rights;
         let request = OpenTunnel {
             token: token.to_vec().into(),
@@ -219,6 +222,7 @@ impl Tunnels {
             forwarded_client: caller.forwarded_client.map(|address| address.to_string()).unwrap_or_default(),
         };
         handle.open_tunnel(agent, request).await?;
+
         let Ok(Ok(stream)) = tokio::time::timeout(OPEN_TIMEOUT, opening).await else {
             return Err(TunnelError::Late);
         };
