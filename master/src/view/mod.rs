@@ -141,6 +141,7 @@ impl View {
             operator_subscribers: _,
             queued_writes: _,
         } = self;
+
         let completed = completed_frameworks.iter().map(Arc::as_ptr);
         agents.is_same(&state.agents)
             && tasks.is_same(&state.tasks)

@@ -132,6 +132,7 @@ impl View {
         if visible.is_complete() {
             return None;
         }
+
         let mut view = self.clone();
         let is_shown = |key: &TaskKey, task: &Task| {
             self.frameworks.get(&key.framework).is_some_and(|framework| visible.task(framework, task))
@@ -140,6 +141,7 @@ impl View {
         view.unreachable_tasks = filtered(&self.unreachable_tasks, is_shown);
         self.hide_frameworks(&mut view, visible);
         self.hide_executors(&mut view, visible);
+
         view.offers = filtered(&self.offers, |_, offer| {
             view.frameworks.contains(&offer.framework)
                 && offer.resources.iter().all(|resource| visible.resource(resource))
@@ -149,6 +151,7 @@ impl View {
             let resources = model::resources::resources_of_operation(&mut info).unwrap_or_default();
             resources.into_iter().all(|resource| visible.wire_resource(resource))
         });
+
         view.agents = self.agents.iter().map(|(id, row)| (id.clone(), visible.agent_row(row))).collect();
         let recovered = self.recovered.iter().map(|(id, info)| {
             let mut info = (**info).clone();
@@ -156,12 +159,14 @@ impl View {
             (id.clone(), Arc::new(info))
         });
         view.recovered = recovered.collect();
+
         view.virtual_ports = filtered(&self.virtual_ports, |_, port| {
             port.has_only(|task| view.tasks.contains(task) || view.unreachable_tasks.contains(task))
         });
         // A VIP is shown if one of its ports is.
         let vip_names: BTreeSet<_> = view.virtual_ports.keys().map(|port| port.name.clone()).collect();
         Arc::make_mut(&mut view.virtual_addresses).retain(|name, _| vip_names.contains(name));
+
         view.refusals.retain(|role, _| visible.role(Action::ViewRole, role.as_str()));
         Some(view)
     }
