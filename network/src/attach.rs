@@ -126,6 +126,7 @@ impl NetworkManager {
     pub async fn attach(&self, request: &Request<'_>, cancelled: impl Future) -> Result<Attachment, Error> {
         // A task can't override the operator's isolation.
         let has_no_network = self.0.config.isolation.network != Network::Host;
+
         // A nested container shares its parent's network.
         if let Some(parent) = &request.parent {
             let id = runtime::ContainerId::new(parent.as_str())
@@ -137,6 +138,7 @@ impl NetworkManager {
             }
             return Ok(attachment);
         }
+
         if let Some(ports) = ContainerPorts::new(&request.ports()?, request.labels) {
             let container = request.container.clone();
             let filtered = self.blocking(move |networks| {
@@ -145,6 +147,7 @@ impl NetworkManager {
             });
             filtered.await?.context("This agent can't give the task a network of its own (port mappings)")?;
         }
+
         match request.mode() {
             Mode::Bridge | Mode::Named(_) if has_no_network => Err(Error::Invalid(
                 "The task asks for a container network or port mappings, but this agent gives its tasks no \
@@ -187,6 +190,7 @@ impl NetworkManager {
         let overlay = &self.0.overlay;
         let ports = request.ports_by_network(requested)?;
         let membership = Membership::of(request)?;
+
         let in_overlays: Vec<_> = requested
             .iter()
             .filter(|interface| !overlay.is_cni_network(&interface.network))
@@ -196,12 +200,14 @@ impl NetworkManager {
             leases = overlay.lease(request.container, &in_overlays) => leases.context(CONNECT)?,
             _ = cancelled => return Err(Error::Cancelled),
         };
+
         let mut separation = None;
         if let Some(membership) = membership {
             let waited =
                 self.blocking(move |networks| networks.services.wait_for_peers(networks, membership));
             separation = waited.await?.context(CONNECT)?;
         }
+
         let interfaces =
             requested.iter().zip(interface_names(requested)).zip(ports).map(|((interface, name), ports)| {
                 PlannedInterface {
@@ -218,6 +224,7 @@ impl NetworkManager {
             is_docker: request.is_docker(),
             needs_socket: request.needs_socket,
         };
+
         let attachment =
             self.blocking(move |networks| networks.create_namespace(plan)).await?.context(CONNECT)?;
         self.add_services(request, separation, attachment).await.context(CONNECT)
@@ -295,6 +302,7 @@ impl Networks {
     fn create_namespace(&self, plan: Plan) -> Result<Attachment, Error> {
         let namespace = NetworkNamespace::create().context("can't create a network namespace")?;
         let container = &plan.container;
+
         let mut connection = Connection::default();
         let mut ports = Vec::new();
         let mut resolv_conf = None;
@@ -310,9 +318,11 @@ impl Networks {
             resolv_conf = resolv_conf.take().or(added.resolv_conf);
             Ok::<(), Error>(())
         });
+
         // Record the interfaces even after an error, so that the container can be detached.
         self.connections.all().insert(container.clone(), connection.clone());
         connected?;
+
         if ports.len() > 1 {
             let why =
                 "host ports can be mapped to only one of its interfaces; map all of them in the same network";
@@ -321,6 +331,7 @@ impl Networks {
         if let Some((address, mapped)) = ports.pop() {
             connection.published = Some(self.bridge.publish(container, address, mapped)?);
         }
+
         let mut listener = None;
         if plan.needs_socket {
             let (socket, port) =
@@ -328,6 +339,7 @@ impl Networks {
             listener = Some(socket);
             connection.agent_port = Some(port);
         }
+
         self.overlay.save_assignments()?;
         self.connections.save(container, &connection)?;
         let Connection { interfaces, published, agent_port, .. } = connection;
@@ -335,6 +347,7 @@ impl Networks {
             // The table of VIPs has the addresses of containers in CNI networks.
             self.vips.request_repair();
         }
+
         let resolv_conf = match (resolv_conf, interfaces.first()) {
             (Some(text), _) => text,
             (None, Some(first)) => self.bridge.resolv_conf_for(first, plan.is_docker),
@@ -363,6 +376,7 @@ impl Networks {
         let Some(Lease { network, address }) = planned.lease else {
             return self.connect_cni(container, namespace, planned);
         };
+
         let PlannedInterface { name, ports, separation, .. } = planned;
         let device = OverlayInterface {
             name: name.clone(),
@@ -373,6 +387,7 @@ impl Networks {
         };
         let connected = self.overlay.connect(container, namespace, &network, device);
         let outer_address = connected.context(format_args!("network '{}'", network.name))?;
+
         // The host forwards each port unchanged to the overlay's namespace, which maps it to the container's port.
         let outer_ports =
             ports.iter().map(|port| PortMapping { container_port: port.host_port, ..*port }).collect();
@@ -399,6 +414,7 @@ impl Networks {
             .as_ref()
             .ok_or_else(|| Error::Unavailable("this agent has no CNI networks".to_owned()))?;
         let added = cni.connect(container, &namespace.path(), &name, &info, &ports)?;
+
         let interface = Interface {
             network: added.network,
             name,
@@ -412,6 +428,7 @@ impl Networks {
                 format!("ports can't be mapped in network '{}', which has no IPv4 addresses", info.name());
             return Err(Error::Unavailable(why));
         }
+
         // The agent maps only the ports that no plugin has mapped.
         let ports = interface.ipv4().map(|address| (address, added.unmapped));
         Ok(Connected {

@@ -57,6 +57,7 @@ impl NetworkCheck {
         if networks.config.isolation.network != Network::Host {
             return Vec::new();
         }
+
         let mut problems = self.inspect_input();
         problems.extend(blocked_output(networks));
         let mut has_dns = false;
@@ -66,6 +67,7 @@ impl NetworkCheck {
                 Err(_) => problems.extend(blocked_server(networks, server)),
             }
         }
+
         let legacy_tables = std::fs::read_to_string("/proc/thread-self/net/ip_tables_names");
         let circumstances = Circumstances {
             denials: Netlink::netfilter()
@@ -75,6 +77,7 @@ impl NetworkCheck {
             has_legacy_rules: legacy_tables.is_ok_and(|names| names.contains("filter")),
             has_dns,
         };
+
         if self.passed.as_ref() != Some(&circumstances) {
             let trial_problems = run_trial(networks, &circumstances).unwrap_or_else(|error| {
                 let cause = format!("containers can't have their own network: {}", error_chain(&error));
@@ -153,11 +156,13 @@ impl NetworkCheck {
                 });
             }
         }
+
         let obstacles = firewall::blocked_ports(Some(local_address), &ranges);
         if !obstacles.is_empty() {
             // The remedy for the range opens single backends, too.
             return obstacles;
         }
+
         let effect = "they can't reach the instance behind it (`tepui ps` shows which)";
         let mut backends = Vec::new();
         for (protocol, port) in self.manager.0.ports.backends() {
@@ -282,17 +287,20 @@ impl Drop for Member<'_> {
 fn run_trial(networks: &Networks, circumstances: &Circumstances) -> Result<Vec<Problem>, Error> {
     let mut servers = networks.config.settings.servers.ipv4().into_iter().map(SocketAddr::V4);
     let server = servers.find(|server| !serving::address::is_own(server.ip()) && is_reachable(*server));
+
     // The lock is held to the end, so that a shutdown waits for the trial.
     let is_shut_down = locking::lock(&networks.is_shut_down);
     if *is_shut_down {
         return Ok(Vec::new());
     }
+
     let client = Member::connect(networks, TRIAL_IDS[0])?;
     let peer = Member::connect(networks, TRIAL_IDS[1])?;
     let mut problems = Vec::new();
     if circumstances.has_dns {
         problems.extend(try_dns(&client, circumstances)?);
     }
+
     let neighbour = SocketAddr::from((peer.veth.address, 80));
     let _listener =
         peer.run(|| TcpListener::bind(neighbour))?.context("can't listen in a network namespace")?;
@@ -302,6 +310,7 @@ fn run_trial(networks: &Networks, circumstances: &Circumstances) -> Result<Vec<P
         Some(server) if !client.run(|| is_reachable(server))? && is_reachable(server) => server.to_string(),
         _ => return Ok(problems),
     };
+
     problems
         .extend(explain_forwarding(&format!("a test container can't reach {unreachable}"), circumstances));
     Ok(problems)

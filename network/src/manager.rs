@@ -80,6 +80,7 @@ impl NetworkManager {
         firewall::advice(config.address, Some(config.settings.vxlan_port))
             .iter()
             .for_each(|line| warn_once(line));
+
         let cni = config.settings.cni.as_ref();
         let cni = cni.map(|cni| CniNetworks::new(cni, &config.runtime_dir, &config.work_dir)).transpose()?;
         let connections = Arc::new(Connections::load(&config.runtime_dir));
@@ -99,6 +100,7 @@ impl NetworkManager {
         let sockets = OnceLock::new();
         let diagnoses = Arc::new(Semaphore::new(MAX_DIAGNOSES));
         let egress = EgressTable::new(&config.runtime_dir);
+
         let networks = Networks {
             config,
             runtime,
@@ -139,11 +141,13 @@ impl NetworkManager {
         if self.0.config.settings.blocks_egress {
             self.blocking(Networks::block_egress).await??;
         }
+
         let is_isolated = self.0.isolation.applies_at(request.path);
         // A nested container is covered by its parent. Others are recorded if they are isolated, or could be later.
         if request.parent.is_some() || !(request.mode().has_addresses() || is_isolated) {
             return Ok(());
         }
+
         let container = request.container.clone();
         let path = request.path.clone();
         let recorded = self.blocking(move |networks| {
@@ -154,6 +158,7 @@ impl NetworkManager {
             Ok::<(), Error>(())
         });
         recorded.await??;
+
         if !is_isolated {
             return Ok(());
         }

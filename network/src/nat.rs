@@ -143,6 +143,7 @@ pub(crate) fn add_ports(filter: &Netlink, published: &Published<'_>) -> Result<(
 pub(crate) fn withdraw(published: &Published<'_>) -> Result<(), Errno> {
     let filter = &Netlink::netfilter()?;
     let keys: Vec<_> = published.ports.iter().map(|port| port_key(port.protocol, port.host_port)).collect();
+
     let mut transaction = Transaction::new(INET, published.table);
     let mut is_changed = false;
     for &address in &published.addresses {
@@ -152,6 +153,7 @@ pub(crate) fn withdraw(published: &Published<'_>) -> Result<(), Errno> {
             mapped.into_iter().partition(|port| keys.iter().any(|key| key[..] == port[..]));
         withdrawn.iter().for_each(|port| transaction.delete_element(ports, port));
         is_changed |= !withdrawn.is_empty();
+
         // The hairpin entry in `selves` is removed with the last port that is mapped to the address.
         let pair = octets(address).repeat(2);
         let pairs = nftables::elements(filter, INET, published.table, selves)?;
@@ -160,6 +162,7 @@ pub(crate) fn withdraw(published: &Published<'_>) -> Result<(), Errno> {
             is_changed = true;
         }
     }
+
     if is_changed {
         transaction.commit(filter)?;
     }

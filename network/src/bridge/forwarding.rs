@@ -59,6 +59,7 @@ pub(super) fn separate(filter: &Netlink, table: &str, outside: &Forwarding) -> R
     let mut transaction = Transaction::new(INET, table);
     // Replaces the rules of earlier versions, which `nft -f` rejects.
     nat::masquerade(&mut transaction);
+
     transaction.base_chain("outside", "filter", Hook::Forward, 0);
     transaction.flush("outside");
     // A packet that arrives on one of `devices` jumps to `chain`, which drops it if it also leaves through one.
@@ -79,6 +80,7 @@ pub(super) fn separate(filter: &Netlink, table: &str, outside: &Forwarding) -> R
             transaction.rule(chain, |rule| rule.sent_by(device).end(Verdict::Drop));
         }
     }
+
     for device in &outside.enabled_by_operator {
         transaction.rule("onward4", |rule| rule.sent_by(device).end(Verdict::Drop));
     }

@@ -110,11 +110,13 @@ impl HostNetwork {
             ignore(Errno::EXIST, routes::reserve(&socket, self.range, is_ipv6))
                 .map_err(Error::of("add a route"))?;
         }
+
         let filter = filter_socket()?;
         let table = self.table();
         let current_handle = || nftables::table_handle(&filter, INET, &table).map_err(Error::of_nftables);
         // A table with another handle is not the one that this agent created, so it counts as missing.
         let has_table = self.handle.is_some() && self.handle == current_handle()?;
+
         let mut mapping_result = Ok(());
         if !has_table {
             nat::create(&filter, &table).map_err(Error::of_nftables)?;
@@ -127,12 +129,14 @@ impl HostNetwork {
                 access.apply(&filter, &table, false).map_err(Error::of_nftables)?;
             }
         }
+
         // The rules that keep the host from routing between external interfaces come first.
         if !has_table || self.separated.as_ref() != Some(&forwarding) {
             forwarding::separate(&filter, &table, &forwarding).map_err(Error::of_nftables)?;
             self.separated = Some(forwarding.clone());
         }
         forwarding.turn_on().map_err(Error::of(FORWARD))?;
+
         mapping_result.map_err(Error::of("map the ports of a container"))?;
         if let Err(errno) = firewall::admit_containers(&filter) {
             warn_once(&format!("can't admit containers in the FORWARD chain of iptables: {errno}"));

@@ -206,10 +206,12 @@ impl Bridge {
         let network = host.veth(last, |address| taken.contains(&address), request.ports);
         let mut network = network
             .ok_or_else(|| Error::Unavailable(format!("all addresses of {} are in use", host.range())))?;
+
         network.ipv6 = ipv6;
         let settings = &self.config.settings;
         let dns = if request.is_docker { &settings.dns_of_docker } else { &settings.dns_of_mesos };
         network.resolv_conf = self.resolv_conf(state, dns.as_ref(), Some(network.gateway));
+
         let member = Member { network, is_named: request.is_named };
         self.records.write_json(container.as_str(), &member)?;
         if !TRIAL_IDS.contains(&container.as_str()) {

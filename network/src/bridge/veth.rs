@@ -82,6 +82,7 @@ impl VethNetwork {
             mtu: self.mtu,
         };
         pair.create(&host)?;
+
         links::set_sysctl("ipv4", &name, "forwarding", "1")?;
         // Allows connections from the host's 127.0.0.1 into the container. The table prevents the other direction.
         links::set_sysctl("ipv4", &name, "route_localnet", "1")?;
@@ -91,6 +92,7 @@ impl VethNetwork {
             // Before Linux 6.17 IPv6 forwarding can't be set for single interfaces.
             links::set_optional_sysctl("ipv6", &name, "force_forwarding", "1")?;
         }
+
         let index = name_to_index(&host, &name)?;
         let mut batch = Batch::default();
         // The kernel ignores a description while it creates an interface.

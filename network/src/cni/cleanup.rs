@@ -51,6 +51,7 @@ impl CniNetworks {
     fn collect_garbage(&self) -> bool {
         let Ok(configuration) = self.load() else { return false };
         let Ok(_exclusive) = self.commands.try_write() else { return false };
+
         let mut attachments = Vec::new();
         for container in self.records.containers() {
             let recorded = self.records.read(&container);
@@ -62,10 +63,12 @@ impl CniNetworks {
                 recorded.into_iter().map(|attachment| (plugin_id(&container), attachment.connection)),
             );
         }
+
         for network in configuration.networks.values() {
             if network.is_gc_disabled || !network.versions.iter().any(|version| version == GC_VERSION) {
                 continue;
             }
+
             let in_network = attachments.iter().filter(|(_, connection)| connection.network == network.name);
             let valid_attachments =
                 in_network.map(|(id, connection)| json!({"containerID": id, "ifname": connection.interface}));

@@ -50,6 +50,7 @@ pub(super) fn read(directory: &Path) -> Result<Configuration, String> {
         .map_err(|error| format!("can't read the CNI configurations in {}: {error}", directory.display()))?;
     paths.retain(|path| !path.is_dir());
     paths.sort();
+
     let mut configuration = Configuration::default();
     for (position, path) in paths.into_iter().enumerate() {
         if position == MAX_FILES {
@@ -59,6 +60,7 @@ pub(super) fn read(directory: &Path) -> Result<Configuration, String> {
                 .insert(format!("only the first {MAX_FILES} CNI configurations in {directory} are used"));
             break;
         }
+
         let added = read_file(&path).and_then(|network| configuration.add(network));
         if let Err(why) = added {
             configuration
@@ -105,15 +107,18 @@ fn parse(path: &Path, content: &[u8]) -> Result<NetworkConfig, String> {
     if text.trim().is_empty() {
         return Err("it is empty".to_owned());
     }
+
     let mut network: Value = serde_json::from_str(text).map_err(|error| explain(text, &error))?;
     let name = network["name"].as_str().unwrap_or_default().to_owned();
     if name.is_empty() {
         return Err("it has no `name`".to_owned());
     }
+
     let version = network["cniVersion"].as_str().map(str::to_owned);
     let listed = network["cniVersions"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let mut versions: Vec<String> = listed.map(str::to_owned).collect();
     let is_gc_disabled = network["disableGC"] == true || network["disableGC"] == "true";
+
     // Without `plugins`, the whole file is the object of the only plugin.
     let plugins = match network.get_mut("plugins").map(Value::take) {
         None => vec![network],
@@ -124,6 +129,7 @@ fn parse(path: &Path, content: &[u8]) -> Result<NetworkConfig, String> {
     if plugins.iter().any(|plugin| plugin["type"].as_str().is_none_or(str::is_empty)) {
         return Err("it has no `type`, the name of the plugin".to_owned());
     }
+
     // Users of the port mapper have the version in the object of the plugin that it runs.
     let version = version.or_else(|| plugins.first()?["cniVersion"].as_str().map(str::to_owned));
     versions.extend(version.filter(|version| !version.is_empty()));

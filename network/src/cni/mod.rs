@@ -161,6 +161,7 @@ impl CniNetworks {
             self.disconnect(container)
                 .map_err(|why| format!("an earlier container had the same id, and {why}"))?;
         }
+
         let _shared = self.commands.read().unwrap_or_else(PoisonError::into_inner);
         let deadline = Instant::now() + TIMEOUT;
         let network = self.find(info.name())?;
@@ -169,6 +170,7 @@ impl CniNetworks {
         let namespace = self
             .hold(container, namespace)
             .map_err(|error| format!("can't open the network namespace {}: {error}", namespace.display()))?;
+
         let requests = request::requests(&network, version.as_deref(), info, ports);
         let connection = CniConnection {
             interface: interface.to_owned(),
@@ -178,6 +180,7 @@ impl CniNetworks {
             unmapped: if request::maps_ports(&network) { Vec::new() } else { ports.to_vec() },
             network: network.name,
         };
+
         // Record the attachment before ADD, so that DEL runs even if the agent is killed meanwhile.
         let mut attachments = self.records.read(container);
         let mut attachment = Attachment { connection, requests, result: None };
@@ -190,11 +193,13 @@ impl CniNetworks {
             attachment.result =
                 Some(self.plugins.add(call, &with_result(request, attachment.result.as_ref()))?);
         }
+
         let assigned = result::read(attachment.result.as_ref().unwrap_or(&Value::Null))?;
         attachment.connection.addresses = assigned.addresses;
         attachment.connection.gateway = assigned.gateway;
         attachment.connection.resolv_conf = assigned.resolv_conf;
         let connection = attachment.connection.clone();
+
         // Replace the provisional record with the completed one.
         attachments.pop();
         attachments.push(attachment);

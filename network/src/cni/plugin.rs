@@ -115,6 +115,7 @@ impl Plugins {
         if let Some(versions) = cached {
             return Ok(versions);
         }
+
         // Old plugins need all variables even here.
         let call =
             Call { command: "VERSION", container: "none", interface: "none", namespace: "none", deadline };
@@ -122,6 +123,7 @@ impl Plugins {
         let finished = self.execute(&program, call, &json!({"cniVersion": newest}));
         let finished =
             finished.map_err(|why| format!("the CNI plugin '{name}' can't report its versions: {why}"))?;
+
         let answer: Value = serde_json::from_slice(&finished.output).unwrap_or_default();
         let versions = answer["supportedVersions"].as_array().into_iter().flatten();
         let versions: Vec<String> =

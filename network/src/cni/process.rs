@@ -59,6 +59,7 @@ fn read(child: &mut Child, deadline: Instant) -> io::Result<(Vec<u8>, Vec<u8>)> 
     let pidfd = pidfd_open(Pid::from_child(child), PidfdFlags::empty())?;
     let mut output = Pipe::new(child.stdout.take().map(OwnedFd::from));
     let mut errors = Pipe::new(child.stderr.take().map(OwnedFd::from));
+
     loop {
         let time_left = deadline.saturating_duration_since(Instant::now());
         if time_left.is_zero() {
@@ -66,6 +67,7 @@ fn read(child: &mut Child, deadline: Instant) -> io::Result<(Vec<u8>, Vec<u8>)> 
         }
         let sources = [Some(pidfd.as_fd()), output.descriptor(), errors.descriptor()];
         count_ready(&sources.into_iter().flatten().collect::<Vec<_>>(), time_left)?;
+
         // Check for the exit before reading: if the program has exited, the pipes hold all of its output.
         let has_exited = count_ready(&[pidfd.as_fd()], Duration::ZERO)? > 0;
         let lengths = (output.read_part()?, errors.read_part()?);
@@ -75,6 +77,7 @@ fn read(child: &mut Child, deadline: Instant) -> io::Result<(Vec<u8>, Vec<u8>)> 
         }
         let surplus = errors.content.len().saturating_sub(MAX_ERRORS);
         errors.content.drain(..surplus);
+
         if has_exited && lengths == (0, 0) {
             return Ok((output.content, errors.content));
         }

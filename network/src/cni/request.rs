@@ -25,6 +25,7 @@ pub(super) fn requests(
         json!({"hostPort": port.host_port, "containerPort": port.container_port, "protocol": port.protocol.as_str()})
     });
     let capability_args = [(PORT_MAPPINGS, mappings.collect()), (IPS, json!(addresses))];
+
     let request = |plugin: &Value| {
         let mut request = base(network, version, plugin);
         // A plugin gets only the non-empty arguments for which it declares the capability.
@@ -35,6 +36,7 @@ pub(super) fn requests(
         if !runtime_config.is_empty() {
             request["runtimeConfig"] = Value::Object(runtime_config);
         }
+
         let args = as_object(&mut request["args"]);
         args["org.apache.mesos"] = json!({"network_info": info_json});
         // The older way to choose an address, which `host-local` and others understand without a capability.

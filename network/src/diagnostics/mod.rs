@@ -68,6 +68,7 @@ impl NetworkManager {
         let isolation = self.blocking(move |networks| networks.isolation.filter_of(&owner)).await?;
         // Isolation applies only to a container with interfaces of its own.
         let isolation = if interfaces.is_empty() { None } else { isolation };
+
         let mut probes = Vec::new();
         if let Some((policy, _)) = &isolation {
             probes.push(Probe::untested("host", format!("workload policy of {policy}"), ISOLATED));
@@ -80,6 +81,7 @@ impl NetworkManager {
             let hosts = hosts.await.unwrap_or_default();
             probes.push(self.server_probe(server, &hosts, resolv_conf, isolation).await?);
         }
+
         let tested = self.blocking(move |networks| {
             // Kept until the threads have finished, also if the client disconnects.
             let _permit = permit;
@@ -121,6 +123,7 @@ impl NetworkManager {
             _ => None,
         };
         let closed = self.blocking(move |_| socket.filter(|at| is_closed(*at, gateway))).await?;
+
         let ranges = self.0.config.settings.ranges.clone();
         Ok(Probe::new("name", server.to_string(), move || {
             let outcome = server.test(hosts_addresses, resolv_conf, &ranges, isolation.as_ref());
@@ -224,6 +227,7 @@ fn test(
         [] => ("none", "It has no network, only a loopback interface: it reaches no other container or host"),
         _ => ("own", ""),
     };
+
     let has_nothing_to_test = interfaces.is_empty() && probes.is_empty();
     let can_skip_namespace = on_host_network || has_nothing_to_test;
     let run_probes = || {
@@ -233,6 +237,7 @@ fn test(
     };
     let findings =
         if can_skip_namespace { run_probes() } else { namespace.ok_or_else(not_running)?.run(run_probes)? };
+
     let advice = if findings.iter().any(Finding::is_lost) { firewall_advice() } else { Vec::new() };
     Ok(ContainerNetwork {
         kind: kind.to_owned(),

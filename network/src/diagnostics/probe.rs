@@ -110,6 +110,7 @@ impl Finding {
             }
             Outcome::Lost(symptom) => ("failed", symptom, advice.join("; ")),
         };
+
         NetworkTest {
             kind: self.kind.to_owned(),
             target: self.target,

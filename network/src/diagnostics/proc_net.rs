@@ -85,6 +85,7 @@ impl Listeners {
     pub(super) fn check(&self, port: &PortMapping, addresses: &[IpAddr]) -> Outcome {
         let is_reached = |address: &IpAddr| address.is_unspecified() || addresses.contains(address);
         let PortMapping { protocol, container_port: target_port, .. } = *port;
+
         let mut unreached_addresses = Vec::new();
         let mut other_ports = BTreeSet::new();
         for (_, number, address) in self.0.iter().filter(|(other, ..)| *other == protocol) {
@@ -97,12 +98,14 @@ impl Listeners {
                 other_ports.insert(number);
             }
         }
+
         if let Some(address) = unreached_addresses.first() {
             return Outcome::failed(
                 format!("the server on port {target_port} listens only on {address}"),
                 format!("Let the server on port {target_port} listen on all addresses (0.0.0.0)"),
             );
         }
+
         let other_ports: Vec<String> =
             other_ports.into_iter().take(MAX_SHOWN).map(ToString::to_string).collect();
         let remedy = if other_ports.is_empty() {

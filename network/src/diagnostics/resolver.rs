@@ -69,6 +69,7 @@ impl ResolvConf {
         if self.servers.is_empty() {
             return Err(ResolveError::MissingServer);
         }
+
         let deadline = Instant::now() + TOTAL_TIMEOUT;
         let mut failures = BTreeSet::new();
         let mut has_response = false;
@@ -85,6 +86,7 @@ impl ResolvConf {
                 }
             }
         }
+
         // An invalid name is not queried.
         if has_response || failures.is_empty() {
             return Err(ResolveError::UnknownName);
@@ -121,6 +123,7 @@ impl ResolvConf {
             if usable.is_some() {
                 return true;
             }
+
             let (has_responded, why) = match exchange(*server, name, kind, deadline) {
                 Ok(response) => match response.metadata.response_code {
                     ResponseCode::NoError | ResponseCode::NXDomain => {
@@ -144,8 +147,10 @@ fn exchange(server: SocketAddr, name: &Name, kind: RecordType, deadline: Instant
     query.metadata.recursion_desired = true;
     query.add_query(Query::query(name.clone(), kind));
     let packet = query.to_vec().map_err(|error| io::Error::other(error.to_string()))?;
+
     let socket = connect_udp(server)?;
     socket.send(&packet)?;
+
     let deadline = deadline.min(Instant::now() + RESPONSE_TIMEOUT);
     let mut response = [0; MAX_RESPONSE];
     loop {
@@ -153,11 +158,13 @@ fn exchange(server: SocketAddr, name: &Name, kind: RecordType, deadline: Instant
         if time_left.is_zero() {
             return Err(io::Error::new(ErrorKind::TimedOut, "no response"));
         }
+
         socket.set_read_timeout(Some(time_left))?;
         let length = match socket.recv(&mut response) {
             Err(error) if [ErrorKind::WouldBlock, ErrorKind::Interrupted].contains(&error.kind()) => continue,
             received => received?,
         };
+
         let message = response.get(..length).and_then(|response| Message::from_vec(response).ok());
         let is_response = |message: &Message| {
             message.metadata.id == query.metadata.id && message.metadata.message_type == MessageType::Response

@@ -83,6 +83,7 @@ impl Server {
                 );
             }
         };
+
         match resolved {
             Ok(addresses) => match self.connect(&addresses, bridge) {
                 works @ (Outcome::Works(_) | Outcome::Untested(_)) => works,

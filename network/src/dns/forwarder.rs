@@ -83,6 +83,7 @@ impl DnsForwarder {
             splits: config.settings.splits_dns,
             parent,
         };
+
         let log = config.runtime_dir.join(LOG);
         let new_log = log.with_extension("new");
         let mut command = runtime.daemon_command(serde_json::to_value(settings)?)?;

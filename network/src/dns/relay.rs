@@ -67,6 +67,7 @@ impl Relay {
             queries: Arc::default(),
             connections: Arc::default(),
         });
+
         let udp_relay = relay.clone();
         thread::Builder::new().spawn(move || udp_relay.receive_queries())?;
         let tcp_relay = relay.clone();

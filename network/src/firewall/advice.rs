@@ -146,6 +146,7 @@ fn obstacles(
     if needed.is_empty() {
         return Vec::new();
     }
+
     let device = address.and_then(device_with).unwrap_or_default();
     let obstacle = |chain: &Chain| {
         let mut blocked = Vec::new();
@@ -156,6 +157,7 @@ fn obstacles(
             }
         }
         let (first, _) = blocked.first()?;
+
         let command =
             |(ports, outcome): &(NeededPorts, Outcome)| opening_command(chain, ports, *outcome, address);
         let commands: Vec<String> = blocked.iter().take(MAX_COMMANDS).map(command).collect();
@@ -237,6 +239,7 @@ pub(crate) fn blocked_forwarding() -> Vec<Obstacle> {
         let packet = [(Field::Family, u128::from(family)), (Field::Interface, device)];
         !chain.is_of_iptables() && chain.likely_outcome(&packet) != Outcome::Accepted
     });
+
     let obstacle = |chain: &Chain| {
         let place = chain.place();
         let command = match chain.program() {

@@ -81,6 +81,7 @@ impl Chain {
             (is_filter && !chain.table.starts_with(DEVICES) && chain.table != "firewalld_policy_drop")
                 .then_some(chain)
         };
+
         let mut chains =
             filter.dump(nftables_message(NFT_MSG_GETCHAIN), &header(NFPROTO_UNSPEC), |_| (), read)?;
         chains.iter_mut().try_for_each(|chain| chain.read_rules(filter))?;
@@ -94,6 +95,7 @@ impl Chain {
             if self.rules.contains_key(&name) {
                 continue;
             }
+
             let messages = filter.dump(
                 nftables_message(NFT_MSG_GETRULE),
                 &header(self.family),
@@ -105,6 +107,7 @@ impl Chain {
                 |set: &str| RawElement::read_all(filter, self.family, &self.table, set).unwrap_or_default();
             let rules: Vec<Rule> =
                 messages.iter().map(|message| Rule::decode(self.family, message, &read_set)).collect();
+
             for rule in rules.iter().flat_map(Rule::branches) {
                 if let Some(Action::Jump(target)) = &rule.action {
                     unread.push(target.clone());
@@ -235,6 +238,7 @@ impl Chain {
                 }
                 _ => continue,
             };
+
             let is_explicit = rule.is_explicit(only_denies(&inner));
             decisions.extend(
                 inner.into_iter().map(|decision| Decision {

@@ -184,6 +184,7 @@ impl Copier<'_> {
         if roles.iter().all(|role| matches!(role, Role::Condition | Role::Ignored)) {
             return Ok(None);
         }
+
         if roles.contains(&Role::Unsupported) {
             if rule.skips_new_connections {
                 return Ok(None);
@@ -199,6 +200,7 @@ impl Copier<'_> {
                 return Ok(None);
             }
         }
+
         let mut copy = RawRule { protocol: required_protocol(rule), expressions: Vec::new(), verdict: None };
         for (index, (expression, role)) in rule.expressions.iter().zip(roles).enumerate() {
             self.mirror.affects_all_ports |= role == Role::Update;
@@ -268,6 +270,7 @@ impl Copier<'_> {
         if expression.name == "lookup" {
             set.elements = RawElement::read_all(self.filter, *family, table, &name)?;
         }
+
         for element in &mut set.elements {
             if let Some(verdict) = element.verdict.take() {
                 // The catch-all element names no port or client.
@@ -275,6 +278,7 @@ impl Copier<'_> {
                 element.verdict = Some(self.copy_verdict(rule, verdict, is_explicit)?);
             }
         }
+
         // Rules share the copy of a named set. A verdict map is copied for each use, as its verdicts depend on the rule.
         let is_shared = !set.is_anonymous() && role(expression) != Role::VerdictMap;
         let copy = if is_shared { format!("copy-{name}") } else { format!("set-{}", self.mirror.sets.len()) };

@@ -102,6 +102,7 @@ pub(crate) fn admit_containers(filter: &Netlink) -> Result<(), Errno> {
         if are_exceptions_in_place {
             continue;
         }
+
         let next_handle = rules.get(position).map(|rule| rule.handle);
         let mut transaction = without(chain, is_forward_exception);
         transaction.rule_before(&chain.name, next_handle, |rule| {
@@ -128,11 +129,13 @@ pub(crate) fn admit_dns(filter: &Netlink, listener: SocketAddrV4) -> Result<(), 
         ]
     };
     let queries = [Protocol::Udp, Protocol::Tcp].map(query);
+
     // firewalld accepts redirected connections, and lets no other program change its table.
     for chain in Chain::read_all(filter, Hook::Input)?.iter().filter(|chain| chain.table != "firewalld") {
         if !queries.iter().any(|query| chain.may_deny(query)) {
             continue;
         }
+
         let mut transaction = without(chain, is_dns_exception);
         transaction.first_rule(&chain.name, |rule| {
             rule.sent_by_container();

@@ -261,6 +261,7 @@ impl Decoder<'_> {
                     NFT_CMP_LT | NFT_CMP_GTE => (first, max),
                     _ => (0, last),
                 };
+
                 // In an `inet` table, this tells how to read the payload offsets that follow.
                 if field == Field::Family && operator == NFT_CMP_EQ {
                     self.family = *bytes.first()?;
@@ -351,6 +352,7 @@ impl Decoder<'_> {
         let u16_at = |at: usize| Some(u128::from(u16::from_ne_bytes(*info.get(at..)?.first_chunk()?)));
         let port = |list: usize, index: usize| u16_at(list + index * size_of::<u16>());
         let range = |list: usize| port(list, 0).zip(port(list, 1));
+
         self.rule.names_client |= matches!(name, "geoip" | "iprange" | "mac" | "recent" | "set");
         match name {
             "comment" => {}
@@ -362,6 +364,7 @@ impl Decoder<'_> {
                 if ports != all_ports {
                     self.require(Field::Port, vec![ports], inverted & XT_TCP_INV_DSTPT != 0);
                 }
+
                 if name == "tcp" {
                     // The first packet has only the flag SYN.
                     self.can_match &= (info[tcp_udp::FLAG_MASK] & TCP_SYN == info[tcp_udp::FLAGS])

@@ -53,6 +53,7 @@ pub fn inspect_tunnel(settings: &Settings) -> TunnelFindings {
     };
     let closed_port = blocked_ports(Some(settings.address), &[wireguard]).pop().map(Finding::from);
     let mut findings = TunnelFindings { closed_port, ..TunnelFindings::default() };
+
     let Some(device) = device_with(settings.address) else { return findings };
     for (hook, is_outgoing) in
         [(Hook::Input, false), (Hook::Forward, false), (Hook::Output, true), (Hook::Forward, true)]
@@ -117,10 +118,12 @@ impl Comparison<'_> {
                 .flat_map(|decision| &decision.conditions)
                 .filter(move |condition| condition.field == field)
         };
+
         let mut ranges = BTreeSet::from([OTHER_PORTS]);
         for (first, last) in conditions(Field::Port).flat_map(|condition| &condition.ranges) {
             ranges.extend(u16::try_from(*first).ok().zip(u16::try_from(*last).ok()));
         }
+
         let mut kinds = BTreeSet::new();
         let mut peers: Vec<Ipv4Addr> = self.settings.peers.keys().copied().collect();
         peers.retain(|peer| {
@@ -130,6 +133,7 @@ impl Comparison<'_> {
             let packet = [(self.directed(Field::Source4), u128::from(peer.to_bits()))];
             kinds.insert(interface_rules.map(|decision| decision.matches(&packet)).collect::<Vec<_>>())
         });
+
         let mut samples = Vec::new();
         for (first, last) in ranges.into_iter().take(MAX_RANGES) {
             for protocol in [Protocol::Tcp, Protocol::Udp] {
@@ -195,6 +199,7 @@ impl Comparison<'_> {
         };
         let verdict = if accepts { "accept" } else { "drop" };
         let (direction, letter) = if self.is_outgoing { ("out", 'o') } else { ("in", 'i') };
+
         match program {
             Program::Ufw => {
                 let route = if matches!(self.hook, Hook::Forward) { "route " } else { "" };

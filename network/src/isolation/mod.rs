@@ -154,6 +154,7 @@ impl Isolation {
                 state.paths.insert(ContainerId::new(name), Path::of(&String::from_utf8_lossy(&content)));
             }
         }
+
         let saved = Mutex::new(state.cluster.clone());
         Isolation {
             config,
@@ -252,6 +253,7 @@ impl Isolation {
         let mut addresses = if is_used { serving::address::own_addresses() } else { BTreeSet::new() };
         // Addresses of the bridge network come and go, and other hosts block these ranges anyway.
         addresses.retain(|address| !self.config.settings.ranges.iter().any(|range| range.contains(*address)));
+
         let mut state = lock(&self.state);
         let teams: BTreeSet<String> =
             state.paths.keys().filter_map(|container| state.team_of(&grants, container)).collect();
@@ -260,6 +262,7 @@ impl Isolation {
             state.teams = teams;
             state.generation += 1;
         }
+
         let needs = is_used.then(|| link::IsolationNeeds {
             addresses: addresses.iter().take(MAX_HOST_ADDRESSES).map(|address| address.to_bits()).collect(),
             teams: state.teams.iter().cloned().collect(),

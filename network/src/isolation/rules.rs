@@ -30,12 +30,14 @@ pub(super) fn write_routed(
         // Adding the existing chain again keeps the transaction non-empty: older kernels don't answer an empty one.
         Some(_) => transaction.chain("refuse"),
     }
+
     let no_rules = IsolationRules::default();
     let before = before.unwrap_or(&no_rules);
     let address_key = |address: Ipv4Addr| address.octets();
     transaction.update_set("hosts", &before.hosts, &after.hosts, address_key);
     transaction.update_set("open", &before.open, &after.open, service_key);
     transaction.update_set("interfaces", &containers(before), &containers(after), interface_key);
+
     // A team's sets are named by its position. In a new table, each team is compared with an empty one.
     let new_team = IsolatedTeam::default();
     let old_teams = before.teams.values().chain(std::iter::repeat(&new_team));
@@ -82,6 +84,7 @@ fn create_routed(transaction: &mut Transaction<'_>, subnet: Option<Subnet>, rule
         let open = format!("open-{number}");
         transaction.set(&containers, &[Part::Ipv4Address], &[]);
         transaction.set(&open, &SERVICE, &[]);
+
         transaction.chain(&chain);
         // A source route would replace the destination after this check.
         transaction.rule(&chain, |rule| rule.has_ip_options().end(Verdict::Drop));
@@ -97,6 +100,7 @@ fn create_routed(transaction: &mut Transaction<'_>, subnet: Option<Subnet>, rule
             rule.sent_by_container().sent_by_any(&containers).end(Verdict::Goto(&chain));
         });
     }
+
     // IPv6 in the bridge network.
     transaction.rule("egress", |rule| rule.received_by_any("interfaces").end(Verdict::Goto("refuse")));
 }

@@ -136,6 +136,7 @@ impl IsolationTable {
             }
             return Ok(None);
         }
+
         // Update incrementally only if the kernel still has the table that was written, and its chains stay the same.
         let before = before.filter(|before| current_handle.is_some() && before.handle == current_handle);
         let before = before.as_ref().map(|before| &before.rules).filter(|before| before.has_chains_of(rules));

@@ -51,6 +51,7 @@ pub(crate) fn forget_stale(
     if is_empty(filter) {
         return Ok(());
     }
+
     let stale = filter.dump(
         GET,
         &header(IPV4),

@@ -218,6 +218,7 @@ impl Netlink {
             set_socket_send_buffer_size_force(&self.0, batch.bytes.len())?;
         }
         send(&self.0, &batch.bytes, SendFlags::empty())?;
+
         let mut buffer = vec![0_u8; BUFFER];
         let mut response = None;
         let mut error = None;
@@ -229,6 +230,7 @@ impl Netlink {
                     continue;
                 };
                 error = error.or(outcome.err());
+
                 // If the kernel refuses a transaction as a whole, it reports the error for the first message, and
                 // perhaps for others.
                 let is_refused_as_a_whole = is_transaction && message.number == 1 && outcome.is_err();

@@ -77,6 +77,7 @@ pub(crate) fn all(socket: &Netlink) -> Result<Vec<Route>, Errno> {
             })
         },
     )?;
+
     let container_routes = routes.iter().filter(|route| route.protocol == PROTOCOL && !route.is_for_vips());
     let container_devices: BTreeSet<u32> = container_routes.filter_map(|route| route.device).collect();
     routes.retain(|route| route.device.is_none_or(|device| !container_devices.contains(&device)));

@@ -118,11 +118,13 @@ impl Overlay {
             // After a failure, remove the interface and its ports: a former container with this address may have left them.
             connected.map(|()| open.address).inspect_err(|_| disconnect(open, &interface))
         };
+
         let starting = Some((container, interface.address));
         // Fast path: isolate and connect. The network is repaired only if it isn't open yet, or the connection fails.
         devices.isolate(&self.isolation, network, starting)?;
         // The rules of a former container with this address would drop the new one's frames.
         devices.separate(network)?;
+
         let address = match devices.open.as_ref().map(connect) {
             Some(Ok(address)) => address,
             failed => {
@@ -225,6 +227,7 @@ impl Overlay {
                 self.start_container(network.vni)?
             }
         };
+
         let open = match devices.open.take() {
             Some(open) => open,
             None => {
@@ -240,9 +243,11 @@ impl Overlay {
                 }
             }
         };
+
         let interfaces: Vec<OverlayInterface> = devices.interfaces.values().cloned().collect();
         let maintained = open.switch.maintain(network, open.mtu, &interfaces);
         devices.open = Some(open);
+
         // Write the isolation rules before any container is connected to a new namespace.
         let isolated = devices.isolate(&self.isolation, network, starting);
         devices.separate(network).and(isolated)?;
@@ -258,6 +263,7 @@ impl Overlay {
             Some(member) => member,
             None => self.bridge.connect(&container_of(vni), BridgeRequest::default())?,
         };
+
         let mut spec = ContainerSpec::new(id.clone(), Vec::new());
         spec.kind = ContainerKind::Shared;
         // The relay may start before the agent has had a task.
@@ -271,6 +277,7 @@ impl Overlay {
             pids_max: Some(MAX_PROCESSES),
             ..Limits::default()
         };
+
         let launched = self.runtime.launch(&spec).and_then(|keeper| {
             let stream = keeper.into_stream();
             // Fails only for a timeout of zero.

@@ -82,6 +82,7 @@ impl Overlay {
         let last_assignments = last_assignments
             .and_then(|(_, bytes)| link::NetworkAssignments::decode(&*bytes).ok())
             .unwrap_or_default();
+
         let endpoint = config.address.map(|address| SocketAddrV4::new(address, config.settings.vxlan_port));
         // Without an IPv4 address the endpoint is a placeholder: `lease` refuses all overlay networks then.
         let mut ipam = Ipam::new(endpoint.unwrap_or(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0)));
@@ -98,6 +99,7 @@ impl Overlay {
             }
         }
         ipam.restore_assignments(&last_assignments);
+
         Overlay {
             config,
             runtime,
@@ -202,6 +204,7 @@ impl Overlay {
             let why = "overlay networks need IPv4; give this host an IPv4 address, and name it in --ip";
             return Err(Error::Unavailable(why.to_owned()));
         }
+
         let mut changes = self.changes.subscribe();
         for interface in wanted {
             let chosen = interface.address.as_deref().map(str::trim).filter(|address| !address.is_empty());
@@ -216,6 +219,7 @@ impl Overlay {
                 chosen.transpose()?.or(interface.usual),
             );
         }
+
         // Wait a while for each interface's usual address. After that, accept any address unless the task has chosen one.
         let usual_deadline = tokio::time::Instant::now() + USUAL_ADDRESS_TIMEOUT;
         let deadline = usual_deadline + LEASE_TIMEOUT.saturating_sub(USUAL_ADDRESS_TIMEOUT);
@@ -226,11 +230,13 @@ impl Overlay {
                 flexible
                     .for_each(|interface| lock(&self.addresses).ipam.waive(container, &interface.network));
             }
+
             let leases = lock(&self.addresses).ipam.assign_addresses(container);
             self.report_needs();
             if let Some(leases) = leases {
                 return Ok(leases);
             }
+
             let wake_at = if waits_for_usual { usual_deadline } else { deadline };
             let has_timed_out = tokio::time::timeout_at(wake_at, changes.changed()).await.is_err();
             if has_timed_out && !waits_for_usual {
@@ -273,6 +279,7 @@ impl Overlay {
         self.report_needs();
         let problems = lock(&self.addresses).ipam.problems();
         serving::problems::set("overlay addresses", problems);
+
         let networks = self.networks();
         if let Err(error) = self.restrict_vxlan() {
             warn_once(&format!(
@@ -286,6 +293,7 @@ impl Overlay {
                 warn_once(&format!("containers may not reach others in network '{}': {why}", network.name));
             }
         }
+
         if let Err(error) = self.remove_unused_devices(&networks) {
             warn_once(&format!(
                 "can't remove the devices of a network; trying again later: {}",

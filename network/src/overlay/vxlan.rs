@@ -98,6 +98,7 @@ impl Tunnel<'_> {
                 });
             })
         };
+
         // Retry on `EXIST`: the kernel may still be removing a former device with this VNI.
         match wait_until(REMOVAL_TIMEOUT, || Some(request()).filter(|created| *created != Err(Errno::EXIST)))
         {

@@ -43,6 +43,7 @@ fn rewrite(decision: &Decision, protocol: Protocol, targets: &[PortMapping]) -> 
         })
         .map(|port| (port.host_port.into(), port.host_port.into()))
         .collect();
+
     let mut conditions = vec![Condition::equal(Field::Protocol, number)];
     for condition in &decision.conditions {
         match condition.field {

@@ -163,11 +163,13 @@ impl PortFilter {
         let mut state = lock(&self.state);
         let hosts = lock(&self.hosts).clone();
         let settings = &self.config.settings;
+
         let published = state.published.iter().map(|port| (port.protocol, port.host_port)).collect();
         let mut rules = Rules { mapped, published, ..Rules::default() };
         rules.mapped.extend(&rules.published);
         rules.local.extend(state.containers.values().flat_map(|ports| &ports.local));
         rules.mapped.extend(state.containers.values().flat_map(|ports| &ports.mapped));
+
         // Restrict internal ports only if the cluster's hosts are known. They aren't under an older master, or on IPv6.
         if let (Some(ranges), Some(hosts), Some(_)) =
             (&settings.internal_clients, &hosts, self.config.address)
@@ -178,10 +180,12 @@ impl PortFilter {
             rules.hosts.extend(hosts.iter().copied().chain(cni_addresses));
             rules.hosts.extend(settings.servers.ipv4().iter().map(|server| *server.ip()));
         }
+
         let targets = state.containers.values().flat_map(|ports| &ports.targets).chain(&state.published);
         // Closing port 80 to clients must not cut the ingress off from every stack.
         let is_public = |port: &PortMapping| !rules.internal.contains(&(port.protocol, port.host_port));
         let targets: Vec<PortMapping> = targets.copied().filter(is_public).collect();
+
         match state.tables.update(&self.table, &rules, &targets) {
             Ok(flaws) => {
                 serving::problems::set(
@@ -193,6 +197,7 @@ impl PortFilter {
             Err(_) if rules.mapped.is_empty() => {}
             Err(errno) => return Err(Error::of_nftables(errno)),
         }
+
         if state.saved_hosts != hosts {
             self.records.write_json(HOSTS_FILE, &hosts)?;
             state.saved_hosts = hosts;

@@ -126,11 +126,13 @@ impl Tables {
         let fails_closed = |what: &str| {
             format!("{what} can't be applied to the ports of containers, so it counts as a denial")
         };
+
         for (index, mirror) in (1..).zip(Mirror::read_all(filter, &rules.mapped)?) {
             let is_relevant = mirror.affects_all_ports || (mirror.denies_by_default && obeys_default);
             if !is_relevant {
                 continue;
             }
+
             findings.flaws.extend(mirror.unsupported.iter().map(|rule| fails_closed(rule)));
             let table = (mirror.family, format!("{name}-{index}"));
             let content =
@@ -189,6 +191,7 @@ impl Tables {
                 && old.rules.ranges == rules.ranges
         };
         let before = self.0.remove(table).filter(is_reusable).map(|old| old.rules);
+
         if before.as_ref() != Some(rules) {
             let mut transaction = Transaction::new(*family, name);
             if before.is_none() {
@@ -197,6 +200,7 @@ impl Tables {
             rules.update_sets(&mut transaction, &before.unwrap_or_default());
             transaction.commit(filter)?;
         }
+
         let handle = nftables::table_handle(filter, *family, name)?;
         self.0.insert(table.clone(), Written { rules: rules.clone(), content, handle });
         Ok(())
@@ -232,6 +236,7 @@ impl Rules {
             transaction.set(set, &[Part::Protocol, Part::Port], &[]);
         }
         transaction.set("hosts", &[Part::Ipv4Address], &[]);
+
         transaction.chain("outsiders");
         if family != IPV6 {
             transaction
@@ -242,10 +247,12 @@ impl Rules {
             }
         }
         transaction.rule("outsiders", |rule| rule.count().end(Verdict::Drop));
+
         transaction.chain(BY_DEFAULT);
         transaction.rule(BY_DEFAULT, |rule| rule.sent_to_any_port("published").end(Verdict::Drop));
         transaction
             .rule(BY_DEFAULT, |rule| rule.sent_to_any_port("unpublished").end(Verdict::Jump("outsiders")));
+
         transaction.chain("arriving");
         transaction.rule("arriving", |rule| rule.received_by("lo").end(Verdict::Return));
         transaction.rule("arriving", |rule| rule.sent_to_any_port("own-host").end(Verdict::Drop));
@@ -268,6 +275,7 @@ impl Rules {
                 *priority
             }
         };
+
         transaction.base_chain("ports", "filter", Hook::Prerouting, priority);
         transaction.rule("ports", |rule| {
             rule.begins_connection().sent_to_any_port("mapped").sent_to_host().end(Verdict::Goto("arriving"));
@@ -282,6 +290,7 @@ fn copy(transaction: &mut Transaction<'_>, chain: &str, decision: &Decision) {
         Outcome::Denied => Verdict::Drop,
         Outcome::DeniedByDefault => Verdict::Goto(BY_DEFAULT),
     };
+
     let choices = decision
         .conditions
         .iter()

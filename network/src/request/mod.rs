@@ -83,12 +83,14 @@ impl Request<'_> {
                 .require(Rule::ClusterAccess, reason)
                 .map_err(|violation| Error::Invalid(violation.to_string()))?;
         }
+
         mode.check().map_err(Error::Invalid)?;
         if mode != Mode::Host && self.parent.is_some() {
             let why = "A task in a group or a nested container can't have a network or ports of its own: \
                 it uses those of its parent container";
             return Err(Error::Invalid(why.to_owned()));
         }
+
         // Reading the port mappings validates them.
         if mode.has_addresses() { self.ports().map(drop) } else { Ok(()) }
     }

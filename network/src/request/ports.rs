@@ -17,6 +17,7 @@ pub(super) fn wanted_ports(
     resources: &Resources,
 ) -> Result<Vec<PortMapping>, String> {
     let Some(container) = container else { return Ok(Vec::new()) };
+
     let docker = container.docker.iter().flat_map(|docker| &docker.port_mappings);
     let docker = docker.map(|port| read(port.host_port, port.container_port, port.protocol.as_deref()));
     let others = container.network_infos.iter().flat_map(|info| &info.port_mappings);
@@ -24,6 +25,7 @@ pub(super) fn wanted_ports(
     let mut ports: Vec<PortMapping> = docker.chain(others).collect::<Result<_, _>>()?;
     ports.sort_unstable();
     ports.dedup();
+
     let shares_host_port = |pair: &&[PortMapping]| {
         (pair[0].protocol, pair[0].host_port) == (pair[1].protocol, pair[1].host_port)
     };
@@ -33,6 +35,7 @@ pub(super) fn wanted_ports(
             first.host_port, first.container_port, second.container_port
         ));
     }
+
     let allocated = resources.ports();
     let is_allocated =
         |port: &&PortMapping| allocated.contains(&Ranges::one(port.host_port.into(), port.host_port.into()));

@@ -146,12 +146,14 @@ fn write_tables(
         routed.add_table();
         switched.add_table();
     }
+
     let no_rules = SeparationRules::default();
     let before = before.unwrap_or(&no_rules);
     routed.update_set("containers", &before.containers, &after.containers, |address| address.octets());
     routed.update_set("separated", &before.separated, &after.separated, |mac| mac);
     routed.update_set("internal", &before.internal, &after.internal, |mac| mac);
     routed.commit(filter)?;
+
     switched.update_set("interfaces", &before.containers, &after.containers, interface_key);
     switched.update_set("senders", &before.senders, &after.senders, port_key);
     switched.update_set("denied", &before.denied, &after.denied, port_key);

@@ -207,6 +207,7 @@ impl Directory {
                 instance.rank = status(instance).assumed_after(status(former)).rank();
             }
         }
+
         let removed =
             if message.replaces { self.instances.keys().cloned().collect() } else { message.removed };
         for id in removed {
@@ -216,6 +217,7 @@ impl Directory {
                 self.stopped.entry(id).or_insert(now + NAME_RETENTION);
             }
         }
+
         for instance in message.instances {
             let was_down =
                 self.instances.get(&instance.id).is_none_or(|before| status(before) == EndpointStatus::Down);
@@ -267,10 +269,12 @@ impl Directory {
                 instances.push((instance, Ipv4Addr::from_bits(common.address)));
             }
         }
+
         let running =
             services.values().flatten().filter(|(instance, _)| status(instance) != EndpointStatus::Down);
         let holders: BTreeMap<Ipv4Addr, &str> =
             running.map(|(instance, address)| (*address, instance.path.as_str())).collect();
+
         // The own stack comes first, so that no other one can take an address from it.
         let mut taken = BTreeSet::new();
         let mut visible = Vec::new();
@@ -321,6 +325,7 @@ impl Directory {
                     .min()
             };
             let nearest = visible.iter().filter_map(distance).min()?;
+
             let mut addresses = Vec::new();
             for service in visible.iter().filter(|service| distance(service) == Some(nearest)) {
                 let serving = serving(&service.instances);
@@ -333,6 +338,7 @@ impl Directory {
             }
             Some(addresses)
         };
+
         find(name, false).or_else(|| find(name.strip_prefix("tasks.")?, true))
     }
 }

@@ -171,12 +171,14 @@ impl OpenMember {
         if exists && self.written.as_ref() == Some(&wanted) {
             return Ok(None);
         }
+
         let before = self.written.take();
         let mut transaction = Transaction::new(IPV4, TABLE);
         if !exists {
             create(&mut transaction, self.member.networks.len() > 1);
         }
         transaction.flush("services");
+
         let mut moved_now_or_before = moved_addresses(&wanted);
         if let Some(before) = &before {
             moved_now_or_before.extend(moved_addresses(before));
@@ -187,6 +189,7 @@ impl OpenMember {
         }
         distribute(&mut transaction, &wanted);
         transaction.commit(&self.filter)?;
+
         let keeps_instances = before.is_some_and(|before| keeps_all_instances(&before, &wanted));
         let may_have_lost_instances = exists && (!moved_now_or_before.is_empty() || !keeps_instances);
         let stale = may_have_lost_instances.then(|| StaleConnections {

@@ -133,6 +133,7 @@ impl Services {
         let mut state = lock(&self.state);
         self.update_directory(&mut state)?;
         let Some(directory) = &state.directory else { return Ok(false) };
+
         open.write(directory).map_err(Error::of_nftables)?;
         if let Some(separation) = &mut member.separation {
             *separation = separated::extended(separation, &member.stack, directory);
@@ -140,11 +141,13 @@ impl Services {
                 networks.overlay.separate(container, separation)?;
             }
         }
+
         open.member = member.clone();
         if let Some(mut connection) = networks.connections.get(container) {
             connection.service = Some(member);
             networks.connections.save(container, &connection)?;
         }
+
         introduce(&mut state.resolver, container, &open);
         state.members.insert(container.clone(), open);
         self.maintain_resolver(networks, &mut state).map(|()| true)
@@ -165,6 +168,7 @@ impl Services {
         let mut publisher = lock(&self.publisher);
         let publisher = publisher.as_mut()?;
         let mut state = lock(&self.state);
+
         // Every step runs even after a failure; `outcome` keeps the first error.
         let mut outcome = self.update_directory(&mut state).and(self.maintain_resolver(networks, &mut state));
         if let State { directory: Some(directory), members, .. } = &mut *state {
@@ -172,11 +176,13 @@ impl Services {
                 outcome = outcome.and(separated::update(networks, container, &mut open.member, directory));
             }
         }
+
         let mut problems = separated::problems(networks, &state);
         let containers: Vec<ContainerId> = state.members.keys().cloned().collect();
         let with_ports = state.directory.as_ref().map(Directory::with_ports).unwrap_or_default();
         drop(state);
         outcome = outcome.and(publisher.maintain(networks, &with_ports).map(|found| problems.extend(found)));
+
         let mut stale = Vec::new();
         for container in containers {
             let State { directory: Some(directory), members, .. } = &mut *lock(&self.state) else { break };
@@ -189,6 +195,7 @@ impl Services {
             outcome =
                 outcome.and(connections.forget().map_err(Error::of("drop connections to former instances")));
         }
+
         problems.extend(outcome.err().map(|error| {
             let cause = format!("service addresses or published ports are outdated: {}", error_chain(&error));
             Problem::critical(

@@ -54,6 +54,7 @@ impl PortTable {
         if self.is_relay {
             self.keep_last_receivers(&mut routes);
         }
+
         let handle = nftables::table_handle(filter, IPV4, &self.name)?;
         // Another program may have removed the table just after it was written, so that its handle was never known.
         let is_missing = handle.is_none() && !routes.is_empty();
@@ -64,6 +65,7 @@ impl PortTable {
         if is_unchanged && !is_missing {
             return Ok(());
         }
+
         self.written = None;
         let before = held_in(filter, &self.name)?;
         if routes.is_empty() {
@@ -78,6 +80,7 @@ impl PortTable {
             routes.iter().for_each(|(port, backends)| distribute(&mut transaction, *port, &backends.serving));
             transaction.commit(filter)?;
         }
+
         if !before.is_empty() || !routes.is_empty() {
             drop_stale_connections(filter, &before, &routes)?;
         }

@@ -131,6 +131,7 @@ impl Publisher {
         if directory.instances().all(|instance| instance.ports.is_empty()) {
             return self.withdraw(networks).map(|()| Vec::new());
         }
+
         let filter = filter_socket()?;
         let host = HostPorts::read(
             &filter,
@@ -139,6 +140,7 @@ impl Publisher {
             &networks.connections.cni_ports(),
         );
         let host = host.map_err(Error::of("read the mapped ports of this host"))?;
+
         let wanted = wanted(directory, &host);
         self.held.retain(|port, _| wanted.contains_key(port));
         let mut problems = Vec::new();
@@ -157,9 +159,11 @@ impl Publisher {
                 Err(error) => problems.push(problem(*port, &instances[0].0.path, &error)),
             }
         }
+
         // Ports are filtered before they are redirected, also after a flush of the ruleset.
         networks.ports.set_published(self.held.keys().flat_map(|port| targets(*port, &wanted)).collect());
         networks.filter_ports()?;
+
         let remote = remote_routes(&routes, &host);
         // `None` if no relay is needed. If it fails, the local instances are still published, and the error is returned last.
         let relay = (!remote.is_empty()).then(|| self.write_relay(networks, remote));
@@ -167,10 +171,12 @@ impl Publisher {
             Some(Ok(address)) => Some(*address),
             _ => None,
         };
+
         for (port, backends) in &mut routes {
             *backends = backends.filter_map(|backend| next_hop(&host, relay_address, *port, backend));
         }
         self.table.write(&filter, routes).map_err(Error::of_nftables)?;
+
         match relay {
             Some(written) => written.map(|_| problems),
             // Remove the relay only now: until the write above, the host's rules led to it.
@@ -231,6 +237,7 @@ pub(super) fn check(config: &Config, directory: &Directory, list: &str) -> Resul
         let socket = Publication::parse(published)?.socket();
         Some(TransportAddress { address: *socket.ip(), protocol, port: socket.port() })
     };
+
     let own_addresses = serving::address::own_addresses();
     let mut report = PortReport::default();
     let mut needed = Vec::new();
@@ -244,6 +251,7 @@ pub(super) fn check(config: &Config, directory: &Directory, list: &str) -> Resul
                 )));
             }
         };
+
         let TransportAddress { address, protocol, port } = service;
         // VXLAN binds its port only with the first overlay network.
         let is_vxlan = protocol == Protocol::Udp && port == config.settings.vxlan_port;
@@ -265,6 +273,7 @@ pub(super) fn check(config: &Config, directory: &Directory, list: &str) -> Resul
             });
         }
     }
+
     let obstacles = firewall::closed_ports(config.address, &needed);
     for (name, outcome) in obstacles.iter().flat_map(|obstacle| &obstacle.ports) {
         report.closed.push(name.clone());

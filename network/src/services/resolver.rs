@@ -158,6 +158,7 @@ pub(crate) fn run(settings: Value) -> io::Result<()> {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;
     let log = File::from(io::stderr().as_fd().try_clone_to_owned()?);
+
     let directory = Arc::new(Mutex::new(Directory::default()));
     let mut clients = BTreeMap::new();
     let mut buffer = vec![0; MAX_MESSAGE];
@@ -174,10 +175,12 @@ pub(crate) fn run(settings: Value) -> io::Result<()> {
                 Command::Reload => is_outdated = true,
             }
         }
+
         if std::mem::take(&mut is_outdated) {
             *lock(&directory) = load(&settings.directory).unwrap_or_default();
         }
         ready.iter().for_each(|client| client.serve(&mut buffer));
+
         if last_check.elapsed() >= CHECK_INTERVAL {
             last_check = Instant::now();
             let is_needed =
@@ -188,6 +191,7 @@ pub(crate) fn run(settings: Value) -> io::Result<()> {
             }
         }
     }
+
     // Only open queries keep a client, and with it the directory.
     drop(clients);
     wait_until(DRAIN_TIMEOUT, || (Arc::strong_count(&directory) == 1).then_some(()));

@@ -51,6 +51,7 @@ impl Services {
     ) -> Result<Option<Separation>, Error> {
         let Membership { stack, networks: joined } = membership;
         let separation = Separation::new(&stack, joined);
+
         let check = || {
             // Read first: a master sends the instances before its answer.
             let is_answered = networks.overlay.is_answered();
@@ -58,12 +59,14 @@ impl Services {
             if let Err(error) = self.update_directory(&mut state) {
                 return Some(Err(error));
             }
+
             let Some(directory) = &state.directory else {
                 return is_answered.then_some(Ok(false));
             };
             let is_listed = directory.networks_in(&stack).any(|listed| listed == separation.networks);
             (is_listed || state.master_omits_networks).then_some(Ok(true))
         };
+
         let why = "the master hasn't sent the networks of the stack's other services";
         let has_services =
             wait_until(INSTANCE_TIMEOUT, check).ok_or_else(|| Error::Unavailable(why.to_owned()))??;
@@ -112,6 +115,7 @@ pub(super) fn update(
 /// The stacks with containers on this host that should be separated, but are not.
 pub(super) fn problems(networks: &Networks, state: &State) -> Vec<Problem> {
     let Some(directory) = &state.directory else { return Vec::new() };
+
     let mut without_rules = BTreeSet::new();
     let mut without_tag = BTreeSet::new();
     for (container, open) in &state.members {
@@ -124,6 +128,7 @@ pub(super) fn problems(networks: &Networks, state: &State) -> Vec<Problem> {
             _ => {}
         }
     }
+
     let problem = |stack: &String, why: &str, remedy: &str| {
         let cause = format!("the networks of the stack {stack} don't separate its containers here: {why}");
         Problem::warning(ProblemKind::SeparationMissing, Subject::this_host(), cause, remedy)

@@ -64,6 +64,7 @@ impl Connection {
             // The connection may have expired meanwhile.
             return ignore(Errno::NOENT, deleted);
         }
+
         let created = filter.request_one(
             conntrack_message(IPCTNL_MSG_CT_NEW),
             CREATE | EXCLUSIVE,

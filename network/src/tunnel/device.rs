@@ -24,6 +24,7 @@ pub(super) fn restore(socket: &Netlink, settings: &Settings) -> Result<Device, T
         forget_former_address()?;
         return Err(TunnelError::LostAddress(settings.address));
     };
+
     let addresses = links::addresses(socket).map_err(&failed)?;
     let is_peer =
         |assigned: &&Address| settings.peers.get(&assigned.address).is_some_and(|peer| peer.key.is_some());
@@ -32,6 +33,7 @@ pub(super) fn restore(socket: &Netlink, settings: &Settings) -> Result<Device, T
     {
         return Err(TunnelError::SharedAddress(shared.address));
     }
+
     let mut device = match Device::find(socket, TUNNEL_DEVICE).map_err(&failed)? {
         Some(device) => device,
         None => create(socket).map_err(|errno| match errno {
@@ -39,16 +41,19 @@ pub(super) fn restore(socket: &Netlink, settings: &Settings) -> Result<Device, T
             _ => failed(errno).into(),
         })?,
     };
+
     let limits = links::mtu(socket, underlay).into_iter().chain(settings.smallest_mtu);
     let mtu = limits.fold(MAX_OUTER_MTU, u32::min).max(MIN_OUTER_MTU) - OVERHEAD;
     device.restore(socket, mtu, 0).map_err(&failed)?;
     device.mtu = mtu;
+
     if !addresses.contains(&Address { index: device.index, address: settings.address, prefix: 32 }) {
         remove_addresses(socket, device.index).map_err(&failed)?;
         let mut batch = Batch::default();
         links::add_address(&mut batch, device.index, settings.address.into());
         socket.request(batch).map_err(&failed)?;
     }
+
     let underlay = index_to_name(socket, underlay).map_err(&failed)?;
     forwarding::copy_setting(&underlay, TUNNEL_DEVICE).map_err(Error::of("turn on forwarding"))?;
     Ok(device)

@@ -52,6 +52,7 @@ impl Liveness {
         self.peers.retain(|address, contact| {
             peers.get(address).is_some_and(|peer| peer.key.as_ref() == Some(&contact.key))
         });
+
         let mut endpoints = BTreeMap::new();
         for (address, peer) in peers {
             let Some(key) = &peer.key else { continue };
@@ -65,6 +66,7 @@ impl Liveness {
                 // A tunnel that has outlived the last process keeps its endpoint.
                 next_attempt: if received > 0 { now + SILENCE_LIMIT } else { now },
             });
+
             if received > contact.received {
                 contact.was_heard = true;
                 contact.silent_since = now;
@@ -72,6 +74,7 @@ impl Liveness {
                 contact.attempts = 0;
             }
             contact.received = received;
+
             if (now >= contact.next_attempt || !states.contains_key(key)) && !peer.endpoints.is_empty() {
                 // Each change of the configuration can cost the other peers a packet.
                 if contact.attempts == 0 || peer.endpoints.len() > 1 || !states.contains_key(key) {

@@ -110,6 +110,7 @@ impl Rule {
             Action::Refuse => (FR_ACT_TO_TBL, REFUSAL_TABLE),
         };
         let header = [IPV4, if self.to.is_some() { 32 } else { 0 }, 0, 0, table, 0, 0, action, 0, 0, 0, 0];
+
         let range = |port: u16| [port.to_ne_bytes(); 2].concat();
         socket.request_one(kind, flags, &header, |rule| {
             rule.native(FRA_PRIORITY, self.action.priority()).bytes(FRA_PROTOCOL, &[PROTOCOL]);
@@ -150,6 +151,7 @@ fn rules_for(settings: &Settings) -> BTreeSet<Rule> {
         Rule { mark: Some(BYPASS_MARK), ..Rule::new(Action::Bypass, None) },
         Rule { port: Some(settings.port), ..Rule::new(Action::Probe, Some(Protocol::Udp)) },
     ]);
+
     let exemption = Rule::new(Action::Bypass, Some(Protocol::Tcp));
     rules.extend(settings.exempt_ports.iter().map(|port| Rule { source_port: Some(*port), ..exemption }));
     let ports: BTreeSet<u16> = settings.peers.values().flat_map(|peer| &peer.exempt_ports).copied().collect();
@@ -163,6 +165,7 @@ fn rules_for(settings: &Settings) -> BTreeSet<Rule> {
             rules.extend(owners().map(|(address, _)| Rule { to: Some(*address), ..rule }));
         }
     }
+
     if settings.routes_traffic {
         rules.insert(Rule::new(Action::Tunnel, None));
         rules
@@ -204,6 +207,7 @@ fn write_routes(
     };
     let present: BTreeSet<Ipv4Addr> =
         socket.dump(GET_ROUTE, &DUMP_HEADER, |_| (), read)?.into_iter().collect();
+
     let (scope, kind) = if table == TUNNEL_TABLE { (SCOPE_LINK, UNICAST) } else { (0, UNREACHABLE) };
     let header = [IPV4, 32, 0, 0, table, PROTOCOL, scope, kind, 0, 0, 0, 0];
     for peer in peers.difference(&present) {
@@ -214,6 +218,7 @@ fn write_routes(
             }
         })?;
     }
+
     for peer in present.difference(peers) {
         let deleted = socket
             .request_one(DELETE_ROUTE, 0, &header, |route| _ = route.bytes(libc::RTA_DST, &peer.octets()));

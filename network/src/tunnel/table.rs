@@ -50,6 +50,7 @@ fn write(filter: &Netlink, settings: &Settings, mtu: Option<u32>) -> Result<(), 
     transaction.create_table();
     transaction.set(HOST, &[Part::Ipv4Address], &[]);
     transaction.add_element(HOST, &settings.address.octets(), &[]);
+
     transaction.set(PEERS, &[Part::Ipv4Address], &[]);
     transaction.set(EXEMPT, &[Part::Ipv4Address, Part::Protocol, Part::Port], &[]);
     let key =
@@ -63,6 +64,7 @@ fn write(filter: &Netlink, settings: &Settings, mtu: Option<u32>) -> Result<(), 
             transaction.add_element(EXEMPT, &key(*address, *port), &[]);
         }
     }
+
     // Between connection tracking and NAT.
     transaction.base_chain("switching", "filter", Hook::Prerouting, -190);
     // Unlike the agent's masquerading, which follows, this survives a change of the interface.
@@ -70,12 +72,14 @@ fn write(filter: &Netlink, settings: &Settings, mtu: Option<u32>) -> Result<(), 
     transaction.rule("senders", |rule| {
         rule.sent_by_container().ipv4_receiver().lookup(PEERS).send_from(settings.address);
     });
+
     // Clients outside the cluster may never get the ICMP message about the smaller MTU.
     if let Some(size) = mtu.and_then(|mtu| u16::try_from(mtu.checked_sub(TCP_OVERHEAD)?).ok()) {
         transaction.base_chain("segments", "filter", Hook::Forward, -150);
         transaction.rule("segments", |rule| rule.sent_by(TUNNEL_DEVICE).limit_segment_size(size));
         transaction.rule("segments", |rule| rule.received_by(TUNNEL_DEVICE).limit_segment_size(size));
     }
+
     bypass_for_other_addresses(&mut transaction);
     if settings.drops_cleartext {
         drop_arriving(&mut transaction, settings);

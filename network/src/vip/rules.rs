@@ -123,6 +123,7 @@ pub(super) fn update(
     if changes.is_empty() {
         return Ok(());
     }
+
     let mut all = Transaction::new(IPV4, table);
     all.update_set(ADDRESSES, &addresses(before), &addresses(after), |address| address.octets());
     for (service, old, new) in changes {
@@ -134,6 +135,7 @@ pub(super) fn update(
             distribute(&mut all, service, new);
             continue;
         }
+
         if let Some(old) = old {
             remove(&mut all, service, old);
         }

@@ -117,6 +117,7 @@ impl Expressions<'_, '_> {
             Field::Interface => self.meta(NFT_META_IIFNAME, NFT_REG_1),
             Field::OutputInterface => self.meta(NFT_META_OIFNAME, NFT_REG_1),
         };
+
         let first = field.bytes(range.0);
         let last = field.bytes(range.1);
         if first == last || matches!(field, Field::Interface | Field::OutputInterface) {
@@ -124,6 +125,7 @@ impl Expressions<'_, '_> {
             let common = first.iter().zip(&last).take_while(|(byte, other)| byte == other).count();
             return self.compare(is_negated, &first[..common.max(1)]);
         }
+
         let operator = if is_negated { NFT_RANGE_NEQ } else { NFT_RANGE_EQ };
         self.push("range", |to| {
             to.big(NFTA_RANGE_SREG, NFT_REG_1).big(NFTA_RANGE_OP, operator);

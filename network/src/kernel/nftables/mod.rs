@@ -297,6 +297,7 @@ impl<'a> Transaction<'a> {
         // The kernel replaces `%d` by a number.
         const NAME: &str = "__map%d";
         self.flush(chain);
+
         self.anonymous_maps += 1;
         let id = self.anonymous_maps;
         let data = [Part::Ipv4Address, Part::Port];
@@ -309,6 +310,7 @@ impl<'a> Transaction<'a> {
             set.big(NFTA_SET_DATA_TYPE, joined(&data)).big(NFTA_SET_DATA_LEN, length(&data));
             set.bytes(NFTA_SET_USERDATA, &native_keys());
         });
+
         // An anonymous map numbers the receivers from 0, and the rule looks up a random number in it.
         let numbered: Vec<(u32, &SocketAddrV4)> = (0..).zip(receivers).collect();
         for chunk in numbered.chunks(MAX_ELEMENTS) {
@@ -326,6 +328,7 @@ impl<'a> Transaction<'a> {
                 );
             });
         }
+
         let count = u32::try_from(receivers.len()).unwrap_or(u32::MAX);
         self.rule(chain, |rule| rule.uses(protocol).translate_randomly(NAME, id, count));
     }

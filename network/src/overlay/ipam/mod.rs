@@ -200,6 +200,7 @@ impl Ipam {
         if !self.is_answered {
             return None;
         }
+
         let needed = self.networks.iter().filter(|(_, network)| network.is_needed(now));
         let mut needs: BTreeMap<&str, link::NetworkNeed> =
             needed.map(|(name, network)| (name.as_str(), network.need(name))).collect();
@@ -208,6 +209,7 @@ impl Ipam {
             let network = name.clone();
             needs.entry(name).or_insert(link::NetworkNeed { network, ..Default::default() });
         }
+
         // The old sequence number and an empty `held` make this comparable with `self.sent`.
         let needs = link::NetworkNeeds {
             sequence: self.sent.sequence,
@@ -222,10 +224,12 @@ impl Ipam {
         if needs == self.sent {
             return None;
         }
+
         self.sent = link::NetworkNeeds { sequence: needs.sequence + 1, ..needs };
         self.is_answered = false;
         self.networks.values_mut().for_each(|network| network.give_back(now));
         self.networks.retain(|_, network| network.is_on_host(now));
+
         // The message also lists the assignments in use, which a restored master adopts.
         let held = self.networks.values().filter(|network| network.has_addresses());
         let held = held.filter_map(|network| network.held.clone()).collect();

@@ -421,6 +421,7 @@ fn set_up_interface(
     let is_forwarding =
         |device: &String| matches!(Device::find(socket, device), Ok(Some(device)) if device.is_forwarding);
     let _ = wait_until(FORWARDING_TIMEOUT, || devices.iter().all(is_forwarding).then_some(()));
+
     let mut batch = Batch::default();
     // The address is announced again, now that the packet passes the bridge. Otherwise other agents would go on to send
     // to the host on which another container had this address, and peers to that container's MAC address.

@@ -136,6 +136,7 @@ impl VipTable {
         if matches!(&self.written, Written::Table { range: before, .. } if *before != range) {
             self.remove_all()?;
         }
+
         let filter = filter_socket()?;
         let socket = route_socket()?;
         let ports = HostPorts::read(&filter, &socket, self.advertised_address, published)
@@ -144,10 +145,12 @@ impl VipTable {
         let services: Services = services
             .map(|(service, instances)| (*service, ports.locate_all(service.protocol, instances)))
             .collect();
+
         self.write(&filter, range, services).map_err(Error::of_nftables)?;
         let containers = published.iter().map(|ports| ports.address).collect();
         rules::set_cni_containers(&filter, &self.name, &containers).map_err(Error::of_nftables)?;
         self.drop_stale_connections(&filter).map_err(Error::of("drop connections to former instances"))?;
+
         let source = self.advertised_address.filter(|address| ports.is_of_interface(*address));
         self.restore_route(&socket, range, source)
     }
@@ -165,6 +168,7 @@ impl VipTable {
             }
             Written::Unknown | Written::Nothing => None,
         };
+
         // Try an incremental update; if that fails, the table is created anew.
         let before = match current {
             Some(before) if rules::update(filter, &self.name, &before, &services).is_ok() => before,
@@ -175,6 +179,7 @@ impl VipTable {
                 Services::default()
             }
         };
+
         self.note_new_udp_services(&before, &services);
         let handle = nftables::table_handle(filter, IPV4, &self.name)?;
         self.written = Written::Table { range, services, handle };
@@ -196,6 +201,7 @@ impl VipTable {
         if self.stale.is_empty() {
             return Ok(());
         }
+
         let services = match &self.written {
             Written::Table { services, .. } => Some(services),
             _ => None,
@@ -212,6 +218,7 @@ impl VipTable {
                 // It wasn't redirected, and leads to a server that has this address.
                 return false;
             }
+
             let present = services.and_then(|services| services.get(&service));
             self.stale.contains(&service) && present.is_none_or(|instances| !instances.contains(&instance))
         })?;
