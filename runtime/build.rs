@@ -28,6 +28,7 @@ fn compile(image: &Path) {
         ["x86_64-", "aarch64-"].iter().any(|known| target.starts_with(known)) && target.contains("linux"),
         "the container's PID 1 knows the system calls of x86_64 and aarch64 Linux, not of {target}"
     );
+
     let mut rustc = Command::new(variable("RUSTC"));
     rustc.args(["--edition=2024", "--crate-name=pid1", "--crate-type=bin", "--target", &target]);
     // A wrapper (clippy) runs the lints and treats warnings as errors. A plain build must succeed even with a newer
@@ -36,6 +37,7 @@ fn compile(image: &Path) {
     if env::var_os("RUSTC_WORKSPACE_WRAPPER").is_some() {
         rustc.arg("-Dwarnings");
     }
+
     for option in [
         "panic=abort",
         "opt-level=s",
@@ -54,6 +56,7 @@ fn compile(image: &Path) {
     if let Ok(linker) = env::var("RUSTC_LINKER") {
         rustc.arg("-C").arg(format!("linker={linker}"));
     }
+
     let status = rustc.arg(SOURCE).arg("-o").arg(image).status().expect("cargo's own rustc can be run");
     assert!(status.success(), "rustc could not build {SOURCE}: {status}");
 }

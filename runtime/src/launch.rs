@@ -153,6 +153,7 @@ impl Runtime {
         let file = request_file(request).map_err(ForkError::Failed)?;
         let log = open_log(&log_path).map_err(ForkError::Failed)?;
         let (caller_end, keeper_end) = UnixStream::pair().map_err(ForkError::Failed)?;
+
         let forked = self.fork([file.as_fd(), keeper_end.as_fd(), log.as_fd()]);
         if let Err(ForkError::NoResponse(error)) = forked {
             // The zygote was killed. Once this process has released its own lock, the keeper's lock shows whether the

@@ -105,6 +105,7 @@ impl Cgroups {
         if let Some(controller) = layout.lacking(&needed)?.first() {
             return Err(Error::Missing { controller: *controller, hybrid: layout.is_hybrid() });
         }
+
         let prepared = if layout.is_hybrid() {
             cgroups.make_hybrid(&needed)
         } else {

@@ -54,6 +54,7 @@ fn stop_containers(root: &Path) -> Result<(), Error> {
     let own_pid = std::process::id().cast_signed();
     let mut signalled = BTreeSet::from([own_pid]);
     let start = Instant::now();
+
     loop {
         let keepers = files::processes(&root.join(KEEPERS))?;
         for keeper in keepers.iter().filter(|keeper| !signalled.contains(keeper)) {
@@ -62,6 +63,7 @@ fn stop_containers(root: &Path) -> Result<(), Error> {
         }
         let has_keepers = keepers.iter().any(|keeper| *keeper != own_pid);
         signalled.extend(keepers);
+
         if !has_keepers {
             let remaining = containers(root)?;
             if remaining.is_empty() {

@@ -119,6 +119,7 @@ fn become_init(
     if report.as_raw_fd() <= 2 {
         return io::Error::new(io::ErrorKind::InvalidInput, "the init wants a report descriptor above 2");
     }
+
     // Clear close-on-exec so that the init inherits the report descriptor. The init closes it for the command.
     if let Err(errno) = rustix::io::fcntl_setfd(report, FdFlags::empty()) {
         return errno.into();
@@ -126,6 +127,7 @@ fn become_init(
     let number = CString::new(report.as_raw_fd().to_string()).expect("digits hold no NUL");
     let mut argv: Vec<&CStr> = vec![NAME, &number];
     argv.extend(command);
+
     // The signal mask survives execve(2): signals stay pending until the init has blocked them itself. Otherwise the
     // kernel would discard them for a PID 1 without handlers.
     let old_mask = SigSet::thread_get_mask();

@@ -75,12 +75,14 @@ pub(crate) fn filesystems(spec: &ContainerSpec) -> Vec<Filesystem> {
         forbidden,
     };
     let option = |name, value: &str| (name, value.to_owned());
+
     let root = spec.user_namespace.map_or(0, |ids| ids.base).to_string();
     let (uid, gid) = (option("uid", &root), option("gid", &root));
     let mut terminals = vec![option("mode", "0620"), option("ptmxmode", "0666")];
     // A small user namespace may lack the terminals' group.
     let group = spec.user_namespace.map_or(Some(TTY_GROUP), |ids| ids.on_host(TTY_GROUP));
     terminals.extend(group.map(|group| option("gid", &group.to_string())));
+
     let dev_flags = NOSUID | NOEXEC;
     let dev = [option("mode", "0755"), option("size", "64m"), uid.clone(), gid.clone()];
     let mut mounts = vec![
@@ -88,6 +90,7 @@ pub(crate) fn filesystems(spec: &ContainerSpec) -> Vec<Filesystem> {
         new("dev", "tmpfs", &dev, dev_flags | MountAttrFlags::MOUNT_ATTR_STRICTATIME),
         new("dev/pts", "devpts", &terminals, dev_flags),
     ];
+
     // `/dev/shm` and `/dev/mqueue` go with an IPC namespace. The `/dev/shm` of the host or another container is bind-mounted.
     if spec.isolation.ipc {
         if spec.shares_ipc_with.is_none() {
@@ -96,6 +99,7 @@ pub(crate) fn filesystems(spec: &ContainerSpec) -> Vec<Filesystem> {
         }
         mounts.push(new("dev/mqueue", "mqueue", &[], NODEV_NOSUID_NOEXEC));
     }
+
     let sysfs_flags = if spec.exposes_host { NODEV_NOSUID_NOEXEC } else { NODEV_NOSUID_NOEXEC | RDONLY };
     mounts.push(new("sys", "sysfs", &[], sysfs_flags));
     mounts

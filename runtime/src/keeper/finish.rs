@@ -51,6 +51,7 @@ pub(crate) fn finish(
     if let Err(error) = write_record(directory.path(), &outcome) {
         errors.push(format!("the exit record could not be written: {error}"));
     }
+
     if let Some(cgroups) = cgroups
         && !cgroups.remove_empty()
     {
@@ -63,10 +64,12 @@ pub(crate) fn finish(
             Err(error) => errors.push(chain(&error)),
         }
     }
+
     match fs::remove_file(directory.join(ContainerDir::SOCKET)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => errors.push(error.to_string()),
         _ => {}
     }
+
     for line in &errors {
         tracing::warn!(line, "left behind");
     }

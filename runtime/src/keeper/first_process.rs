@@ -41,11 +41,13 @@ pub(super) fn spawn(
     let (report, report_end) =
         socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
             .or_failure(Stage::Prepare, "failed to create a socket")?;
+
     let pipes_error = "failed to create the pipes of the command's input and output";
     let (outputs, mut ends) = output::open(&request.spec).or_failure(Stage::Output, pipes_error)?;
     let (input, stdin_end) = input::open(request.spec.stdin).or_failure(Stage::Output, pipes_error)?;
     ends.stdin = stdin_end;
     let notify_socket = NotifySocket::new(request.config.directory(&request.spec.id).path())?;
+
     let cgroup = cgroups.open_for_clone().or_failure(Stage::Cgroup, CGROUP_JOIN_FAILED)?;
     let has_pid_namespace = request.spec.isolation.pid;
     // A parent in another pid namespace appears as pid 0.
@@ -63,6 +65,7 @@ pub(super) fn spawn(
             ends,
         )
     };
+
     drop((builder_end, report_end));
     let has_command_checks = request.spec.checks().any(|check| matches!(check.probe, Probe::Command(_)));
     let errors = if has_command_checks { ends.stderr } else { None };

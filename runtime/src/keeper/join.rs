@@ -76,11 +76,13 @@ pub(crate) fn command_in(
     let cgroup = cgroups
         .make_nested(&format!("joined-{}", NEXT.fetch_add(1, Ordering::Relaxed)))
         .or_failure(Stage::Prepare, "can't create a child cgroup in the container")?;
+
     let keeper_pid = rustix::process::getpid().as_raw_nonzero().get();
     let forked = cgroup
         .open_for_clone()
         .map_err(io::Error::other)
         .and_then(|dir| linux::fork_into(dir.as_fd(), false));
+
     // `None` is the child, which never returns.
     match forked {
         Ok(None) => Joiner { container, cgroups, request, function }.run(stdio, child_end, keeper_pid),
@@ -122,6 +124,7 @@ impl JoinedCommand {
         if let Some(terminal) = fds.pop() {
             return Some(JoinEvent::Terminal(terminal));
         }
+
         let message = &bytes[..length];
         let final_event = match init::decode(message) {
             Some(InitReport::Running { pid }) => {

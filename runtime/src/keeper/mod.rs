@@ -61,6 +61,7 @@ pub fn supervise_main(plugin: Option<NetworkPlugin>) -> ! {
             network::run_daemon(plugin, &daemon).inspect_err(|error| eprintln!("the daemon failed: {error}"));
         linux::exit_immediately(result.is_err().into());
     }
+
     linux::clear_environment();
     let served = linux::reset_signals().and_then(|()| launch_request::take_socket()).and_then(|socket| {
         // Leaves the caller's session, so that signals to that don't reach this process.
@@ -69,6 +70,7 @@ pub fn supervise_main(plugin: Option<NetworkPlugin>) -> ! {
         Filter::of(&Capability::defaults());
         zygote::serve(socket)
     });
+
     // `serve` returns `Some` in a newly forked keeper, and `None` when the zygote is done.
     match served {
         Ok(Some(fds)) => linux::exit_immediately(run_keeper(fds, plugin)),
@@ -92,12 +94,14 @@ fn run_keeper([request, caller, log]: KeeperFds<OwnedFd>, plugin: Option<Network
             return 1;
         }
     };
+
     let locked = liveness::mark_alive(&log);
     log::start(log);
     if let Err(error) = locked {
         tracing::error!(%error, "later callers will consider this keeper dead");
     }
     daemonize();
+
     let directory = request.config.directory(&request.spec.id);
     let mut clients = Clients::new(caller);
     let (outcome, mounts) = run_container(request, plugin, &directory, &mut clients);
@@ -105,6 +109,7 @@ fn run_keeper([request, caller, log]: KeeperFds<OwnedFd>, plugin: Option<Network
         ContainerOutcome::Exited(record) => Report::Exited(record),
         ContainerOutcome::Failed(failure) => Report::Failed(failure),
     });
+
     // Close the mount namespace only after the report, since its teardown waits for an RCU grace period.
     drop(mounts);
     clients.finish(FLUSH_TIMEOUT);

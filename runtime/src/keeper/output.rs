@@ -53,6 +53,7 @@ pub(crate) fn open(spec: &ContainerSpec) -> io::Result<(OutputFiles, StdioPipes)
     if spec.stdout.is_none() && spec.stderr.is_none() {
         return Ok((OutputFiles::default(), ends));
     }
+
     let rotation =
         spec.rotation.unwrap_or(Rotation { stdout: UNROTATED, stderr: UNROTATED, keeps_offsets: false });
     // With a terminal there are no pipes: all output goes to the stdout file, once the terminal exists.
@@ -60,10 +61,12 @@ pub(crate) fn open(spec: &ContainerSpec) -> io::Result<(OutputFiles, StdioPipes)
         let files = vec![OutputFile::of_spec(spec, path, rotation.stdout, None)?];
         return Ok((OutputFiles { times: times(spec, path)?, files }, ends));
     }
+
     // FIFOs stand in for `/proc/1/fd` of tepui's init. A command that is PID 1 itself has its real descriptors there.
     if spec.isolation.pid && !spec.own_init {
         ends.directory = Some(Linux.tmpfs_for(2)?);
     }
+
     let mut files = Vec::new();
     let outputs = [
         ("1", &spec.stdout, rotation.stdout, &mut ends.stdout),
@@ -78,6 +81,7 @@ pub(crate) fn open(spec: &ContainerSpec) -> io::Result<(OutputFiles, StdioPipes)
         files.push(OutputFile::of_spec(spec, path, rotate_by, Some(pipe))?);
         *end = Some(command_end);
     }
+
     let times = spec.stdout.as_ref().map(|path| times(spec, path)).transpose()?.unwrap_or_default();
     Ok((OutputFiles { files, times }, ends))
 }
@@ -322,6 +326,7 @@ impl OutputFile {
             }
             let _ = rustix::fs::renameat(&self.directory, &self.name, &self.directory, numbered_name(1));
         }
+
         // Removes the full file if no old one is kept, or an entry that the command has put there.
         let _ = rustix::fs::unlinkat(&self.directory, &self.name, AtFlags::empty());
         self.create().or_else(|_| {

@@ -40,6 +40,7 @@ impl OutputTimes {
         if self.last.as_ref().is_some_and(is_covered) {
             return;
         }
+
         let Ok(offset) = output.next_offset() else { return };
         let name = output.name();
         let segment = file.rotated().end;
@@ -54,6 +55,7 @@ impl OutputTimes {
         }
         // `u64::MAX`: the new line describes all further output of this file, until its next line.
         self.described.entry(segment).or_default().insert(name.to_owned(), u64::MAX);
+
         let newest = self.described.range(..file.rotated().end).next_back().map(|(start, _)| *start);
         self.described.retain(|start, ends| {
             ends.retain(|described, end| described != name || *end > output.rotated().start);

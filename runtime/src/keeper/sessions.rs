@@ -55,6 +55,7 @@ impl Sessions {
             }
             Some(container) => start(request, container, cgroups),
         };
+
         match started {
             Ok((command, ends)) => {
                 let decoder = Decoder::default();
@@ -114,6 +115,7 @@ impl Session {
                 self.has_ended |= matches!(event, JoinEvent::Ended(_) | JoinEvent::Failed(_));
                 continue;
             };
+
             let sent = match event {
                 JoinEvent::Terminal(terminal) => {
                     self.ends = vec![terminal];

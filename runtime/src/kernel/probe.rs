@@ -36,12 +36,14 @@ pub(crate) fn probe(load: &dyn Fn() -> bool, abi: SyscallAbi, number: i64, args:
         // SAFETY: leaves the child without running the test harness' exit code.
         unsafe { libc::_exit(0) };
     }
+
     drop(writer);
     let mut bytes = [0u8; 8];
     let answered = reader.read_exact(&mut bytes).is_ok();
     let mut status = 0;
     // SAFETY: the status is written to a variable of ours.
     unsafe { libc::waitpid(pid, &raw mut status, 0) };
+
     if answered {
         let value = i64::from_ne_bytes(bytes);
         assert_ne!(value, i64::MIN, "the filter could not be loaded");

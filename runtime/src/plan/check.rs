@@ -47,6 +47,7 @@ fn command(spec: &ContainerSpec) -> Result<(), Failure> {
             "a container without a command can have neither a program with arguments nor an init of its own";
         return Err(refused(message.to_owned()));
     }
+
     let strings = spec.argv.iter().chain(spec.env.iter().flat_map(|(name, value)| [name, value]));
     if program.contains('\0') || strings.clone().any(|text| text.contains('\0')) {
         return Err(refused("an argument or environment variable contains a NUL byte".to_owned()));
@@ -56,6 +57,7 @@ fn command(spec: &ContainerSpec) -> Result<(), Failure> {
             "arguments and environment together are longer than {MAX_STRINGS} bytes"
         )));
     }
+
     match spec.env.iter().find(|(name, _)| name.is_empty() || name.contains('=')) {
         Some((name, _)) => Err(refused(format!("{name:?} is not a valid environment variable name"))),
         None => Ok(()),

@@ -84,6 +84,7 @@ impl Builder<'_> {
     ) -> Result<Infallible, Failure> {
         let spec = &self.request.spec;
         process::leave_keeper(self.keeper_pid, self.cgroups, spec)?;
+
         let network_error = "can't set up the container's network (it needs CAP_NET_ADMIN)";
         let has_own_network = matches!(spec.isolation.network, Network::None | Network::Attached(_));
         // Open the host's network namespace before leaving it: the plugin needs it to connect the container.
@@ -91,16 +92,19 @@ impl Builder<'_> {
             .then(NetworkNamespace::current)
             .transpose()
             .or_failure(Stage::Build, network_error)?;
+
         let shared = parents::join(&Linux, &parents)?;
         let joined = parents::kinds(&parents) | join_prepared(&spec.isolation.network)?;
         let user_namespace = make_namespaces(spec, joined)?;
         drop(parents);
+
         let scratch = ScratchDirs::new(Path::new(CGROUPS));
         let (identity, files, root) = self.mount(&scratch, user_namespace.as_ref(), ends, shared)?;
         if let Some(host_network) = host_network {
             network::connect(spec, self.hooks, &host_network).or_failure(Stage::Build, network_error)?;
         }
         sysctls::apply(spec)?;
+
         let process = ContainerProcess {
             action: action(spec, &identity)?,
             stdio: if let Stdin::Terminal(size) = spec.stdin { Stdio::Terminal(size) } else { files },
@@ -132,21 +136,25 @@ impl Builder<'_> {
             create_mount_points: &create_mount_points,
         };
         rootfs_mounter.enter(&spec.rootfs)?;
+
         let limit_dirs = filesystems::open_limits(mounts, spec, self.cgroups);
         let host_mounts = volumes::open(mounts, spec)?;
         let rootfs = rootfs_mounter.mount(&spec.rootfs)?;
         let root = rootfs.as_fd();
+
         let identity = identity(spec, root)?;
         userns::check(spec.user_namespace, &identity)?;
         if spec.rootfs.is_image() {
             mount_points::check(root)?;
             make_missing_dirs(spec, root, spec.user_namespace.and_then(|ids| ids.on_host(0)));
         }
+
         let drivers = DriverInstaller { mounts, spec, users, root };
         drivers.install_in_image()?;
         let output = ends.directory.take();
         filesystems::mount(mounts, spec, root, &limit_dirs, output.as_ref(), shared.memory.as_ref())?;
         drivers.install_in_dev()?;
+
         // Prepare the files for name resolution before volumes are mounted, so that no link in a volume is replaced.
         if spec.rootfs.is_image() {
             self.prepare_name_files(root, &shared)?;
@@ -163,6 +171,7 @@ impl Builder<'_> {
             }
             show_sandbox(mounts, spec, root, users)
         })?;
+
         let mut nodes = hosts_devices(spec)?;
         nodes.extend(volume_devices);
         devices::make(root, &nodes, spec.user_namespace.map_or(0, |ids| ids.base))?;
@@ -171,6 +180,7 @@ impl Builder<'_> {
             let owner = stdio::on_host(spec, &identity);
             init_environment::show(mounts, root, &scratch.files, &environment(spec, &identity), owner);
         }
+
         let null = devices::find_null(root)?;
         let (masked, read_only) = filesystem::protected(spec, &self.request.config.runtime_dir);
         protect::protect(mounts, root, null.as_fd(), &masked, &read_only)?;
@@ -178,6 +188,7 @@ impl Builder<'_> {
             let result = mounts.make_read_only(root);
             result.or_failure(Stage::Rootfs, "can't make the root filesystem read-only")?;
         }
+
         let files = stdio::open(spec, &identity, ends)?;
         Ok((identity, Stdio::Files(files), rootfs))
     }

@@ -83,6 +83,7 @@ pub(crate) fn make(top: Top<'_>, path: &Path, owner: Option<u32>) -> Result<Foun
             ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS,
         )
     };
+
     let mut found = Found { directory: open(Path::new(""))?, path: PathBuf::new() };
     // Resolve the path by hand, one component at a time. `remaining` is a stack, with the next component on top.
     let mut remaining = parts(path);
@@ -94,6 +95,7 @@ pub(crate) fn make(top: Top<'_>, path: &Path, owner: Option<u32>) -> Result<Foun
             found.directory = open(&found.path)?;
             continue;
         }
+
         let entry = match openat(&found.directory, &name, O_PATH | OFlags::NOFOLLOW, Mode::empty()) {
             Err(Errno::NOENT) => {
                 // Create the directory, and look at the same name again.
@@ -103,6 +105,7 @@ pub(crate) fn make(top: Top<'_>, path: &Path, owner: Option<u32>) -> Result<Foun
             }
             entry => entry?,
         };
+
         match file_type(&entry)? {
             FileType::Directory => {
                 found.path.push(&name);

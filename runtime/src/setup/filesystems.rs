@@ -67,6 +67,7 @@ pub(super) fn mount(
         let attached = mounted.and_then(|mount| attach(mounts, mount.as_fd(), root, filesystem.at));
         attached.or_failure(Stage::Rootfs, format_args!("can't mount the container's /{}", filesystem.at))?;
     }
+
     // `/dev/shm` is another container's, or the container's own from the loop above, or else the host's.
     let shm_mounted = match shared_shm {
         Some(shared_shm) => attach(mounts, shared_shm.as_fd(), root, SHM),
@@ -77,6 +78,7 @@ pub(super) fn mount(
         }),
     };
     shm_mounted.or_failure(Stage::Rootfs, format_args!("can't mount the container's /{SHM}"))?;
+
     let output_mounted = output.map_or(Ok(()), |output| attach(mounts, output.as_fd(), root, OUTPUT));
     // Mount the limits even if the output failed to mount. The container can run without either.
     if let Err(error) = mount_limits(mounts, spec, root, limits).and(output_mounted) {

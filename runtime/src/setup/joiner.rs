@@ -89,6 +89,7 @@ impl Joiner<'_> {
         process::leave_keeper(keeper_pid, self.cgroups, spec)?;
         self.close_others(&stdio, reports)
             .or_failure(Stage::Build, "can't close the keeper's descriptors")?;
+
         let identity = self.identity()?;
         let action = self.action(&identity, matches!(stdio, Stdio::Terminal(_)))?;
         let limits = rlimits::raise(spec)?;
@@ -96,6 +97,7 @@ impl Joiner<'_> {
             stdio::give_pipes(spec, &identity, files.iter().flatten())
                 .or_failure(Stage::Build, "failed to change the owner of the command's pipes")?;
         }
+
         join_namespaces(self.container).or_failure(Stage::Build, "can't join the container's namespaces")?;
         let process = ContainerProcess {
             identity,
@@ -128,6 +130,7 @@ impl Joiner<'_> {
         let Some(user_name) = self.request.user.as_deref() else {
             return user::permit(container_user.clone(), None, forbidden);
         };
+
         let open = |path: &str| {
             File::open(path).or_failure(Stage::Build, "can't open the container's root filesystem")
         };
@@ -139,6 +142,7 @@ impl Joiner<'_> {
             user::resolve_groups(root.as_fd(), host_root.as_ref().map(AsFd::as_fd), &spec.extra_groups)?;
         let identity = user::add_groups(identity, groups, forbidden)?;
         userns::check(spec.user_namespace, &identity)?;
+
         let changes_user = (identity.uid, identity.gid) != (container_user.uid, container_user.gid);
         let runs_as_root = container_user.uid == 0;
         if changes_user && !runs_as_root {

@@ -43,6 +43,7 @@ pub(super) fn run(
         let words = words.chain(directories.iter().map(PathBuf::as_path)).chain(OTHER_DIRS.map(Path::new));
         let args =
             words.map(|word| CString::new(word.as_os_str().as_bytes())).collect::<Result<Vec<_>, _>>()?;
+
         let (reader, writer) = io::pipe()?;
         if let Fork::Child = linux::fork()? {
             let redirected = (0..3).try_for_each(|target| linux::replace_stdio(writer.as_fd(), target));
@@ -52,11 +53,13 @@ pub(super) fn run(
             linux::exit_immediately(1);
         }
         drop(writer);
+
         // Only the last line of the output is kept, as the reason of a failure.
         let lines = BufReader::new(reader.take(MAX_OUTPUT)).split(b'\n');
         let last_line = lines.map_while(Result::ok).last().unwrap_or_default();
         let waited = rustix::io::retry_on_intr(|| wait(WaitOptions::empty()))?;
         let (_, status) = waited.ok_or(io::ErrorKind::NotFound)?;
+
         let why = match status.terminating_signal() {
             None if status.exit_status() == Some(0) => return Ok(()),
             None => String::from_utf8_lossy(&last_line).chars().take(200).collect(),
@@ -65,6 +68,7 @@ pub(super) fn run(
         };
         Err(io::Error::other(why))
     };
+
     run().or_failure(
         Stage::Rootfs,
         "the host's /sbin/ldconfig failed to add the driver's libraries to the image",
@@ -90,6 +94,7 @@ fn execute(
     chroot(".")?;
     users.map_or(Ok(()), UserNamespace::enter)?;
     linux::close_all_but(3, &[program.as_raw_fd()])?;
+
     // With this, execve(2) gives root no more than the permitted capabilities.
     rustix::thread::set_no_new_privs(true)?;
     let kept = CapsHashSet::from([caps::Capability::CAP_DAC_OVERRIDE]);
@@ -99,6 +104,7 @@ fn execute(
     if spec.isolation.seccomp {
         Filter::of(&Capability::defaults()).load()?;
     }
+
     // The alarm survives execve(2), and kills a program that hangs.
     alarm::set(TIMEOUT_SECONDS);
     // Errors are ignored: the cache works without the config file, and images with musl lack the directory.

@@ -53,6 +53,7 @@ pub(crate) fn bind(
         .sysctls
         .get("kernel.domainname")
         .map_or_else(|| name.clone(), |domain| format!("{name}.{domain} {name}"));
+
     // A host may lack these files.
     let read_host_file =
         |path: &str| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
@@ -61,6 +62,7 @@ pub(crate) fn bind(
         Network::Host => (read_host_file("/etc/resolv.conf"), read_host_file("/etc/hosts")),
         Network::None | Network::Container(_) => (String::new(), hosts(&[], &name)),
     };
+
     let changes = changes(spec);
     let files = [
         ("resolv.conf", changes.resolv_conf(&resolv_conf)),

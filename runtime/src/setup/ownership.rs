@@ -60,10 +60,12 @@ pub(super) fn grant_volume(volume: &OwnedFd, spec: &ContainerSpec, user: &ExecUs
             Ok(())
         };
     }
+
     let directory = openat(volume, ".", DIR, Mode::empty())?;
     if !is_root && fstat(&directory)?.st_uid == user.uid {
         return Ok(());
     }
+
     // Lock the directory, because the containers of a pod start at the same time.
     let _ = wait_until(LOCK_TIMEOUT, || {
         (flock(&directory, FlockOperation::NonBlockingLockExclusive) != Err(Errno::WOULDBLOCK)).then_some(())
@@ -73,6 +75,7 @@ pub(super) fn grant_volume(volume: &OwnedFd, spec: &ContainerSpec, user: &ExecUs
     if !is_root && [spec.root_on_disk(), user.uid].contains(&stat.st_uid) {
         return chown(&directory, "", (user.uid, user.gid));
     }
+
     let is_open_to_others = Mode::from_raw_mode(stat.st_mode).contains(Mode::XOTH);
     if !is_open_to_others {
         return Ok(());
@@ -113,6 +116,7 @@ fn add_acl_entry(directory: &OwnedFd, mode: u32, uid: u32) -> Result<(), Errno> 
         Err(Errno::NODATA) => 0,
         length => length?,
     };
+
     // Permissions by tag and id, in the order that the kernel requires.
     let mut entries = BTreeMap::new();
     // Start with the entries that the mode implies; a stored ACL overrides them.
@@ -125,10 +129,12 @@ fn add_acl_entry(directory: &OwnedFd, mode: u32, uid: u32) -> Result<(), Errno> 
         entries
             .insert((u16::from_le_bytes([entry[0], entry[1]]), id), u16::from_le_bytes([entry[2], entry[3]]));
     }
+
     if entries.insert((ACL_USER, uid), ACL_RWX).is_some() {
         return Ok(());
     }
     entries.insert((ACL_MASK, ACL_UNDEFINED_ID), ACL_RWX);
+
     let mut acl = ACL_VERSION.to_le_bytes().to_vec();
     for ((tag, id), permissions) in entries {
         acl.extend([&tag.to_le_bytes()[..], &permissions.to_le_bytes(), &id.to_le_bytes()].concat());
@@ -168,6 +174,7 @@ fn walk(top: &OwnedFd, visit: impl Fn(&OwnedFd, &CStr, &Stat) -> io::Result<()>)
             Err(Errno::XDEV | Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NAMETOOLONG) => continue,
             other => other?,
         };
+
         let mut entries = Dir::read_from(&parent)?;
         while let Some(entry) = entries.read() {
             let entry = entry?;
@@ -175,6 +182,7 @@ fn walk(top: &OwnedFd, visit: impl Fn(&OwnedFd, &CStr, &Stat) -> io::Result<()>)
             if matches!(name.to_bytes(), b"." | b"..") {
                 continue;
             }
+
             let stat = rustix::fs::statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW).map_err(io::Error::from);
             match stat.and_then(|stat| visit(&parent, name, &stat).map(|()| stat)) {
                 Ok(stat) if FileType::from_raw_mode(stat.st_mode) == FileType::Directory => {

@@ -51,6 +51,7 @@ pub(super) fn drop_and_run(oci: Spec, socket: &NotifySocket, run: impl Fn() -> F
         (Ok(main), Ok(init)) => (main, init),
         (Err(error), _) | (_, Err(error)) => return failed(&error),
     };
+
     let continuation = Continuation { run: Rc::new(run), failure: Rc::default() };
     // Never dropped: the listener's descriptor may be closed already, and the process exits after a failure.
     let args = ManuallyDrop::new(ContainerArgs {
@@ -78,6 +79,7 @@ pub(super) fn drop_and_run(oci: Spec, socket: &NotifySocket, run: impl Fn() -> F
         as_sibling: false,
         pid_file: None,
     });
+
     let Err(error) = container_init_process(&args, &mut sender, &mut receiver) else {
         unreachable!("the process becomes the command, or fails")
     };

@@ -52,6 +52,7 @@ pub(super) fn find(program: &str, env: &[CString]) -> Result<PathBuf, Failure> {
 fn check_file(path: &Path) -> Result<(), Failure> {
     let failure = |kind, message| Err(Failure::new(Stage::Exec, kind, message));
     let shown = path.display();
+
     let mode = match rustix::fs::stat(path) {
         Ok(stat) => stat.st_mode,
         Err(Errno::NOENT | Errno::NOTDIR | Errno::NAMETOOLONG) => {
@@ -68,6 +69,7 @@ fn check_file(path: &Path) -> Result<(), Failure> {
             format!("the container's {shown} is not a regular file"),
         );
     }
+
     match accessat(CWD, path, Access::EXEC_OK, AtFlags::EACCESS) {
         // An older kernel or a strict seccomp profile may not support the call; then execve reports the error.
         Ok(()) | Err(Errno::NOSYS) => Ok(()),

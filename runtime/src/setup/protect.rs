@@ -26,6 +26,7 @@ pub(super) fn protect(
         });
         result.or_failure(Stage::Rootfs, format_args!("can't make the container's {path} read-only"))?;
     }
+
     for path in masked {
         let result = find(root, path).and_then(|found| {
             let Some(found) = found else { return Ok(()) };

@@ -61,6 +61,7 @@ impl RootfsMounter<'_> {
     pub(crate) fn mount(&self, rootfs: &Rootfs) -> Result<OwnedFd, Failure> {
         let mounts = self.mounts;
         let failed = |what: &str, error: io::Error| self.failed(what, &error);
+
         // Copied before the tmpfs is mounted, so that the copy doesn't contain it.
         let copy = match rootfs {
             Rootfs::Overlay { .. } => None,
@@ -72,12 +73,14 @@ impl RootfsMounter<'_> {
                 Some(copy(mounts, Path::new("/"))?)
             }
         };
+
         let tmpfs = mounts.tmpfs(0o711).map_err(|error| failed("make a tmpfs", error))?;
         attach(mounts, &tmpfs, self.mount).map_err(|error| failed("mount a tmpfs", error))?;
         let scratch = ScratchDirs::new(self.mount);
         for directory in [&scratch.rootfs, &scratch.files] {
             fs::create_dir_all(directory).map_err(|error| failed("make directories", error))?;
         }
+
         let tree = match (rootfs, copy) {
             (Rootfs::Overlay { lower, upper, work }, _) => self.overlay(&scratch, lower, upper, work)?,
             (_, Some(copy)) => copy,

@@ -105,6 +105,7 @@ impl VolumeMounter<'_> {
                 .and_then(|sandbox| ownership::remap_root(&sandbox, self.spec))
                 .or_failure(Stage::Rootfs, "can't chown the sandbox to the container's root")?;
         }
+
         volumes.sort_by_key(|volume| volume.target.components().count());
         let is_device = |volume: &ReadyVolume| devices::is_default(&volume.target);
         let (devices, volumes): (Vec<_>, Vec<_>) = volumes.into_iter().partition(is_device);
@@ -118,6 +119,7 @@ impl VolumeMounter<'_> {
         // Volumes that contain the sandbox or the network's files must be mounted before those.
         let is_enclosing = |volume: &ReadyVolume| has_network_files(volume) || sandbox_in(volume).is_some();
         let (enclosing, others): (Vec<_>, Vec<_>) = volumes.into_iter().partition(is_enclosing);
+
         enclosing.iter().try_for_each(|volume| self.attach(volume))?;
         if is_image {
             for volume in &enclosing {
@@ -131,12 +133,14 @@ impl VolumeMounter<'_> {
                 })?;
             }
         }
+
         mount_own()?;
         others.iter().try_for_each(|volume| self.attach(volume))?;
         if is_image && enclosing.iter().chain(&others).any(|volume| lies_in(&self.spec.cwd, &volume.target)) {
             // Docker creates the working directory in a volume too. An obstacle is reported when the command starts.
             self.as_root(|| Ok(directories::make(Top::root(self.root), &self.spec.cwd, None).is_ok()))?;
         }
+
         for volume in enclosing.iter().chain(&others).filter(|volume| volume.is_sealed_last) {
             self.mounts
                 .make_read_only(volume.mount.as_fd())
@@ -180,6 +184,7 @@ impl VolumeMounter<'_> {
             if volume.read_only && !self.spec.propagated_volumes.contains(&volume.target) {
                 self.mounts.make_private(mount.as_fd()).map_err(failed)?;
             }
+
             if self.spec.data_volumes.contains(path) {
                 let what = format_args!("can't change the owner of root's files in {}", path.display());
                 ownership::remap_root(&mount, self.spec).or_failure(Stage::Rootfs, what)?;
@@ -193,6 +198,7 @@ impl VolumeMounter<'_> {
                     ownership::grant_file(&mount, file, self.spec, self.identity).map_err(failed)?;
                 }
             }
+
             if !self.spec.exposes_host {
                 self.mounts.restrict(mount.as_fd(), NODEV | NOSUID).map_err(failed)?;
             }
@@ -276,13 +282,16 @@ impl VolumeMounter<'_> {
         let default = if volume.read_only { 0o444 } else { 0o644 };
         let mode = self.spec.secret_modes.get(&volume.target).map_or(default, |mode| mode & 0o777);
         let forbidden = if mode & 0o111 == 0 { NODEV_NOSUID_NOEXEC } else { NODEV | NOSUID };
+
         let directory = self.directory.join(format!("secret{number}"));
         fs::create_dir(&directory)?;
         let memory = self.mounts.filesystem("ramfs", &[("mode", "0700")], forbidden)?;
         self.mounts.attach(memory.as_fd(), open_dir(&directory)?.as_fd())?;
+
         let file = directory.join("content");
         fs::write(&file, content)?;
         fs::set_permissions(&file, Permissions::from_mode(mode))?;
+
         let is_mapped = |id: u32| id < self.spec.user_namespace.map_or(u32::MAX, |ids| ids.length);
         // The configured owner applies if it is fixed or the command runs as root, and only if its ids exist in the container.
         let owner = match self.spec.secret_owners.get(&volume.target) {
@@ -341,6 +350,7 @@ pub(super) fn mount_point(top: Top<'_>, target: &Path, is_dir: bool) -> Result<O
     if is_dir {
         return directories::mount_point(top, VOLUME, target, None);
     }
+
     let failed = |errno: Errno| failed(target, &errno.into());
     let create = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let mut current = target.to_owned();
@@ -358,6 +368,7 @@ pub(super) fn mount_point(top: Top<'_>, target: &Path, is_dir: bool) -> Result<O
             Err(Errno::EXIST) => continue,
             found => found.map_err(failed)?,
         };
+
         if file_type(&found).map_err(failed)? != FileType::Symlink {
             let path = parent.path.join(name);
             // Images replace log files by links to `/dev/stdout`, and a volume may be mounted over such a log.
@@ -366,6 +377,7 @@ pub(super) fn mount_point(top: Top<'_>, target: &Path, is_dir: bool) -> Result<O
             }
             return Ok(found);
         }
+
         // Images without time zones have a dangling link at /etc/localtime: the file is created at its target.
         let link = readlinkat(&found, "", Vec::new()).map_err(failed)?;
         current = parent.path.join(OsStr::from_bytes(link.as_bytes()));

@@ -143,6 +143,7 @@ impl Writer<'_> {
             // v2's `memory.low` is a protection, so "none" is 0.
             memory.set_soft_limit(if self.is_v2 && bytes == NO_LIMIT { 0 } else { bytes })?;
         }
+
         let new_limit = self.limits.memory_limit_bytes.map(|bytes| bytes.max(MIN_MEMORY));
         let Some(bytes) = self.value(new_limit) else { return Ok(()) };
         // Without this the container would swap instead of reaching its limit. v1 limits the sum of memory and swap.
@@ -152,6 +153,7 @@ impl Writer<'_> {
             }
             memory.set_memswap_limit(if self.is_v2 && bytes != NO_LIMIT { 0 } else { bytes })
         };
+
         // An existing limit is never lowered. The memory+swap limit can't be below the memory limit, so it is written first
         // when an existing limit is raised, and last when there was none.
         match self.mode {

@@ -79,6 +79,7 @@ fn add(devices: &mut Vec<DeviceIo>, text: &str, counts: impl Fn(&mut DeviceIo) -
             continue;
         };
         let (Some((major, minor)), Ok(value)) = (device_number(number), value.parse()) else { continue };
+
         let position = devices.iter().position(|device| (device.major, device.minor) == (major, minor));
         let index = match position {
             Some(index) => index,
@@ -88,6 +89,7 @@ fn add(devices: &mut Vec<DeviceIo>, text: &str, counts: impl Fn(&mut DeviceIo) -
             }
             None => continue,
         };
+
         let counts = counts(&mut devices[index]);
         let slot = match kind {
             "Read" => &mut counts.read,

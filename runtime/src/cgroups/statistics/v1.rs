@@ -21,14 +21,17 @@ pub(super) fn read(directory: &mut Directory, statistics: &mut Statistics) -> Re
         "throttled_time" => statistics.cpu_throttled_us = Some(microseconds(value)),
         _ => {}
     })?;
+
     if let Some(current) = directory.number("memory.usage_in_bytes")? {
         statistics.memory_current_bytes = Some(current);
         memory(directory, statistics)?;
     }
+
     if let Some(current) = directory.number("pids.current")? {
         statistics.pids_current = Some(current);
         statistics.pids_limit = directory.number("pids.max")?;
     }
+
     if let Some(bytes) = directory.text("blkio.throttle.io_service_bytes")? {
         let mut devices = io::parse_v1(bytes);
         io::add_operations(&mut devices, directory.text("blkio.throttle.io_serviced")?.unwrap_or_default());

@@ -30,11 +30,13 @@ fn memory(directory: &mut Directory, statistics: &mut Statistics) -> Result<(), 
     if statistics.memory_current_bytes.is_none() {
         return Ok(());
     }
+
     statistics.memory_limit_bytes = directory.number("memory.max")?;
     statistics.memory_low_bytes = directory.number("memory.low")?;
     statistics.swap_bytes = directory.number("memory.swap.current")?;
     statistics.memory_and_swap_bytes =
         statistics.memory_current_bytes.zip(statistics.swap_bytes).map(|(memory, swap)| memory + swap);
+
     directory.each("memory.stat", |key, value| match key {
         "anon" => statistics.memory_anon_bytes = Some(value),
         "file" => statistics.memory_file_bytes = Some(value),
@@ -44,6 +46,7 @@ fn memory(directory: &mut Directory, statistics: &mut Statistics) -> Result<(), 
         "unevictable" => statistics.memory_unevictable_bytes = Some(value),
         _ => {}
     })?;
+
     directory.each("memory.events", |key, value| match key {
         "low" | "high" => *statistics.pressure_low.get_or_insert(0) += value,
         "max" => {

@@ -145,6 +145,7 @@ fn supervise(report: i32, task: i32) -> ! {
     let init_pid = sys::getpid();
     let keeper = sys::getppid();
     let (mut task_status, mut is_stopping) = (None, false);
+
     loop {
         // Also before the first wait: the task may have exited before SIGCHLD was blocked.
         let (status, is_last_process) = reap(task, task_status);
@@ -152,6 +153,7 @@ fn supervise(report: i32, task: i32) -> ! {
             send(report, ENDED, status.cast_unsigned(), 0);
         }
         task_status = status;
+
         if let Some(status) = task_status {
             // The keeper sends this signal before it stops the task.
             while let Some(signal) = sys::pending_signal(sys::END_ALL) {
@@ -161,6 +163,7 @@ fn supervise(report: i32, task: i32) -> ! {
                 sys::exit(code_of(status));
             }
         }
+
         match sys::wait_signal() {
             Some(signal) if signal.number == sys::END_ALL && signal.sender == keeper => is_stopping = true,
             Some(signal) if task_status.is_none() && is_for_the_task(&signal, init_pid) => {
@@ -238,6 +241,7 @@ fn exec(program: *const u8, args: *const *const u8, env: *const *const u8) -> Ex
         let errno = sys::execve(program, args, env);
         return ExecError { errno, found: errno == Errno::NOENT && sys::exists(program) };
     }
+
     let mut failure = ExecError { errno: Errno::NOENT, found: false };
     let mut buffer = [0u8; PATH_MAX];
     for directory in search_path(env).split(|byte| *byte == b':') {

@@ -59,6 +59,7 @@ fn allow(rule: &Rule) -> Vec<Instruction> {
     // Jump distances are filled in below.
     let unless = |register, value| instruction(JUMP_IF_NOT_EQUAL, register, 0, 0, value);
     body.push(unless(KIND, if rule.kind == Kind::Block { BLOCK } else { CHAR }));
+
     let allowed = match rule.access {
         Access::Mknod => Some(ACCESS_MKNOD),
         Access::Read => Some(ACCESS_MKNOD | ACCESS_READ),
@@ -70,14 +71,17 @@ fn allow(rule: &Rule) -> Vec<Instruction> {
         body.push(instruction(AND_CONSTANT, SCRATCH, 0, 0, !allowed));
         body.push(unless(SCRATCH, 0));
     }
+
     // Device numbers have 12 and 20 bits, so they fit an i32.
     for (register, number) in [(MAJOR, rule.major), (MINOR, rule.minor)] {
         if let Some(number) = number {
             body.push(unless(register, number.cast_signed()));
         }
     }
+
     body.push(instruction(MOVE_CONSTANT, RESULT, 0, 0, 1));
     body.push(instruction(EXIT, 0, 0, 0, 0));
+
     let length = body.len();
     // Each jump skips the rest of this rule.
     for (at, jump) in body.iter_mut().enumerate().filter(|(_, candidate)| candidate.code == JUMP_IF_NOT_EQUAL)

@@ -51,6 +51,7 @@ impl Attempt {
                 (port::request(check), Some(port::run as Function), output, Some(result))
             }
         };
+
         let stdio = stdio(output).map_err(failed)?;
         let command = command_in(context.container, context.cgroups, &request, function, stdio)?;
         Ok(Self { command, result, captured })

@@ -104,6 +104,7 @@ impl Checks {
                 errors: self.errors.as_ref(),
                 captures_output: self.captures_output,
             };
+
             if let Some((check, count)) = &mut self.health
                 && let Some(outcome) = check.step(now, &context, &mut self.exiting)
                 && let Some(health) = count.record(now, outcome.failure)
@@ -111,6 +112,7 @@ impl Checks {
                 self.results.health = Some(health);
                 has_changed = true;
             }
+
             if let Some(check) = &mut self.other
                 && let Some(outcome) = check.step(now, &context, &mut self.exiting)
                 && self.results.finding != outcome.finding
@@ -122,6 +124,7 @@ impl Checks {
             let checks = self.health.iter_mut().map(|(check, _)| check).chain(&mut self.other);
             checks.for_each(|check| check.stop(now, &mut self.exiting));
         }
+
         self.exiting.retain_mut(|command| !command.clean_up());
         has_changed.then_some(&self.results)
     }
@@ -167,6 +170,7 @@ impl RepeatedCheck {
                 }
             }
         };
+
         // `Checks::step` kills and removes what is left of the attempt.
         exiting.extend(self.attempt.take().map(|attempt| attempt.command));
         Some(outcome)

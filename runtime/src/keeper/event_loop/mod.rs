@@ -179,6 +179,7 @@ impl<'a> EventLoop<'a> {
                     Wake::Caller(Source::Client(index)) => self.handle_commands(index),
                 }
             }
+
             self.sessions.clean_up();
             self.step(Event::Tick);
             if self.pause.is_some_and(|pause| self.begin.elapsed() >= pause.until) {
@@ -189,6 +190,7 @@ impl<'a> EventLoop<'a> {
                 steps();
                 self.count_pressure();
             }
+
             // Last, as sending reports may reveal that a caller has disconnected.
             self.clients.drop_broken();
         }
@@ -202,6 +204,7 @@ impl<'a> EventLoop<'a> {
             wakes.push(wake);
             fds.push(PollFd::from_borrowed_fd(fd, interest));
         };
+
         if let Some(builder) = &self.builder {
             // Until the builder has executed the init, only its own messages matter.
             watch(Wake::Builder, builder.as_fd(), PollFlags::IN);
@@ -211,6 +214,7 @@ impl<'a> EventLoop<'a> {
             }
             watch(Wake::FirstProcess, self.first.pidfd.as_fd(), PollFlags::IN);
         }
+
         watch(Wake::Signals, self.signals.as_fd(), PollFlags::IN);
         for (index, pipe) in self.outputs.sources() {
             watch(Wake::Output(index), pipe, PollFlags::IN);
@@ -227,6 +231,7 @@ impl<'a> EventLoop<'a> {
             let room = if has_backlog { PollFlags::OUT } else { PollFlags::empty() };
             watch(Wake::Caller(source), fd, PollFlags::IN | room);
         }
+
         match poll(&mut fds, self.poll_timeout().as_ref()) {
             Ok(_) | Err(rustix::io::Errno::INTR) => {}
             Err(error) => tracing::error!(%error, "the keeper failed to poll for events"),
@@ -518,6 +523,7 @@ impl<'a> EventLoop<'a> {
                 self.not_started(self.unreported_exit("PID 1 of the container exited")),
             );
         }
+
         let oom_kills = self.cgroups.oom_kills().unwrap_or_else(|error| {
             tracing::warn!(error = chain(&error), "can't determine whether an OOM kill occurred");
             0
