@@ -108,12 +108,14 @@ impl Running {
                 master.wait_until_leading().await;
             }
         }
+
         if let Some(part) = config.marathon {
             self.marathon = Some(Box::pin(start_marathon(part)).await?);
         }
         if let Some(config) = config.chronos {
             self.chronos = Some(Box::pin(chronos::start(config)).await?);
         }
+
         if let Some(DnsPart { config, master }) = config.dns {
             self.dns = Some(match master {
                 Some(master) => NameServer::start_with(config, master)?,

@@ -69,14 +69,17 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let token = join::token(&mut flags);
     let agent::Flags { ip_discovery_command, ip, master, work_dir, .. } = flags.typed();
     discover_ip(&ip_discovery_command, &ip, &mut flags.values)?;
+
     provide_tls();
     raise_open_files();
     command_line::process::forbid_core_files();
     let layout = Layout::new(work_dir.path().unwrap_or_else(|| AGENT_DIR.into()));
+
     // Check the flags before the host joins a cluster or installs a service.
     agent::refuse_unsupported(&flags.values)?;
     let has_mesos_configuration = invocation.legacy.is_some() || !flags.from_mesos.is_empty();
     let naming = MesosNaming::from_flags(&flags.typed(), has_mesos_configuration)?;
+
     let has_mesos_master = flags.from_mesos.contains(master.name());
     // A --master of the user's own overrides a stored membership; one from Mesos' configuration doesn't.
     let has_joined = || {
@@ -87,6 +90,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     if joins_with_default_dir && !layout.root().join("meta").exists() {
         refuse_beside_server_volumes()?;
     }
+
     if token.is_some() || has_joined() {
         if has_mesos_master {
             tracing::info!(
@@ -97,6 +101,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         if has_mesos_configuration && flags.typed::<InstallFlag>().install.get()? {
             keep_mesos_name(&mut flags.values, naming, &layout);
         }
+
         let installer = Installer::from_flags(Unit::Agent, &TABLE, &mut flags, matches, layout.root())?;
         super::tunnel::forget_former_address(&layout);
         let served =
@@ -106,6 +111,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         }
         return served.map(|()| ExitCode::SUCCESS);
     }
+
     if flags.typed::<InstallFlag>().install.get()? {
         return Err(usage(
             "--install needs --join=TOKEN; for other clusters use the package's tepui-agent.service",
@@ -114,6 +120,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     if master.text().is_none() && !work_dir.is_given() {
         return Err(no_master(&layout));
     }
+
     let mut config = Config::from_flags(&flags.values)?;
     config.mesos_naming = naming;
     let master = config.master.clone().ok_or_else(|| no_master(&layout))?;
@@ -160,6 +167,7 @@ async fn serve_joined(
     flags.tls.server.client.ssl_dir.refuse(why)?;
     let ip = flags.ip.is_given().then(|| flags.ip.get()).transpose()?;
     values.set(flags.work_dir.name(), layout.root().display().to_string());
+
     // A host that can't run containers must not claim its address in the cluster.
     runtime::Runtime::check_host().map_err(|why| failed(agent::AgentError::Host(why)))?;
     let membership = match Box::pin(cluster::open_agent(layout, ip, token)).await {
@@ -171,11 +179,13 @@ async fn serve_joined(
         }
         opened => opened.map_err(join::not_opened)?,
     };
+
     authority::keep_renewed(&layout.tls()).map_err(failed)?;
     let mut follower = Follower::start(&membership).map_err(failed)?;
     defaults::apply(membership.view.settings.defaults, agent::Flags::table(), &mut values);
     let mut config = join::agent_config(&mut values, &membership, follower.view(), &*follower.detector())?;
     config.mesos_naming = naming;
+
     let member = membership.clone();
     let firewall_check = background::spawn_blocking(move || warn_of_blocked_masters(&member));
     // With --install this process only sets up the service, which then runs the agent.
@@ -185,6 +195,7 @@ async fn serve_joined(
         super::install::await_registration(layout.root());
         return Ok(());
     }
+
     let _tunnels = Box::pin(super::tunnel::start(&membership, follower.view(), Some(&mut config))).await?;
     Box::pin(serve(config, follower.detector(), Some(&membership), follower.ended())).await
 }
@@ -239,10 +250,12 @@ async fn serve(
     // A supervisor such as systemd restarts an agent that the master has removed, but not one that has finished on
     // request.
     let mut is_exit_requested = config.recover == Recover::Cleanup;
+
     let mut running = Running::default();
     let agent = Some(AgentPart { config: config.clone(), master: detector });
     running.start(Box::new(process::Config { agent, ..process::Config::default() })).await.map_err(failed)?;
     report_started(None);
+
     let error = loop {
         tokio::select! {
             ended = running.ended() => match ended {
@@ -269,6 +282,7 @@ async fn serve(
             }
         }
     };
+
     // With separate daemons, the agent has killed its tasks on the master's order, and nobody waits for a report.
     if membership.is_some() {
         Box::pin(stop_tasks(config, membership)).await;

@@ -67,6 +67,7 @@ pub fn agent_config(
             values.set(flag, default);
         }
     }
+
     let mut config = agent::Config::from_flags(values)?;
     config.networks.servers.set(cluster_services(&view.borrow()));
     background::spawn(follow_servers(
@@ -77,6 +78,7 @@ pub fn agent_config(
     config.has_host_id = true;
     config.is_rehearsal = membership.view.is_rehearsal();
     config.networks.blocks_egress = membership.view.blocks_egress();
+
     // A rehearsal may be started with production's flags, whose --dns its containers can't reach.
     let uses_cluster_dns = flags.dns.text().is_none() || config.networks.blocks_egress;
     // An agent outside the servers' network can't reach their DNS service, and keeps its host's resolvers.

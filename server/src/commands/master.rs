@@ -34,9 +34,11 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     warn_of_extra_arguments(matches);
     let MasterFlags { server, sso } = flags.typed();
     discover_ip(&server.ip_discovery_command, &server.ip, &mut flags.values)?;
+
     let mut config = Config::from_flags(&flags.values)?;
     config.raise_loop_priority = Some(runtime::set_realtime_priority);
     let single_sign_on = sso::Settings::from_flags(&sso, server.jwt_secret_key.trimmed())?;
+
     provide_tls();
     if let Some(dir) = server.tls.server.client.ssl_dir.path() {
         authority::follow_removals(dir).map_err(failed)?;
@@ -44,6 +46,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let single_sign_on = single_sign_on.map(sso::routes).transpose()?.unwrap_or_default();
     raise_open_files();
     command_line::process::forbid_core_files();
+
     process::run(|| {
         let mut part = MasterPart::new(config);
         if let Some(client) = console::client(part.config.tls.as_ref()) {

@@ -62,17 +62,20 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         print::text(&text).map_err(failed)?;
         return Ok(ExitCode::SUCCESS);
     }
+
     if verb == "reset-access" {
         let location = registry_location(&invocation.flags(&EXPORT, matches, Level::Command)?)?;
         block_on(async { registry::reset_access(&location).await.map_err(failed) })?;
         print::line("granted: everyone admin /").map_err(failed)?;
         return Ok(ExitCode::SUCCESS);
     }
+
     let flags = invocation.flags(&IMPORT, matches, Level::Command)?;
     let destination = registry_location(&flags)?;
     let force = flags.typed::<ImportFlags>().force.get()?;
     let file = matches.try_get_one::<String>("file").ok().flatten().map(PathBuf::from);
     let text = read(file).map_err(failed)?;
+
     let agent_count = block_on(async { registry::import(&destination, &text, force).await.map_err(failed) })?;
     let text = format!("imported a registry of {agent_count} agents");
     print::result(flags.json()?, &json!({ "agents": agent_count }), &text).map_err(failed)?;

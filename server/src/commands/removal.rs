@@ -53,6 +53,7 @@ pub async fn keep_fence(handle: Handle, has_agent: bool) {
             }
             table.set(fence);
         }
+
         let table = table.clone();
         let Ok(written) = background::spawn_blocking(move || table.maintain()).await else { continue };
         let problem = written.err().map(|error| {

@@ -39,6 +39,7 @@ pub(super) fn choose_evicted(shortage: &SecretShortage, workloads: &Workloads) -
             *last = (*version).max(*last);
         }
     }
+
     // A version's copies are evicted together: losing one breaks the version, and the apply's next file needs room too.
     // The key is the last version that used the copy. `None`, for unused copies, sorts first.
     let mut by_version: BTreeMap<Option<i64>, Vec<&SecretSize>> = BTreeMap::new();
@@ -47,6 +48,7 @@ pub(super) fn choose_evicted(shortage: &SecretShortage, workloads: &Workloads) -
             by_version.entry(last_versions.get(name_of(copy)).copied()).or_default().push(copy);
         }
     }
+
     let mut evicted = Vec::new();
     let mut bytes = 0;
     for copies in by_version.into_values() {

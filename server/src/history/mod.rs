@@ -49,6 +49,7 @@ impl Workloads {
         if scope == Scope::Stored {
             workloads.add_stacks(&master).await?;
         }
+
         let Schedulers { marathon, chronos } = sources.schedulers().await?;
         workloads.needed.extend(chronos.records.into_values().map(|record| ("a job".to_owned(), record)));
         let records = marathon.records.iter().map(|(key, content)| (key.as_str(), content.as_slice()));
@@ -62,10 +63,12 @@ impl Workloads {
                 return None;
             }
         }
+
         let list: TaskListWithJson = master.get(TaskList::LIVE_PATH).await.ok()?;
         for task in list.tasks.iter().filter(|task| !task.is_terminal()) {
             workloads.needed.push(("a task".to_owned(), task.json["container"].to_string().into_bytes()));
         }
+
         if scope == Scope::Stored {
             workloads.add_stacks(&master).await?;
         }

@@ -143,6 +143,7 @@ fn refused() -> BTreeMap<String, String> {
             }
         }
     }
+
     let derived =
         reasons.into_iter().map(|(name, texts)| (name, format!("can't be given: {}", texts.join("; "))));
     let ambiguous = prefixed_names

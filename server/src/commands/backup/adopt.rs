@@ -60,6 +60,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let adopt_flags: AdoptFlags = flags.typed();
     let as_json = flags.json()?;
     let host = HostOptions { ip: adopt_flags.ip.get()?, ..HostOptions::default() };
+
     let mut sources = Vec::new();
     for (component, flag) in [
         (Component::Master, &adopt_flags.master_state),
@@ -75,6 +76,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         };
         sources.push((component, flag.trimmed().ok_or_else(missing)?));
     }
+
     command_line::process::forbid_core_files();
     run_async(Box::pin(async {
         let layout = Layout::new(adopt_flags.work_dir.non_empty());
@@ -83,6 +85,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             cluster::state_entries(&layout).is_empty(),
             "{root} already has a server; give another --work_dir"
         );
+
         let is_default = layout.root() == Path::new(cluster::SERVER_DIR);
         let default_agent_dir =
             Some(PathBuf::from(AGENT_DIR)).filter(|dir| is_default && dir.join("meta").is_dir());
@@ -91,6 +94,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             ensure!(dir.join("meta").is_dir(), "{} is not the --work_dir of an agent", dir.display());
             ensure!(!layout.agent().exists(), "{root} already has an agent; give another --work_dir");
         }
+
         let staging = Staging::begin(&layout).await?;
         let member = prepare(&staging.layout(), &host, &sources, &adopt_flags).await?;
         let summary =
@@ -99,6 +103,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         if let Some(dir) = agent_dir {
             link_agent(&layout, &dir)?;
         }
+
         let mut json = summary.to_json();
         json["address"] = json!(member.address);
         let text = format!(
@@ -121,11 +126,13 @@ async fn prepare(
     // An existing cluster keeps its behaviour.
     let settings = Settings { defaults: Defaults::Legacy, ..member.view.settings };
     cluster::change_settings(&mut member, settings).await?;
+
     for (component, source) in sources {
         let contents = Box::pin(read(*component, source)).await;
         let contents = contents.with_context(|| format!("failed to read --{}_state", component.name()))?;
         replace_contents(&mut FileStore::open(&component.file(layout))?, contents).await?;
     }
+
     let secret_count = master::registry::prepare_for_server(&layout.store(Component::Master.name())).await?;
     let default_key = flags.master_state.trimmed().map(|dir| Path::new(dir).join("secrets.key"));
     match flags.secrets_key_file.path().or(default_key.filter(|key| key.exists())) {

@@ -49,11 +49,13 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let layout = Layout::new(recover_flags.work_dir.path().unwrap_or_else(server_dir));
     let host = HostOptions { ip: recover_flags.ip.get()?, ..HostOptions::default() };
     let damage = if recover_flags.skip_damaged.get()? { Damage::Skip } else { Damage::Refuse };
+
     // With lost state there is no membership here; `stored_membership` tries the cluster's store below.
     let former = match Membership::read(&layout).map_err(ClusterError::into_lost_state) {
         Err(ClusterError::StateLost { .. }) => None,
         read => read.map_err(not_opened)?.filter(Membership::is_server),
     };
+
     command_line::process::forbid_core_files();
     run_async(Box::pin(async {
         let former = if former.is_some() { former } else { stored_membership(&layout).await };
@@ -61,9 +63,11 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             format!("{} has no server; give its --work_dir, or restore a backup", layout.root().display())
         })?;
         require_stopped(&former).await?;
+
         let snapshot = stopped::read(&former, &recover_flags.stopped, damage).await?;
         let summary = snapshot.summary()?;
         let member = restore(&snapshot, &layout, &host, Goal::default()).await?;
+
         let mut json = summary.to_json();
         json["address"] = json!(member.address);
         Ok(print::result(as_json, &json, &format!("recovered {summary}\n{}", next_steps(&member)))?)

@@ -85,6 +85,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let layout = Layout::new(restore_flags.work_dir.path().unwrap_or_else(server_dir));
     let host = HostOptions { ip: restore_flags.ip.get()?, ..HostOptions::default() };
     let path = file_of(matches);
+
     command_line::process::forbid_core_files();
     let target = read_target(&restore_flags, path)?;
     let name = || target.as_ref().map_or_else(|| path.display().to_string(), Target::shown);
@@ -93,12 +94,14 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     if !dry_run {
         rehearsal::refuse_earlier_rehearsal(&work_dirs).map_err(failed)?;
     }
+
     let archive = match &target {
         Some(target) => download(&restore_flags, target),
         None => Archive::open(path).with_context(name),
     };
     let archive = archive.map_err(failed)?;
     let passphrase = Passphrase::obtain(&restore_flags.passphrase, Purpose::Decrypt)?;
+
     run_async(async {
         let mut snapshot =
             Snapshot::decode(&archive.decrypt(&passphrase).with_context(name)?).with_context(name)?;
@@ -107,6 +110,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         if dry_run {
             return Ok(print::result(as_json, &json, &format!("{}: intact, with {summary}", name()))?);
         }
+
         let mut cluster_store = snapshot.store(Component::Cluster)?;
         if goal.rehearsal.is_some() {
             let production = cluster::stored_addresses(&cluster_store.records)?;
@@ -118,10 +122,12 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
              the volumes. If the state is intact and only other servers are lost, run `tepui recover` instead",
             layout.root().display()
         );
+
         // Record this backup in the restored state, which was read before the backup existed.
         cluster::record_own_backup(&mut cluster_store.records, snapshot.millis.unsigned_abs() / 1000);
         snapshot.stores.insert(Component::Cluster.name().to_owned(), cluster_store.into());
         let member = Box::pin(restore(&snapshot, &layout, &host, goal)).await?;
+
         json["address"] = json!(member.address);
         if target.is_some() && goal.rehearsal.is_none() {
             print::note(NOT_A_TEST);
@@ -214,16 +220,19 @@ pub(super) async fn restore(
     goal: Goal<'_>,
 ) -> anyhow::Result<Membership> {
     let staging = Staging::begin(layout).await?;
+
     // A host with several addresses keeps the one that its agents know.
     let known_address = Membership::read(layout).ok().flatten().map(|member| member.address);
     // Binding succeeds only if this host still has the address.
     let known_address = known_address.filter(|address| std::net::UdpSocket::bind((*address, 0)).is_ok());
     let host = HostOptions { ip: host.ip.or(known_address), ..host.clone() };
+
     let member = write_all(snapshot, &staging.layout(), &host, goal).await?;
     // The image list needs no staging: restoring it only adds to what the host has.
     image_registry::restore(&layout.image_registry(&member.view.id), snapshot.images.clone())
         .context("failed to restore the list of images")?;
     let member = staging.commit(member)?;
+
     let agent = Membership::read(&Layout::new(AGENT_DIR)).ok().flatten();
     let has_separate_agent =
         agent.is_some_and(|agent| agent.address == member.address && agent.view.id == member.view.id);
@@ -247,6 +256,7 @@ async fn write_all(
             let point = RestorePoint { epoch, backup_millis: snapshot.millis };
             records.insert(RestorePoint::KEY.to_owned(), serde_json::to_vec(&point)?);
         }
+
         let mut store = FileStore::open(&component.file(layout))?;
         store.lead(epoch).await?;
         store
@@ -256,11 +266,13 @@ async fn write_all(
             Box::pin(master::registry::prepare_restore(store, goal.target.is_some())).await?;
         }
     }
+
     let records = snapshot.store(Component::Cluster)?.records;
     let member = Box::pin(cluster::restore(layout, host, &snapshot.keys, &records, goal.rehearsal)).await?;
     if goal.rehearsal.is_none() {
         return Ok(member);
     }
+
     let registry = Component::Master.file(layout);
     Box::pin(master::registry::prepare_rehearsal(FileStore::open(&registry)?)).await?;
     if let Some(target) = goal.target {

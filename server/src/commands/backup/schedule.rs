@@ -106,6 +106,7 @@ impl Schedule {
         if !remaining.is_zero() {
             return Ok(remaining);
         }
+
         let json = fetch_snapshot(handle, stores).await?;
         let path = series.path(now);
         let outdated: Vec<_> = outdated(&times, self.keep, now).map(|time| series.path(time)).collect();
@@ -121,6 +122,7 @@ impl Schedule {
             anyhow::Ok(())
         };
         background::spawn_blocking(save).await??;
+
         let backup = Backup { time: now, server: handle.address(), interval: Some(self.interval.as_secs()) };
         if let Err(error) = handle.record_backup(backup).await {
             tracing::warn!("`tepui status` will not show the backup: {}", model::error_chain(&error));

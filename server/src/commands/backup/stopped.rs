@@ -91,6 +91,7 @@ pub(super) async fn read(
     super::rehearsal::refuse_saving(view)?;
     let keys =
         Keys::read(layout).context("the cluster's keys are missing; unless another server has the state, run `tepui restore BACKUP --replace`")?;
+
     let stores = match &view.storage {
         Storage::Embedded { server } | Storage::Moving { from: server, .. } if server != address => {
             bail!(
@@ -108,6 +109,7 @@ pub(super) async fn read(
             Box::pin(read_member(&layout.ensemble().join(local_member.id.to_string()), &keys, flags)).await?
         }
     };
+
     let millis = jiff::Timestamp::now().as_millisecond();
     let images = image_registry::read_catalog(&layout.image_registry(&view.id))?;
     let snapshot = Snapshot { cluster_id: view.id.clone(), millis, keys, stores, images };
@@ -125,6 +127,7 @@ async fn read_files(layout: &Layout, damage: Damage) -> anyhow::Result<Contents>
                 let Some(empty) = super::framework_ids::empty_store(layout, component) else {
                     bail!(refusal)
                 };
+
                 let records = match component {
                     Component::Marathon => "apps and pods",
                     Component::Chronos => "jobs",

@@ -91,6 +91,7 @@ pub async fn keep_saving(
             timing = Timing::default();
             last_destination.clone_from(&destination);
         }
+
         let now = authority::now();
         timing.observe(now);
         let Some((current, (_, passphrase))) = current.zip(destination) else { continue };
@@ -98,6 +99,7 @@ pub async fn keep_saving(
         if !timing.is_due(now, cadence.interval.as_secs(), last_volume_backup) {
             continue;
         }
+
         // Old backups are expired at most once a day, and not before it is known which are this line's.
         let is_expiry_due = cadence.keep > 0 && now >= timing.expired + DAY && !current.line.is_unsettled();
         let keep = is_expiry_due.then_some(cadence.keep);
@@ -107,6 +109,7 @@ pub async fn keep_saving(
             timing.retry_at = authority::now() + RETRY;
             continue;
         }
+
         timing.on_saved(now, last_volume_backup);
         if keep.is_some() {
             timing.expired = now;
@@ -196,6 +199,7 @@ async fn save(
         cluster_id: handle.view().borrow().id.clone(),
         host: handle.address().to_string(),
     };
+
     let run = move || {
         let file = upload.dir.join(FILE);
         authority::files::create_dir(&upload.dir)?;
@@ -203,6 +207,7 @@ async fn save(
         upload.run(keep)?;
         anyhow::Ok(fs::remove_file(file)?)
     };
+
     let (sender, uploaded) = oneshot::channel();
     // Use a plain thread: a blocking task of the runtime would delay the server's shutdown.
     std::thread::Builder::new().spawn(move || drop(sender.send(run())))?;

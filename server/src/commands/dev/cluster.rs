@@ -137,6 +137,7 @@ impl Cluster {
             start_master(&mut running, flags, work, [&marathon_address, &chronos_address]).await?;
         let leader = sources.master;
         let dns = start_dns(&mut running, flags, work, &leader).await?;
+
         // Schedulers start before the agents, so that they have requested or suppressed offers before there are any.
         let has_public_agents = plans.iter().any(|plan| plan.is_public);
         // Marathon gets the ingress address through this cell, once the gateway has started.
@@ -157,6 +158,7 @@ impl Cluster {
         .await?;
         let marathon = running.marathon.as_ref().expect("it has just started").address();
         marathon_address.send_replace(console::own_address(marathon));
+
         start_on_free(&mut running, work, [Port::new(&flags.chronos_port, CHRONOS_PORT)], |[port]| {
             let mut chronos_flags = chronos::Flags::default();
             chronos_flags.master.set(&leader);
@@ -169,6 +171,7 @@ impl Cluster {
         .await?;
         let chronos = running.chronos.as_ref().expect("it has just started").address();
         chronos_address.send_replace(console::own_address(chronos));
+
         let setup = AgentSetup {
             flags,
             work,
@@ -184,6 +187,7 @@ impl Cluster {
         if host_addresses.is_some() {
             dcos_network::create(&leader).await;
         }
+
         let zookeeper = start_ensemble(flags, work).await?;
         let servers = Servers {
             master: &leader,
@@ -200,6 +204,7 @@ impl Cluster {
         let gateway = running.gateway.as_ref().expect("it has just started");
         let ingress_address =
             *ingress.get_or_init(|| gateway.ingress_addresses()[0].unwrap_or(gateway.address()));
+
         let agent_addresses = std::iter::zip(plans, &running.agents)
             .map(|(plan, agent)| AgentAddress { address: agent.address(), is_public: plan.is_public });
         let addresses = Addresses {
@@ -235,11 +240,13 @@ impl Cluster {
         if std::io::stderr().is_terminal() {
             print::note("tepui: stopping all tasks; press Ctrl-C again to kill them at once");
         }
+
         // Schedulers still receive the final status updates, for which the agents wait, but launch no replacements.
         for scheduler in self.running.marathon.iter().chain(&self.running.chronos) {
             scheduler.cluster_ends().await;
         }
         self.running.agents.iter().for_each(agent::Running::shut_down);
+
         let deadline = Instant::now() + STOP_TIMEOUT;
         let mut first_error = None;
         let mut is_urgent = false;
@@ -259,6 +266,7 @@ impl Cluster {
                 }
             }
         }
+
         // Agents that have missed the deadline must not delay the exit.
         self.running.agents.clear();
         self.zookeeper.stop().await?;
@@ -289,6 +297,7 @@ async fn start_master(
     let surroundings = Arc::new(Surroundings::default());
     let registry = Registry::open(&work.join("pushed-images"), surroundings.clone()).map_err(failed)?;
     let history = Arc::new(History { sources: surroundings.clone(), registry: registry.clone() });
+
     start_on_free(running, work, [Port::new(&flags.port, MASTER_PORT)], |[port]| {
         let mut part = MasterPart::new(master::Config::from_flags(&master_values(flags, work, port))?);
         let client = HttpClient::new();
@@ -300,6 +309,7 @@ async fn start_master(
         Ok(Config { master: Some(part), ..Config::default() })
     })
     .await?;
+
     let master = running.master.as_ref().expect("it has just started").advertised().clone();
     let sources = Sources::open(work, master).map_err(failed)?;
     background::spawn(registry.keep());
@@ -332,6 +342,7 @@ async fn start_agent(
     let port = Port { flag: &flags.agent_port, file: &file, default: AGENT_PORT, is_fixed };
     let candidates = port.candidates(work)?;
     let has_default_runtime_dir = !flags.runtime_dir.is_given();
+
     for candidate in &candidates {
         let mut config = {
             let mut plan_flags = agent_flags(flags, work, *candidate, plan, host);
@@ -346,10 +357,12 @@ async fn start_agent(
                 .invalid("several agents would offer the same GPUs; start only one")
                 .into());
         }
+
         config.master = Some(coordination::MasterLocator::At(leader.clone()));
         config.last_acknowledgements = ACKNOWLEDGEMENT_TIMEOUT;
         config.host_ip = host_ip;
         config.local_registry = Some((Ipv4Addr::LOCALHOST, leader.port).into());
+
         let agent =
             Some(AgentPart { config: config.clone(), master: Arc::new(Standalone::at(leader.clone())) });
         // The empty arms go on to the next port.
@@ -418,6 +431,7 @@ fn agent_flags(flags: &DevFlags, work: &Path, port: u16, plan: &AgentPlan, host:
             .attributes
             .set(format!("{PUBLIC_ATTRIBUTE}\n{}", flags.tasks.attributes.text().unwrap_or_default()));
     }
+
     let suffix = plan.suffix();
     let root = flags.cgroups_root.text().map_or_else(|| format!("tepui-dev-{port}"), str::to_owned);
     // The directory contains sockets, whose paths are limited to 107 bytes; below --work_dir they could get too long.
@@ -425,12 +439,14 @@ fn agent_flags(flags: &DevFlags, work: &Path, port: u16, plan: &AgentPlan, host:
         flags.runtime_dir.text().map_or_else(|| format!("/run/tepui/dev-{port}"), str::to_owned);
     agent_flags.cgroups_root.set(format!("{}{suffix}", root.trim_end_matches('/')));
     agent_flags.runtime_dir.set(format!("{}{suffix}", runtime_dir.trim_end_matches('/')));
+
     agent_flags.ip.set(plan.ip());
     agent_flags.port.set(port);
     let work_dir = work.join(plan.name());
     agent_flags.work_dir.set(work_dir.to_string_lossy());
     // All agents share one image store, so that each image is pulled only once.
     agent_flags.docker_store_dir.set(work.join("agent/images").to_string_lossy());
+
     agent_flags.registration_backoff_factor.set("10ms");
     // Users who run tasks here already have access to the whole machine.
     agent_flags.host_path_volume_dirs.set("/");

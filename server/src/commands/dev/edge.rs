@@ -75,6 +75,7 @@ pub async fn start_gateway(
     // The file keeps the flag's former name, so that existing work directories keep their port.
     let ingress = Port { file: "visitors_port", ..Port::new(&flags.ingress_port, INGRESS_PORT) };
     let ports = [Port::new(&flags.gateway_port, GATEWAY_PORT), ingress];
+
     start_on_free(running, work, ports, |[port, ingress]| {
         let mut gateway_flags = gateway::Flags::default();
         gateway_flags.master.set(servers.master);
@@ -84,6 +85,7 @@ pub async fn start_gateway(
         gateway_flags.ingress.ingress_http_port.set(ingress);
         gateway_flags.ingress.ingress_drain_timeout.set("2secs");
         gateway_flags.ingress.ingress_address.set(Ipv4Addr::LOCALHOST);
+
         // Port 0 means that any port was wanted, and the name server doesn't say which it has.
         let upstreams =
             [(&mut gateway_flags.dns, Some(servers.dns)), (&mut gateway_flags.ensemble, servers.ensemble)];
@@ -93,6 +95,7 @@ pub async fn start_gateway(
             }
         }
         gateway_flags.cluster.set_from(&flags.cluster);
+
         let mut config = gateway::Config::from_flags(&gateway_flags, HttpClient::new())?;
         if let Some(host) = servers.host {
             config.serve_containers_at(host.into());
@@ -113,11 +116,13 @@ pub async fn start_ensemble(flags: &DevFlags, work: &Path) -> Result<Running, Co
     if !flags.ensemble.get()? || !ensemble::is_installed() {
         return Ok(running);
     }
+
     let port =
         Port { flag: &flags.ensemble_port, file: "ensemble_port", default: ZOOKEEPER_PORT, is_fixed: false };
     let candidates = port.candidates(work)?;
     // ZooKeeper can't choose a free port itself.
     let is_free = |port: &&u16| TcpListener::bind((Ipv4Addr::LOCALHOST, **port)).is_ok();
+
     let start = async {
         let free = candidates.iter().find(is_free).context("its port is in use")?;
         let mut ensemble_flags = ensemble::Flags::default();
@@ -126,11 +131,13 @@ pub async fn start_ensemble(flags: &DevFlags, work: &Path) -> Result<Running, Co
         ensemble_flags.data_dir.set(work.join("ensemble").to_string_lossy());
         ensemble_flags.heap_size.set(HEAP_SIZE);
         ensemble_flags.zookeeper_log_level.set("warn");
+
         let ensemble = Some(ensemble::Config::from_flags(&ensemble_flags)?);
         running.start(Box::new(Config { ensemble, ..Config::default() })).await?;
         port.save(work, *free);
         anyhow::Ok(())
     };
+
     if let Err(error) = Box::pin(start).await {
         tracing::warn!("there is no ZooKeeper server: {error:#}");
     }

@@ -89,6 +89,7 @@ pub async fn start_on_free<const N: usize>(
     configure: impl Fn([u16; N]) -> Result<Config, CommandError>,
 ) -> Result<[u16; N], CommandError> {
     let candidates = ports.iter().map(|port| port.candidates(work)).collect::<Result<Vec<_>, _>>()?;
+
     // For each port, the index of its current candidate.
     let mut tried = [0; N];
     loop {
@@ -106,6 +107,7 @@ pub async fn start_on_free<const N: usize>(
                 usize::from(matches!(error, StartError::Gateway(gateway::GatewayError::Ingress(_))))
             }
         };
+
         tried[busy_index] += 1;
         if tried[busy_index] == candidates[busy_index].len() {
             return Err(ports[busy_index].in_use(Ipv4Addr::LOCALHOST.into(), chosen[busy_index]));

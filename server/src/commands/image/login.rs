@@ -54,6 +54,7 @@ pub fn login(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let registry = registry(matches)?;
     let path = secret_path(flags, matches, &registry)?;
     let token_service = show_token_service(&registry)?;
+
     let config = match matches.get_one::<String>("username") {
         Some(user) => ask_password(&registry, user)?,
         None => match from_docker(matches, &registry)? {
@@ -68,9 +69,11 @@ pub fn login(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if config.len() > MAX_BYTES {
         return Err(usage(format!("the credentials of a registry have at most {} kB", MAX_BYTES >> 10)));
     }
+
     let request =
         HttpRequest::post(format!("/secrets{path}"), "application/octet-stream", config.into_bytes().into());
     commands::secret::send(flags, &HttpRequest { method: Method::PUT, ..request })?;
+
     let text = format!(
         "{registry}: credentials stored for {} as the secret {path}; the next pull checks them",
         path.folder()

@@ -77,6 +77,7 @@ pub fn describe(command: Command) -> Command {
     let verb = |table: &FlagSet, name: &'static str, about: &'static str| {
         table.add_to(names::verb(name).about(about))
     };
+
     command
         .about("Manage registry credentials, the servers' images, and this machine's image store")
         .subcommand_required(true)
@@ -139,6 +140,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     if let Some(result) = in_cluster::run(invocation, verb, matches) {
         return result;
     }
+
     let flags = invocation.flags(table(verb), matches, Level::Command)?;
     let image = matches.try_get_one::<String>("image").ok().flatten().map_or("", String::as_str);
     provide_tls();
@@ -149,12 +151,14 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         "tags" => return block_on(tags::run(config, matches, as_json)),
         _ => {}
     }
+
     block_on(async {
         store_flags::find_running(&flags, &mut config).await?;
         if verb != "pull" {
             store_flags::check_store(&flags, &config.root)?;
         }
         let store = ImageStore::open(config).await.map_err(failed)?;
+
         let name = || store.name(image).map_err(|error| command_line::invocation::usage(error.to_string()));
         match verb {
             "pull" => pull(&store, &name()?, &flags).await?,

@@ -33,6 +33,7 @@ pub async fn run(store: &ImageStore, flags: &Flags) -> Result<(), CommandError> 
     let dry_run = prune_flags.scope.dry_run.get()?;
     let unused_for = if all { Some(Duration::ZERO) } else { prune_flags.unused_for.get()? };
     let policy = PrunePolicy { unused_for, dry_run, ..PrunePolicy::default() };
+
     let report = store.prune(policy).await.map_err(failed)?;
     if flags.json()? {
         let value = json!({
@@ -45,6 +46,7 @@ pub async fn run(store: &ImageStore, flags: &Flags) -> Result<(), CommandError> 
         });
         return print::json(&value).map_err(failed);
     }
+
     let mut out = print::Stdout;
     report_lines(&report, dry_run).iter().try_for_each(|line| writeln!(out, "{line}")).map_err(failed)?;
     if unused_for.is_none() {

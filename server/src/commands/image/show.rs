@@ -66,6 +66,7 @@ pub fn inspect(store: &ImageStore, name: &ImageName, as_json: bool) -> Result<()
     if as_json {
         return print::json(&document(&image)).map_err(failed);
     }
+
     let config = &image.config;
     let text_if = |is_set: bool, text: &str| if is_set { text.to_owned() } else { String::new() };
     let rows = [
@@ -86,6 +87,7 @@ pub fn inspect(store: &ImageStore, name: &ImageName, as_json: bool) -> Result<()
         ("pinned", text_if(image.pinned, "yes")),
         ("private", text_if(image.is_private, "yes: only for pulls with the same credentials")),
     ];
+
     let mut table = TextTable::of_properties(["IMAGE", &image.name], rows);
     for (name, value) in &config.env {
         table.row(["environment".to_owned(), format!("{name}={value}")]);
@@ -113,6 +115,7 @@ fn document(image: &Inspection) -> Value {
     });
     let config = &image.config;
     let env = config.env.iter().map(|(name, value)| format!("{name}={value}"));
+
     json!({
         "name": image.name,
         "digest": image.manifest_digest.to_string(),
@@ -155,6 +158,7 @@ pub fn history(store: &ImageStore, name: &ImageName, as_json: bool) -> Result<()
         };
         return print::json(&steps.iter().map(row).collect()).map_err(failed);
     }
+
     let mut table = TextTable::new(&["LAYER", "CREATED", "SIZE", "CREATED BY", "COMMENT"]);
     for (step, layer) in steps {
         table.row([

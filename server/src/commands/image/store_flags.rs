@@ -54,11 +54,13 @@ pub async fn find_running(flags: &Flags, config: &mut StoreConfig) -> Result<(),
     if is_named || ImageStore::is_at(&config.root) {
         return Ok(());
     }
+
     let server_store = store_of_agent(Path::new(cluster::SERVER_DIR));
     if ImageStore::is_at(&server_store) {
         config.root = server_store;
         return Ok(());
     }
+
     match &running_agents::stores(flags).await?[..] {
         // A pull would create a store that the user takes for the cluster's.
         [] if command_line::context::select(flags).is_ok_and(|context| context.is_some()) => {

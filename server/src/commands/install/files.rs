@@ -131,6 +131,7 @@ impl Installation {
         let binary = binary.to_string_lossy();
         let config = root.join(unit.config_dir());
         let work_dir = settings.get(WORK_DIR).map_or("", String::as_str);
+
         if let Ok(installed) = fs::read_to_string(config.join(WORK_DIR)) {
             let installed = clean(&installed);
             ensure!(
@@ -150,6 +151,7 @@ impl Installation {
             );
             self.changes.remove(config.join("master"));
         }
+
         let text = match unit {
             Unit::Server => SERVER_UNIT.to_owned(),
             Unit::Agent if work_dir == cluster::AGENT_DIR => AGENT_UNIT.to_owned(),
@@ -159,6 +161,7 @@ impl Installation {
         for (name, text) in [(unit.service().as_str(), text.as_str()), ("tepui-tasks.service", TASKS_UNIT)] {
             self.add_unit(root, name, &text.replace("/usr/bin/tepui", &binary))?;
         }
+
         // needrestart may be installed later, so the rule doesn't depend on it.
         self.changes.write(root.join(NEEDRESTART_FILE), NEEDRESTART_RULE, 0o644);
         for (name, value) in settings {

@@ -76,6 +76,7 @@ impl Installer {
             let why = "systemd is not running on this host; start the command without --install from your supervisor";
             return Err(install.invalid(why).into());
         }
+
         let plan = || {
             let mut settings = settings(table, flags, matches)?;
             settings.insert(files::WORK_DIR, absolute(work_dir)?);
@@ -88,6 +89,7 @@ impl Installer {
             installation.add_service(Path::new("/"), unit, &binary, &settings).map(|()| installation)
         };
         let installation = plan().map_err(failed)?;
+
         let installed = installed_flags(unit, table);
         // The package's `master` is about to be removed.
         for flag in table.rows().filter(|flag| flag.name != "master") {
@@ -97,6 +99,7 @@ impl Installer {
                 flags.values.set(flag.name, value);
             }
         }
+
         let running = systemctl(&["is-active", &unit.service()]).is_ok().then_some(installed);
         Ok(Some(Installer { unit, installation, running }))
     }
@@ -117,6 +120,7 @@ impl Installer {
         let service = self.unit.service();
         let undo = self.installation.changes.apply()?;
         self.installation.notes.iter().for_each(print::note);
+
         let started = async {
             systemctl(&["daemon-reload"])?;
             let started = systemd::restart(&service, address).await?;
@@ -126,6 +130,7 @@ impl Installer {
             }
         };
         let started = started.await;
+
         if let Err(error) = &started {
             let outcome = match self.roll_back(undo, former).await {
                 Ok(()) if self.running.is_some() => "it runs with its former settings again".to_owned(),
@@ -134,6 +139,7 @@ impl Installer {
             };
             return Err(anyhow!("{service} failed to start, and {outcome}: {error:#}"));
         }
+
         systemctl(&["enable", &service])?;
         if let Some(flags) = agent {
             report_host_check(flags, started?)?;
@@ -218,6 +224,7 @@ fn settings(table: &FlagSet, flags: &Flags, matches: &ArgMatches) -> anyhow::Res
         JoinFlag::default().join.name(),
         CommonFlags::default().config_dir.name(),
     ];
+
     let mut settings = Settings::new();
     for flag in table.rows().filter(|flag| !omitted.contains(&flag.name)) {
         let Some(value) = flags.values.given(flag.name) else { continue };
@@ -229,6 +236,7 @@ fn settings(table: &FlagSet, flags: &Flags, matches: &ArgMatches) -> anyhow::Res
             None if flag.form == FlagType::Path && !value.is_empty() => absolute(Path::new(value))?,
             None => value.to_owned(),
         };
+
         // Check now that a CA file is readable: the service reads it only when it needs it.
         if flag.form == FlagType::Path && flag.name.ends_with("ca_file") && !value.is_empty() {
             std::fs::read(value.trim_start_matches("file://"))

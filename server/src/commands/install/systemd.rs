@@ -52,6 +52,7 @@ pub fn report_started(flaw: Option<String>) {
 /// Restarts a service, and waits until it has called [`report_started`] and listens on `address`.
 pub(super) async fn restart(service: &str, address: SocketAddr) -> anyhow::Result<Started> {
     systemctl(&["restart", service])?;
+
     let started_at = SystemTime::now();
     let start = Instant::now();
     let mut first_pid = None;
@@ -67,6 +68,7 @@ pub(super) async fn restart(service: &str, address: SocketAddr) -> anyhow::Resul
                 last_error(service).unwrap_or_else(|| format!("it exited; see `journalctl -u {service}`"))
             );
         }
+
         // The unit of an earlier version, to which a failed installation returns, takes no messages.
         let has_started = property("StatusText=") != Some("") || property("NotifyAccess=") == Some("none");
         if has_started && TcpStream::connect(address).await.is_ok() {

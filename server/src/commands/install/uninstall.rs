@@ -80,12 +80,14 @@ fn uninstall(flags: &UninstallFlags, deletes_data: bool) -> anyhow::Result<()> {
             dir.display()
         );
     }
+
     let mut work_dirs = configured(WORK_DIR);
     work_dirs
         .extend(DAEMONS.map(|name| Path::new(DATA_DIR).join(name)).into_iter().chain(flags.work_dir.path()));
     work_dirs.retain(|dir| dir.exists());
     let mut runtime_dirs = configured(flags.runtime_dir.name());
     runtime_dirs.extend(flags.runtime_dir.path().into_iter().chain([RUNTIME_DIR.into()]));
+
     if systemd::is_running() {
         remove_services()?;
     }
@@ -94,6 +96,7 @@ fn uninstall(flags: &UninstallFlags, deletes_data: bool) -> anyhow::Result<()> {
         let why = format!("a server still runs on {}; stop it, and repeat this command", dir.display());
         ensure!(!is_serving(&Layout::new(dir)), why);
     }
+
     let mut cni = CniLeftovers::new(cni_plugin_dirs(flags));
     // An agent links its runtime directory to its work directory.
     for dir in runtime_dirs.iter().filter(|dir| dir.join(WORK_DIR).is_symlink()) {
@@ -103,19 +106,23 @@ fn uninstall(flags: &UninstallFlags, deletes_data: bool) -> anyhow::Result<()> {
         "another agent, such as that of `tepui dev`, still needs the network setup; stop it, and repeat this \
          command with its --runtime_dir",
     )?;
+
     let released = release_cni(&cni, &runtime_dirs, &work_dirs);
     // Closes the namespaces, whose devices go with them.
     drop(cni);
     let _ = fs::remove_dir(RUNTIME_DIR);
     network::clean_host()?;
     released?;
+
     print::line("no services, containers or network setup of tepui are left on this host")?;
     for hint in work_dirs.iter().filter_map(|dir| removal_hint(dir)) {
         print::line(&hint)?;
     }
+
     if deletes_data {
         purge(&work_dirs)?;
     }
+
     work_dirs.insert(CONFIG_DIR.into());
     let has_files = |dir: &&PathBuf| fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some());
     let kept: Vec<String> = work_dirs.iter().filter(has_files).map(|dir| dir.display().to_string()).collect();
@@ -171,6 +178,7 @@ fn release_cni(
             )
         })
     };
+
     for dir in runtime_dirs {
         if release(dir)? {
             // The records were its last entries.

@@ -31,6 +31,7 @@ pub fn client(flags: &Flags) -> Result<(HttpClient, Option<String>), CommandErro
     let secret_file = &login_flags.mesos_authentication_secret_file;
     let secret_flag = &login_flags.mesos_authentication_secret;
     let principal = login_flags.mesos_authentication_principal.non_empty().map(str::to_owned);
+
     let login = match (secret_file.path(), secret_flag.non_empty()) {
         (None, None) => {
             let login = Connection::new(flags).credential()?;
@@ -50,6 +51,7 @@ pub fn client(flags: &Flags) -> Result<(HttpClient, Option<String>), CommandErro
         }
         login => login,
     };
+
     if credential.non_empty().or(token_file.non_empty()).is_some() {
         return Err(usage(
             "give only one of --credential, --token_file, and --mesos_authentication_principal with a secret",
@@ -58,6 +60,7 @@ pub fn client(flags: &Flags) -> Result<(HttpClient, Option<String>), CommandErro
     let Some(principal) = principal else {
         return Err(usage("a secret for the master needs --mesos_authentication_principal, too"));
     };
+
     let header = match login {
         (Some(path), _) => {
             AuthHeader::of_secret(secret_file.name(), path, principal.clone()).map_err(failed)?

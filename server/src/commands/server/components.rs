@@ -149,6 +149,7 @@ impl<'a> Components<'a> {
         flags.authenticate_http_readonly.set(true);
         flags.authenticate_http_readwrite.set(true);
         flags.authenticate_http_frameworks.set(true);
+
         let mut config = master::Config::from_flags(&flags.values())?;
         config.starts_closed = true;
         let ports = self.handle.ports();
@@ -159,6 +160,7 @@ impl<'a> Components<'a> {
             .server_ports
             .get_or_insert_default()
             .extend(api_ports.into_iter().chain(zookeeper_ports));
+
         config.settings.cluster_id = Some(self.handle.view().borrow().id.clone());
         config.settings.is_rehearsal = self.is_rehearsal();
         config.backup_target = self.backup_target.clone();
@@ -256,6 +258,7 @@ impl<'a> Components<'a> {
         if flags.ingress.acme_dir.given().is_none_or(str::is_empty) {
             flags.ingress.acme_dir.set(layout.gateway().join("acme").display());
         }
+
         let mut config = gateway::Config::from_flags(&flags, self.handle.client().clone())?;
         config.port = ports.gateway;
         config.token_key = Some(layout.key(KeyFile::Gateway));
@@ -270,6 +273,7 @@ impl<'a> Components<'a> {
         if self.defaults == Defaults::Production {
             config.certify_console_for(self.flags.tls_names.trimmed().unwrap_or_default());
         }
+
         let cluster_server = ClusterServer {
             masters: self.handle.detector(),
             stored_grants: self.handle.stored_grants(),

@@ -41,6 +41,7 @@ impl Tokens {
             format!("On a Linux machine without tepui, first install this server's binary; on a host, as root:\n  {command}\n\n")
         });
         let install = install.unwrap_or_default();
+
         let Some(server) = server else {
             return format!(
                 "The rehearsal is running. Its console is at https://{gateway}/\n\n{install}\
@@ -51,6 +52,7 @@ impl Tokens {
                  The tokens are secret, and expire in 24 hours. `tepui token create` makes new ones."
             );
         };
+
         format!(
             "The cluster is running. Its console is at https://{gateway}/\n\n{install}\
              Run this on each host that should run tasks:\n  tepui agent --join={agent}{host_flags}\n\n\

@@ -93,6 +93,7 @@ impl Options {
                 );
             }
         }
+
         Ok(Options {
             ensemble: ensemble::Options::from_flags(
                 &flags.ensemble,
@@ -131,9 +132,11 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         Layout::new(std::path::absolute(values.typed::<ServerFlags>().work_dir.non_empty()).map_err(failed)?);
     let installer = Installer::from_flags(Unit::Server, &TABLE, &mut values, matches, layout.root())?;
     let flags: ServerFlags = values.typed();
+
     provide_tls();
     raise_open_files();
     command_line::process::forbid_core_files();
+
     let options = Options::from_flags(&flags, &values.values)?;
     if installer.is_some() {
         check_dns_hook(&values.values)?;
@@ -144,6 +147,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         let cause = format!("{} doesn't exist, and --create_cluster is off", layout.membership().display());
         return Err(failed(cluster::ClusterError::StateLost { cause }));
     }
+
     reserve::make_room_for_start(&layout);
     super::tunnel::forget_former_address(&layout);
     let served = block_on(Box::pin(async {
@@ -153,10 +157,12 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         let options = options.for_cluster(&membership.view);
         options.ensemble.check(&membership).map_err(failed)?;
         let settings = flags.settings(&membership.view)?;
+
         let running = installer.as_ref().and_then(|installer| installer.running.as_ref());
         let mut held_ports = running.map(|running| ports::in_use(&membership, running)).unwrap_or_default();
         held_ports.extend(installer.iter().flat_map(Installer::listening_ports));
         ports::check(&membership, settings.ports, &values.values, &held_ports)?;
+
         if let Some(installer) = &installer {
             let agent = flags
                 .agent
@@ -164,11 +170,13 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
                 .then(|| agent::Flags::from(&AGENT.values(&values.values, settings.defaults)));
             return Box::pin(install(installer, &mut membership, settings, agent.as_ref())).await;
         }
+
         if settings != membership.view.settings && membership.view.is_standalone() {
             change_settings(&mut membership, settings).await?;
         }
         Box::pin(serve(&values.values, settings.defaults, options, &membership)).await
     }));
+
     // A server that was removed from the cluster must not leave its tasks running.
     if let Err(error) = &served {
         if removal::is_removal(error) && flags.agent.get()? {
@@ -210,16 +218,19 @@ async fn install(
         stored_flags.insert(ServerFlags::default().defaults.name(), value.to_owned());
     }
     let former = Former { address: SocketAddr::new(membership.address, stored.ports.gateway), stored_flags };
+
     installer.start(gateway, former, agent).await.map_err(failed)?;
     if agent.is_some() {
         await_registration(&membership.layout.agent());
     }
     // The service has stored the new settings by now.
     membership.view.settings = settings;
+
     if !should_print_tokens(membership) {
         print::note(TOKEN_HINT);
         return Ok(());
     }
+
     let api = ClusterApi::of_server(membership)?;
     let create = async |new| Ok(api.post::<CreatedToken>("/cluster/tokens", &new).await?.token);
     let tokens = Tokens::create(&membership.view, create).await.map_err(failed)?;
@@ -236,6 +247,7 @@ async fn serve(
     create_directories(&membership.layout).map_err(failed)?;
     let _serving = stores::mark_serving(&membership.layout).map_err(failed)?;
     let mut stop = ShutdownSignal::listen().map_err(failed)?;
+
     let stores = Stores::default();
     let access = Access::default();
     let surroundings = Arc::new(registry::Surroundings { handle: OnceLock::new(), stores: stores.clone() });
@@ -244,6 +256,7 @@ async fn serve(
     let service = start_service(values, defaults, membership, routes)?;
     let handle = surroundings.handle.get_or_init(|| service.handle()).clone();
     let manager = Manager::start_with(&access, handle.clone(), options.ensemble).map_err(failed)?;
+
     let history = Arc::new(History { sources: surroundings, registry: registry.clone() });
     let components = Components::new(values, defaults, handle.clone(), history)?;
     let mut data_plane = Running::default();
@@ -252,10 +265,12 @@ async fn serve(
     let _tunnels = Box::pin(super::tunnel::start(membership, handle.view(), agent_config)).await?;
     let agent = parts.agent.as_ref().map(|part| part.config.clone());
     Box::pin(data_plane.start(parts)).await.map_err(failed)?;
+
     // This comes last, since it completes the first start: after a failure above, the next start prints the tokens.
     let mut control = Control::start(&components, service, access.clone(), stores.clone()).await?;
     // A service may have a sandbox, so `--install` needs the result from here too.
     report_started(check_dns_hook(values).err().map(|error| error.to_string()));
+
     let mut background = JoinSet::new();
     background.spawn(backup::framework_ids::keep_copies(handle.clone(), stores.clone()));
     background.spawn(registry.clone().keep());
@@ -277,6 +292,7 @@ async fn serve(
     if let Some(schedule) = options.backups {
         background.spawn(schedule.run(handle.clone(), stores));
     }
+
     if should_print_tokens(membership) {
         let tokens =
             Tokens::create(&membership.view, async |new| Ok(handle.create_token(new).await?.reveal()))
@@ -288,6 +304,7 @@ async fn serve(
     } else {
         tracing::info!(address = %handle.address(), "the server is running; {TOKEN_HINT}");
     }
+
     tokio::select! {
         Err(error) = control.run() => return Err(error),
         ended = data_plane.ended() => {
@@ -300,6 +317,7 @@ async fn serve(
         }
         () = stop.received() => tracing::info!("shutting down; tasks keep running"),
     }
+
     background.shutdown().await;
     // A second signal cuts this graceful shutdown short.
     let shutdown = async {

@@ -159,6 +159,7 @@ pub(super) fn check(
             "--ingress_address={ingress_ip}: this host doesn't have that address; give one that `ip address` shows"
         )));
     }
+
     gateway::sockets::close_obsolete(ingress);
     let check_tcp = |address: SocketAddr, flag: &'static str| {
         if in_use.contains(&address.port()) { Ok(()) } else { check_tcp(address, flag) }
@@ -169,6 +170,7 @@ pub(super) fn check(
         .map(|(flag, port)| (flag.name(), SocketAddr::new(member.address, *port)));
     let local_ports = host_ports(member.address, flags, ingress)?;
     check_distinct(&[&shared_ports[..], &local_ports].concat())?;
+
     // The last three are ZooKeeper's ports.
     let [required @ .., client, quorum, election] = shared_ports;
     let explain =
@@ -184,6 +186,7 @@ pub(super) fn check(
     for (flag, address) in local_ports {
         check_tcp(address, flag).map_err(failed)?;
     }
+
     // ZooKeeper starts with the third server, when it is too late to move its ports.
     if matches!(member.view.storage, Storage::Embedded { .. }) && flags.ensemble.zk.trimmed().is_none() {
         for (flag, address) in [client, quorum, election] {

@@ -183,6 +183,7 @@ async fn probe(handle: Handle, server: IpAddr, component: Component, path: &'sta
         Err(error) => Err(format!("{error:#}")),
     };
     let mut probe = Probe { server, component, metrics, listing: Listing::Listed(Vec::new()), version: None };
+
     let is_server = component == Component::Cluster && probe.metrics.is_ok();
     if is_server || probe.is_leader() {
         let path = if is_server { LOCAL_PROBLEMS_PATH } else { PROBLEMS_PATH };

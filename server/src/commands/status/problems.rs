@@ -34,11 +34,13 @@ pub(super) fn list(facts: &Facts, now: u64) -> Vec<Problem> {
     problems.extend(no_ready_agent(facts, &problems));
     problems.extend(hosts.iter().filter_map(|host| of_certificate(host, now)));
     problems.extend(encryption_advice(facts, hosts));
+
     if let Some(rehearsal) = facts.view.rehearsal {
         // A rehearsal makes no backups, so none is overdue.
         problems.push(rehearsal_advice(rehearsal));
         return ProblemList::from_iter(problems).problems;
     }
+
     problems.extend(of_backup(facts.view.last_backup.as_ref(), hosts, now));
     let keys = &facts.view.keys;
     for (rotated_at, former_key) in [
@@ -126,6 +128,7 @@ fn of_server(facts: &Facts, server: &Server) -> Vec<Problem> {
             remedy,
         )];
     }
+
     let failed_member = facts
         .member_of(server)
         .filter(|failed_member| !is_serving(failed_member.state) && !has_lost_majority(facts));
@@ -145,6 +148,7 @@ fn of_component(facts: &Facts, server: &Server, probe: &Probe) -> Vec<Problem> {
     let critical = |kind: ProblemKind, cause: String, remedy: &str| {
         Problem::critical(kind, subject_of(server), cause, remedy)
     };
+
     if let Err(why) = &probe.metrics {
         // After a restart, the elected components don't answer until ZooKeeper has a quorum.
         if Component::ELECTED.contains(&probe.component) && has_lost_majority(facts) {
@@ -157,6 +161,7 @@ fn of_component(facts: &Facts, server: &Server, probe: &Probe) -> Vec<Problem> {
             &remedy,
         )];
     }
+
     let mut problems = match &probe.listing {
         Listing::Listed(_) => listed_by(facts, probe),
         Listing::Unsupported => of_earlier_version(facts, server, probe.component),
@@ -165,6 +170,7 @@ fn of_component(facts: &Facts, server: &Server, probe: &Probe) -> Vec<Problem> {
             vec![critical(ProblemKind::ListIncomplete, cause, &format!("try again, and see {LOG} there"))]
         }
     };
+
     if let Some(count) = probe.get("mesos_tepui_secrets_unreadable").filter(|count| *count > 0.0) {
         let remedy = "restore keys/secrets.key from another server, or set them again";
         problems.push(critical(
@@ -218,6 +224,7 @@ fn of_leaders(facts: &Facts) -> Vec<Problem> {
         Problem::critical(ProblemKind::NoLeader, Subject::cluster(), cause, remedy)
     };
     let see_log = format!("see {LOG}");
+
     if facts.leader_of(Component::Master).is_none() {
         let remedy = match facts.view.storage.embedded_server() {
             Some(server) => format!("it needs the server {server}"),
@@ -230,6 +237,7 @@ fn of_leaders(facts: &Facts) -> Vec<Problem> {
         };
         return vec![no_leader("there is no leading master, so no task can start", &remedy)];
     }
+
     let mut problems = Vec::new();
     for scheduler in [Component::Marathon, Component::Chronos] {
         if facts.leader_of(scheduler).is_none() {

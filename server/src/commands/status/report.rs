@@ -32,6 +32,7 @@ pub(super) fn status(facts: &Facts, reader: &Reader, now: u64) -> Status {
         }
     }
     let (advice, problems): (Vec<Problem>, Vec<Problem>) = problems.into_iter().partition(Problem::is_advice);
+
     let view = &facts.view;
     let leader = facts.leader_of(Component::Master).map(|probe| probe.server);
     let mut status = Status {
@@ -50,6 +51,7 @@ pub(super) fn status(facts: &Facts, reader: &Reader, now: u64) -> Status {
         rehearsal: view.rehearsal,
         is_restricted: matches!(reader, Reader::Member(_)),
     };
+
     if !status.is_restricted {
         let first_to_expire = facts.hosts.iter().flatten().min_by_key(|host| host.certificate_until);
         status.next_certificate =

@@ -99,6 +99,7 @@ impl Host {
         if stage != former_stage {
             tracing::info!(?stage, "encryption between hosts");
         }
+
         let mut report = HostReport { view: view.stamp(), stage, committed_at, ..HostReport::default() };
         if stage != Stage::Off {
             self.maintain(view, &mut report);
@@ -110,6 +111,7 @@ impl Host {
         } else {
             return;
         }
+
         let is_ready = self.state.peers.get(&self.address).is_some_and(|peer| peer.is_ready);
         let refusal = (stage.is_committed() && (!is_ready || report.key.is_none())).then(|| {
             "its tunnels to the other hosts don't work yet; see `tepui network encryption`".to_owned()
@@ -132,6 +134,7 @@ impl Host {
         self.look_up();
         report.ports.clone_from(&self.lookups.ports);
         report.mtu = tunnel::interface_mtu(self.address);
+
         let loaded = self.load_keys();
         let mut warnings = Vec::new();
         if let Err(error) = self.store(view) {
@@ -143,10 +146,12 @@ impl Host {
                 "check that --work_dir is writable",
             ));
         }
+
         let settings = self.settings(view);
         let maintained =
             self.tunnels.maintain(&settings, self.keys.as_ref().map(|keys| keys.private.as_str()));
         let findings = tunnel::inspect_tunnel(&settings);
+
         match loaded.and(maintained) {
             Ok(reception) => {
                 report.key = self.keys.as_ref().map(|keys| keys.public.clone());
@@ -160,6 +165,7 @@ impl Host {
         }
         report.closed_port =
             findings.closed_port.map(|found| Fault { cause: found.cause, remedy: found.remedy });
+
         if let Some(found) = findings.bypassed {
             warnings.push(Problem::warning(
                 ProblemKind::FirewallMissesTunnel,

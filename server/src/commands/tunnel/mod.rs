@@ -33,6 +33,7 @@ pub async fn start(
 ) -> Result<JoinSet<()>, CommandError> {
     let mut tasks = JoinSet::new();
     let Some(address) = tunnel_address(member.address) else { return Ok(tasks) };
+
     let host = Box::new(Host::open(member, address, agent.as_ref().map(|config| config.port)));
     if let Some(config) = agent {
         config.host_refusal = Some(host.refusal.subscribe());
@@ -41,6 +42,7 @@ pub async fn start(
     let host = run_round(host, &view)
         .await
         .ok_or_else(|| failed(anyhow::anyhow!("failed to restore the tunnels")))?;
+
     tasks.spawn(send_reports(
         member.clone(),
         address,
@@ -122,6 +124,7 @@ async fn send_reports(
 ) {
     let mut reload = JoinSet::new();
     reload.spawn(client.follow_files());
+
     let mut failures = 0_usize;
     while reports.changed().await.is_ok() {
         let Some(report) = reports.borrow_and_update().clone() else { continue };
@@ -135,6 +138,7 @@ async fn send_reports(
             timeout: REPORT_TIMEOUT,
             ..json_request(&format!("{REPORT_PATH}?host={address}"), &report)
         };
+
         for _ in &servers {
             match exchange::<()>(&client, &servers[failures % servers.len()], &request).await {
                 Ok(()) => break,

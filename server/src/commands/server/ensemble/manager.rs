@@ -155,12 +155,14 @@ impl Runner {
             self.silent_since.clear();
             return Ok(None);
         };
+
         let planned = membership(plan::members(&view.storage), view.settings.ports);
         // A member on a spare server gets a new highest ID, so a difference means an unfinished replacement.
         if committed.last_id() != planned.last_id() {
             process.reconfigure(&planned).await?;
             return Ok(None);
         }
+
         let servers = self.shared.handle.servers().await;
         let now = Instant::now();
         let live: Vec<_> =
@@ -169,12 +171,14 @@ impl Runner {
         for address in servers.iter().map(|server| server.address).filter(|address| !live.contains(address)) {
             self.silent_since.insert(address, was_silent_since.get(&address).copied().unwrap_or(now));
         }
+
         let mut dead = Vec::new();
         for (address, since) in &self.silent_since {
             if now - *since >= DEAD_AFTER {
                 dead.push(*address);
             }
         }
+
         let Some(next_storage) = plan::replacement(view, &live, &dead) else { return Ok(None) };
         // The replaced member stops if it is still running, so the others must be a quorum without it.
         let mut kept_members = plan::members(&next_storage).to_vec();

@@ -73,6 +73,7 @@ async fn test_all_servers(
     Extension(caller): Extension<Caller>,
 ) -> Result<Json<Vec<ReceiverTest>>, ErrorResponse> {
     require_admin(&handle, &caller).await?;
+
     let mut tests = JoinSet::new();
     for address in handle.peers().into_iter().chain([handle.address()]) {
         let handle = handle.clone();
@@ -89,6 +90,7 @@ async fn test_all_servers(
             })
         });
     }
+
     let mut results: Vec<ReceiverTest> = tests.join_all().await.into_iter().flatten().collect();
     results.sort_by(|a, b| a.server.cmp(&b.server));
     Ok(Json(results))

@@ -58,6 +58,7 @@ pub(super) fn of_change(sender: &str, change: &Change) -> Message {
     };
     let problems = sorted(&change.problems);
     let resolved = sorted(&change.resolved);
+
     let mut counts = Vec::new();
     match problems.len() {
         0 => {}
@@ -67,10 +68,12 @@ pub(super) fn of_change(sender: &str, change: &Change) -> Message {
     if !resolved.is_empty() {
         counts.push(format!("{} resolved", resolved.len()));
     }
+
     let open_lines = problems.iter().map(|problem| format!("{}: {problem}", problem.severity.as_str()));
     let resolved_lines =
         resolved.iter().map(|problem| format!("resolved: {} (was: {})", problem.subject, problem.cause));
     let lines: Vec<String> = open_lines.chain(resolved_lines).take(MAX_LINES).collect();
+
     // In a code block, the chat services apply no markup.
     let mut text = format!("{}: {}\n```\n", inert(sender, MAX_SENDER_BYTES), counts.join(", "));
     for line in &lines {
@@ -78,6 +81,7 @@ pub(super) fn of_change(sender: &str, change: &Change) -> Message {
         text.push('\n');
     }
     text += "```";
+
     let omitted = problems.len() + resolved.len() - lines.len();
     if omitted > 0 {
         text += &format!("\nand {omitted} more; `tepui status` lists the open problems");

@@ -90,6 +90,7 @@ impl Notifier {
     /// Follows the list of problems until it is cancelled. Returns at once without `--notify_url`.
     pub async fn follow_problems(self, handle: Handle, zookeeper: Access) {
         let Some(webhook) = &self.0.webhook else { return };
+
         let interval = (self.0.delay / 8).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         // A random ID of this process: `RandomState` has random keys.
         let process = RandomState::new().hash_one(handle.address());
@@ -101,11 +102,13 @@ impl Notifier {
             let state = PeerState { process, is_failing: retry_at.is_some(), announced: tracker.announced() };
             self.0.state.send_replace(Some(state));
             tokio::time::sleep(interval).await;
+
             let facts = collector.collect(&handle, &zookeeper).await;
             // This comes last, so that it includes what a peer has sent during the probes.
             let peers = api::fetch_peer_states(&handle).await;
             let now = Instant::now();
             tracker.update(now, Observation::new(&facts, authority::now()), &peers);
+
             let outcome = match tracker.due(now) {
                 None => Ok(()),
                 Some(_) if retry_at.is_some_and(|time| now < time) => continue,
@@ -116,6 +119,7 @@ impl Notifier {
                 }
             };
             retry_at = outcome.is_err().then(|| Instant::now() + interval * RETRY_POLLS);
+
             let problem = outcome.err().map(|error| {
                 receiver_problem(
                     ProblemKind::NotifyFailed,

@@ -116,6 +116,7 @@ impl Tracker {
     ) {
         // This server sends if the deliveries of all peers with a lower address fail.
         self.is_sender = peers.range(..self.address).all(|(_, peer)| peer.is_failing);
+
         let Observation { mut findings, silent } = observation;
         for (topic, entry) in &mut self.entries {
             if let Some(finding) = findings.remove(topic) {
@@ -127,6 +128,7 @@ impl Tracker {
                 entry.presence = Presence::GoneSince(now);
             }
         }
+
         let needs_summary = now < self.started + self.delay;
         // The findings that are left are new topics.
         for (topic, finding) in findings {
@@ -142,9 +144,11 @@ impl Tracker {
             };
             self.entries.insert(topic, entry);
         }
+
         let processes = peers.values().map(|peer| peer.process).collect();
         let has_lost_peer = !self.processes.is_subset(&processes);
         self.processes = processes;
+
         let mut missed_count = 0;
         self.entries.retain(|topic, entry| {
             entry.follow_peers(self.address, topic, peers);
@@ -155,6 +159,7 @@ impl Tracker {
             if has_lost_peer && was_due && matches!(entry.announcer, Announcer::Nobody | Announcer::Pending) {
                 entry.announcer = Announcer::Uncertain;
             }
+
             // A problem that is gone before anyone tried to announce it is forgotten.
             match (entry.presence, entry.announcer) {
                 (Presence::GoneSince(_), Announcer::Nobody) => false,
