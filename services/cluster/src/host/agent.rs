@@ -29,6 +29,7 @@ pub async fn open_agent(
 ) -> Result<Membership, ClusterError> {
     files::create_dir(layout.root())?;
     let _lock = files::lock(layout.root())?;
+
     let stored_member = match Membership::reopen(layout, HostKind::Agent) {
         // The key still identifies a host whose membership is damaged.
         Err(ClusterError::Authority(CaError::Content { .. })) if token_text.is_some() => None,
@@ -42,12 +43,14 @@ pub async fn open_agent(
             return join_as_agent(layout, &token, choose_address(ip, &resolve(&token).await)?).await;
         }
     };
+
     let token = member.spare_token(token_text)?;
     if has_moved(member.address, ip) {
         let remedy = "give --join with a new token from `tepui token create agent`";
         let token = token.ok_or(ClusterError::AddressChanged { joined: member.address, remedy })?;
         return join_as_agent(layout, &token, choose_address(ip, &resolve(&token).await)?).await;
     }
+
     let mut servers = member.endpoints();
     for hint in token.iter().flat_map(JoinToken::endpoints) {
         if !servers.contains(&hint) {
@@ -58,6 +61,7 @@ pub async fn open_agent(
     let Ok(outcome) = tokio::time::timeout(CHECK_IN_TIMEOUT, check_in(&member, servers)).await else {
         return Ok(member);
     };
+
     match (outcome, token) {
         (Ok(admission), token) => {
             let stored = store_certificate(layout, &admission);
@@ -112,6 +116,7 @@ async fn join_as_agent(
     let read_key = || HostKey::read(&layout.tls()).map(|key| key.public()).ok();
     let former_key = read_key();
     let admission = join(layout, token, address, HostKind::Agent).await;
+
     // The key of a removed host is replaced. Its agent was marked gone, so it needs a new id too. Volumes stay.
     let state_dir = layout.root().join(OWN_STATE_DIR);
     let link = if state_dir.is_dir() { &state_dir } else { layout.root() }.join(AGENT_ID_LINK);
@@ -120,6 +125,7 @@ async fn join_as_agent(
     if former_key.is_some() && former_key != read_key() && is_own_link {
         files::remove(&link)?;
     }
+
     // Checked only now, since even a failed join may have replaced the key.
     let admission = admission?;
     store_certificate(layout, &admission)?;

@@ -54,6 +54,7 @@ impl Follower {
             let port = member.view.settings.ports.master;
             poller.master.set_address(Some(HostPort { host: server.host.clone(), port }));
         }
+
         let mut follower =
             Follower { view: poller.view.subscribe(), master: poller.master.clone(), tasks: JoinSet::new() };
         let reload_files = poller.client.follow_files();
@@ -108,6 +109,7 @@ impl Poller {
             if has_answered && self.view.current().generation == generation {
                 continue;
             }
+
             match self.check_in().await {
                 Ok(()) => generation = self.view.current().generation,
                 Err(error) if error.reason() == Some(Reason::NotMember) => return error,
@@ -174,6 +176,7 @@ impl Poller {
             let request = HttpRequest { timeout, ..HttpRequest::get(path) };
             let polled = exchange::<Announcement>(&self.client, server, &request).await;
             let Ok(announcement) = polled else { return tag.is_some() };
+
             problems::clear(PROBLEM_SOURCE);
             self.renew_after_outage().await;
             tag = Some(announcement.tag());
@@ -181,6 +184,7 @@ impl Poller {
             if self.view.current().is_newer_than(&announcement.view) {
                 return true;
             }
+
             let is_restored = announcement.view.generation != generation;
             let master = self.master_address(server, &announcement);
             if self.view.accept(announcement.view).await.is_err() || master.is_none() {

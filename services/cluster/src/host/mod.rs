@@ -96,12 +96,14 @@ async fn join(
     kind: HostKind,
 ) -> Result<Admission, ClusterError> {
     token.require_kind(kind.into())?;
+
     let dir = layout.tls();
     let mut servers = Servers::of_cluster(token.endpoints());
     let remedy = "write it into the token as HOST[:PORT], between @ and /";
     let ca = servers.fetch_ca(&token.fingerprint).await.map_err(|error| error.suggest_address(remedy))?;
     files::create_dir(&dir)?;
     files::replace(&dir.join(CA_FILE), &ca, files::PUBLIC)?;
+
     let request =
         |key: HostKey| JoinRequest::signed(token, Claim::Host(applicant(address, kind, &key)), &key);
     let first_request = request(HostKey::read_or_create(&dir)?)?;
@@ -111,6 +113,7 @@ async fn join(
             outcome = servers.post(&dir.join(CA_FILE), JOIN_PATH, &first_request).await;
         }
     }
+
     match outcome {
         // The host's key was revoked, so retry with a new one.
         Err(error) if error.reason() == Some(Reason::NotMember) => {

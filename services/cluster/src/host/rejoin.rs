@@ -26,10 +26,12 @@ pub(super) async fn reopen(
     let has_moved = has_moved(member.address, host.ip);
     let has_stores = member.view.storage.embedded_server() == Some(member.address);
     let options = HostOptions { ip: if has_moved { host.ip } else { Some(member.address) }, ..host.clone() };
+
     if is_fenced(&layout) {
         let token = token.ok_or_else(|| ClusterError::ServerRemoved(layout.root().to_owned()))?;
         return join_as_server(&layout, &options, &token).await;
     }
+
     if let Some(token) = &token
         && ((has_moved && !has_stores) || must_join_again(&mut member, token).await?)
     {
@@ -41,6 +43,7 @@ pub(super) async fn reopen(
             outcome => return outcome,
         }
     }
+
     if has_moved {
         // Without --ip, the address may only be late at boot.
         if !has_stores || host.ip.is_none() {
@@ -54,6 +57,7 @@ pub(super) async fn reopen(
         }
         change_address(&mut member, host).await?;
     }
+
     write_server_certificate(&layout, member.address, &host.names)?;
     Ok(member)
 }

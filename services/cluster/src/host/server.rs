@@ -69,16 +69,19 @@ pub(super) async fn join_as_server(
     let address = choose_address(host.ip, &resolve(token).await)?;
     // An invalid name must not use up the token.
     certificate_names(address, &host.names)?;
+
     let previous = Membership::read(layout).ok().flatten();
     if previous.is_some() && HostKey::read(&layout.tls()).is_err() {
         new_key(layout)?;
     }
+
     let admission = join(layout, token, address, HostKind::Server).await?;
     let previous = previous.map(|member| member.view).filter(|view| view.id == admission.view.id);
     // The token leads to a cluster from before a restore that this server has already seen.
     if previous.as_ref().is_some_and(|view| view.generation > admission.view.generation) {
         return Err(ClusterError::OtherCluster(layout.root().to_owned()));
     }
+
     // If the leader has the same record of this server as before, it still counts on this server's stores, so they stay.
     let record_id = |view: &ClusterView| view.server(address).map(|server| (view.generation, server.number));
     let has_same_record = previous.is_some_and(|view| record_id(&view) == record_id(&admission.view));
@@ -86,6 +89,7 @@ pub(super) async fn join_as_server(
         let aside = server_dir::set_stores_aside(layout)?;
         tracing::info!(%address, "joined the cluster again; the previous state of this server is in {}", aside.display());
     }
+
     ServerRecord::remember_token(layout, address, token)?;
     let keys = admission.keys.ok_or_else(|| ClusterError::Damaged("keys".to_owned()))?;
     commit(layout, host, address, &keys, admission.view)
@@ -106,6 +110,7 @@ pub async fn restore(
     if Membership::read(layout)?.is_some() {
         return Err(ClusterError::NotEmpty(layout.root().to_owned()));
     }
+
     let mut state = State::load(records)?;
     let former_servers = state.view().addresses();
     let address = choose_address(host.ip, &former_servers)?;
@@ -117,6 +122,7 @@ pub async fn restore(
         state.restore(server, now());
         keys.clone()
     };
+
     let copies = records.clone().into_iter().map(|(key, value)| RecordChange::Put { key, value });
     write_store(layout, copies.chain(state.take_changes()).collect()).await?;
     commit(layout, host, address, &keys, state.view().clone())

@@ -39,6 +39,7 @@ impl Acme {
         self.gateways.insert(gateway.clone(), Gateway { issuer, last_call: now });
         self.gateways.retain(|_, entry| now.abs_diff(entry.last_call) <= GATEWAY_TIMEOUT);
         self.locks.retain(|_, holder| self.gateways.contains_key(holder.as_str()));
+
         let mut reply = AcmeReply::default();
         match action {
             AcmeAction::List => {

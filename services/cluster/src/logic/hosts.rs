@@ -66,6 +66,7 @@ impl State {
             self.host(address).filter(|host| host.key == applicant.key && host.info.kind == applicant.kind);
         let is_repeated = known_host.is_some_and(|host| host.token.as_deref() == Some(token));
         let token_version = self.ledger.valid_token(token, applicant.kind.into(), is_repeated, now)?.version;
+
         if known_host.is_some() {
             self.ledger.hosts.update(&address.to_string(), |host| host.token = Some(token.to_owned()));
             self.extend_certificate(address, now + CERTIFICATE_LIFETIME);
@@ -77,6 +78,7 @@ impl State {
             self.revoke_host(address, now);
             self.add_host(applicant, Some(token), now);
         }
+
         if !is_repeated {
             self.ledger.count_use(token);
         }
@@ -93,6 +95,7 @@ impl State {
     fn check_applicant(&self, applicant: &Applicant, token: &str, token_version: u64) -> Result<(), Refusal> {
         let address = applicant.address;
         self.refuse_production_host(address)?;
+
         let is_local_cluster = self.view.servers.iter().all(|server| server.address.is_loopback());
         let is_special =
             address.is_unspecified() || address.is_multicast() || address != address.to_canonical();
@@ -101,6 +104,7 @@ impl State {
                 format!("{address} and the servers can't reach each other; give --ip with another address");
             return Err(Reason::Invalid.because(why));
         }
+
         // Otherwise a removed host would return at its next start, with the token in its configuration.
         if self.ledger.removed.rows().values().any(|host| {
             !host.may_return && host.address.parse() == Ok(address) && host.version > token_version
@@ -114,6 +118,7 @@ impl State {
         if self.is_revoked(&applicant.key) {
             return Err(Reason::NotMember.because("the key of this host was revoked; join with a new key"));
         }
+
         let Some(Host { info, token: first_token, .. }) = self.host_with_key(&applicant.key) else {
             return Ok(());
         };
@@ -163,6 +168,7 @@ impl State {
         if self.view.former_servers.contains(&address) {
             self.change_view().former_servers.retain(|former| *former != address);
         }
+
         let name: String = name.chars().filter(char::is_ascii_graphic).take(MAX_NAME_LENGTH).collect();
         if kind == HostKind::Server {
             let view = self.change_view();
@@ -173,6 +179,7 @@ impl State {
                 has_started: false,
             });
         }
+
         let info = HostInfo {
             address: address.to_string(),
             name,

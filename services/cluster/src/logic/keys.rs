@@ -42,6 +42,7 @@ impl State {
                         format!("the overlap must be {MIN_OVERLAP} seconds to {} days", MAX_OVERLAP / DAY);
                     return Err(Reason::Invalid.because(why));
                 }
+
                 self.new_keys.insert(key.to_string(), sealed);
                 if let Some(authorities) = authorities {
                     self.change_view().keys.authorities = authorities.into();
@@ -109,6 +110,7 @@ impl State {
                 return;
             }
         };
+
         // Apply the effects of entering the next phase.
         match (rotation.key, next_phase) {
             (RotatedKey::Token, Phase::Overlap) => keys.token_since = now,

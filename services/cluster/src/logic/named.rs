@@ -199,6 +199,7 @@ impl Ledger {
             .filter_map(Member::of)
             .filter(|member| member.names.contains(name))
             .collect();
+
         if members.iter().any(|member| member.names.contains(own_name)) {
             let why = format!("{name} is the authority's own host, which can't be removed");
             return Err(Reason::Conflict.because(why));
@@ -207,6 +208,7 @@ impl Ledger {
             let why = format!("no member or token has the name {name}; `tepui ca list` shows them");
             return Err(Reason::NotFound.because(why));
         }
+
         self.tokens.retain(|token| !has_name(token));
         members.iter().for_each(|member| self.revoke_host(member.names.first(), 0, now));
         Ok(members.iter().map(|member| member.until).max())

@@ -45,11 +45,13 @@ async fn list(handle: &Handle, log: &AuditLog, query: &Query) -> Result<AuditEnt
     if query.get("local") == Some("true") || handle.peers().is_empty() {
         return Ok(log.list(query).await?);
     }
+
     let ListQuery { words, state, offset, limit, .. } = ListQuery::new(|name| query.get(name));
     // Any server may hold all entries up to the end of the page, so each is asked for that many.
     let end = offset.saturating_add(limit);
     let peer_query =
         format!("local=true&q={}&state={}&limit={end}", encode(&words.join(" ")), encode(&state));
+
     let mut requests = JoinSet::new();
     for peer in handle.peers() {
         let client = handle.client().clone();
@@ -70,12 +72,14 @@ async fn list(handle: &Handle, log: &AuditLog, query: &Query) -> Result<AuditEnt
             })
         });
     }
+
     let mut merged = log.list(&Query::parse(&peer_query)).await?;
     for peer_entries in requests.join_all().await {
         merged.entries.extend(peer_entries.entries);
         merged.has_more |= peer_entries.has_more;
         merged.problem = merged.problem.or(peer_entries.problem);
     }
+
     merged.entries.sort_by(|a, b| b.time.cmp(&a.time));
     merged.has_more |= merged.entries.len() > end;
     merged.entries = merged.entries.into_iter().skip(offset).take(limit).collect();

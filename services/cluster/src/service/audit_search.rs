@@ -49,6 +49,7 @@ pub(super) async fn search(
         address: address.to_string(),
         component,
     };
+
     let servers = if query.get("local") == Some("true") { Vec::new() } else { view.addresses() };
     let mut requests = JoinSet::new();
     for address in servers {
@@ -63,6 +64,7 @@ pub(super) async fn search(
                 ("chronos", ports.chronos),
             ]);
         }
+
         for (component, port) in components {
             let path = if component == "cluster" { PATH } else { "/audit" };
             let path = format!("{path}?local=true&{}", filter.to_query());

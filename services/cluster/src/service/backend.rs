@@ -79,6 +79,7 @@ impl Backend {
                 outcome
             }
         };
+
         handle.0.leading.send_replace(None);
         serving::problems::clear(PROBLEM_SOURCE);
         outcome
@@ -102,6 +103,7 @@ async fn contend(handle: &Handle, election: &ZooKeeper, stop: watch::Receiver<bo
     let info = json!({ "address": { "ip": handle.address(), "port": handle.ports().cluster } }).to_string();
     let candidate =
         CandidateInfo { leader: host_port(handle.address(), handle.ports().cluster).into(), info };
+
     loop {
         let mut leadership = election.contend(candidate.clone());
         let is_elected = |status: &Leadership| status.term().is_some_and(|term| term.lease.holds());
@@ -109,6 +111,7 @@ async fn contend(handle: &Handle, election: &ZooKeeper, stop: watch::Receiver<bo
         let Some((lease, session)) = won.and_then(|won| Some((won.lease, won.session?))) else {
             return ClusterError::Ended;
         };
+
         let term =
             Term { handle, store: Box::new(ZooKeeperStore::new(session, STORE_NAME)), lease: lease.clone() };
         let is_over = |status: &Leadership| status.term().is_none_or(|status| !status.lease.is(&lease));
@@ -116,6 +119,7 @@ async fn contend(handle: &Handle, election: &ZooKeeper, stop: watch::Receiver<bo
             outcome = term.lead(true, stop.clone()) => outcome,
             _ = async { leadership.wait_for(is_over).await.is_ok() } => Ok(()),
         };
+
         handle.0.leading.send_replace(None);
         serving::problems::clear(PROBLEM_SOURCE);
         match outcome {

@@ -83,11 +83,13 @@ async fn start(
     let permit = permits.try_acquire_owned().map_err(|_| {
         ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, "Too many downloads are running; try again later")
     })?;
+
     // The blocking task holds the permit, since it continues when the client disconnects.
     let (program, permit) = blocking(move || (Program::open(), permit)).await?;
     let Program { file, size, checksum } = program.map_err(|error| {
         ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &format!("Failed to read {PROGRAM}: {error}"))
     })?;
+
     let (sender, chunks) = mpsc::channel(1);
     background::spawn(async move {
         if timeout(DOWNLOAD_TIMEOUT, send(file, sender, stall_timeout)).await.flatten().is_err() {
@@ -95,6 +97,7 @@ async fn start(
         }
         drop(permit);
     });
+
     let headers = [
         (CONTENT_TYPE, "application/octet-stream".to_owned()),
         (CONTENT_LENGTH, size.to_string()),

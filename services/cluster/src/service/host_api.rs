@@ -96,6 +96,7 @@ async fn join(
             .because("this is `tepui server`; join it with `tepui agent --join`")
             .into());
     };
+
     let address = host.address;
     let kind = host.kind;
     let hash = token::hash(&secret);
@@ -103,16 +104,19 @@ async fn join(
     audit::set_target([format!("{address} with token {id}")]);
     verified?;
     super::token_api::require_maker(&handle, &id).await?;
+
     // A joining server may take over the address of a server that no longer answers.
     let mut dead_server = handle.0.view.current().server(address).map(|server| server.number);
     if dead_server.is_some() && (kind != HostKind::Server || handle.is_reachable(address).await) {
         dead_server = None;
     }
+
     let peer = client.peer();
     let accepted = handle.call(Call::Join { token: hash, host, dead_server }).await;
     let accepted =
         accepted.inspect_err(|error| tracing::warn!(%address, %peer, id, "refused a host: {error}"))?;
     tracing::info!(%address, ?kind, %peer, id, "a host has joined");
+
     let keys = Keys::read(handle.layout())?;
     let admission = admit(&handle, &keys, address, accepted).await?;
     Ok(Json(Admission { keys: (kind == HostKind::Server).then_some(keys), ..admission }))
@@ -163,6 +167,7 @@ async fn view(
     if !matches!(client.tls_peer(), TlsPeer::Certified(_)) {
         return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, "A host certificate is required").into());
     }
+
     let query = Query::parse(uri.query().unwrap_or_default());
     let mut view = handle.view();
     let mut master = handle.0.master.leader();
@@ -174,6 +179,7 @@ async fn view(
             () = tokio::time::sleep(LONG_POLL) => {}
         }
     }
+
     let revoked = handle.0.revoked.borrow().clone().unwrap_or_default();
     if query.get("key").is_some_and(|key| revoked.binary_search(&key.to_owned()).is_ok()) {
         return Err(Reason::NotMember.because("this host was removed").into());
@@ -189,6 +195,7 @@ async fn stopped(
     let address =
         report.name.parse().map_err(|_| Reason::Invalid.because("the name is not an IP address"))?;
     audit::set_target([address]);
+
     let keys = Keys::read(handle.layout())?;
     let ca = keys.get(KeyFile::CaCertificate);
     let key = report.certificate.and_then(|pem| authority::certified_key(ca, &pem, address, now()));
@@ -197,6 +204,7 @@ async fn stopped(
             ErrorResponse::new(StatusCode::UNAUTHORIZED, "The signature of that host is required").into()
         );
     }
+
     let leader = handle.0.master.leader().borrow().clone();
     let leader = leader.ok_or_else(|| Reason::Unavailable.because("there is no leading master"))?;
     let request = json_request("/volumes", &serde_json::json!({"host_stopped": address}));

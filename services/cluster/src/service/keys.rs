@@ -213,11 +213,13 @@ async fn step(handle: &Handle, names: &[String], key: RotatedKey) -> Result<(), 
     let Some((rotation, server)) = view.keys.rotation(key).zip(view.server(handle.address())) else {
         return Ok(());
     };
+
     if !rotation.confirmed.contains(&server.number) {
         let sealed: String =
             handle.call(Call::Rotate(key, KeyCall::Fetch { id: rotation.id.clone() })).await?;
         let secret = sealing_key(handle)?.unseal(SEAL_CONTEXT, &sealed);
         let secret = secret.ok_or_else(|| ClusterError::Damaged(format!("key/{key}")))?;
+
         let member = Membership { view: view.clone(), ..handle.0.member.clone() };
         let names = names.to_vec();
         let phase = rotation.phase;
@@ -231,6 +233,7 @@ async fn step(handle: &Handle, names: &[String], key: RotatedKey) -> Result<(), 
     } else if !rotation.is_phase_over(&view, now()) {
         return Ok(());
     }
+
     let confirm = KeyCall::Confirm { id: rotation.id.clone(), phase: rotation.phase, server: server.number };
     handle.0.view.accept(handle.call(Call::Rotate(key, confirm)).await?).await
 }

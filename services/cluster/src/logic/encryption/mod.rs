@@ -152,6 +152,7 @@ impl State {
         if report.ports.len() > MAX_EXEMPT_PORTS || report.key.as_deref().is_some_and(|key| !is_key(key)) {
             return Err(Reason::Invalid.because("the report has an invalid key, or too many ports"));
         }
+
         // Running hosts outrank a backup.
         let record = &self.view.encryption;
         let is_ahead = report.stage.is_committed() && ![Stage::On, report.stage].contains(&record.stage);
@@ -163,6 +164,7 @@ impl State {
             self.enter(report.stage, now);
             self.change_view().encryption.restored_at = Some(now);
         }
+
         let twin = self
             .members()
             .find(|(address, peer)| *address != host && peer.key.is_some() && peer.key == report.key);
@@ -173,6 +175,7 @@ impl State {
                 remedy: "delete wireguard/key in its work directory, and restart it".to_owned(),
             });
         }
+
         self.update_peer(host, source, &report, now);
         self.reports.by_host.insert(host, (now, report));
         self.advance_encryption(now);
@@ -181,6 +184,7 @@ impl State {
 
     fn update_peer(&mut self, host: Ipv4Addr, source: IpAddr, report: &HostReport, now: u64) {
         let Some(stored) = self.view.encryption.peers.get(&host) else { return };
+
         let mut peer = stored.clone();
         peer.ports.clone_from(&report.ports);
         peer.mtu = report.mtu.or(peer.mtu);
@@ -189,6 +193,7 @@ impl State {
             peer.nat_address = tunnel_address(source).filter(|source| *source != host);
         }
         peer.key = report.key.clone().or(peer.key);
+
         if !peer.is_ready && self.view.encryption.stage.is_committed() && report.fault.is_none() {
             // Neither a host that is down nor another new agent holds it up.
             peer.is_ready = self.members().all(|(address, other)| {
@@ -201,6 +206,7 @@ impl State {
                 }
             });
         }
+
         if peer != *stored {
             self.change_view().encryption.peers.insert(host, peer);
         }
@@ -218,6 +224,7 @@ impl State {
         if self.view.encryption.peers.values().any(is_expired) {
             self.change_view().encryption.peers.retain(|_, peer| !is_expired(peer));
         }
+
         let works = |host: Ipv4Addr| {
             self.confirmation(host, now).is_some_and(|report| {
                 report.fault.is_none()
@@ -229,6 +236,7 @@ impl State {
             self.reports.are_due(now)
                 || self.members().all(|(host, _)| self.confirmation(host, now).is_some())
         };
+
         let next = match self.view.encryption.stage {
             Stage::Preparing if all_work() => Stage::Routing,
             Stage::Routing if all_work() => Stage::On,

@@ -38,6 +38,7 @@ impl State {
     pub(crate) fn encryption_problems(&self, now: u64) -> Vec<Problem> {
         let stage = self.view.encryption.stage;
         let subject = |host| Subject::new("host", self.name_of(host));
+
         let mut problems = Vec::new();
         let mut pairs = BTreeSet::new();
         for host in self.reports.by_host.keys().copied() {
@@ -66,6 +67,7 @@ impl State {
             }
         }
         problems.extend(pairs.into_iter().take(MAX_PAIRS).map(|pair| self.broken_pair(pair, now)));
+
         if matches!(stage, Stage::Preparing | Stage::Routing) && self.reports.are_due(now) {
             let cause = "encryption waits for it, since it is down or runs an earlier version";
             let remedy = "start, upgrade or remove it";
@@ -73,6 +75,7 @@ impl State {
                 |host| Problem::critical(ProblemKind::EncryptionPending, subject(host), cause, remedy);
             problems.extend(self.unconfirmed(now).map(pending));
         }
+
         if matches!(stage, Stage::Preparing | Stage::Closing) {
             // No traffic depends on the tunnels.
             problems.iter_mut().for_each(|problem| problem.severity = Severity::Warning);
@@ -87,6 +90,7 @@ impl State {
             .find_map(|host| Some((host, self.reports.current(*host, now)?.closed_port.as_ref()?)));
         let is_behind_nat =
             |host| self.view.encryption.peers.get(host).is_some_and(|peer| peer.nat_address.is_some());
+
         let (cause, remedy) = if let Some((host, fault)) = closed {
             (format!("on {host}, {}", fault.cause), format!("on {host}, {}", fault.remedy))
         } else if pair.iter().all(is_behind_nat) {
@@ -99,6 +103,7 @@ impl State {
             );
             ("WireGuard's packets don't arrive".to_owned(), remedy)
         };
+
         Problem::critical(
             ProblemKind::TunnelDown,
             Subject::new("tunnel", format!("{first} to {second}")),
