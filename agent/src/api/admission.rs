@@ -40,6 +40,7 @@ pub(super) fn admit(
         None => api.policy().confinement(&[Path::root()], caller.principal.as_deref()),
     };
     let confinement = confinement.map_err(|why| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &why))?;
+
     let requested_user =
         process.command.and_then(|command| command.user.as_deref()).filter(|user| !user.is_empty());
     let joined_default_executor =
@@ -49,18 +50,21 @@ pub(super) fn admit(
     {
         confinement.check_user(user).map_err(forbidden)?;
     }
+
     if let Some((parent, restrictions)) = process.parent.zip(confinement.restrictions()) {
         let has_user_namespace = check_parent(view, parent, restrictions)?;
         if !process.is_session && view.nested_count(parent) >= MAX_NESTED {
             let violation = format_args!("The task would have more than {MAX_NESTED} nested containers");
             restrictions.require(Rule::BeyondQuota, violation).map_err(forbidden)?;
         }
+
         // A default executor has an empty root filesystem only if it runs in a user namespace.
         if joined_default_executor.is_some() && !has_user_namespace {
             let violation = "a session in a default executor would expose the host's files";
             restrictions.require(Rule::NoImage, violation).map_err(forbidden)?;
         }
     }
+
     Ok(confinement)
 }
 

@@ -22,6 +22,7 @@ pub(super) async fn find(api: &Api, path: &str, caller: &Caller) -> Result<Attac
         api.check_action(caller, Action::AccessMesosLog)?;
         return Ok(log(api).into_iter().collect());
     }
+
     let paths = &api.context.paths;
     let path = |depth: usize| format!("/{}", segments[..depth].join("/"));
     let client_sandboxes = paths.client_sandboxes().to_string_lossy().into_owned();
@@ -33,6 +34,7 @@ pub(super) async fn find(api: &Api, path: &str, caller: &Caller) -> Result<Attac
         let sandbox = locate(paths, &SandboxName::of_run(RunId::of_client(container).into()));
         return Ok(AttachedPaths::from([(path(client_segments.len() + 1), sandbox)]));
     }
+
     // A path that names no run has no candidates, so the result is empty.
     let (depth, candidates) = run_names(&segments, paths).unwrap_or_default();
     for name in candidates {
@@ -42,6 +44,7 @@ pub(super) async fn find(api: &Api, path: &str, caller: &Caller) -> Result<Attac
                 Some(logs) => check_logs(api, caller, logs)?,
                 None => check_sandbox(api, caller, &run.container).await?,
             }
+
             let mut attached_paths = AttachedPaths::from([(path(depth), paths.sandbox(&run).into())]);
             if let [TASKS, name, ..] = segments[depth..] {
                 let container = match &logs {
@@ -55,15 +58,18 @@ pub(super) async fn find(api: &Api, path: &str, caller: &Caller) -> Result<Attac
                 let sandbox = container.map(|container| paths.sandbox_of_group_task(&run, &container));
                 attached_paths.extend(sandbox.map(|sandbox| (path(depth + 2), sandbox.into())));
             }
+
             if let [CONTAINERS, _, ..] = segments[depth..] {
                 let nested = client_within(&*api.view(caller).await?, &run, &segments[depth..]);
                 attached_paths.extend(
                     nested.map(|(extra_depth, name)| (path(depth + extra_depth), locate(paths, &name))),
                 );
             }
+
             return Ok(attached_paths);
         }
     }
+
     Ok(AttachedPaths::new())
 }
 
@@ -130,6 +136,7 @@ fn run_names(segments: &[&str], paths: &Paths) -> Option<(usize, Vec<RunName>)> 
         };
         return Some((6, ids.into_iter().flatten().map(latest_run).collect()));
     }
+
     let sandboxes = paths.sandboxes().to_string_lossy().into_owned();
     let sandboxes = files::segments(&sandboxes);
     match *segments.strip_prefix(sandboxes.as_slice())? {

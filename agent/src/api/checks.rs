@@ -228,17 +228,21 @@ impl Api {
             serving::audit::set_is_change(false);
         }
         serving::audit::set_target(container_of(call, kind).map(containers::id_of));
+
         if kind != Type::ReadFile {
             self.admit_restricted(caller)?;
         }
+
         let container = container_of(call, kind);
         if container.is_none_or(|id| id.parent.is_none()) {
             // Calls about the agent and about standalone containers concern no team.
             serving::audit::set_default_path(Path::root());
         }
+
         let check = call_check(kind, container.is_some_and(|id| id.parent.is_some()));
         let admitted = self.context.policy.now().admit(&caller.subject(), check, None);
         admitted.map_err(|denied| self.refusal(&denied, READWRITE))?;
+
         match (check, container) {
             (Check::Objects(actions), Some(id)) => {
                 let id = containers::id_of(id);
@@ -299,10 +303,12 @@ impl Api {
             ContainerOwner::Executor(objects) => objects.as_slice(),
             ContainerOwner::Standalone | ContainerOwner::Unknown => &[Object::user("root", Path::root())],
         };
+
         serving::audit::add_paths(objects.iter().map(|object| object.path.clone()));
         if let (ContainerOwner::Executor(_), Some(object)) = (&owner, objects.first()) {
             serving::audit::set_summary(format!("{verb} {}", object.path));
         }
+
         let mut needs = Vec::new();
         let is_task = matches!(owner, ContainerOwner::Executor(_));
         let pairs = actions.iter().flat_map(|action| objects.iter().map(|object| (*action, object)));
@@ -322,6 +328,7 @@ impl Api {
                 _ => (action, object.clone()),
             });
         }
+
         // Mesos: 404 for an unknown container, whatever the client may do.
         let is_unknown = matches!(owner, ContainerOwner::Unknown);
         self.permit(caller, needs)

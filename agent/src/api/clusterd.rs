@@ -111,6 +111,7 @@ async fn raise_memory_limit(
     let id = call.container_id.flattened();
     serving::audit::set_target([id.as_str()]);
     serving::audit::set_default_path(security::access::Path::root());
+
     // No offer and no quota covers the additional memory, as with a standalone container.
     api.check_action(caller, Action::LaunchStandalone)?;
     if call.container_id.parent.is_some() {
@@ -118,10 +119,12 @@ async fn raise_memory_limit(
             "'update_container_memory_limit.container_id' must identify a top-level task container",
         ));
     }
+
     let limit = Milli::from_f64(call.memory_limit.value).filter(|limit| *limit > Milli::ZERO);
     let limit = limit.ok_or_else(|| {
         bad_request("'update_container_memory_limit.memory_limit.value' must be positive and finite")
     })?;
+
     api.context.containers.raise_memory_limit(&id, to_bytes(limit)).await.map_err(|error| match error {
         JoinError::NotRunning => unknown(&id),
         JoinError::Refused(why) => bad_request(why),

@@ -80,6 +80,7 @@ pub(super) async fn kill(
         let message = format!("Container '{id}' cannot be found (or is already killed)");
         return Err(ErrorResponse::new(StatusCode::NOT_FOUND, &message));
     }
+
     let signal_error = |why: &str| {
         let message = format!("Unable to send signal to container: {why}");
         ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &message)
@@ -87,10 +88,12 @@ pub(super) async fn kill(
     if !(0..=SIGRTMAX).contains(&signal) {
         return Err(signal_error("Invalid argument"));
     }
+
     // An exec session gets its signal directly.
     if api.context.sessions.signal(&id, signal) {
         return Ok(empty(StatusCode::OK));
     }
+
     let is_api_launched = view.containers.get(&id).is_some_and(|container| container.is_of_client());
     let grace = match signal {
         SIGKILL => Some(Duration::ZERO),

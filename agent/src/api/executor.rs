@@ -63,6 +63,7 @@ pub(super) async fn handle(
     let client = api.context.executor_access.admit(request.headers(), connection.peer().ip()).await?;
     api.need_recovered()?;
     need_post(request.method())?;
+
     let headers = request.headers().clone();
     let media = media::content_type(&headers)?;
     let call: Call = calls::decode(media, &api.executor_bodies.read(request).await?).map_err(bad_request)?;
@@ -70,6 +71,7 @@ pub(super) async fn handle(
     let executor = ExecutorId::from(&call.executor_id);
     let call = parse(call, &framework, &executor)
         .map_err(|why| bad_request(format!("Failed to validate Executor::Call: {why}")))?;
+
     // An unknown call goes to the event loop without an event, so that its sender is checked before the 501.
     let (event, stream) = match call {
         ParsedCall::Heartbeat => return Ok(empty(StatusCode::ACCEPTED)),
@@ -85,6 +87,7 @@ pub(super) async fn handle(
             (Some(event), Some((events, media)))
         }
     };
+
     let is_unknown = event.is_none();
     let container = client.container(&framework, &executor);
     let call = ExecutorCall { framework: framework.clone(), executor: executor.clone(), container, event };
@@ -99,6 +102,7 @@ pub(super) async fn handle(
             ErrorResponse::new(StatusCode::FORBIDDEN, &client.refusal(&framework, &executor))
         }
     })?;
+
     // An executor keeps a connection for its calls, which must stay open while idle.
     connection.keep_when_idle();
     match stream {
@@ -117,6 +121,7 @@ pub(super) fn parse(
     let required = |name: &str| format!("Expecting '{name}' to be present");
     // Mesos: an unknown number or name counts as a missing type.
     let kind = call.r#type.and_then(|kind| Type::try_from(kind).ok()).ok_or_else(|| required("type"))?;
+
     let framework = framework.clone();
     let executor = executor.clone();
     match kind {

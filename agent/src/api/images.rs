@@ -24,9 +24,11 @@ pub(super) async fn handle(
         _ => return Err(not_found()),
     };
     need_method(&request.method, &[Method::GET, Method::POST])?;
+
     let repository = required(query.get("repository"), "repository")?.to_owned();
     let image = ImageId { repository, digest: digest.parse::<Digest>().map_err(bad_request)? };
     let blob: Digest = blob.parse::<Digest>().map_err(bad_request)?;
+
     let ticket = request.headers.get(TICKET_HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let sharing =
         api.context.image_sharing.as_ref().filter(|sharing| sharing.is_valid_ticket(ticket, &image));
@@ -36,10 +38,12 @@ pub(super) async fn handle(
             "The request has no valid ticket for this image",
         ));
     };
+
     if request.method == Method::POST {
         blocking(move || store.recheck_blob(&image, &blob)).await?;
         return Ok(empty(StatusCode::OK));
     }
+
     let offset =
         range_start(&request.headers).ok_or_else(|| bad_request("Expected a Range such as bytes=1024-"))?;
     match store.serve(image, blob, offset).await {

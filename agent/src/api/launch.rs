@@ -28,6 +28,7 @@ pub(super) async fn launch(
         // Same message as in Mesos.
         return Err(bad_request("The provided ContainerInfo is not supported"));
     }
+
     let id = id_of(&call.container_id);
     let view = api.view(&caller).await?;
     let container = view.resolve(&id);
@@ -40,14 +41,17 @@ pub(super) async fn launch(
     if parent.as_ref().is_some_and(|parent| !view.is_live(parent)) {
         return Err(no_parent(&call.container_id));
     }
+
     let process = NewProcess { parent: parent.as_ref(), command: call.command.as_ref(), is_session: false };
     admit(api, &view, &caller, &process)?;
     drop(view);
+
     let task = Arc::new(describe(&call));
     let launched = tokio::select! {
         launched = api.context.reader.launch(ClientLaunch { container, task, caller }) => launched,
         () = connection.server_ends() => None,
     };
+
     match launched.ok_or_else(agent_ending)? {
         Ok(()) => Ok(empty(StatusCode::OK)),
         Err(LaunchError::Refused(ClientLaunchError::Exists)) => Ok(empty(StatusCode::ACCEPTED)),

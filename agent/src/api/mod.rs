@@ -173,11 +173,13 @@ impl Api {
         if cors.as_ref().is_some_and(|grant| grant.is_preflight) {
             return serving::responses::with_cors(empty(StatusCode::OK), cors);
         }
+
         let accepts_gzip = serving::gzip::is_accepted(request.headers());
         let route_match = serving::routes::find(ROUTES, PROCESS, request.uri().path());
         let route = route_match.as_ref().ok().map(|route_match| route_match.route);
         // Requests through the master carry no credentials: the master watches those for revocation itself.
         let revocation = serving::Revocation::of_credentials(self.guard.authenticator(), request.headers());
+
         let respond = |request: Request<RequestBody>| async {
             audit::set_is_change(route.is_some_and(|route| route.may_change(request.uri())));
             if matches!(route, Some(Route::Network { .. } | Route::Process(_))) {
@@ -189,6 +191,7 @@ impl Api {
             };
             response.unwrap_or_else(Into::into)
         };
+
         let response = std::pin::pin!(self.audit.record(request, connection.peer().ip(), respond));
         let response = revocation.guard(response).await;
         serving::responses::with_cors(finish(response, accepts_gzip, &self.budget, &connection).await, cors)
@@ -204,6 +207,7 @@ impl Api {
     ) -> Result<Response<Body>, ErrorResponse> {
         let query = Query::parse(request.uri().query().unwrap_or_default());
         let route_match = route_match?;
+
         // Following the logs of many tasks takes many reads. Operator calls and searches are counted when their
         // type or size is known.
         let is_read =
@@ -214,6 +218,7 @@ impl Api {
             self.admit_restricted(&caller)?;
         }
         self.check_route(route_match.route, request.uri(), &caller)?;
+
         match route_match.route {
             Route::Operator => operator::handle(self, request, &query, caller, connection).await,
             Route::Executor => executor::handle(self, request, connection).await,
@@ -305,11 +310,13 @@ impl Api {
             .guard
             .admit(request, realm, |listed: &str| disables_route(listed, route))
             .map_err(serving::refusals::unauthenticated)?;
+
         // Mesos ignores credentials in a realm that requires none. Grants need them there, too.
         let is_open = self.context.policy.now().grants.is_open();
         if principal.is_none() && !is_open {
             principal = self.guard.optional_principal(request.headers());
         }
+
         let caller = Caller::of(principal, connection.peer().ip());
         audit::set_caller(&caller);
         if !matches!(route, Some(Route::Executor | Route::Health | Route::Images)) {

@@ -47,10 +47,12 @@ pub(super) async fn handle(
         let why = "Testing a 'name' requires POST /api/network, which needs permission to run commands";
         return Err(bad_request(why));
     }
+
     api.check_container(caller, &ContainerId::new(id), network_actions(takes_name), None).await?;
     let (container, target) = find_target(api, &*api.view(caller).await?, id)?;
     let containerizer = &*api.context.containers;
     let network = containerizer.network().ok_or_else(|| not_running(&container))?;
+
     let internal_error = |why: String| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why);
     let report = match query.get("ports").map(parse_ports).transpose()? {
         Some(ports) => network.check_listeners(target, ports).await,
@@ -59,6 +61,7 @@ pub(super) async fn handle(
             network.diagnose(Target { server, ..target }, read("/etc/hosts"), read("/etc/resolv.conf")).await
         }
     };
+
     let report = report.map_err(|error| internal_error(error_chain(&error)))?;
     let json = serde_json::to_vec(&report).map_err(|error| internal_error(error.to_string()))?;
     Ok(with_type(StatusCode::OK, media::JSON, json.into()))
@@ -81,8 +84,10 @@ pub(super) async fn listeners(
     // Not 404, with which older agents answer.
     let container =
         container.ok_or_else(|| ErrorResponse::new(StatusCode::CONFLICT, "The task is not running"))?;
+
     api.check_container(caller, &container, &[Action::ViewContainer], None).await?;
     let (_, target) = find_target(api, &view, container.as_str())?;
+
     let unknown =
         || ErrorResponse::new(StatusCode::NOT_IMPLEMENTED, "This host can't list the sockets of the task");
     let network = api.context.containers.network().ok_or_else(unknown)?;
@@ -93,6 +98,7 @@ pub(super) async fn listeners(
         .filter(|row| row.is_running())
         .filter_map(|row| row.pid)
         .collect();
+
     let listeners = network.listeners(target, processes, host).await;
     let listeners = listeners
         .map_err(|error| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &error_chain(&error)))?;
@@ -167,6 +173,7 @@ async fn read_file(
         cwd: Some("/".into()),
         ..JoinRequest::default()
     };
+
     let reading = async {
         // The process is killed when it is dropped.
         let Joined { ends, process: _process, .. } =
@@ -174,6 +181,7 @@ async fn read_file(
         let mut ends = ends.into_iter();
         // Without a terminal, the ends are stdin, stdout and stderr, in this order.
         let output = ends.nth(1).ok_or("it can't be joined without a terminal")?;
+
         let receiving = blocking(move || {
             let mut text = Vec::new();
             copy::receive_content(&mut File::from(output).take(MAX_FILE_SIZE), &mut text).map(|()| text)
@@ -182,5 +190,6 @@ async fn read_file(
             receiving.await.map_err(|_| "the agent is shutting down")?.map_err(|error| error.to_string())?;
         Ok::<String, String>(String::from_utf8_lossy(&text).into_owned())
     };
+
     timeout(READ_TIMEOUT, reading).await.unwrap_or_else(|_| Err("the container is not responding".to_owned()))
 }

@@ -34,6 +34,7 @@ pub(super) async fn handle(
     let headers = request.headers().clone();
     let format = media::agent_content_type(&headers)?;
     let accepted = media::agent_accept(&headers, true)?;
+
     // Only ATTACH_CONTAINER_INPUT may stream its request.
     let content_type = match format {
         BodyFormat::Message(content_type) => content_type,
@@ -48,15 +49,18 @@ pub(super) async fn handle(
             .await;
         }
     };
+
     let body = api.bodies.read(request).await?;
     if let Some(response) = Box::pin(clusterd::handle(api, content_type, &body, &caller)).await? {
         return Ok(response);
     }
+
     let call: Call = media::decode_body(content_type, &body).map_err(bad_request)?;
     if call.r#type() == Type::AttachContainerInput {
         let why = "Expecting 'Content-Type' to be application/recordio for ATTACH_CONTAINER_INPUT call";
         return Err(ErrorResponse::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, why));
     }
+
     let kind = validate(&call)?;
     let permit = api.check_call(&call, kind, &caller).await?;
     if is_change(kind) {
@@ -64,6 +68,7 @@ pub(super) async fn handle(
         let id = id.as_ref().map(ContainerId::as_str);
         tracing::info!(container = id, "{} called by {}", kind.as_str_name(), caller.name);
     }
+
     let stream = match kind {
         Type::AttachContainerOutput => {
             process_io::attach_output(api, &caller, call.attach_container_output, &headers, query, connection)
@@ -101,6 +106,7 @@ async fn respond(
     if let Some(response) = process_api::agent_call(&pages, &call, media).await? {
         return Ok(response);
     }
+
     let kind = call.r#type();
     match kind {
         Type::Unknown => Err(not_implemented()),

@@ -22,6 +22,7 @@ pub(super) fn json(about: &ServerInfo, view: &ClientView, paths: &Paths, master:
         o.text("pid", &about.pid);
         o.text("hostname", &settings.info.hostname);
         o.texts("capabilities", &settings.capabilities);
+
         o.resources("resources", &*view.total);
         o.resources_by_role("", &view.total, |o, name, resources| o.resources(name, resources));
         o.resources_by_role("_full", &view.total, |o, name, resources| o.full_resources(name, resources));
@@ -32,19 +33,23 @@ pub(super) fn json(about: &ServerInfo, view: &ClientView, paths: &Paths, master:
         o.resources_by_role("_allocated", &view.used_resources(), |o, name, resources| {
             o.resources(name, resources);
         });
+
         o.texts::<&str>("resource_providers", []);
         o.attributes(&settings.info.attributes);
         o.message_if("domain", settings.info.domain.as_ref());
+
         if view.rights.may(Action::ViewFlags, &access::Object::cluster()) {
             o.flags(&about.config.flags);
             // Mesos: this flag is repeated at the top level. There is no `log_dir`, since the agent logs only to standard error.
             let log = about.config.external_log_file.as_ref().map(|file| file.to_string_lossy());
             o.text_if("external_log_file", log.as_deref());
         }
+
         if view.registered {
             o.text_if("master_hostname", master);
         }
         o.text_if("problem", view.problem.as_deref());
+
         o.objects("frameworks", view.frameworks.values(), |o, row| framework(o, row, view, paths));
         o.objects("completed_frameworks", &view.completed_frameworks, |o, row| {
             framework(o, row, view, paths);

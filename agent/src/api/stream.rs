@@ -24,6 +24,7 @@ pub(super) fn respond<M: V1Message + 'static>(
 ) -> Response<Body> {
     let (records, body) = mpsc::channel(1);
     let heartbeat = media::encode_record(format.media(), heartbeat);
+
     background::spawn(async move {
         let mut ticks = interval_at(Instant::now() + interval, interval);
         loop {
@@ -41,6 +42,7 @@ pub(super) fn respond<M: V1Message + 'static>(
             }
         }
     });
+
     let mut response = Response::new(Body::records(ReceiverStream::new(body)));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static(format.content_type()));

@@ -31,6 +31,7 @@ pub(super) async fn handle(
 ) -> Result<Response<Body>, ErrorResponse> {
     api.need_recovered()?;
     let transfers = api.context.transfers.as_ref().ok_or_else(|| bad_request("This agent has no volumes"))?;
+
     if query.get("action") == Some("order") {
         if caller.principal.as_deref() != Some(SERVER_PRINCIPAL) {
             return Err(ErrorResponse::new(StatusCode::FORBIDDEN, "Only the master orders transfers"));
@@ -41,12 +42,14 @@ pub(super) async fn handle(
         let progress = transfers.advance(order).await.map_err(refusal)?;
         return Ok(with_type(StatusCode::OK, media::JSON, json!(progress).to_string().into()));
     }
+
     let field = |name: &str| required(query.get(name), name).map(str::to_owned);
     let volume = VolumeRef { role: field("role")?, name: field("volume")? };
     serving::audit::add_paths([serving::audit::path_of_volume(&volume.role, &volume.name)]);
     api.permit(caller, vec![(Action::CreateVolume, Object::role(&volume.role))])?;
     // Chunks of an authorized transfer are not audited one by one.
     serving::audit::set_is_change(false);
+
     let offset = field("offset")?.parse::<u64>().map_err(bad_request)?;
     let job = transfers.find(&volume, &field("run")?).map_err(refusal)?;
     if query.get("action") == Some("read") {
@@ -55,6 +58,7 @@ pub(super) async fn handle(
             None => empty(StatusCode::ACCEPTED),
         });
     }
+
     let chunk = CHUNKS.read(request).await?;
     // This thread frees the buffer, since mimalloc is slow to reuse blocks that other threads have freed.
     let shared = chunk.clone();

@@ -69,11 +69,13 @@ pub(super) async fn change(
     let id = required(query.get("id"), "id")?;
     let entry =
         visible_entries(api, caller).await?.into_iter().find(|entry| entry.id == id).ok_or_else(missing)?;
+
     serving::audit::set_target([&entry.volume]);
     serving::audit::add_paths([serving::audit::path_of_volume(&entry.role, &entry.volume)]);
     if let Some(verb @ ("purge" | "restore")) = query.get("action") {
         serving::audit::set_summary(format!("{verb} the volume {}", entry.volume));
     }
+
     let trash = Trash::new(&api.context.paths);
     // Both actions take the data out of the trash.
     let owner = Object { name: entry.principal.clone(), ..Object::role(&entry.role) };
@@ -106,6 +108,7 @@ pub(super) async fn change(
         }
         _ => return Err(bad_request("'action' must be purge or restore")),
     };
+
     // `false` means that the entry has left the trash in the meantime.
     match outcome {
         Ok(true) => Ok(empty(StatusCode::OK)),

@@ -114,6 +114,7 @@ fn check_container(call: &Call, kind: Type, id: &v1::ContainerId) -> Result<(), 
     };
     // Only launches have more to check. Their `ContainerInfo` is optional, so `container` stays an `Option`.
     let Some(container) = container.map(Option::as_ref) else { return Ok(()) };
+
     let name = kind.as_str_name().to_ascii_lowercase();
     if container
         .is_some_and(|container| container.r#type() == ContainerType::Docker && container.docker.is_none())
@@ -121,6 +122,7 @@ fn check_container(call: &Call, kind: Type, id: &v1::ContainerId) -> Result<(), 
         let why = "DockerInfo 'docker' is not set for DOCKER typed ContainerInfo";
         return Err(format!("'{name}.container' is invalid: {why}"));
     }
+
     let is_deep = id.parent.as_ref().is_some_and(|parent| parent.parent.is_some());
     let shares_cgroups = container.and_then(|container| container.linux_info.as_ref()?.share_cgroups);
     let deep_prefix = "containers nested at the second level or greater cannot";

@@ -71,6 +71,7 @@ pub(super) async fn compare(
 ) -> Result<Response<Body>, ErrorResponse> {
     let path = required(query.get("volume"), "volume")?.parse::<VolumePath>().map_err(bad_request)?;
     audit_volume(&path);
+
     let overwrites = query.get("action") == Some("overwrite");
     if overwrites {
         serving::audit::set_summary(format!("overwrite changed files in the volume {path}"));
@@ -82,6 +83,7 @@ pub(super) async fn compare(
         serving::audit::set_summary(format!("compare a project with the volume {path}"));
     }
     api.permit(caller, vec![(Action::CreateVolume, Object::role(path.role()))])?;
+
     let listing: Listing = serde_json::from_slice(body).map_err(bad_request)?;
     let store = NamedVolumes::new(&api.context.paths);
     if let Some(action @ ("list" | "inspect")) = query.get("action") {
@@ -91,6 +93,7 @@ pub(super) async fn compare(
             .map_err(|error| refusal(&error))?;
         return Ok(with_type(StatusCode::OK, media::JSON, json!(copied).to_string().into()));
     }
+
     let find = if overwrites { NamedVolumes::allow_overwrite } else { NamedVolumes::find_conflicts };
     let conflicts =
         blocking(move || find(&store, &path, &listing)).await?.map_err(|error| refusal(&error))?;
@@ -109,13 +112,16 @@ pub(super) async fn locate(
     serving::audit::set_summary(format!("look for the host paths of the stack /{stack}"));
     let object = Object::role(stack);
     serving::audit::add_paths([object.path.clone()]);
+
     let policy = api.context.policy.now();
     let allowed_dirs = host_paths::allowed(&api.config, policy.grants.restrictions_at(&object.path));
     api.permit(caller, vec![(Action::CreateVolume, object)])?;
+
     let paths: Vec<String> = serde_json::from_slice(body).map_err(bad_request)?;
     if paths.len() > MAX_LOCATED_PATHS {
         return Err(bad_request(format!("Expecting up to {MAX_LOCATED_PATHS} paths")));
     }
+
     let counts_only_files = query.get("count") == Some("files");
     let describe = move |path: String| {
         Some((path.clone(), host_paths::describe(path.as_ref(), &allowed_dirs, counts_only_files)?))
@@ -137,6 +143,7 @@ pub(super) async fn change(
     if let Some(verb @ ("create" | "delete")) = query.get("action") {
         serving::audit::set_summary(format!("{verb} the volume {path}"));
     }
+
     let object = Object::role(path.role());
     let store = NamedVolumes::new(&api.context.paths);
     let outcome = match required(query.get("action"), "action")? {
@@ -148,6 +155,7 @@ pub(super) async fn change(
             let team = api.context.policy.now().grants.team_id(&object.path).cloned();
             // For this action the ACL file matches on the volume's creator, which a named volume doesn't record.
             api.permit(caller, vec![(Action::DestroyVolume, Object { name: None, ..object })])?;
+
             let may_erase = query.get("erase") != Some("false");
             let deadline = Instant::now() + RELEASE_TIMEOUT;
             loop {
@@ -168,5 +176,6 @@ pub(super) async fn change(
             ));
         }
     };
+
     outcome.map(|()| empty(StatusCode::OK)).map_err(|error| refusal(&error))
 }

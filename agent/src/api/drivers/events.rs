@@ -23,6 +23,7 @@ pub(super) async fn forward(
     let warn = |problem: String| {
         api.drivers.warnings.warn(&driver.peer, format!("executor '{}' {problem}", run.executor));
     };
+
     let mut translator = ToExecutor::new(is_reregistration);
     let mut link = Some(link);
     let sending = async {
@@ -36,6 +37,7 @@ pub(super) async fn forward(
             {
                 warn(format!("will not survive a restart of the agent: can't save its address: {why}"));
             }
+
             if event.launch_group.is_some() {
                 warn("can't get a task group: the driver doesn't support them".to_owned());
             }
@@ -46,6 +48,7 @@ pub(super) async fn forward(
             }
         }
     };
+
     tokio::select! {
         () = sending => {}
         () = outgoing.close_requested() => return,

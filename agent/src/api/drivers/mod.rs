@@ -120,12 +120,14 @@ async fn handle(
         api.drivers.warnings.warn(connection.peer().ip(), why);
         ErrorResponse::new(status, why)
     };
+
     if !api.drivers.is_enabled {
         return Err(refuse(StatusCode::NOT_FOUND, "This agent was started with --no-libmesos"));
     }
     if envelope.receiver != PROCESS {
         return Err(refuse(StatusCode::NOT_FOUND, "The message is not addressed to the agent"));
     }
+
     // A firewall rule against executors is one against drivers, too.
     api.admit(&request, Some(Route::Executor), None, &connection)?;
     let client = api.context.executor_access.admit(request.headers(), connection.peer().ip()).await;
@@ -134,10 +136,12 @@ async fn handle(
                    --authenticate_http_executors requires";
         api.drivers.warnings.warn(connection.peer().ip(), why);
     })?;
+
     let peer = Peer::of(request.headers(), &connection).map_err(bad_request)?;
     let port = request.extensions().get::<NetworkPort>().cloned();
     let driver = DriverAddress::new(peer, port, &api.about);
     let body = api.executor_bodies.read(request).await?;
+
     let call = |framework: FrameworkId, executor: ExecutorId| {
         let container = client.container(&framework, &executor);
         ExecutorCall { framework, executor, container, event: None }
@@ -147,6 +151,7 @@ async fn handle(
         Ok(()) => connection.keep_when_idle(),
         Err(why) => api.drivers.warnings.warn(&driver.peer, format!("dropped {}: {why}", envelope.name)),
     }
+
     // Mesos: 202 for every message to a known process.
     Ok(empty(StatusCode::ACCEPTED))
 }
@@ -161,15 +166,18 @@ async fn on_message(
 ) -> Result<(), String> {
     let FromExecutor { call: message, is_again } = FromExecutor::decode(name, body)?;
     let call = new_call((&message.framework_id).into(), (&message.executor_id).into());
+
     match parse(message, &call.framework, &call.executor)? {
         ParsedCall::Subscribe(unacknowledged) => {
             // If the recovery doesn't finish in time, `find_run` reports the error.
             let mut recovery = api.about.recovery.clone();
             let _ = tokio::time::timeout(RECOVERY_TIMEOUT, recovery.wait_for(Option::is_some)).await.is_ok();
+
             let run = find_run(api, &call).await?;
             let Err(why) = register(api, driver, call, run, unacknowledged, is_again).await else {
                 return Ok(());
             };
+
             // Mesos: an executor that is unknown, or registers twice, is shut down.
             send(api, driver, &shutdown()).await?;
             Err(why)
@@ -210,6 +218,7 @@ async fn register(
     if is_reregistration && DriverAddress::load(&api.context.paths, &run).await.as_ref() != Some(driver) {
         return Err(format!("another driver was registered for executor '{}'", call.executor));
     }
+
     // Connect before subscribing, so that a driver that can't be reached changes nothing.
     let link = driver.connect(api).await?;
     {
@@ -220,6 +229,7 @@ async fn register(
             None => registered.insert(run.clone(), driver.clone()),
         };
     }
+
     let container = Some(run.container.clone());
     let registration = Registration { api: api.clone(), run, driver: driver.clone() };
     let outgoing = ConnectionHandle::outgoing(driver.peer.reply_address());
@@ -229,6 +239,7 @@ async fn register(
     let event =
         Some(Event::ExecutorSubscribed { connection: events.id, framework, executor, unacknowledged });
     apply(api, ExecutorCall { container, event, ..call }).await?;
+
     background::spawn(events::forward(registration, link, events, outgoing, is_reregistration));
     Ok(())
 }

@@ -19,6 +19,7 @@ pub(super) fn snapshot(about: &ServerInfo, view: &View, context: &AgentContext) 
     if let Some(is_connected) = coordination::is_zookeeper_connected() {
         metrics.gauge_count("tepui/zookeeper/connected", usize::from(is_connected));
     }
+
     let containers = &context.containers.metrics();
     metrics.gauge("slave/uptime_secs", about.since.elapsed().as_secs_f64());
     if let Some(duration) = *about.recovery.borrow() {
@@ -28,9 +29,11 @@ pub(super) fn snapshot(about: &ServerInfo, view: &View, context: &AgentContext) 
     metrics.gauge_count("tepui/agent/has_problem", usize::from(view.problem.is_some()));
     metrics.gauge_count("slave/frameworks_active", view.frameworks.len());
     metrics.gauge("slave/executor_directory_max_allowed_age_secs", view.garbage_age.as_secs_f64());
+
     tasks(&mut metrics, view);
     counters(&mut metrics, view);
     resources(&mut metrics, &view.settings.total, &view.used_resources());
+
     metrics.counter("containerizer/mesos/container_destroy_errors", containers.destroy_errors);
     metrics.counter("containerizer/mesos/provisioner/remove_container_errors", containers.rootfs_errors);
     metrics.timer("containerizer/mesos/provisioner/docker_store/image_pull_ms", &containers.pulls);
@@ -39,6 +42,7 @@ pub(super) fn snapshot(about: &ServerInfo, view: &View, context: &AgentContext) 
     let bytes = |size: u64| usize::try_from(size).unwrap_or(usize::MAX);
     metrics.gauge_count("containerizer/fetcher/cache_size_total_bytes", bytes(containers.fetch_cache_limit));
     metrics.gauge_count("containerizer/fetcher/cache_size_used_bytes", bytes(containers.fetch_cache_used));
+
     if let Some(sharing) = &context.image_sharing {
         let traffic = sharing.store.traffic();
         metrics.counter("tepui/images/bytes_from_registries", traffic.from_registries);
@@ -46,6 +50,7 @@ pub(super) fn snapshot(about: &ServerInfo, view: &View, context: &AgentContext) 
         metrics.counter("tepui/images/bytes_to_agents", traffic.to_agents);
         metrics.gauge_count("tepui/images/blob_cache_bytes", bytes(sharing.cache_bytes()));
     }
+
     metrics
 }
 
@@ -59,6 +64,7 @@ fn tasks(metrics: &mut Snapshot, view: &View) {
     ] {
         metrics.gauge_count(key, view.tasks().filter(|task| task.state.name() == state).count());
     }
+
     let mut registering = 0;
     let mut running = 0;
     let mut terminating = 0;
@@ -72,9 +78,11 @@ fn tasks(metrics: &mut Snapshot, view: &View) {
             ExecutorStage::Ended => {}
         }
     }
+
     metrics.gauge_count("slave/executors_registering", registering);
     metrics.gauge_count("slave/executors_running", running);
     metrics.gauge_count("slave/executors_terminating", terminating);
+
     let running_tasks = view.tasks().filter(|task| task.stage == Stage::Running && task.container.is_some());
     let tasks_with_rootfs = running_tasks.filter(|task| task.info.container.is_some());
     let infos = view.running_executors().filter_map(|executor| executor.kind.info());

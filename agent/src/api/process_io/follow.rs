@@ -177,6 +177,7 @@ pub(super) async fn follow(
     let mut ended = pin!(ended);
     let watcher = FileWatcher::new();
     let mut has_task_ended = false;
+
     loop {
         // Watch the paths in each round, since rotation may have replaced the files.
         for followed in &output.0 {
@@ -184,6 +185,7 @@ pub(super) async fn follow(
                 watcher.watch(&followed.path, WatchFlags::MODIFY | WatchFlags::MOVE_SELF);
             }
         }
+
         let reading = spawn_blocking(move || {
             let pieces = output.read();
             (output, pieces)
@@ -191,16 +193,19 @@ pub(super) async fn follow(
         // Fails only when the agent stops.
         let Ok((returned_output, pieces)) = reading.await else { return };
         output = returned_output;
+
         let is_idle = pieces.is_empty();
         for piece in pieces {
             if client.send(piece).await.is_err() {
                 return;
             }
         }
+
         if output.0.iter().any(|followed| followed.has_gap) {
             close_connection();
             return client.closed().await;
         }
+
         // This read began after the task's exit, so no output is left.
         if is_idle && has_task_ended {
             return;

@@ -43,6 +43,7 @@ pub(in crate::api) async fn forward(
 ) -> Result<Response<Body>, ErrorResponse> {
     let id = required(query.get("container_id"), "container_id")?;
     audit::set_target(Some(ContainerId::new(id)));
+
     // A refusal is returned only below, so that its audit entry has a summary, too.
     let permit = api.check_container(caller, &ContainerId::new(id), FORWARD_ACTIONS, None).await;
     let view = api.view(caller).await?;
@@ -54,9 +55,11 @@ pub(in crate::api) async fn forward(
             port.map_or(format!("forward to {path}"), |port| format!("forward to {path}:{port}")),
         );
     }
+
     let permit = permit?;
     let (container, target) = find_target(api, &view, id)?;
     admit(api, &view, caller, &NewProcess { parent: Some(&container), command: None, is_session: true })?;
+
     let Some(port) = query.get("port") else { return Ok(empty(StatusCode::OK)) };
     let port: u16 = port.parse().map_err(|_| bad_request("Expecting a port number in 'port'"))?;
     let network = api.context.containers.network().ok_or_else(|| not_running(&container))?;
@@ -66,6 +69,7 @@ pub(in crate::api) async fn forward(
         .map_err(|error| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &error_chain(&error)))?;
     let (from_server, to_server) =
         connected.and_then(register).map_err(|error| refusal(port, &error))?.into_split();
+
     let (client, output) = mpsc::channel(1);
     background::spawn(async move {
         let relay = async { tokio::try_join!(download(from_server, &client), upload(body, to_server)) };

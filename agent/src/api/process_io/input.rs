@@ -106,6 +106,7 @@ async fn write(
         Err(ErrorResponse::new(StatusCode::REQUEST_TIMEOUT, "The body took too long to arrive"))
     })?;
     let first = first.ok_or_else(|| bad_request("Received EOF while reading request body"))?;
+
     let kind = validate(&first)?;
     if kind != Type::AttachContainerInput {
         let name = kind.as_str_name();
@@ -113,18 +114,21 @@ async fn write(
         return Err(ErrorResponse::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, &why));
     }
     single_message(accepted, kind)?;
+
     let permit = api.check_call(&first, kind, caller).await?;
     let first = required(first.attach_container_input, "attach_container_input")?;
     if first.r#type() != attach_container_input::Type::ContainerId {
         return Err(bad_request("Expecting 'attach_container_input.type' to be CONTAINER_ID"));
     }
     let id = required(first.container_id, "attach_container_input.container_id")?;
+
     let view = api.view(caller).await?;
     let id = view.resolve(&containers::id_of(&id));
     let is_task = view.is_task(&id);
     let is_in_live_root =
         id.as_str().split_once('.').is_some_and(|(root, _)| view.is_live(&ContainerId::new(root)));
     drop(view);
+
     let mut input = api.context.sessions.input(&id).await.map_err(|error| match error {
         InputError::Taken => ErrorResponse::new(StatusCode::CONFLICT, &error.to_string()),
         // Mesos: 500, from which its CLI concludes that the session has ended.
@@ -136,6 +140,7 @@ async fn write(
         InputError::Join(JoinError::Refused(_)) if !is_task => no_switchboard(),
         InputError::Join(error) => not_joined(&error),
     })?;
+
     tokio::select! {
         done = apply_records(calls, &mut input) => done,
         denied = permit.revoked() => Err(denied.into()),

@@ -36,11 +36,13 @@ pub(in crate::api) async fn launch_session(
     if !view.is_live(&parent) {
         return Err(containers::no_parent(&call.container_id));
     }
+
     let id = view.resolve(&containers::id_of(&call.container_id));
     if view.is_live(&id) {
         // Mesos: the container was launched already.
         return Ok(empty(StatusCode::ACCEPTED));
     }
+
     let format = media::agent_accept(headers, true)?;
     let command: CommandInfo = call.command.unwrap_or_default();
     let process = NewProcess { parent: Some(&parent), command: Some(&command), is_session: true };
@@ -48,6 +50,7 @@ pub(in crate::api) async fn launch_session(
     // Only the user needs a policy check: a session inherits everything else from its parent.
     let mut command = join_request(&command, call.container.as_ref()).map_err(bad_request)?;
     command.forbidden_users = confinement.forbidden_users();
+
     let output = api.context.sessions.run(&parent, &call.container_id.value, command).await;
     match output.map_err(|error| not_joined(&error))? {
         Some(output) => Ok(respond(api, format, output, connection)),
@@ -70,11 +73,13 @@ pub(in crate::api) async fn attach_output(
     let id = containers::id_of(&required(call, "attach_container_output")?.container_id);
     let id = containers::find(api, caller, &id).await?;
     let format = media::agent_accept(headers, true)?;
+
     let (client, output) = mpsc::channel(1);
     if let Some(session_output) = api.context.sessions.watch(&id) {
         background::spawn(watch(session_output, client, connection.clone()));
         return Ok(respond(api, format, output, connection));
     }
+
     let offsets = Offsets::read(query).map_err(bad_request)?;
     let view = api.view(caller).await?;
     let sandbox = view.sandbox_of(&id).ok_or_else(|| unknown(&id))?;
@@ -82,6 +87,7 @@ pub(in crate::api) async fn attach_output(
     if !view.is_task(&id) && !has_terminal(api, &id).await {
         return Err(no_switchboard());
     }
+
     let files = blocking(move || TaskOutput::open(sandbox, offsets)).await?;
     let offsets = files.offsets();
     let reader = api.context.reader.clone();
@@ -89,6 +95,7 @@ pub(in crate::api) async fn attach_output(
     let ended = async move { reader.ending(id).await.map_or((), drop) };
     let connection_handle = connection.clone();
     background::spawn(follow(files, ended, client, move || connection_handle.force_close()));
+
     let mut response = respond(api, format, output, connection);
     response.headers_mut().extend(HeaderValue::try_from(offsets).map(|value| (OUTPUT_OFFSETS, value)));
     Ok(response)

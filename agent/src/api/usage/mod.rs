@@ -37,6 +37,7 @@ pub(super) async fn containers(api: &Api, query: &Query, caller: &Caller) -> Res
             "Expecting 'container_id' alone, 'framework_id' alone, or 'framework_id' with 'executor_id'";
         return Err(ErrorResponse::new(StatusCode::BAD_REQUEST, message));
     }
+
     let view = api.view(caller).await?.visible(View::containers_visible_to);
     let is_wanted = |run: &RunId| {
         container_id.is_none_or(|id| run.container.as_str() == id)
@@ -45,16 +46,19 @@ pub(super) async fn containers(api: &Api, query: &Query, caller: &Caller) -> Res
     };
     let measurements = measure(api, &view, is_wanted).await;
     let gpus = api.context.containers.gpus().await;
+
     Ok(objects(measurements, |o, measured| {
         let container = &measured.executor.run.container;
         describe(o, &measured.executor);
         o.text("container_id", container.as_str());
         o.message_if("status", view.container_status(container).as_ref());
+
         let held_gpus = measured.containers.iter().filter_map(|(container, _)| gpus.get(&container.id));
         let held_gpus: Vec<&String> = held_gpus.flatten().collect();
         if !held_gpus.is_empty() {
             o.texts("tepui_gpus", held_gpus);
         }
+
         if let Some(usage) = usage_of(api, &view, &measured) {
             usage.write(o);
         }
@@ -81,6 +85,7 @@ pub(super) async fn get_containers(
 ) -> Result<response::GetContainers, ErrorResponse> {
     let view = api.view(caller).await?.visible(View::containers_visible_to);
     let measured = measure(api, &view, |_| true).await;
+
     let executor_containers = measured.iter().map(|measured| {
         let executor = &measured.executor;
         response::get_containers::Container {
@@ -90,11 +95,13 @@ pub(super) async fn get_containers(
             ..shown(&view, &executor.run.container, usage_of(api, &view, measured))
         }
     });
+
     // The list has the executors' containers, then those of their tasks, then those that API calls launched.
     let mut answer = response::GetContainers { containers: executor_containers.collect() };
     if options.show_nested() {
         answer.containers.extend(measured.iter().flat_map(|measured| tasks_in(api, &view, measured)));
     }
+
     let is_wanted = |(container, is_standalone): &(&Arc<Container>, bool)| {
         (options.show_nested() || container.parent.is_none()) && (options.show_standalone() || !is_standalone)
     };
