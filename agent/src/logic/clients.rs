@@ -87,9 +87,11 @@ impl State {
         if self.check_client_launch(&id).is_err() {
             return;
         }
+
         // The id of a container that has exited can be used again.
         self.forget_container(&id);
         self.take_from_garbage(&id);
+
         let parent = outer_id(&id);
         let run = Arc::new(RunId::of_client(id.clone()));
         let parent_sandbox = parent.as_ref().and_then(|parent| sandbox_of(&self.containers, parent));
@@ -105,6 +107,7 @@ impl State {
             grace: DEFAULT_GRACE,
             epoch: 0,
         };
+
         let owner = Owner::Client(Arc::new(ClientContainer { run, task: Some(task) }));
         self.add_container(&id, parent.as_ref(), owner);
         self.effects.push(Effect::Launch(Box::new(launch)));

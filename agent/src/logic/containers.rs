@@ -339,10 +339,12 @@ impl State {
         if !can_close {
             return;
         }
+
         let container = container.clone();
         if let Some(container) = self.container_mut(id) {
             container.is_closed = true;
         }
+
         match &container.owner {
             Owner::Executor(run) => {
                 // Mesos: once an executor has exited, its nested API containers are unknown.
@@ -353,6 +355,7 @@ impl State {
             Owner::Client(client) => self.client_container_closed(&container, client),
             Owner::Session => self.remember_end(id),
         }
+
         if let Some(parent) = &container.parent {
             self.close_container(parent);
         }

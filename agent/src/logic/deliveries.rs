@@ -39,6 +39,7 @@ impl State {
             }
             return;
         };
+
         executor.stage = ExecutorStage::Starting;
         // A command task starts with its container. For other executors the delivery stays queued until they run.
         let launch = match delivery {
@@ -49,6 +50,7 @@ impl State {
             }
         };
         self.effects.extend(launch.map(|launch| Effect::Launch(Box::new(launch))));
+
         if is_custom {
             let deadline = self.now + self.settings.executor_registration_timeout;
             self.set_deadline(run, Some(deadline));
@@ -100,17 +102,20 @@ impl State {
         let is_held = self.has_leftovers() || self.holds_tasks_of(run);
         let framework = self.frameworks.get_mut(&run.framework)?;
         let executor = Arc::make_mut(framework.executors.get_mut(&run.key())?);
+
         let stage = |key: &LaunchKey| framework.tasks.get(key).map_or(Stage::Ended, |task| task.stage);
         let must_wait = |key: &LaunchKey| match stage(key) {
             Stage::Ended => false,
             stage => is_held || stage == Stage::Saving,
         };
+
         loop {
             if let Delivery::Tasks(tasks) = executor.queue.front()?
                 && tasks.iter().any(must_wait)
             {
                 return None;
             }
+
             match executor.queue.pop_front()? {
                 Delivery::Tasks(mut tasks) => {
                     tasks.retain(|key| stage(key) != Stage::Ended);

@@ -85,10 +85,12 @@ impl State {
             return self
                 .warn(format!("Ignoring an update of executor '{id}', which has a different agent id"));
         }
+
         let uuid = status.uuid.clone().unwrap_or_default();
         let id = TaskId::from(&status.task_id);
         let Some(executor) = self.executor(run) else { return };
         let launches = launch_keys(executor, &id);
+
         // A repeated update is only acknowledged again, unless the original is still being written to disk.
         if executor.received.contains(&uuid) {
             let is_unsaved =
@@ -98,6 +100,7 @@ impl State {
             }
             return;
         }
+
         let is_delivered = |key: &TaskKey| self.task(key).is_some_and(|task| task.stage.is_delivered());
         let live_launch = launches.iter().find(|key| is_delivered(key));
         if let Some(key) = live_launch {
@@ -110,6 +113,7 @@ impl State {
             // The task has not been delivered to the executor yet.
             return;
         }
+
         // The executor never got this task. Mesos: the scheduler gets the update, the executor no ACKNOWLEDGED.
         self.remember_update(run, &uuid);
         // There is no launch, so the update's stream gets an empty launch id.
@@ -148,6 +152,7 @@ impl State {
         let is_terminating = framework.is_some_and(|framework| framework.terminating);
         let is_checkpointed = framework.is_some_and(Framework::checkpoints);
         let Some(run) = self.task(key).map(|task| task.run.clone()) else { return };
+
         let mut status = self.complete_status(&run, status);
         if let Some(lost) = self.lost_by_leaving(key, state_of(&status)) {
             status.set_state(lost.state.into());
@@ -157,6 +162,7 @@ impl State {
         }
         status.container_status =
             Some(self.container_status_of_executor(&run, status.container_status.take()));
+
         let uuid = status.uuid.clone().unwrap_or_default();
         let state = state_of(&status);
         self.remember_update(&run, &uuid);
@@ -166,6 +172,7 @@ impl State {
             task.stage = Stage::Ended;
             log_end(key, task, state, status.message.as_deref());
         }
+
         // The update of a terminating framework is acknowledged here, and not forwarded.
         if is_terminating {
             self.acknowledge_to_executor(&run, task_id, uuid);
@@ -175,6 +182,7 @@ impl State {
             }
             return;
         }
+
         record_status(task, Arc::new(v1::TaskStatus { data: None, ..status.clone() }));
         self.queue_update(key, is_checkpointed.then_some(&run), Arc::new(status));
     }

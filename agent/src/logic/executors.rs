@@ -137,6 +137,7 @@ impl State {
         if executor.stage == ExecutorStage::Ended {
             return;
         }
+
         let was_launched = executor.stage != ExecutorStage::Saving;
         let container = if was_launched { container } else { None };
         executor.stage = ExecutorStage::Ended;
@@ -184,6 +185,7 @@ impl State {
         if executor.tasks.iter().any(|key| is_needed(&(run.framework.clone(), key.clone()))) {
             return;
         }
+
         let has_no_tasks = executor.tasks.is_empty();
         let is_reported = executor.reported;
         let is_being_killed = executor.stage == ExecutorStage::Ending && executor.deadline.is_none();

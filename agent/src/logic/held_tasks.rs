@@ -80,6 +80,7 @@ impl State {
     pub(super) fn resume_held_tasks(&mut self) {
         let dequeued = self.operations.dequeued;
         self.held.after_operations.retain(|_, release_at| *release_at > dequeued);
+
         for key in std::mem::take(&mut self.held.after_failure) {
             match self.task(&key).map(|task| task.stage) {
                 // The task can be dropped only after its checkpoint is written.
@@ -88,6 +89,7 @@ impl State {
                 _ => {}
             }
         }
+
         for run in std::mem::take(&mut self.held.runs) {
             let Some(executor) = self.executor(&run).cloned() else { continue };
             let is_hopeless = |(key, task): &(TaskKey, &Task)| {
@@ -100,6 +102,7 @@ impl State {
             for key in hopeless {
                 self.drop_without_resources(&key);
             }
+
             self.advance(&run);
         }
     }

@@ -35,6 +35,7 @@ impl State {
         let Some(id) = previous.id.as_ref() else { return Ok(Identity::Same) };
         let mut current = self.settings.info.clone();
         current.id = Some(id.clone());
+
         let has_volumes = self.operations.total.volumes().next().is_some();
         let was_named_by_address = previous.hostname.parse::<IpAddr>().is_ok();
         let may_rename = was_named_by_address || (rebooted && has_volumes);
@@ -43,6 +44,7 @@ impl State {
         if self.settings.has_host_id || (may_rename && !has_running_containers) {
             expected.hostname.clone_from(&current.hostname);
         }
+
         match self.settings.reconfiguration.allow(&expected, &current) {
             Ok(()) => {
                 self.agent = Some(id.into());

@@ -116,6 +116,7 @@ impl State {
             stream_keys.iter().for_each(|key| drop(self.streams.remove(key)));
             return;
         };
+
         framework.terminating = true;
         let runs = framework.executors.values().map(|executor| executor.run.clone()).collect::<Vec<_>>();
         for key in stream_keys {
@@ -123,6 +124,7 @@ impl State {
                 self.streams.remove(&key);
             }
         }
+
         for run in runs {
             let tasks = self.executor(&run).map(|executor| executor.tasks.clone()).unwrap_or_default();
             for key in tasks.into_iter().map(|key| (id.clone(), key)) {

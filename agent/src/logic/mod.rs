@@ -120,9 +120,11 @@ impl State {
         if self.has_exited {
             return;
         }
+
         self.now = now;
         // Removed containers are kept for one step only, for the clients that wait for them.
         self.forgotten.clear();
+
         match event {
             Event::Recovered(recovered) => self.recover(*recovered),
             Event::LinkUp { link } => self.link_up(link),
@@ -171,6 +173,7 @@ impl State {
             Event::ShutdownRequested => self.shutdown_requested(),
             Event::Tick => {}
         }
+
         if !self.has_exited {
             self.tick();
         }

@@ -187,6 +187,7 @@ impl View {
             Some(root) if !root.is_of_client() => &root.id,
             _ => id_chain.last().unwrap_or(container),
         };
+
         for framework in self.frameworks.values().chain(&self.completed_frameworks) {
             let is_owner = |executor: &&Arc<Executor>| {
                 executor.run.container == *root
@@ -203,6 +204,7 @@ impl View {
                 return ContainerOwner::Executor(objects);
             }
         }
+
         ContainerOwner::Unknown
     }
 

@@ -30,18 +30,21 @@ impl Reconfiguration {
         if previous.port() != current.port() {
             return Err(format!("its port changed from {} to {}", previous.port(), current.port()));
         }
+
         let previous = &v1::AgentInfo {
             attributes: previous.attributes.iter().map(reparse).collect(),
             ..previous.clone()
         };
         let old = Resources::from_wire(&previous.resources).unwrap_or_default();
         let new = Resources::from_wire(&current.resources).unwrap_or_default();
+
         match self {
             Reconfiguration::Equal => {
                 same(previous.domain == current.domain, "its domain changed".to_owned())?;
                 // Resources are compared in any order.
                 let equal = old.contains(&new) && new.contains(&old);
                 same(equal, format!("its resources changed from {old} to {new}"))?;
+
                 // Mesos: attributes are also compared in any order, and their number must not change.
                 let old = &previous.attributes;
                 let new = &current.attributes;

@@ -34,10 +34,12 @@ impl State {
         if self.recovered {
             return;
         }
+
         self.counts.recovery_errors = recovered.errors;
         if let Err(why) = self.recover_resources(&recovered.resources.checkpointed) {
             return self.exit(false, why);
         }
+
         // Each step below removes the containers that it recovers. Those that remain are leftovers.
         let mut containers = recovered.containers;
         let has_running_containers = containers.values().any(|state| *state == ContainerState::Running);
@@ -50,6 +52,7 @@ impl State {
                 Ok(Identity::Changed(Box::new(info)))
             }
         };
+
         match identity {
             Err(why) => return self.exit(false, why),
             Ok(Identity::Another(why)) => {
@@ -74,11 +77,13 @@ impl State {
                 }
             }
         }
+
         self.recover_operations(recovered.resources.operations);
         self.recovered = true;
         for id in self.frameworks.keys().cloned().collect::<Vec<_>>() {
             self.complete_framework(&id);
         }
+
         let strays = recovered
             .strays
             .into_iter()
@@ -86,11 +91,13 @@ impl State {
         let mut strays: Vec<_> = strays.collect();
         self.recover_standalone(&mut strays, &mut containers);
         self.keep_leftovers(containers);
+
         for (finished, run) in strays {
             let logs = RunLogs::without_checkpoint(&run, self.now.wall_of(finished));
             self.garbage.push_back(Garbage { finished, run, logs });
         }
         self.garbage.make_contiguous().sort_by_key(|garbage| garbage.finished);
+
         self.effects.push(Effect::Connect);
     }
 
@@ -111,6 +118,7 @@ impl State {
         let mut unfinished: Vec<RecoveredRun> = Vec::new();
         let mut runs = framework.runs;
         runs.sort_by(|a, b| a.touched.cmp(&b.touched).then_with(|| a.run.cmp(&b.run)));
+
         for run in runs {
             let is_command = run.executor.is_none();
             let is_finished = run.done || (is_command && run.tasks.iter().all(RecoveredTask::is_over));
@@ -123,6 +131,7 @@ impl State {
                 entry.completed.push_back(Arc::new(executor));
                 continue;
             }
+
             // A command task's id is reused only after its terminal update is acknowledged, so the older run is
             // complete.
             let has_same_task_id = |other: &RecoveredRun| {
@@ -138,6 +147,7 @@ impl State {
             }
             unfinished.push(run);
         }
+
         while entry.completed.len() > self.settings.max_completed_executors {
             entry.completed.pop_front();
         }
@@ -157,10 +167,12 @@ impl State {
         let is_gone = container_state.is_none();
         let is_running = container_state == Some(ContainerState::Running);
         let tasks = self.restore_run(saved_run, container_state);
+
         // All containers are restored before the first exit is handled, and reattached before any is killed.
         for key in &tasks {
             self.recover_container(key, containers);
         }
+
         let live_tasks = self.live_tasks(run);
         if saved_run.executor.is_none() && live_tasks.is_empty() {
             // Only the last updates of the command task have to be delivered.
@@ -169,9 +181,11 @@ impl State {
             }
             return;
         }
+
         if is_running {
             self.effects.push(Effect::Reattach { run: run.clone() });
         }
+
         // A group task's container has its launch id, and may hold API containers as well.
         let launches = live_tasks.iter().map(|(_, (_, launch))| launch);
         let task_containers: Vec<&ContainerId> =
@@ -185,6 +199,7 @@ impl State {
             self.end_if_container_missing(key, is_gone, rebooted);
         }
         self.kill_failed_groups(saved_run);
+
         // Repeat pending kills first, then handle the exits: of the tasks' containers, the executor's, and API containers.
         if self.executor(run).is_some_and(|executor| executor.kind.is_default()) {
             for key in &live_tasks {
@@ -245,6 +260,7 @@ impl State {
         let Some(framework) = self.frameworks.get(&saved_run.run.framework).map(|f| f.info.clone()) else {
             return Vec::new();
         };
+
         let mut executor = restore_executor(saved_run);
         let mut unfinished = Vec::new();
         for task in &saved_run.tasks {
@@ -258,11 +274,13 @@ impl State {
                 unfinished.push((restored_task, task));
             }
         }
+
         let is_custom = executor.kind.is_custom();
         let is_default = executor.kind.is_default();
         let has_sent_updates = !executor.received.is_empty();
         self.add_executor(executor);
         self.restore_executor_container(saved_run, container_state, is_default);
+
         if is_custom {
             // An executor that never sent an update may still be starting.
             let timeout = if has_sent_updates {
@@ -272,6 +290,7 @@ impl State {
             };
             self.set_deadline(&saved_run.run, Some(self.now + timeout));
         }
+
         let mut keys = Vec::new();
         for (restored_task, task) in unfinished {
             let launch = (restored_task.run.task.clone(), restored_task.launch.clone());

@@ -74,6 +74,7 @@ impl State {
             self.disconnect();
             return self.effects.push(Effect::Reconnect { link });
         }
+
         self.epoch = epoch;
         match body {
             Body::Registered(registered) => self.registered(link, &registered),
@@ -123,6 +124,7 @@ impl State {
             // Retried with back-off: another master may be elected soon, or this one upgraded.
             return self.warn(format!("Not registering with this master: {mismatch}"));
         }
+
         // The master resends a drain that is still in progress.
         self.drain = None;
         let id = AgentId::new(message.agent_id.as_str());
@@ -143,9 +145,11 @@ impl State {
                 self.checkpoint(AfterCheckpoint::Agent, Write::Agent(Box::new(info)));
             }
         }
+
         let timeout = Duration::try_from_secs_f64(message.ping_timeout_seconds).unwrap_or(MAX_BACKOFF);
         let ping_timeout = timeout.max(MIN_PING_TIMEOUT);
         self.registration = RegistrationState::Registered { link, ping_timeout, pinged: self.now.instant };
+
         self.resume_updates(|_| true);
         for ended in std::mem::take(&mut self.unsent_ends) {
             self.send_to_master(link, link::from_agent::Body::ExecutorEnded(ended));
@@ -204,6 +208,7 @@ impl State {
         self.reported_problem.clone_from(&self.problem);
         let settings = &self.settings;
         let mut info = settings.info.clone();
+
         let Some(id) = &self.agent else {
             return link::Register {
                 version: settings.version.clone(),
@@ -221,12 +226,14 @@ impl State {
             }
             .into();
         };
+
         info.id = Some(id.into());
         // Frameworks that are being shut down here are left out: they are removed, and a new master need not know them.
         let frameworks = || self.frameworks.values().filter(|f| !f.terminating);
         let tasks = || frameworks().flat_map(|f| f.tasks.values());
         let executors = frameworks().flat_map(|f| f.executors.values());
         let (completed, completed_launch_ids) = self.recently_completed_tasks();
+
         link::Reregister {
             version: settings.version.clone(),
             release: settings.release.clone(),

@@ -81,11 +81,13 @@ impl State {
         let now = self.now.wall;
         let task_container = self.task(key).and_then(|task| task.container.as_ref());
         let container_status = task_container.and_then(|container| self.status_of_container(container));
+
         let Some(task) = self.task_mut(key) else { return };
         if draft.state.is_terminal() {
             log_end(key, task, draft.state, draft.message.as_deref());
         }
         task.state = draft.state;
+
         let run = task.run.clone();
         let mut status = to_status(now, key, &run.agent, uuid, draft);
         // Schedulers order a task's updates by their dates, so these stay in order if the clock is set back.
@@ -93,6 +95,7 @@ impl State {
         if task.container.is_some() && previous > status.timestamp {
             status.timestamp = previous.map(|previous| previous + 0.001);
         }
+
         if let (Source::Executor, Some(check)) = (status.source(), &task.info.check) {
             status.check_status.get_or_insert_with(|| checks::status_info(check, None));
         }
@@ -103,6 +106,7 @@ impl State {
             status.executor_id = Some((&run.executor).into());
         }
         status.container_status = container_status;
+
         let status = Arc::new(status);
         record_status(task, status.clone());
         self.queue_update(key, is_checkpointed.then_some(&run), status);

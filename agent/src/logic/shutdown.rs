@@ -87,6 +87,7 @@ impl State {
         let is_busy = has_running_executors || !self.tickets.is_empty();
         let is_unacknowledged = self.registered_link().is_some() && !self.streams.is_empty();
         let Some(shutdown) = &mut self.shutdown else { return };
+
         let awaits_acknowledgements = is_unacknowledged && shutdown.unregister;
         if !is_busy && awaits_acknowledgements {
             // Only acknowledgements are missing, and the wait for those has a shorter deadline.
@@ -95,6 +96,7 @@ impl State {
             shutdown.deadline =
                 shutdown.deadline.min(*shutdown.ended.get_or_insert(acknowledgement_deadline));
         }
+
         if (is_busy || awaits_acknowledgements) && self.now < shutdown.deadline {
             if shutdown.unregister {
                 // Reporting a problem makes the master stop offering this agent, where launches would be dropped.
@@ -103,6 +105,7 @@ impl State {
             }
             return;
         }
+
         let ShutdownState { unregister, keeps_id, why, .. } = shutdown.clone();
         if unregister && let Some(link) = self.registered_link() {
             self.send_to_master(link, link::Unregister {});

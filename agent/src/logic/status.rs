@@ -80,6 +80,7 @@ pub(super) fn of_exit(exit: ContainerExit, task: &v1::TaskInfo, resources: &Reso
         }
         None => {}
     }
+
     let failed = |why: String| StatusDraft::executor(TaskState::Failed).message(why);
     let starved = |why: String| StatusDraft { cause_label: Some(SHORTAGE_LABEL), ..failed(why) };
     match (exit.status, exit.shortage) {
@@ -208,6 +209,7 @@ fn signal_name(signal: i32) -> String {
         "Power failure",
         "Bad system call",
     ];
+
     // Signal numbers start at 1. In glibc, 34 to 64 are the real-time signals.
     let index = usize::try_from(signal).ok().and_then(|s| s.checked_sub(1));
     match index.and_then(|i| NAMES.get(i)) {

@@ -84,12 +84,15 @@ impl State {
             // The executor has exited since the call was checked.
             return self.effects.push(Effect::CloseExecutor { connection });
         };
+
         let Some(executor) = self.executor_mut(&run) else { return };
         executor.subscribed = true;
         let old_connection = executor.connection.replace(connection);
         self.effects.extend(old_connection.map(|connection| Effect::CloseExecutor { connection }));
+
         let claimed_tasks = self.named_tasks(&run, &unacknowledged);
         self.drop_undelivered(&run, &claimed_tasks);
+
         let never_had_work = unacknowledged.unacknowledged_updates.is_empty()
             && self.live_tasks(&run).is_empty()
             && self.executor(&run).is_some_and(|executor| executor.received.is_empty());
@@ -97,9 +100,11 @@ impl State {
         if !is_ending && !never_had_work {
             self.greet_executor(&run);
         }
+
         for update in unacknowledged.unacknowledged_updates {
             self.take_update(&run, update.status);
         }
+
         if is_ending {
             self.send_to_executor(&run, executor_event(EventType::Shutdown));
         } else if never_had_work {

@@ -303,6 +303,7 @@ impl Task {
             user: self.user.clone(),
             limits: info.limits.clone(),
         };
+
         model::secrets::redact_task(&mut message);
         message
     }

@@ -30,6 +30,7 @@ impl State {
         let Some(agent) = self.agent.clone() else { return };
         let (Some(info), Some(task)) = (message.framework, message.task) else { return };
         let Some(framework) = info.id.as_ref().map(FrameworkId::from) else { return };
+
         let id = TaskId::from(&task.task_id);
         let key = self.launch_of(framework.as_str(), id.as_str(), &message.launch_id);
         if self.knows_task(&key) {
@@ -39,12 +40,14 @@ impl State {
         if let Some(why) = self.refusal(&framework) {
             return self.drop_task(&key, why);
         }
+
         // Older masters leave the choice to the agent.
         let launch = if message.launch_id.is_empty() {
             self.new_container_id()
         } else {
             LaunchId::new(message.launch_id)
         };
+
         self.add_framework(&framework, &Arc::new(info));
         // Mesos: executor id = task id for command tasks.
         let executor = ExecutorId::new(id.as_str());
@@ -59,6 +62,7 @@ impl State {
         let Some(agent) = self.agent.clone() else { return };
         let (Some(info), Some(executor)) = (message.framework, message.executor) else { return };
         let Some(framework) = info.id.as_ref().map(FrameworkId::from) else { return };
+
         let launches = message.launch_ids.into_iter().map(LaunchId::new);
         let tasks = message.tasks.into_iter().map(Arc::new).zip(launches);
         let mut tasks: Vec<NewTask> = tasks.map(|(info, launch)| NewTask { info, launch }).collect();
@@ -67,6 +71,7 @@ impl State {
         if tasks.is_empty() {
             return;
         }
+
         let id = ExecutorId::from(&executor.executor_id);
         let current = self.current_run(&framework, &id).map(|current| current.run.clone());
         let refusal = self
@@ -82,6 +87,7 @@ impl State {
             }
             return;
         }
+
         self.add_framework(&framework, &Arc::new(info));
         let run = match current {
             Some(run) => run,
@@ -150,6 +156,7 @@ impl State {
         let keys: Vec<LaunchKey> = tasks.iter().map(key_of).collect();
         let group: Arc<[LaunchKey]> = if is_group { keys.as_slice().into() } else { Arc::default() };
         let has_containers = self.executor(run).is_some_and(|executor| !executor.kind.is_custom());
+
         let mut first_error = None;
         for (incoming, key) in tasks.into_iter().zip(&keys) {
             let (task_id, _) = key;
@@ -159,10 +166,12 @@ impl State {
             } else {
                 Arc::new(RunId { task: task_id.clone(), ..(**run).clone() })
             };
+
             let container = has_containers.then(|| incoming.launch.clone());
             let mut task = new_task(run, incoming, container, &framework);
             task.group = group.clone();
             task.epoch = self.epoch;
+
             if let Err(why) = validate(&mut task) {
                 let reason = if is_group { Reason::TaskGroupInvalid } else { Reason::TaskInvalid };
                 first_error.get_or_insert((reason, why));
@@ -171,8 +180,10 @@ impl State {
                 let reason = if is_group { Reason::TaskGroupUnauthorized } else { Reason::TaskUnauthorized };
                 first_error.get_or_insert((reason, why));
             }
+
             self.insert_task(key, task);
         }
+
         if let Some((reason, why)) = first_error {
             for key in keys {
                 let draft = StatusDraft::agent(TaskState::Error, reason, why.as_str());
@@ -180,6 +191,7 @@ impl State {
             }
             return self.advance(run);
         }
+
         if let Some(executor) = self.executor_mut(run) {
             executor.queue.push_back(Delivery::Tasks(keys.clone()));
         }
@@ -251,6 +263,7 @@ impl State {
         let parent = container.parent.as_ref().and_then(|id| self.containers.get(id));
         // Set if the task's default executor exited first, and nobody had asked to kill the task.
         let ended_executor = parent.filter(|parent| parent.has_ended() && !was_killed);
+
         Some(match &container.state {
             ContainerState::Running => return None,
             ContainerState::Failed(failure) if was_killed || failure.kind == LaunchFailureKind::Killed => {

@@ -159,6 +159,7 @@ impl State {
         let (framework_id, launch_key) = key;
         let (_, launch_id) = launch_key;
         let Some(link) = self.registered_link() else { return };
+
         // Mesos: no updates of a framework that is being shut down. A new master doesn't learn of its tasks either,
         // because the registration leaves them out.
         let is_terminating =
@@ -166,6 +167,7 @@ impl State {
         if self.frameworks.get(framework_id).is_some_and(is_terminating) {
             return;
         }
+
         let end_reason = self.task(key).and_then(|task| task.end_reason());
         let Some(stream) = self.streams.get_mut(key) else { return };
         let latest_state = stream.latest();
@@ -174,6 +176,7 @@ impl State {
         if !head.saved || !is_idle {
             return;
         }
+
         let message = link::Status {
             framework_id: framework_id.as_str().to_owned(),
             status: Some((*head.status).clone()),
