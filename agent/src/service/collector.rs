@@ -57,6 +57,7 @@ pub(super) async fn run(
                 continue;
             }
         };
+
         tracing::info!(task = %run.task, container = %run.container, "deleting the sandbox");
         let sandbox = paths.sandbox(&run);
         let removal = move || remove_run(&sandbox).inspect_err(|error| tracing::warn!("{}", error.chain()));

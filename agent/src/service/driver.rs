@@ -174,6 +174,7 @@ impl EventLoop {
         self.state.step(clock::now(), Event::Recovered(Box::new(recovered)), &mut effects);
         let problem = event_sources.problem.borrow_and_update().clone();
         self.state.step(clock::now(), Event::ProblemChanged { problem }, &mut effects);
+
         let mut disk_watch = tokio::time::interval(self.disk_watch_interval);
         disk_watch.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let end = loop {
@@ -181,6 +182,7 @@ impl EventLoop {
                 break end;
             }
             self.publish();
+
             let event = tokio::select! {
                 Some(event) = event_sources.containers.recv() => event,
                 Some(input) = event_sources.inputs.recv() => match self.receive(input) {
@@ -199,11 +201,13 @@ impl EventLoop {
                 Some(()) = event_sources.shut_down.recv() => Event::ShutdownRequested,
                 _ = &mut event_sources.stop => break End::Stop,
             };
+
             tracing::debug!(?event, "event");
             self.state.step(clock::now(), event, &mut effects);
             self.log_epoch();
             self.waiters.notify(&self.state);
         };
+
         drop(event_sources);
         self.end(end).await
     }
@@ -346,22 +350,26 @@ impl EventLoop {
                 self.containers.destroy(&container);
             }
         }
+
         drop(self.disk_tasks);
         drop(self.link);
         if let Err(error) = self.link_task.await {
             tracing::debug!("the link task failed: {error}");
         }
+
         if tokio::time::timeout(REMOVALS_TIMEOUT, self.containers.wait_for_removals()).await.is_err() {
             tracing::warn!(
                 "some containers were not removed within {REMOVALS_TIMEOUT:?}; the next start of the agent removes them"
             );
         }
+
         drop(self.disk);
         let thread = self.disk_thread;
         let joined = spawn_blocking(move || thread.join().is_ok()).await;
         if !matches!(joined, Ok(true)) {
             tracing::error!("the checkpoint thread failed");
         }
+
         match end {
             End::Exit { clean: false, why } => Err(AgentError::Ended(why)),
             End::Exit { clean: true, why } => {

@@ -70,6 +70,7 @@ fn add_gpus(
     {
         return refuse(format!("--nvidia_gpu_devices has '{name}', which is not a GPU of a CDI spec"));
     }
+
     let is_unset = configured.names.insert("gpus".to_owned());
     if is_unset {
         let role = configured.role.clone().unwrap_or_else(Role::star);
@@ -77,6 +78,7 @@ fn add_gpus(
         configured.resources.add(&detected.map_err(|error| AgentError::Gpus(error.to_string()))?);
         return Ok(());
     }
+
     let amount = configured.resources.scalar("gpus");
     if amount.millis() % 1000 != 0 {
         Err(AgentError::Gpus(format!("--resources has gpus:{amount}, which is not a whole number")))

@@ -110,6 +110,7 @@ impl AgentPolicy {
                 "upgrade this agent",
             )
         });
+
         let grants = grants.unwrap_or_else(|_| no_grants());
         let copy = self.now().grants;
         // Changes after a restore may have taken the master's version past that of the copy.
@@ -123,6 +124,7 @@ impl AgentPolicy {
         } else if *copy != grants {
             self.policy.send_modify(|policy| policy.grants = grants.into());
         }
+
         serving::problems::set("grants of the agent", problem);
         is_ahead.then_some(copy)
     }

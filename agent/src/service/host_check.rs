@@ -134,6 +134,7 @@ impl HostCheck {
             self.runs_containers = fatal.is_none();
             refusal.send_replace(fatal.as_ref().map(Problem::details));
         }
+
         let mut problems = Vec::new();
         if has_space && self.runs_containers && !self.mounts_images {
             let paths = Paths::new(&self.config.work_dir);
@@ -145,9 +146,11 @@ impl HostCheck {
                 Problem::critical(ProblemKind::ImagesFail, Subject::this_host(), cause, remedy)
             }));
         }
+
         problems.extend(self.network.iter_mut().flat_map(NetworkCheck::run));
         // The fatal problem is left out here: the master already lists an agent that refuses tasks.
         serving::problems::set("host check", problems.clone());
+
         problems.extend(fatal);
         let path = self.config.runtime_dir.join(RESULT_FILE);
         let content = serde_json::json!(problems).to_string();
@@ -165,12 +168,14 @@ impl HostCheck {
         spec.isolation = self.config.isolation.clone();
         let limit = spec.isolation.controllers.contains(&Controller::Memory).then_some(MEMORY_LIMIT);
         spec.limits.memory_limit_bytes = limit;
+
         let started = self.runtime.launch(&spec).and_then(|mut keeper| keeper.wait_started());
         let applied_limit =
             self.runtime.statistics(&id).ok().and_then(|statistics| statistics.memory_limit_bytes);
         if let Err(error) = self.runtime.destroy(&id) {
             tracing::warn!("can't clean up after the host check: {}", error_chain(&error));
         }
+
         match started {
             // A host may have no shell.
             Err(LaunchError::Failed { failure, .. }) if failure.stage == runtime::Stage::Exec => Ok(()),

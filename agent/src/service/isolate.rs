@@ -26,6 +26,7 @@ pub(super) fn runtime(config: &Config) -> Result<Runtime, AgentError> {
     let (executable, arguments) = &config.keeper_command;
     runtime.executable.clone_from(executable);
     runtime.supervise_args = arguments.iter().map(|a| a.to_string_lossy().into_owned()).collect();
+
     let host = Runtime::probe(&config.isolation)?;
     host.warnings.iter().for_each(|warning| warn_once(warning));
     refuse_impossible(config, &host)?;
@@ -35,11 +36,13 @@ pub(super) fn runtime(config: &Config) -> Result<Runtime, AgentError> {
              nor is io.cost switched on (io.cost.qos)"
         );
     }
+
     let missing: Vec<String> = host.missing.iter().map(ToString::to_string).collect();
     if config.isolation_strict && !missing.is_empty() {
         return Err(AgentError::Isolation(missing.join("; ")));
     }
     missing.iter().for_each(|missing| warn_once(missing));
+
     let runtime = Runtime::new(runtime, host).map_err(AgentError::Runtime)?;
     try_limits(config, &runtime)?;
     Ok(runtime)

@@ -74,6 +74,7 @@ pub(crate) fn create(paths: &Paths, run: &RunId, parent: &SandboxName) -> io::Re
         top: parent_sandbox.top.clone(),
         inner: parent_sandbox.inner.join(CONTAINERS).join(&name),
     };
+
     let make = || {
         let parent_sandbox = parent_sandbox.open()?;
         let containers = match make_dir(&parent_sandbox, CONTAINERS, CONTAINERS_MODE) {
@@ -89,6 +90,7 @@ pub(crate) fn create(paths: &Paths, run: &RunId, parent: &SandboxName) -> io::Re
         )),
         other => other.into(),
     })?;
+
     let path = location.path();
     let target = Path::new("..").join(path.strip_prefix(paths.work_dir()).map_err(io::Error::other)?);
     std::os::unix::fs::symlink(target, paths.sandbox(run))?;

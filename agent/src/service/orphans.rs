@@ -55,6 +55,7 @@ impl Orphan {
         if self.volume != id {
             return;
         }
+
         let mut content = Content::default();
         // The trailing `.` follows a symlink at the top, which `symlink_metadata` otherwise wouldn't.
         let mut pending = vec![self.path.join(".")];
@@ -65,6 +66,7 @@ impl Orphan {
             let changed =
                 metadata.ctime().saturating_mul(1_000_000_000).saturating_add(metadata.ctime_nsec());
             content.changed = content.changed.max(changed);
+
             if let Ok(modified) = metadata.modified()
                 && let Ok(created) = metadata.created()
             {
@@ -72,6 +74,7 @@ impl Orphan {
             }
             has_fresh_time |=
                 metadata.mtime() == metadata.ctime() && metadata.mtime_nsec() == metadata.ctime_nsec();
+
             if metadata.is_dir() {
                 let count_before = pending.len();
                 pending.extend(fs::read_dir(&path).into_iter().flatten().flatten().map(|entry| entry.path()));
@@ -80,6 +83,7 @@ impl Orphan {
                 content.bytes += metadata.len();
             }
         }
+
         content.is_unfinished = has_preserved_time && has_fresh_time;
         self.content = Some(content);
     }
@@ -92,6 +96,7 @@ pub(crate) fn list(paths: &Paths, total: &Resources) -> Vec<Orphan> {
     let disks = total.iter().filter(|disk| !disk.is_on_mount_disk());
     let roots: BTreeMap<PathBuf, Option<&str>> =
         disks.map(|disk| (disk_root(paths, disk), source_root(disk))).collect();
+
     let mut orphans = Vec::new();
     for (root, disk) in roots {
         for (role, directory) in subdirectories(&root.join(ROLES)) {
@@ -116,6 +121,7 @@ pub(crate) fn list(paths: &Paths, total: &Resources) -> Vec<Orphan> {
             }
         }
     }
+
     orphans
 }
 

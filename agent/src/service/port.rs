@@ -77,10 +77,12 @@ pub(super) fn open_api(
     let policy = context.policy.clone();
     guard.authenticator().follow_record(move || Some(policy.now().grants));
     guard.warn_of_listeners(config.ip, config.tls.as_ref());
+
     let tls = config.tls.clone().map(ServerTls::load).transpose()?;
     let mut link_options = link_options(config)?;
     link_options.tracker = context.image_sharing.as_ref().map(|sharing| sharing.tracker.clone());
     let mut helpers = watch_files(&guard, tls.as_ref(), &link_options);
+
     let network = context.containers.network().cloned();
     let access = context.executor_access.clone();
     helpers.push(Background::spawn(context.policy.save_changes()));
@@ -88,6 +90,7 @@ pub(super) fn open_api(
     helpers.push(Background::spawn(api.clone().reconnect_drivers()));
     helpers.push(Background::spawn(api.clone().record_usage()));
     link_options.tunnels = Some(Tunnels::new(api.clone()));
+
     if let Some(network) = network {
         if config.ip.is_loopback() {
             let serving = serve_containers(api.clone(), tls.clone(), config.port, network.gateway());
@@ -96,6 +99,7 @@ pub(super) fn open_api(
         let serving = serve_sockets(api.clone(), access, tls.clone(), network.executor_sockets());
         helpers.push(Background::spawn(serving));
     }
+
     Ok(OpenedApi { server: serve(listener, tls, api), link_options, helpers })
 }
 

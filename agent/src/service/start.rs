@@ -105,15 +105,18 @@ pub(crate) fn start(
         if config.recover == Recover::Reconnect {
             gpus::discover(&mut config).await?;
         }
+
         let mut frontend = Frontend::open(&mut config)?;
         let paths = Paths::new(&config.work_dir);
         let runtime = isolate::runtime(&config)?;
         host::own_runtime_dir(&config.runtime_dir, &config.work_dir, !runtime.containers().is_empty())?;
         host::warn_of_overlay(&config.work_dir);
+
         let images = images(&config).await?;
         let boot_id = FileStore::host_boot_id().map_err(AgentError::Recovery)?;
         frontend.image_sharing = Some(ImageSharing::new(images.clone(), &config, &boot_id));
         isolate::try_user_namespace(&config, &runtime, &paths)?;
+
         let tokens = frontend.tokens.clone();
         let containers =
             RuntimeContainerizer::new(runtime, images, config.clone(), tokens, frontend.policy.clone())?;
@@ -121,6 +124,7 @@ pub(crate) fn start(
         frontend.prepuller = Some(Arc::new(containers.prepuller()));
         frontend.host_check =
             HostCheck::new(&config, containers.runtime(), containers.network()).map(Box::new);
+
         // These tasks stop with the agent, before the locks on its directories are released.
         let mut tasks = vec![Background::spawn(containers.clone().protect_requests())];
         tasks.push(Background::spawn(images.watch_inventory()));
@@ -128,6 +132,7 @@ pub(crate) fn start(
         tasks.extend(
             config.images.collection.clone().map(|gc| Background::spawn(images.clone().collect_garbage(gc))),
         );
+
         let store = FileStore::new(paths, config.strict, boot_id);
         let parts = Parts { containers: Arc::new(containers), images, store: Box::new(store) };
         begin(config, detector, parts, frontend, Box::new((tasks, runtime_dir, work_dir))).await
@@ -176,6 +181,7 @@ async fn begin(
     let Frontend { listener, address, tokens, policy, prepuller, image_sharing, host_check } = frontend;
     let (started, since) = (clock::now().wall, Instant::now());
     let paths = Paths::new(&config.work_dir);
+
     let master = watch::Sender::new(None);
     let (inputs, inputs_out) = mpsc::channel(MAX_QUEUED);
     let (recovery, recovery_out) = watch::channel(None);
@@ -183,6 +189,7 @@ async fn begin(
     let (container_events, containers_out) = mpsc::unbounded_channel();
     let reports = EventSink(container_events);
     let executors = ExecutorStreams::new(reports.clone());
+
     let tokens = if config.executors.needs_token { tokens } else { None };
     let network = parts.containers.network().cloned();
     let context = AgentContext {
@@ -201,39 +208,48 @@ async fn begin(
         executors: executors.clone(),
         executor_access: ExecutorAccess::new(tokens, network.clone()),
     };
+
     let about = ServerInfo::new(&config, started, since, recovery_out);
     // Started before the recovery: Mesos responds with 503 meanwhile.
     let OpenedApi { server, link_options, helpers } = open_api(&config, listener, about, context.clone())?;
+
     let (parts, recovered) = recover(parts, paths.clone()).await?;
     if config.recover == Recover::Cleanup {
         return Ok(cleanup(parts, recovered, address, Box::new((server, helpers, kept_alive))));
     }
+
     if let Some(network) = network {
         let sink = reports.clone();
         network.report_needs(move |needs| sink.send(Event::NetworksNeeded(Box::new(needs))));
     }
     recovery.send_replace(Some(since.elapsed()));
     let settings = settings(&config, &recovered).await;
+
     let (shut_down, shut_down_out) = mpsc::channel(1);
     let (stop, stop_out) = oneshot::channel();
     let (agent_id, agent_id_out) = watch::channel(None);
     let (registered, registered_out) = watch::channel(false);
+
     let (garbage, garbage_out) = mpsc::unbounded_channel();
     let collector = Collector { reader: context.reader.clone(), jobs: garbage.clone() };
     let relief = prepuller.as_ref().map(|pulls| Reclaimer::start(&config, collector, pulls.provisioner()));
     let (disk_watches, failure) = watch_disk_usage(&config, prepuller.as_deref(), context);
     let (problem, space_watch) = watch_free_space(&config, failure, relief);
+
     let sharing = image_sharing.map(|sharing| Background::spawn(sharing.run(problem.clone())));
     let (refusal, host_check) = host_check.map(|check| check.start(problem.clone())).unzip();
     let trash = sweep_trash(&config, &paths);
     let (volumes, volume_watch) = super::named_volumes::NamedVolumes::new(&paths).watch();
+
     let (disk, disk_thread) = start_checkpoints(parts.store, inputs)?;
     let collector = Background::spawn(collector::run(garbage_out, paths, disk.clone(), reports.clone()));
+
     let (link_events, link_out) = mpsc::channel(MAX_QUEUED);
     let (link, commands) = mpsc::unbounded_channel();
     let link_options = ConnectOptions { prepuller, volumes: Some(volumes), ..link_options };
     let link_task =
         background::spawn(MasterLink::new(detector, link_options, commands, link_events, master).run());
+
     let driver = EventLoop {
         state: State::new(settings, u64::from_le_bytes(random())).with_acls(config.acls),
         link,
@@ -252,6 +268,7 @@ async fn begin(
         last_epoch: 0,
         waiters: Waiters::default(),
     };
+
     let event_sources = EventSources {
         inputs: inputs_out,
         link: link_out,
@@ -260,6 +277,7 @@ async fn begin(
         shut_down: shut_down_out,
         stop: stop_out,
     };
+
     tracing::info!(%address, "the agent is listening");
     let kept_alive = Box::new((space_watch, host_check, sharing, trash, volume_watch, helpers, kept_alive));
     let task = background::spawn(live(driver, recovered, event_sources, server, kept_alive));
@@ -397,10 +415,12 @@ async fn settings(config: &Config, recovered: &Recovered) -> Settings {
         id: None,
         domain: config.domain.clone(),
     };
+
     let mut capabilities = CAPABILITIES.map(str::to_owned).to_vec();
     if config.is_rehearsal {
         capabilities.push(wire::link::REHEARSAL_CAPABILITY.to_owned());
     }
+
     Settings {
         info,
         total,

@@ -97,6 +97,7 @@ impl Tunnels {
                 (None, permit)
             }
         };
+
         let connection = connection.for_tunnel(request.may_share_connection);
         background::spawn(async move {
             let _permit = permit;
@@ -127,6 +128,7 @@ async fn serve_tunnel(api: Option<Arc<Api>>, request: OpenTunnel, channel: Chann
             scope: TokenScope::decode(&request.token_scope),
         },
     };
+
     let (pieces, outgoing) = mpsc::channel(1);
     // The channel has space for the first message.
     let _ = pieces.try_send(Piece { data: request.token });
@@ -135,6 +137,7 @@ async fn serve_tunnel(api: Option<Arc<Api>>, request: OpenTunnel, channel: Chann
         Ok(response) => response.into_inner(),
         Err(status) => return tracing::debug!(%status, "the master cancelled the tunnel request"),
     };
+
     let (server_end, tunnel_end) = tokio::io::duplex(MAX_PIECE);
     let (from_api, to_api) = tokio::io::split(tunnel_end);
     let handler = move |request, connection| {
@@ -147,6 +150,7 @@ async fn serve_tunnel(api: Option<Arc<Api>>, request: OpenTunnel, channel: Chann
             }
         }
     };
+
     let responding = async {
         tokio::join!(
             serving::server::serve_stream(server_end, UNKNOWN_PEER, handler),

@@ -39,6 +39,7 @@ impl NewTask<'_> {
         let run = paths.meta_run(self.run);
         let task_dir = paths.meta_task(self.run);
         directories.make(&task_dir)?;
+
         let executor = self.executor_info(&info);
         // The run's directory is `EXECUTOR/runs/CONTAINER`.
         if let Some(executor_dir) = run.ancestors().nth(2) {
@@ -47,6 +48,7 @@ impl NewTask<'_> {
             fs::write(&file, record::frame(&executor)).map_err(|e| failed("write", &file, e))?;
             replace_link(&executor_dir.join("runs").join(LATEST), self.run.container.as_str())?;
         }
+
         let updates = task_dir.join(TASK_UPDATES);
         reserve(&updates)?;
         if self.executor.is_some() {
@@ -58,6 +60,7 @@ impl NewTask<'_> {
             let launch = Some(self.launch_record());
             updates::append(&updates, &UpdateRecord { launch, ..UpdateRecord::default() })?;
         }
+
         // Written last: a task without this file was never launched.
         replace(&task_dir.join(TASK_INFO), &info)?;
         directories.changed.insert(task_dir);

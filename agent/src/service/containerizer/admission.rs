@@ -14,6 +14,7 @@ pub(crate) fn refusals(config: &Config, confinement: &Confinement, needs: &Needs
     // An empty `flag` means that no agent flag would lift the refusal.
     let final_refusal = |text: String| Refusal { text, flag: String::new() };
     let task = task_of(needs);
+
     // The request names no networks, which would imply the host's. The scheduler's dry run checks the real ones.
     let mut offline = task.container.clone().unwrap_or_default();
     let docker =
@@ -24,6 +25,7 @@ pub(crate) fn refusals(config: &Config, confinement: &Confinement, needs: &Needs
     {
         return vec![final_refusal(policy::refusal(&why))];
     }
+
     let config = policy::config_for(config, confinement);
     let mut found_refusals = refused_privileges(&config, &task);
     let rlimits = parameters::apply(&task).and_then(|task| limits::rlimits(&task)).unwrap_or_default();
@@ -31,6 +33,7 @@ pub(crate) fn refusals(config: &Config, confinement: &Confinement, needs: &Needs
         .extend(runtime::check_rlimits(&rlimits).err().map(|failure| final_refusal(failure.message)));
     found_refusals.extend(volumes::refused_host_paths(&config, &task));
     found_refusals.extend(fetch::refused_uris(&config, &task));
+
     if needs.image.is_empty() && !needs.user.is_empty() && HostUser::find(&needs.user).is_none() {
         found_refusals
             .push(final_refusal(format!("The host has no user '{}'; create it", needs.user.escape_debug())));
@@ -81,6 +84,7 @@ fn task_of(needs: &Needs) -> v1::TaskInfo {
         mode: v1::volume::Mode::Ro.into(),
         ..Default::default()
     };
+
     let mut container =
         v1::ContainerInfo { volumes: needs.host_paths.iter().map(volume).collect(), ..Default::default() };
     if needs.is_docker {
@@ -100,6 +104,7 @@ fn task_of(needs: &Needs) -> v1::TaskInfo {
         container.set_type(Type::Mesos);
         container.mesos = Some(MesosInfo { image });
     }
+
     let uri = |value: &String| v1::command_info::Uri { value: value.clone(), ..Default::default() };
     let command = v1::CommandInfo { uris: needs.uris.iter().map(uri).collect(), ..Default::default() };
     v1::TaskInfo { container: Some(container), command: Some(command), ..Default::default() }

@@ -39,11 +39,13 @@ pub(crate) fn merge(
         let argv = ["/bin/sh", "-c", with_init.as_deref().unwrap_or(value)].map(str::to_owned).to_vec();
         return Ok(Command { program: None, argv });
     }
+
     if let Some(value) = value
         && (!is_docker || has_argv0(command) || image.is_none())
     {
         return Ok(of_value(value, &command.arguments));
     }
+
     let image = image.ok_or("The command is empty: without an image it needs a 'value'")?;
     let task_words: &Vec<String> =
         &value.map(str::to_owned).into_iter().chain(command.arguments.clone()).collect();
@@ -58,6 +60,7 @@ pub(crate) fn merge(
     } else {
         Vec::new()
     };
+
     if argv.is_empty() {
         return Err("There is nothing to run: neither the task nor its image names a command".to_owned());
     }

@@ -68,9 +68,11 @@ pub(super) fn apply(
     if spec.kind != ContainerKind::Command {
         return Ok(());
     }
+
     let options = parameters::options(task)?;
     let declared_volumes = volumes(config, task, image);
     let image = if is_honoured(config, task) { image } else { None };
+
     let shell_line = task.command.as_ref().filter(|command| command.shell()).map(v1::CommandInfo::value);
     let ends_in_init = options.entrypoint.as_deref().is_none_or(str::is_empty)
         && shell_line.and_then(init::exec_last).is_some();
@@ -78,6 +80,7 @@ pub(super) fn apply(
     let needs_builtin_init = options.init.unwrap_or(!has_init);
     // With `own_init`, the command itself is PID 1.
     spec.own_init = spec.isolation.pid && !needs_builtin_init;
+
     spec.volumes.extend(options.anonymous_volumes.iter().map(|path| writable(path.into())));
     let Some(image) = image else { return Ok(()) };
 

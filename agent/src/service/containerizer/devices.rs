@@ -110,6 +110,7 @@ impl DeviceManager {
         if request.gpus == 0 && request.shares_with.is_none() && request.named.is_empty() {
             return Ok(Edits::default());
         }
+
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         let mut releases = self.records.releases();
         loop {
@@ -137,15 +138,18 @@ impl DeviceManager {
                 }
             }
         }
+
         let gpus = registry.gpus(self.config.chosen_gpus.as_deref());
         let records = self.records.lock();
         let holders = records.read()?;
         let picked = pick(&registry, &gpus, &holders, request.gpus)?;
+
         let parent_gpus = request.shares_with.as_ref().and_then(|parent| holders.get(parent));
         let shared = gpus
             .iter()
             .filter(|gpu| parent_gpus.is_some_and(|held| held.iter().any(|held_gpu| held_gpu.is(gpu))));
         picked.iter().copied().chain(shared).try_for_each(|gpu| edits.add_device(gpu.device))?;
+
         if !picked.is_empty() {
             records.write(&request.container, &picked.into_iter().map(HeldGpu::of).collect::<Vec<_>>())?;
         }
@@ -173,6 +177,7 @@ fn pick<'a>(
             Err(error) => stale_error = Some(error),
         }
     }
+
     if picked.len() == wanted {
         return Ok(picked);
     }

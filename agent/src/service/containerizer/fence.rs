@@ -25,6 +25,7 @@ pub(super) async fn of(
     if enforced_rules.is_empty() {
         return Ok(None);
     }
+
     let mut egress_filter = None;
     if enforced_rules.contains(&Rule::ClusterAccess) {
         let lookup = network.egress_filter(confinement.path.clone()).await;
@@ -32,6 +33,7 @@ pub(super) async fn of(
         egress_filter =
             Some(lookup.map_err(|why| failed(format!("Can't find the addresses of the cluster: {why}")))?);
     }
+
     let name = format!("{} {} {enforced_rules:?}", restrictions.path, confinement.path.top_level());
     let confinement = confinement.clone();
     Ok(Some(Fence::new(name, move |server| {

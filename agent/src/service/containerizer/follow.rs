@@ -49,10 +49,12 @@ pub(super) async fn follow(
                 tracing::debug!(container = %container.id(), "lost the connection to the keeper: {error}");
             }
         }
+
         if reconnects.allow(connected_at.elapsed()) {
             connection = container.connect().await;
         }
     };
+
     let container = container.id().clone();
     match outcome {
         Some(ContainerOutcome::Exited(record)) => {
@@ -89,6 +91,7 @@ async fn forward(
     let mut kill = container.kill_requests();
     // Also forwards a kill that was requested before the connection.
     kill.mark_changed();
+
     loop {
         let report = tokio::select! {
             biased;
@@ -102,6 +105,7 @@ async fn forward(
                 continue;
             }
         };
+
         let container = container.id().clone();
         match report {
             Report::Started { pid, .. } => reports.send(Event::ContainerStarted { container, pid }),

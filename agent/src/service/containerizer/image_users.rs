@@ -49,10 +49,12 @@ impl Workload {
         if images.is_empty() || !labels.iter().any(|label| label.key == WATCH_LABEL && label.value() == "*") {
             return None;
         }
+
         let named_volumes: ExpectedVolumes = read_label(task.labels.as_ref(), IDS_LABEL);
         let named_volumes = named_volumes.keys().filter_map(|path| path.parse::<VolumePath>().ok());
         let mut volumes: Vec<PathBuf> =
             named_volumes.map(|path| NamedVolumes::new(paths).directory(&path)).collect();
+
         let resources =
             task.resources.iter().chain(task.executor.iter().flat_map(|executor| &executor.resources));
         for resource in resources.filter_map(|resource| Resource::from_wire(resource).ok()) {
@@ -60,6 +62,7 @@ impl Workload {
                 volumes.extend(VolumeDir::of(paths, &resource).map(|directory| directory.path));
             }
         }
+
         let name = format!("{} {}", Path::of_task(task.labels.as_ref(), "*", None), task.name);
         Some(Workload { name, images, volumes })
     }

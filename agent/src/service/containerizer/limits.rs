@@ -26,12 +26,14 @@ pub(super) fn limits(
     let limit = |name: &str| explicit_limits.get(name).map(|limit| limit.value);
     let add_if_requested =
         |amount: Milli, extra: Milli| if amount > Milli::ZERO { amount + extra } else { amount };
+
     let cpus = add_if_requested(resources.cpus(), overhead.cpus);
     let cpu_limit = match limit("cpus") {
         Some(value) if value.is_infinite() => None,
         Some(value) => Some(whole(milli("cpus", value)? + overhead.cpus).max(MIN_CPU_MILLI)),
         None => config.cgroups_enable_cfs.then_some(whole(cpus).max(MIN_CPU_MILLI)),
     };
+
     let mem = add_if_requested(resources.mem(), overhead.mem);
     let memory_request = (mem > Milli::ZERO).then(|| to_bytes(mem).max(MIN_MEMORY));
     let memory_limit = match limit("mem") {
@@ -39,6 +41,7 @@ pub(super) fn limits(
         Some(value) => Some(to_bytes(milli("mem", value)? + overhead.mem).max(MIN_MEMORY)),
         None => memory_request,
     };
+
     Ok(Limits {
         cpu_request_milli: (cpus > Milli::ZERO).then(|| whole(cpus)),
         cpu_limit_milli: cpu_limit,

@@ -111,6 +111,7 @@ impl RuntimeContainerizer {
         let paths = Paths::new(&config.work_dir);
         let metrics = SharedMetrics::default();
         let provisioner = Arc::new(Provisioner::new(images, &config, paths.clone(), metrics.clone()));
+
         let steps = Steps {
             network: network::manager(runtime.clone(), &config, &paths, &policy)?,
             team_disks: Arc::new(TeamDisks::new(&config, provisioner.clone(), runtime.clone())),
@@ -126,6 +127,7 @@ impl RuntimeContainerizer {
             tokens,
             metrics,
         };
+
         Ok(RuntimeContainerizer {
             steps: Arc::new(steps),
             policy,

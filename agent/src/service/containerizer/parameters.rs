@@ -51,6 +51,7 @@ pub(super) fn add_to_spec(
     spec.sysctls = options.sysctls;
     spec.stop_signal = options.stop_signal;
     spec.oom_score_adj = options.oom_score_adj;
+
     let mut names = options.names;
     if network::has_resolver(&spec.isolation.network) {
         // The network's resolv.conf already has these settings.
@@ -58,6 +59,7 @@ pub(super) fn add_to_spec(
         names.search.clear();
         names.options.clear();
     }
+
     let gateway = prepared.gateway.map_or(config.endpoint().ip(), IpAddr::V4);
     let container_address = prepared.address.unwrap_or(Ipv4Addr::LOCALHOST.into());
     let hosts = names.hosts.into_iter();
@@ -70,6 +72,7 @@ pub(super) fn add_to_spec(
         options: names.options,
         hosts: hosts.chain(aliases).collect(),
     };
+
     tighten_limits(options.limits, &mut spec.limits)
 }
 

@@ -47,6 +47,7 @@ pub(super) fn check_isolators(
     if restrictions.allows(Rule::Privileged) && restrictions.allows(Rule::HostUsers) {
         return Ok(());
     }
+
     let has = |controller| isolation.controllers.contains(&controller);
     let needed = [
         ("cgroups/cpu", has(Controller::Cpu)),
@@ -61,6 +62,7 @@ pub(super) fn check_isolators(
         ("linux/capabilities", isolation.capabilities),
         ("linux/nnp", isolation.no_new_privileges),
     ];
+
     let prefix = format!("This agent can't enforce the workload policy of {}", restrictions.path);
     let disabled: Vec<&str> = needed.iter().filter(|(_, is_on)| !is_on).map(|(name, _)| *name).collect();
     if !disabled.is_empty() {
@@ -69,6 +71,7 @@ pub(super) fn check_isolators(
             disabled.join(", ")
         ));
     }
+
     // The runtime calls `cgroups/mem` by the kernel's name.
     let is_needed = |name: &str| name == "cgroups/memory" || needed.iter().any(|(needed, _)| name == *needed);
     match missing.iter().find(|missing| is_needed(&missing.name)) {

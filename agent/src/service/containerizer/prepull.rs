@@ -58,12 +58,14 @@ impl Prepuller {
             while pulls.try_join_next().is_some() {}
             !pulls.is_empty()
         });
+
         let team = Path::of(&request.path).top_level();
         let pulls = running.entry(team.clone()).or_default();
         if pulls.len() >= MAX_PULLS {
             let failure = Some(format!("{team} has {MAX_PULLS} unfinished image pulls on this agent"));
             return try_send(&outbox, ImageStatus { id, failure, ..ImageStatus::default() });
         }
+
         let progress = Arc::new(PullProgress::default());
         let pulling = Box::pin(pull(self.steps.clone(), self.policy.clone(), request, progress.clone()));
         pulls.spawn(async move {
@@ -71,12 +73,14 @@ impl Prepuller {
                 pulled = pulling => pulled,
                 () = report_progress(id, &progress, &outbox) => return,
             };
+
             let present = pulled.is_ok();
             let resolution =
                 pulled.as_ref().ok().and_then(|resolved| serde_json::to_string(resolved.as_ref()?).ok());
             let is_unauthorized =
                 pulled.as_ref().is_err_and(|error| error.kind == LaunchFailureKind::Unauthorized);
             let failure = pulled.err().map(|failure| failure.message);
+
             // If the link has closed, the master asks again on the next one.
             if let Some(outbox) = outbox.upgrade() {
                 let final_status =
@@ -100,15 +104,18 @@ async fn pull(
     let secret = secret.map_err(|_| invalid("The image's config is not valid UTF-8"))?;
     let fence = fence::of(&steps.network, &confinement).await?;
     let wanted_image = WantedImage { name: name.clone(), force, secret, fetched: None };
+
     if resolve_only {
         return steps.provisioner.resolve(&confinement, &wanted_image, fence, prefer_stored).await.map(Some);
     }
+
     let team = bounded_team(&confinement.path, confinement.restrictions());
     if let Some(team) = &team {
         steps.team_disks.track(team.clone(), None);
     }
     let image = steps.provisioner.pull_image(&confinement, wanted_image, fence, progress).await?;
     let image = blocking(move || check_cpu(&name, &image).map(|()| image)).await??;
+
     let Some(team) = team else {
         steps.provisioner.inventory.lease(image);
         return Ok(None);

@@ -26,6 +26,7 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
         spec.make_privileged();
         return Ok(());
     }
+
     let options = parameters::options(task)?;
     if (options.unconfined || options.socketcall) && !allowed.allow_privileged {
         let profile = if options.unconfined { "unconfined" } else { "socketcall" };
@@ -37,6 +38,7 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
     spec.isolation.socketcall = options.socketcall;
     spec.isolation.seccomp &= !options.unconfined;
     spec.isolation.no_new_privileges |= options.no_new_privileges;
+
     let parse_all =
         |list: Vec<Wire>| list.into_iter().map(parse).collect::<Result<BTreeSet<Capability>, _>>();
     let added = parse_all(options.run.capabilities)?;
@@ -45,6 +47,7 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
     } else {
         parse_all(options.dropped_capabilities)?
     };
+
     let linux = container.and_then(|container| container.linux_info.as_ref());
     let RequestedCapabilities { effective, bounding } = requested_capabilities(linux)?;
     // Docker: cap-add wins over cap-drop.
@@ -56,6 +59,7 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
     spec.capabilities =
         add_and_drop(bounding.or_else(|| effective.clone()).unwrap_or_else(|| allowed.default.clone()));
     spec.effective = effective.map(add_and_drop);
+
     // The names of the capabilities in `set` that aren't permitted, for a message; `None` if there are none.
     let outside = |set: &BTreeSet<Capability>, permitted: &BTreeSet<Capability>| {
         let names: Vec<String> =
@@ -72,6 +76,7 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
             list.join(",")
         ));
     }
+
     // Mesos: effective capabilities must be among the bounding ones.
     match spec.effective.as_ref().and_then(|effective| outside(effective, &spec.capabilities)) {
         Some(names) => Err(format!(

@@ -82,6 +82,7 @@ pub(crate) fn join_request(
                 .to_owned(),
         );
     }
+
     let parameters =
         container.and_then(|container| container.docker.as_ref()).map(|docker| &docker.parameters);
     let value = |key: &str| {

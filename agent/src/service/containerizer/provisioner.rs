@@ -109,15 +109,18 @@ impl Provisioner {
                 async move { provisioner.pull(&start, image, fence).await.map(|image| (number, image)) },
             );
         }
+
         let mut pulled = BTreeMap::new();
         while let Some(joined) = pulls.join_next().await {
             let (number, image) =
                 joined.map_err(|error| failed(format!("The pull of an image stopped: {error}")))??;
             pulled.insert(number, image);
         }
+
         if let Some(workload) = self.workload(&start.launch.framework, &start.task) {
             self.users.note_workload(workload);
         }
+
         let provisioner = self.clone();
         let container = start.container().clone();
         blocking(move || provisioner.create_filesystems(&container, wanted, pulled.into_values().collect()))
@@ -173,11 +176,13 @@ impl Provisioner {
         let started_at = Instant::now();
         let image = self.pull_or_make_room(&name, options, progress).await;
         lock(&self.metrics).record_pull(self.created.elapsed(), started_at.elapsed());
+
         if image.is_ok() {
             self.inventory.note_use(&name);
             let team = bounded_team(&confinement.path, confinement.restrictions());
             self.users.note_owner(name.to_string(), team.as_ref());
         }
+
         image.map_err(|error| {
             let message = format!("Can't pull the image '{}': {}", wanted.name, error_chain(&error));
             let kind = if error.is_unauthorized() {
@@ -209,6 +214,7 @@ impl Provisioner {
         fence: Option<Fence>,
     ) -> Result<(ImageName, PullOptions), LaunchFailure> {
         let name = self.store.name(&wanted.name).map_err(|error| invalid(error_chain(&error)))?;
+
         // For the cluster's registry, `owner` is when a team with this name was last deleted; otherwise it stays 0.
         let mut owner = 0;
         // The agent's certificate and its store give access to all images of the servers, so access is checked here.
@@ -220,8 +226,10 @@ impl Provisioner {
             // The stored image may be that of an earlier team with this name.
             owner = confinement.team_deleted_at(&repository.top_level());
         }
+
         let excluded_dirs = confinement.restrictions().map(|_| self.agent_dirs.clone()).unwrap_or_default();
         self.check_local_image(confinement, &name, &excluded_dirs).map_err(invalid)?;
+
         let configs = wanted.secret.iter().chain(&wanted.fetched).map(|text| DockerConfig::parse(text));
         let configs = configs.collect::<Result<Vec<_>, _>>().map_err(|error| {
             // Not in the task's status: the error may contain a part of the secret.
@@ -229,6 +237,7 @@ impl Provisioner {
             invalid("The image's config is not a valid Docker config.json")
         })?;
         let secret = configs.into_iter().reduce(DockerConfig::or);
+
         let options = PullOptions { force: wanted.force, secret, fence, excluded_dirs, owner };
         Ok((name, options))
     }
@@ -288,12 +297,14 @@ impl Provisioner {
             ImageName::Layout(layout) => &layout.located().dir,
             ImageName::Archive(archive) => &archive.file,
         };
+
         // Checks the real path, without links. A missing file can't be read from another place either. If the file is
         // replaced afterwards, the store notices when it checks the opened file again.
         let real_path = std::fs::canonicalize(path).unwrap_or_else(|_| path.clone());
         let contains_image =
             |dir: &PathBuf| std::fs::canonicalize(dir).is_ok_and(|dir| real_path.starts_with(dir));
         let shown = path.display();
+
         match (&self.settings.local_dirs, confinement.restrictions()) {
             (Some(dirs), _) if !dirs.iter().any(contains_image) => {
                 return Err(format!("The image {shown} is outside the directories in --local_image_dirs"));
@@ -307,6 +318,7 @@ impl Provisioner {
             }
             _ => {}
         }
+
         if excluded_dirs.iter().any(contains_image) {
             return Err(format!(
                 "The image {shown} is in the agent's own directories, which no workload policy allows; push it to a registry"

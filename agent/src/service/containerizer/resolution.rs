@@ -23,10 +23,12 @@ pub(super) fn of(name: &str, outcome: Result<Resolved, PullError>) -> Resolution
             (Some(image), failure)
         }
     };
+
     if json!(image).to_string().len() > ImageInfo::MAX_BYTES {
         let message = format!("its VOLUME and HEALTHCHECK have more than {} bytes", ImageInfo::MAX_BYTES);
         return Resolution { message, ..Resolution::default() };
     }
+
     Resolution {
         image,
         message: failure.as_ref().and_then(|error| Some(error_chain(error.source()?))).unwrap_or_default(),

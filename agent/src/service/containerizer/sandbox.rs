@@ -94,6 +94,7 @@ fn make_for(paths: &Paths, launch: &Launch) -> Result<Sandbox, CheckpointError> 
             (sandbox, made)
         }
     };
+
     made.map_err(|source| failed("make the sandbox", &sandbox, source)).map(|()| plain(sandbox))
 }
 

@@ -190,6 +190,7 @@ impl Steps {
             token: tokens.map(|tokens| tokens.issue(&start.launch.run)),
             sandboxes: self.paths.sandboxes(),
         };
+
         let runtime = self.runtime.clone();
         let mount_points = self.paths.mount_points();
         let keeper =
@@ -213,10 +214,12 @@ impl Steps {
             mounts = self.blocking(start, resolve).await?;
         }
         mounts.volumes.extend(image_volumes);
+
         let named_volumes = volumes::WantedNamedVolumes::of(start).map_err(invalid)?;
         if named_volumes.is_empty() {
             return Ok(mounts);
         }
+
         let config = image.map(|(config, _)| config);
         let user = declared::first_user(&self.config, &start.launch, config).map_err(invalid)?;
         let facts = volumes::ImageFacts {
@@ -224,6 +227,7 @@ impl Steps {
             declared: declared::volumes(&self.config, &start.task, config),
             is_root: user.is_none_or(|user| matches!(user.split(':').next(), Some("root" | "0"))),
         };
+
         let add =
             move |steps: &Steps, start: &Start| named_volumes.add_to(mounts, &steps.paths, start, &facts);
         self.blocking(start, add).await

@@ -55,12 +55,14 @@ pub(crate) fn watch_free_space(
     let mut check =
         SpaceCheck { was_short: vec![false; directories.len()], directories, limit: config.min_free_disk };
     let (problem, receiver) = watch::channel(check.find_shortages());
+
     let task = Background::spawn(async move {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             if let Some(relief) = &relief {
                 relief.make_room().await;
             }
+
             let failure = failure.borrow().clone();
             // A network file system may be slow.
             let checked = spawn_blocking(move || {
@@ -71,6 +73,7 @@ pub(crate) fn watch_free_space(
             });
             let Ok((returned_check, latest)) = checked.await else { return };
             check = returned_check;
+
             // Stores the result, and notifies the receivers only if it has changed.
             problem.send_if_modified(|current| std::mem::replace(current, latest) != *current);
         }

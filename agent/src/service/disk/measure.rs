@@ -62,6 +62,7 @@ fn sum_blocks(
     let stat = rustix::fs::fstat(&root).map_err(MeasureError::Io)?;
     walk.count(&stat)?;
     walk.enter(root)?;
+
     while let Some(current) = walk.open.last_mut() {
         let Some(entry) = current.read() else {
             walk.open.pop();
@@ -72,6 +73,7 @@ fn sum_blocks(
         if matches!(name.to_bytes(), b"." | b"..") {
             continue;
         }
+
         let parent = current.fd().map_err(MeasureError::Io)?;
         // Files that were deleted meanwhile are skipped.
         let Ok(stat) = rustix::fs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW) else { continue };
@@ -79,6 +81,7 @@ fn sum_blocks(
             walk.count(&stat)?;
             continue;
         }
+
         // Mount points are skipped, since the task can't create them.
         let Some(inner) = inner(parent, name)? else { continue };
         walk.count(&stat)?;
@@ -87,6 +90,7 @@ fn sum_blocks(
         }
         walk.enter(inner)?;
     }
+
     Ok(walk.blocks.saturating_mul(512))
 }
 

@@ -89,6 +89,7 @@ impl Reclaimer {
             failed_search: Mutex::default(),
         });
         images.set_reclaimer(reclaimer.clone());
+
         let (requests, mut requested) = mpsc::channel::<oneshot::Sender<()>>(1);
         let task = Background::spawn(async move {
             let Some(view) = reclaimer.collector.reader.view().await else { return };
@@ -136,6 +137,7 @@ impl Reclaimer {
         if images.evict(Eviction::Unneeded, bytes_to_free, Some(name)).await {
             return true;
         }
+
         let Some(image_disk) = self.measure(&self.image_dir).await else { return false };
         let sandbox_bytes = self.measure_sandboxes_on(image_disk.device).await;
         let free = image_disk.usage.free();
@@ -144,11 +146,13 @@ impl Reclaimer {
         {
             return false;
         }
+
         let are_sandboxes_large = sandbox_bytes > image_disk.usage.size() / 100;
         let is_lacking = |disk: Measurement| disk.usage.free() < free.saturating_add(bytes_to_free);
         if are_sandboxes_large && self.delete_sandboxes(RECENT_SANDBOXES, &is_lacking).await {
             return true;
         }
+
         images.evict(Eviction::LastResort, bytes_to_free, Some(name)).await
     }
 

@@ -41,6 +41,7 @@ pub(crate) async fn probe_volumes(context: AgentContext, refusal: watch::Sender<
     loop {
         sleep(INTERVAL).await;
         let Some(total) = context.reader.view().await.map(|view| view.total.clone()) else { return };
+
         let paths = context.paths.clone();
         let previous = known_dirs.clone();
         let mut probe = spawn_blocking(move || {
@@ -49,6 +50,7 @@ pub(crate) async fn probe_volumes(context: AgentContext, refusal: watch::Sender<
             report_usage(&paths, &directories);
             (directories, failures)
         });
+
         let probed = match timeout(PROBE_TIMEOUT, &mut probe).await {
             Ok(probed) => probed,
             Err(_) => {
@@ -60,6 +62,7 @@ pub(crate) async fn probe_volumes(context: AgentContext, refusal: watch::Sender<
                 probe.await
             }
         };
+
         let Ok((directories, failures)) = probed else { return };
         known_dirs = directories;
         report(&refusal, &failures);

@@ -36,6 +36,7 @@ pub(crate) async fn serve_containers(
             // A closed channel also means that the gateway is gone.
             let _ = changes.wait_for(|current| *current != Some(ip)).await;
         };
+
         match listen(SocketAddrV4::new(ip, port)) {
             Ok(listener) => {
                 let api = api.clone();

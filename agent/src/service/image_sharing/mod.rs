@@ -41,6 +41,7 @@ impl ImageSharing {
     pub(super) fn new(store: ImageStore, config: &Config, boot_id: &str) -> Arc<ImageSharing> {
         let cache_limit = config.images.blob_cache;
         let ticket_key = if cache_limit > 0 { Bytes::copy_from_slice(&random::<32>()) } else { Bytes::new() };
+
         let endpoint = config.endpoint();
         let is_loopback = config.ip.is_loopback() && endpoint.ip().is_loopback();
         let network = std::fs::read_link("/proc/self/ns/net").unwrap_or_default();
@@ -56,8 +57,10 @@ impl ImageSharing {
                 .is_some_and(|tls| !tls.is_certified_for(&endpoint.ip().to_string())),
             insecure: config.images.is_insecure,
         };
+
         let tracker = Arc::new(TrackerClient::new(peer));
         store.set_tracker(tracker.clone());
+
         Arc::new(ImageSharing {
             store,
             tracker,

@@ -132,6 +132,7 @@ impl MasterLink {
                 None => return,
             }
         }
+
         let mut pause = RECONNECT.first();
         let mut was_broken = false;
         let mut is_immediate = false;
@@ -144,6 +145,7 @@ impl MasterLink {
                 DisconnectReason::Lost if started_at.elapsed() > STABLE_AFTER => RECONNECT.first(),
                 DisconnectReason::Lost => RECONNECT.after(pause),
             };
+
             // An immediate attempt shows whether only the connection broke.
             // A link that breaks again right away gets the normal pause.
             is_immediate = matches!(reason, DisconnectReason::Broken)
@@ -156,6 +158,7 @@ impl MasterLink {
                 pause
             };
             was_broken = matches!(reason, DisconnectReason::Broken);
+
             // The pause protects a master that was tried; a new leader is tried at once.
             let new_leader = new_leader(self.detector.leader(), self.tried.iter().cloned().collect());
             // `Ok` means that a new leader appeared, and `Err` that the pause is over.
@@ -196,11 +199,13 @@ impl MasterLink {
             Some(None) => return DisconnectReason::Lost,
             Some(Some(address)) => address,
         };
+
         self.tried = Some(address.clone());
         let (address, timeout) = match self.redirect.take() {
             Some(named_leader) => (named_leader, REDIRECT_CONNECT_TIMEOUT),
             None => (address, CONNECT_TIMEOUT),
         };
+
         // Connecting to the host of a dead leader may take until the timeout, so a new leader cancels it.
         let new_leader = new_leader(self.detector.leader(), self.tried.iter().cloned().collect());
         let connecting = connect(address.clone(), timeout, self.options.tls.clone(), None);
@@ -210,6 +215,7 @@ impl MasterLink {
                 () = new_leader => None,
             }
         };
+
         // The outer `None` means that the agent stops, the inner one that the leader changed.
         let channel = match self.wait(connected).await {
             None => return DisconnectReason::Closed,
@@ -223,11 +229,13 @@ impl MasterLink {
                 return DisconnectReason::Lost;
             }
         };
+
         self.links += 1;
         let link = LinkId(self.links);
         tracing::info!(master = %address, "connected to the master");
         self.address.send_replace(Some(address.clone()));
         let reason = self.run_link(link, address, channel, leader).await;
+
         self.address.send_replace(None);
         if self.events.send(Event::LinkLost { link }).await.is_err() {
             return DisconnectReason::Closed;
@@ -250,20 +258,24 @@ impl MasterLink {
         if self.events.send(Event::LinkUp { link }).await.is_err() {
             return DisconnectReason::Closed;
         }
+
         let progress = LinkProgress::default();
         let mut heartbeats = heartbeats::Heartbeats::default();
         let mut heartbeat = tokio::time::interval(link::HEARTBEAT_INTERVAL);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         let handle_outside_logic = self.service_handler(address.clone(), &outbox);
         let request = self.attach_request(outgoing);
         let receiving =
             receive_messages(link, client, request, self.events.clone(), &progress, handle_outside_logic);
         tokio::pin!(receiving);
+
         // Without a detected leader the link is kept: the agent may only have lost its connection to ZooKeeper. A
         // master that loses its leadership closes its links itself.
         let known_leaders = self.tried.iter().chain([&address]).cloned().collect();
         let new_leader = new_leader(leader, known_leaders);
         tokio::pin!(new_leader);
+
         loop {
             tokio::select! {
                 (why, redirect) = &mut receiving => {
@@ -318,6 +330,7 @@ impl MasterLink {
         let mut images = LinkImages::new(self.options.prepuller.clone(), outbox);
         let mut volumes = LinkVolumes::new(self.options.volumes.clone(), outbox);
         let tracker = self.options.tracker.clone();
+
         move |message| match message {
             from_master::Body::FromTracker(message) => {
                 if let Some(tracker) = &tracker {
@@ -416,6 +429,7 @@ async fn connect(
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
+
     let Some(tls) = tls else { return endpoint.connect().await };
     let tls_connector = tower::service_fn(move |_: http::Uri| {
         let address = address.clone();
@@ -455,11 +469,13 @@ async fn receive_messages(
             return (format!("{}{hint}", describe(&status)), leader);
         }
     };
+
     loop {
         match incoming.message().await {
             Ok(Some(message)) => {
                 progress.has_received.store(true, Ordering::Relaxed);
                 let Some(body) = message.body else { continue };
+
                 let bypasses_logic = matches!(
                     body,
                     from_master::Body::PullImage(_)
@@ -473,12 +489,14 @@ async fn receive_messages(
                     handle_outside_logic(body);
                     continue;
                 }
+
                 if let from_master::Body::Ping(ping) = &body {
                     heartbeats::compare_clocks(ping);
                 }
                 if wants_volumes && matches!(body, from_master::Body::Registered(_)) {
                     handle_outside_logic(body.clone());
                 }
+
                 let event = Event::MasterMessage { link, epoch: message.epoch, body: Box::new(body) };
                 // After the event loop has exited, messages are dropped. The link stays open for the agent's last ones.
                 let _ = events.send(event).await;

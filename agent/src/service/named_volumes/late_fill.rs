@@ -42,6 +42,7 @@ impl NamedVolumes {
         let data = directory.join("data");
         let filling = directory.join(FILLING);
         let failure = |error| NamedVolumeError::from(failed("fill", &data, error));
+
         let filled = if filling.exists() {
             move_entries(&filling, &data)
         } else if is_empty(&data).map_err(failure)? {
@@ -55,6 +56,7 @@ impl NamedVolumes {
         } else {
             return Ok(());
         };
+
         match filled {
             Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
                 tracing::warn!(volume = %path, "the volume is a separate mount, so it doesn't get the image's files");

@@ -242,12 +242,15 @@ impl NamedVolumes {
                 workloads,
             })
         };
+
         let mut listed = self.list()?;
         listed.retain(|path, containers| self.settle(path, *containers));
         self.report_seals(listed.keys());
         let volumes = listed.into_iter().filter(|(path, _)| self.verify(path)).filter_map(describe).collect();
+
         let trash = Trash::new(&self.paths).list();
         serving::problems::set("diverged volumes", trash.iter().filter_map(TrashEntry::divergence));
+
         // Deleted volumes are reported by their ids, and those in the trash also by their paths.
         let ids = entries(&self.deleted())?
             .into_iter()
@@ -336,12 +339,14 @@ impl NamedVolumes {
                 return Err(NamedVolumeError::InUse(claim.path.clone()));
             }
         }
+
         for claim in claims {
             // A volume is provisional only if the launch names no copy of it.
             if let (Some(workload), None) = (&claim.provisional_for, &claim.expected) {
                 self.provide(&claim.path, workload)?;
                 continue;
             }
+
             self.create_locked(
                 &claim.path,
                 claim.expected.as_ref().and_then(|expected| expected.id.as_deref()),
@@ -350,6 +355,7 @@ impl NamedVolumes {
                 self.write_replaced(&claim.path, &expected.replaces)?;
             }
         }
+
         let mut lines: Vec<&str> = claims.iter().map(|claim| claim.path.relative()).collect();
         lines.sort_unstable();
         lines.dedup();
@@ -433,6 +439,7 @@ impl NamedVolumes {
                     }
                     moved => moved?,
                 }
+
                 if let Some(Err(error)) = id.map(|id| self.note_deletion(&id)) {
                     tracing::warn!(volume = %path, "the master will list a deleted volume as missing: {}", error.chain());
                 }

@@ -132,6 +132,7 @@ impl Locked {
                 Some(_) => {}
             }
         }
+
         // A project can't have a file above or below another file, so it has dropped the copied files around these paths.
         let mut dropped = Vec::new();
         for path in &obstructed {
@@ -145,6 +146,7 @@ impl Locked {
         if !dropped.is_empty() && self.is_written(&listing.directory) {
             dropped.clear();
         }
+
         let removed = self.only_as_copied(dropped)?;
         for path in obstructed {
             if !self.tree.is_cleared_by(path, &removed)? {
@@ -159,6 +161,7 @@ impl Locked {
         let project = entries.files.keys().map(String::as_str).collect();
         let mut copied = self.list();
         let mut dropped = copied.compare(&project, about);
+
         // A forced removal names exactly this set of dropped files by its hash. Otherwise the comparison is repeated after
         // checking for a container's writes, which is expensive.
         let removal = removal_key(about);
@@ -169,6 +172,7 @@ impl Locked {
             copied.is_written = self.is_written(about);
             dropped = copied.compare(&project, about);
         }
+
         let Dropped { removed, kept } = dropped;
         let mut changes = Changes { removed: self.only_as_copied(removed)?, kept, ..Changes::default() };
         for (path, (_, new)) in &entries.files {
@@ -199,6 +203,7 @@ impl Locked {
         let exists = |path: &str| {
             tree.read_with(path, u64::MAX, |_| Ok(())).is_ok_and(|found| !matches!(found, Found::Nothing))
         };
+
         if self.record.files.is_empty() && !copy.keeps_owners {
             // A new volume is filled from the image, with its owners. The runtime gives only root's to the user.
             let owned_directories = entries.directories.iter().filter(|(_, owner)| owner.is_some());
@@ -206,6 +211,7 @@ impl Locked {
                 fchown(directory, Some(0), Some(0))?;
             }
         }
+
         changes.removed.iter().try_for_each(|path| tree.remove(path))?;
         self.record.files.retain(|path, copied| {
             // Another mount decides about the files that this one doesn't see.
@@ -215,6 +221,7 @@ impl Locked {
             copied.is_kept = changes.kept.contains(path);
             if copied.is_kept { exists(path) } else { entries.files.contains_key(path) }
         });
+
         for (path, (content, new)) in
             entries.files.iter().filter(|(path, _)| !changes.conflicts.contains(*path))
         {
@@ -238,6 +245,7 @@ impl Locked {
                     continue;
                 }
             }
+
             match content {
                 Content::Bytes(bytes) => tree.write(path, &bytes[..], access)?,
                 Content::File(file) => tree.write(path, File::open(file)?, access)?,
@@ -245,6 +253,7 @@ impl Locked {
             }
             self.record.files.insert(path.clone(), new.clone());
         }
+
         for directory in
             entries.directories.keys().map(PathBuf::as_path).chain(copy.about.empty.iter().map(Path::new))
         {
@@ -253,6 +262,7 @@ impl Locked {
                 _ => {}
             }
         }
+
         let mut directory_owners =
             entries.directories.iter().filter_map(|(path, owner)| Some((path, (*owner)?)));
         directory_owners.try_for_each(|(path, owner)| tree.initialize_access(path, owner, copy.keeps_owners))
@@ -350,6 +360,7 @@ impl NamedVolumes {
         let mut volume = Locked::open(directory.clone()).map_err(failure)?;
         let old_record = volume.record.clone();
         let stored_forced: Forced = load(&directory, FORCED_FILE).map_err(failure)?;
+
         volume.record.layers = match &source {
             ProjectSource::Image(layers) => {
                 layers.iter().map(fs::canonicalize).collect::<io::Result<_>>().map_err(failure)?
@@ -363,25 +374,30 @@ impl NamedVolumes {
         {
             return Ok(());
         }
+
         let entries = source.read().map_err(failure)?;
         let mut forced = stored_forced.clone();
         let changes = volume.plan(&entries, &about, &mut forced).map_err(failure)?;
+
         // The old copy of a file that was never changed is still in the previous definition.
         if !self.is_provisional(path) {
             let replaced = changes.written.iter().filter(|(_, replaces)| **replaces).map(|(file, _)| file);
             self.keep_in_trash(path, &volume.tree, &Vec::from_iter(replaced.chain(&changes.removed)))?;
         }
+
         volume.write(&entries, &changes, &Target { about: &about, keeps_owners }).map_err(failure)?;
         if !changes.conflicts.is_empty() {
             // `tepui apply` refuses these, but a restart or a rollback must not fail.
             tracing::warn!(volume = %path, files = changes.conflicts.len(), "keeping files that a container has changed");
         }
+
         if volume.record != old_record {
             volume.record.store(&directory)?;
         }
         if forced != stored_forced {
             store(&directory, FORCED_FILE, &forced)?;
         }
+
         drop(volume);
         if self.is_provisional(path) {
             // The scan begins to watch the new file.

@@ -82,11 +82,13 @@ fn read_layers(layers: &[PathBuf]) -> io::Result<Entries> {
             let entry = entry?;
             let path = parent.join(entry.file_name());
             let metadata = entry.metadata()?;
+
             bytes = bytes.saturating_add(if metadata.is_file() { metadata.len() } else { 0 });
             if bytes > MAX_LARGE_BYTES || entries.files.len() + entries.directories.len() > MAX_LARGE_ENTRIES
             {
                 return Err(io::Error::other("the image exceeds the limits of a project directory"));
             }
+
             // Files that don't keep their owner were packed with uid 0.
             let keeps_owner = keeps_access(metadata.mode(), metadata.uid(), 0);
             let file = if metadata.is_file() {
@@ -111,5 +113,6 @@ fn read_layers(layers: &[PathBuf]) -> io::Result<Entries> {
             entries.files.extend(path.to_str().map(|path| (path.to_owned(), file)));
         }
     }
+
     Ok(entries)
 }

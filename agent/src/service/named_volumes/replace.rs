@@ -111,6 +111,7 @@ impl NamedVolumes {
         let directory = self.directory(path);
         let (data, new_data) = (directory.join("data"), staged.join("data"));
         let trash = Trash::new(&self.paths);
+
         // Without an intact volume, the staged directory becomes a new one. Otherwise only its data is swapped in, below.
         if !self.verify(path) {
             self.check_count(path)?;
@@ -118,6 +119,7 @@ impl NamedVolumes {
                 // Keep the directory of a volume that has lost its data: its disk may come back.
                 trash.keep(&VolumeRef::named(path), &directory, team)?;
             }
+
             // A volume that was never used still gets its image's files. This fails unless the directory is empty.
             if new_data
                 .metadata()
@@ -125,20 +127,24 @@ impl NamedVolumes {
             {
                 let _ = fs::remove_dir(&new_data);
             }
+
             let id = hex::encode(random::<6>());
             Directories::write_in(staged, || replace_bytes(&staged.join(ID_FILE), id.as_bytes()))?;
             announce_volume(staged, run)?;
             rename(staged, &directory)?;
             return Ok(id);
         }
+
         if data.exists() && !may_replace {
             return Err(NamedVolumeError::Exists(path.clone()));
         }
+
         // The rest of an interrupted fill must not join the new data.
         remove_tree(&directory.join(FILLING))?;
         announce_data(&directory, &new_data, run)?;
         self.unseal(path)?;
         self.confirm(path)?;
+
         if data.exists() {
             // The new data passes through the trash, so the old data is never in a directory that a restart empties.
             let trashed = trash.keep(&VolumeRef::named(path), staged, team)?.path;
@@ -152,6 +158,7 @@ impl NamedVolumes {
             rename(&new_data, &data)?;
             exchange(&directory, staged)?;
         }
+
         Ok(self.read_id(path)?.map_or_else(|| self.write_id(path, None), Ok)?)
     }
 

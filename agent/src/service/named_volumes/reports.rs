@@ -89,6 +89,7 @@ impl NamedVolumes {
                 store.scan()
             };
             let Ok(scanned) = spawn_blocking(scan).await else { return };
+
             // Volumes that can't be listed can't be mounted either.
             let mut report = scanned.unwrap_or_else(|error| {
                 tracing::warn!("reporting the named volumes as missing: {}", model::error_chain(&error));
@@ -97,9 +98,11 @@ impl NamedVolumes {
             for volume in &mut report.volumes {
                 volume.bytes = lock(sizes).get(&volume.path).copied();
             }
+
             let paths = report.volumes.iter().map(|volume| volume.path.clone()).collect();
             sender.send_if_modified(|last| last.replace(report) != *last);
             REPORTED.send_replace(paths);
+
             // Pause as long as the scan took even if a change is pending, so that scans don't run back to back.
             let scan_time = began.elapsed().min(INTERVAL / 4);
             sleep(scan_time).await;

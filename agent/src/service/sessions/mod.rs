@@ -89,10 +89,12 @@ impl Sessions {
     ) -> Result<Option<mpsc::Receiver<Output>>, JoinError> {
         let id = nested_id(parent, name);
         let Some(reservation) = self.reserve(&id) else { return Ok(None) };
+
         let Joined { pid, ends, process } = self.containers.join(parent, command).await?;
         let (input, outputs) = channels(ends)?;
         let (client, output) = mpsc::channel(MAX_QUEUED);
         let (signals, signals_out) = mpsc::unbounded_channel();
+
         // A terminal has a single output stream; without one there are stdout and stderr.
         let session = Arc::new(Session {
             input: Mutex::new(Some(input)),
@@ -101,6 +103,7 @@ impl Sessions {
             signals,
         });
         self.events.send(Event::SessionStarted { container: id.clone(), pid }).await;
+
         // No `await` from here on, so that a dropped future can't leave the session incomplete.
         lock(&self.table).live.insert(id, Some(session.clone()));
         let (ended, _) = watch::channel(false);
@@ -114,6 +117,7 @@ impl Sessions {
             ))
         };
         let pumps = outputs.into_iter().map(start_pump).collect();
+
         let events = self.events.clone();
         let runner =
             SessionRunner { reservation, process, signals: signals_out, client, pumps, ended, events };

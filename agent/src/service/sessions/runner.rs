@@ -81,6 +81,7 @@ pub(super) async fn pump(
         // EOF or an error ends the output, and so does an empty pipe after the exit: processes that the command left
         // running are killed with it.
         let Ok(length @ 1..) = read else { return };
+
         let output = Output { is_error, data: Bytes::copy_from_slice(&buffer[..length]) };
         // Fails if no other client watches.
         let _ = watchers.send(output.clone());

@@ -47,6 +47,7 @@ pub(super) fn unpack(
     if let Err(error) = unpack_volume(&mut input, &data, VolumeRules { is_privileged, admits: &admits }) {
         return Err(refusal.take().unwrap_or_else(|| error.into()));
     }
+
     let root = File::open(&data)?;
     // Moving the records out changes the directory's modification time, which is restored afterwards.
     let modified = root.metadata()?.modified()?;

@@ -205,6 +205,7 @@ impl Transfers {
         if members.is_empty() {
             return Ok(());
         }
+
         // Without restic, don't wait for the turn.
         super::snapshot::program(PROGRAM)?;
         // Within the turn no other job of this agent adds a backup, so the listing has the last order.
@@ -215,6 +216,7 @@ impl Transfers {
         if order.transfer.job != SCHEDULED_JOB {
             self.require_room_for_manual(&listing, volume)?;
         }
+
         // Only root can show restic the data under the name that a backup has.
         let reading = if rustix::process::geteuid().is_root() { Reading::InPlace } else { Reading::Copy };
         let mut upload = |reading| self.upload(order, &restic, &members, reading, &mut listing, &clock);
@@ -223,6 +225,7 @@ impl Transfers {
             Err(TransferError::Awaited) => upload(Reading::Copy)?,
             uploaded => uploaded?,
         }
+
         Restic { lock_timeout: RETENTION_LOCK_TIMEOUT, ..restic }.expire(&listing, &members, clock.now_ms());
         Ok(())
     }
@@ -242,11 +245,13 @@ impl Transfers {
         let volumes: Vec<&VolumeRef> = members.iter().map(|member| &member.volume).collect();
         let max_pause = order.transfer.max_pause.unwrap_or(DEFAULT_MAX_PAUSE);
         let snapshots = self.snapshot(job, &volumes, max_pause, reading)?;
+
         let host = order.stamp.as_ref().map_or("", |stamp| &stamp.host);
         let mut set = listing.next(host, clock.now_ms());
         set.backup.set = hex::encode(random::<8>());
         set.backup.job.clone_from(&order.transfer.job);
         let host_flag = format!("--host={VOLUME_HOST}");
+
         let probe_at = Cell::new(Some(Instant::now() + PROBE_DELAY));
         let check = || -> Result<()> {
             snapshots.iter().try_for_each(|snapshot| snapshot.check())?;
@@ -257,6 +262,7 @@ impl Transfers {
             }
             Ok(())
         };
+
         for (index, (member, snapshot)) in members.iter().zip(&snapshots).enumerate() {
             let mut part = describe_part(
                 &set,
@@ -264,6 +270,7 @@ impl Transfers {
                 SetPart { number: index + 1, size: members.len() },
                 snapshot.bytes,
             );
+
             let tag_flag = part.tag_flag();
             // Without --force restic trusts timestamps, which writes through mmap don't always change.
             let mut arguments = vec!["backup", "--force", "--json", &host_flag, &tag_flag, "data"];
@@ -272,6 +279,7 @@ impl Transfers {
             let run = |arguments: &[&str]| {
                 restic.run_in(&snapshot.staging.0, arguments, &check).map(|output| summary(&output))
             };
+
             let used = job.progress.borrow().stored.unwrap_or(order.share.used);
             // Most of the data is usually in the repository already; only a dry run tells how much is new.
             if let Some(limit) = order.share.limit.filter(|limit| used + snapshot.bytes > *limit) {
@@ -281,10 +289,12 @@ impl Transfers {
                     return Err(share_exceeded(added, used, limit));
                 }
             }
+
             let saved = run(&arguments)?.ok_or_else(|| ResticError::other("it has saved no snapshot"))?;
             if let Err(error @ TransferError::Refused(_)) = snapshot.check() {
                 return restic.run(&["forget", &saved.snapshot_id]).and(Err(error));
             }
+
             part.backup.id.clone_from(&saved.snapshot_id);
             listing.push(part);
             job.progress.send_modify(|progress| {
@@ -301,16 +311,19 @@ impl Transfers {
         let reader = self.restic(order, job, from, SHORT_PATIENCE)?;
         let backup = reader.listing(order)?.backups_of(from).into_iter().find(|backup| backup.id == id);
         let backup = backup.ok_or_else(|| refused(format!("{from} has no such backup")))?;
+
         let restic = self.restic(order, job, from, LONG_PATIENCE)?;
         let _turn = lock(&self.restic_turn);
         let (staging, allowance) = self.reserve(job, &order.transfer.volume)?;
         allowance.check(backup.bytes)?;
         job.progress.send_modify(|progress| progress.total = backup.bytes);
+
         let mut arguments = vec!["restore", id, "--verify", "--no-lock", "--target=."];
         let keeps_holes = restic.run(&["restore", "--help"])?.contains("--sparse");
         if keeps_holes {
             arguments.push("--sparse");
         }
+
         let is_inflated = |bytes: u64| bytes > backup.bytes + (1 << 20);
         let check = || {
             let bytes = size_of_tree(&staging.0)?;
@@ -326,12 +339,14 @@ impl Transfers {
             })
         };
         restic.run_in(&staging.0, &arguments, &check)?;
+
         if !keeps_holes
             && is_inflated(size_of_tree(&staging.0)?)
             && let Err(error) = holes::punch_tree(&staging.0)
         {
             tracing::warn!(volume = %from, "restored files are no longer sparse: {error}");
         }
+
         check()?;
         if !staging.data().symlink_metadata()?.is_dir() {
             return Err(refused("the backup has no directory /data"));

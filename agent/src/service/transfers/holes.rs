@@ -35,6 +35,7 @@ fn punch(file: &File, metadata: &Metadata) -> io::Result<()> {
     if rustix::fs::fgetxattr(file, "security.capability", &mut block[..]).is_ok() {
         return Ok(());
     }
+
     // `hole_start..offset` is the current run of zero blocks. The last round, at the file's tail, ends the last run.
     let mut hole_start = 0;
     for offset in (0..=metadata.len()).step_by(HOLE) {
@@ -45,6 +46,7 @@ fn punch(file: &File, metadata: &Metadata) -> io::Result<()> {
                 continue;
             }
         }
+
         if hole_start < offset {
             rustix::fs::fallocate(
                 file,
@@ -55,6 +57,7 @@ fn punch(file: &File, metadata: &Metadata) -> io::Result<()> {
         }
         hole_start = end;
     }
+
     file.set_modified(metadata.modified()?)
 }
 

@@ -177,6 +177,7 @@ impl Job {
     pub(crate) fn read(&self, offset: u64) -> Result<Option<Bytes>> {
         let stream = self.stream_for(&[Step::Export, Step::Send])?;
         let Ok(mut last_chunk) = self.last.try_lock() else { return Ok(None) };
+
         // A client that has missed the last chunk, or its end, gets that again.
         let bytes_behind = self.progress.borrow().bytes.checked_sub(offset);
         let start = bytes_behind
@@ -185,6 +186,7 @@ impl Job {
         if start < last_chunk.len() {
             return Ok(Some(last_chunk.slice(start..)));
         }
+
         // The buffer is reused: mimalloc keeps up to 100 blocks of a thread that other threads have freed.
         let mut chunk = Vec::from(std::mem::take(&mut *last_chunk));
         chunk.clear();
@@ -197,6 +199,7 @@ impl Job {
             Ok(0) if self.is_running() => return Err(refused("the transfer was cancelled")),
             _ => {}
         }
+
         self.progress.send_modify(|progress| progress.bytes += chunk.len() as u64);
         if !chunk.is_empty() {
             *last_chunk = chunk.into();
@@ -209,6 +212,7 @@ impl Job {
         let mut stream = self.stream_for(&[Step::Import, Step::Receive])?;
         let Ok(_turn) = self.last.try_lock() else { return Ok(false) };
         self.check_outcome()?;
+
         let already_written = self
             .progress
             .borrow()
@@ -217,10 +221,12 @@ impl Job {
             .and_then(|overlap| usize::try_from(overlap).ok());
         let already_written =
             already_written.ok_or_else(|| refused("a part of the archive is missing; repeat the command"))?;
+
         if chunk.is_empty() {
             self.has_whole_input.store(true, Ordering::Relaxed);
             stream.shutdown(Shutdown::Write)?;
         }
+
         let mut rest = chunk.get(already_written..).unwrap_or_default();
         while !rest.is_empty() {
             match stream.write(rest) {

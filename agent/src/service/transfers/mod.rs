@@ -132,6 +132,7 @@ impl Transfers {
             pause_turn: Mutex::default(),
         });
         transfers.runtime.release_program(restic::PROGRAM);
+
         let weak = Arc::downgrade(&transfers);
         background::spawn(async move {
             loop {
@@ -170,6 +171,7 @@ impl Transfers {
         jobs.iter()
             .filter(|((_, name), job)| *name == transfer.job && job.is_staged())
             .for_each(|(_, job)| job.touch());
+
         match jobs.get(&key) {
             Some(job) if job.join(transfer) => return Ok((job.clone(), false)),
             Some(job) if job.is_running() => {
@@ -180,6 +182,7 @@ impl Transfers {
             }
             _ => {}
         }
+
         let repository = transfer.volume.repository();
         let related = jobs.iter().filter(|((volume, _), _)| volume.repository() == repository);
         let is_full = related.clone().count() >= MAX_KEPT_JOBS
@@ -189,6 +192,7 @@ impl Transfers {
         if is_full && !is_exempt {
             return Err(refused("this agent has too many transfers for this path; try again later"));
         }
+
         let (job, stream) = Job::open(transfer)?;
         let job = Arc::new(job);
         let (transfers, running_job) = (self.clone(), job.clone());
@@ -196,6 +200,7 @@ impl Transfers {
             // Without an outcome the job would run forever, and keep others of its name from starting.
             let outcome = catch_unwind(AssertUnwindSafe(|| transfers.run(&order, &running_job, &stream)))
                 .unwrap_or_else(|_| Err(refused("the transfer has panicked; see the agent's log")));
+
             let is_untouched = outcome.is_err() && transfers.has_installed_nothing(&order.transfer);
             running_job.progress.send_modify(|progress| {
                 progress.is_untouched = is_untouched;
@@ -205,11 +210,13 @@ impl Transfers {
             if let Err(why) = &outcome {
                 tracing::warn!(volume = %order.transfer.volume, "a transfer has failed: {why}");
             }
+
             running_job.touch();
             // Publish the outcome before the stream closes, so that its reader can tell a failure from the end.
             running_job.progress.send_modify(|progress| progress.outcome = Some(outcome));
             drop(stream);
         })?;
+
         jobs.insert(key, job.clone());
         Ok((job, true))
     }

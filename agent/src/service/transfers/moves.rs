@@ -33,11 +33,13 @@ impl Transfers {
         }
         Change::Ahead(true).write_to(&mut stream)?;
         stream.flush()?;
+
         // A persistent volume is sealed before its last container has stopped.
         if !job.wait(MOVE_TIME, || Ok(self.is_sealed(volume) && self.users(&[volume])?.is_empty()))? {
             return Err(refused("the master has not continued the move"));
         }
         let token = self.seal(job, volume)?;
+
         let mut sink = |change: Change| Ok(change.write_to(&mut stream)?);
         if let Some(data) = self.locate(volume)?.0 {
             sender.pass(&data, Writers::Stopped, &mut sink, &check)?;
@@ -45,6 +47,7 @@ impl Transfers {
         if let Some(directory) = self.named_directory(volume) {
             Sender::send_beside(&directory, &Vec::from_iter(project_records(&directory)), &mut sink)?;
         }
+
         sink(Change::End(token))?;
         Ok(stream.flush()?)
     }
@@ -61,6 +64,7 @@ impl Transfers {
         let mut stream = BufReader::with_capacity(BUFFER, stream);
         let mut receiver = Receiver::new(&staging.0)?;
         let mut checked_bytes = 0;
+
         loop {
             match Change::read_from(&mut stream)? {
                 Change::Ahead(_) => {
@@ -71,6 +75,7 @@ impl Transfers {
                 Change::End(token) => return allowance.check(receiver.bytes()).map(|()| (staging, token)),
                 change => receiver.apply(change)?,
             }
+
             if receiver.bytes() >= checked_bytes + CHECK_BYTES {
                 checked_bytes = receiver.bytes();
                 allowance.check(checked_bytes)?;

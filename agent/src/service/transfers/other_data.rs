@@ -21,6 +21,7 @@ pub fn run_restic(
     arguments: &[&str],
 ) -> io::Result<String> {
     super::snapshot::program("restic").map_err(|_| io::Error::other("restic is not installed"))?;
+
     // `Restic` needs a job for progress and cancellation, so this is a placeholder that nothing watches.
     let (job, _) = Job::open(&Transfer {
         agent_id: String::new(),
@@ -30,6 +31,7 @@ pub fn run_restic(
         step: Step::Backup,
         max_pause: None,
     })?;
+
     let cache = std::path::absolute(directory)?.join("restic-cache");
     // A lock from before a reboot has to expire.
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id")?;

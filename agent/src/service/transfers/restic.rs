@@ -123,6 +123,7 @@ impl Restic<'_> {
                 Err(TransferError::Restic(error)) if error.cause == Cause::Locked => error,
                 result => break result,
             };
+
             let waited = locked_since.get_or_insert_with(Instant::now).elapsed();
             if waited >= self.lock_timeout {
                 break Err(error.into());
@@ -132,6 +133,7 @@ impl Restic<'_> {
             {
                 problems::set(&source, Some(self.foreign_lock(host)));
             }
+
             // The condition never holds, so this is a pause that a cancellation or `check` can interrupt.
             let paused = self.job.wait(LOCK_RETRY, || check().map(|()| false));
             // `restic unlock` removes only expired locks, and those of this owner's killed runs.
@@ -139,6 +141,7 @@ impl Restic<'_> {
                 break Err(error);
             }
         };
+
         if locked_since.is_some() {
             problems::clear(&source);
         }
@@ -190,6 +193,7 @@ impl Restic<'_> {
             .env("RESTIC_PROGRESS_FPS", "1")
             .env("GOMEMLIMIT", "1GiB")
             .stdout(Stdio::piped());
+
         // A separate thread enters the namespaces. The job's thread keeps its own, in which deleting a staging directory
         // can't reach a volume.
         // Without its unique host name, `restic unlock` is skipped: it might remove the lock of a cloned host.
@@ -197,6 +201,7 @@ impl Restic<'_> {
             let has_host_name = self.enter_namespaces(directory)?;
             if !has_host_name && arguments == [UNLOCK] { Ok(None) } else { command.spawn().map(Some) }
         };
+
         std::thread::scope(|scope| {
             let (sender, spawned) = mpsc::channel();
             let (_running, ended) = mpsc::channel::<()>();
@@ -217,6 +222,7 @@ impl Restic<'_> {
     fn follow(&self, mut process: Process, check: &dyn Fn() -> Result<()>) -> Result<String> {
         // If the host runs out of memory, the kernel should kill restic rather than a task.
         let _ = fs::write(format!("/proc/{}/oom_score_adj", process.0.id()), "1000");
+
         let stdout = process.0.stdout.take();
         let stderr = process.0.stderr.take();
         let futile = &AtomicUsize::new(0);
@@ -230,15 +236,18 @@ impl Restic<'_> {
         if let Some(runtime) = self.runtime {
             runtime.release_program(PROGRAM);
         }
+
         match exit_status? {
             Some(status) if status.success() => return Ok(output),
             Some(status) if errors.is_empty() => return Err(ResticError::other(&status.to_string()).into()),
             _ => {}
         }
+
         // With exit code 3, restic has saved a snapshot that lacks files.
         if let Some(saved) = summary(&output).filter(|saved| !saved.snapshot_id.is_empty()) {
             self.run(&["forget", &saved.snapshot_id])?;
         }
+
         let errors = self.target.login().iter().fold(errors, |errors, login| errors.replace(login, ""));
         Err(ResticError::explain(&errors, &self.target.shown()).into())
     }
@@ -275,6 +284,7 @@ impl Restic<'_> {
         if let Err(error) = &cgroups {
             tracing::warn!("restic runs without a memory limit: {}", model::error_chain(error));
         }
+
         let mut last_progress = 0;
         let mut last_progress_at = Instant::now();
         while !self.job.wait(CHECK_INTERVAL, || Ok(process.0.try_wait()?.is_some()))? {
@@ -290,6 +300,7 @@ impl Restic<'_> {
                 return Ok(None);
             }
         }
+
         let status = process.0.wait()?;
         if !status.success()
             && cgroups.ok().flatten().is_some_and(|cgroup| cgroup.oom_kills().is_ok_and(|kills| kills > 0))

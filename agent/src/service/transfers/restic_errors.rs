@@ -140,6 +140,7 @@ impl ResticError {
         let line = recognised.or(fatal).or_else(|| lines().next_back());
         let cause = line.map_or(Cause::Unreachable, cause_of);
         let detail = line.map_or_else(|| "no response".to_owned(), detail_of);
+
         let message = match cause {
             Cause::Passphrase => {
                 format!(

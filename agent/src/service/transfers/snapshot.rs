@@ -261,14 +261,17 @@ impl Transfers {
         let (data, root) = self.locate(volume)?;
         let bytes = data.as_deref().map_or(Ok(0), size_of_tree)?;
         job.progress.send_modify(|progress| progress.total += bytes);
+
         let created = Staging::create(&root, None);
         let is_writable = created.is_ok();
         // An unused volume can still be saved from a disk that has turned read-only.
         let staging = created.or_else(|_| Staging::create(&self.runtime_dir, None))?;
         let is_reflinked = can_reflink(&staging.0);
+
         let needed = planned_bytes.entry(root.clone()).or_default();
         let spare = self.spare(&root);
         let has_room = is_writable && (is_reflinked || *needed + bytes < spare);
+
         let prefers_in_place = reading == Reading::InPlace || (reading == Reading::CopyIfRoom && !has_room);
         if prefers_in_place {
             let guard = Transfers::hold(job, &[volume])?;
@@ -280,6 +283,7 @@ impl Transfers {
                 return Ok(Snapshot { staging, bytes, method: Method::InPlace(data, inode, guard), root });
             }
         }
+
         *needed += bytes;
         if !has_room {
             let why = if is_writable {
@@ -289,6 +293,7 @@ impl Transfers {
             };
             return Err(refused(format!("{why}, or stop its users")));
         }
+
         let method = if is_reflinked {
             Method::Reflink
         } else {
@@ -362,6 +367,7 @@ impl Transfers {
             }
             job.require_wanted().and_then(|()| check())
         };
+
         match (&mut copy.method, writers) {
             (Method::Passes(sender, receiver), Writers::Running) if copy.bytes > SMALL_VOLUME => {
                 sender.copy_ahead(data, &mut |change| Ok(receiver.apply(change)?), &check)
@@ -392,6 +398,7 @@ impl Transfers {
         let planned =
             volumes.iter().map(|volume| self.plan_snapshot(job, volume, reading, &mut planned_bytes));
         let mut snapshots = planned.collect::<Result<Vec<Snapshot>>>()?;
+
         let (in_place, mut copies): (Vec<_>, Vec<_>) = volumes
             .iter()
             .copied()
@@ -401,10 +408,12 @@ impl Transfers {
         for (volume, copy) in &mut copies {
             self.copy(job, volume, copy, Writers::Running, &check_in_place)?;
         }
+
         let copied: Vec<&VolumeRef> = copies.iter().map(|(volume, _)| *volume).collect();
         let _turn = lock(&self.pause_turn);
         let _guard = Transfers::hold(job, &copied)?;
         copies.iter().try_for_each(|(volume, copy)| self.copy_records(volume, &copy.staging))?;
+
         let (frozen, paused_at) = self.freeze(job, &copied, max_pause)?;
         let check = || {
             if !frozen.is_empty() && paused_at.elapsed() >= max_pause {
@@ -415,9 +424,11 @@ impl Transfers {
         let result = copies
             .into_iter()
             .try_for_each(|(volume, copy)| self.copy(job, volume, copy, Writers::Stopped, &check));
+
         let was_frozen = self.thaw(&frozen);
         let pause = if frozen.is_empty() { Duration::ZERO } else { paused_at.elapsed() };
         job.progress.send_modify(|progress| progress.pause_secs = pause.as_secs_f64());
+
         result?;
         if was_frozen {
             Ok(snapshots)

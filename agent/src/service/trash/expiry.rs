@@ -67,6 +67,7 @@ impl Trash {
         for entry in self.read_records().into_iter().filter(|entry| !entry.is_kept || entry.is_restored) {
             let entry_ages = entry.ages(now, previous_ages.get(&entry.id));
             ages.insert(entry.id.clone(), entry_ages);
+
             let age = entry_ages.destroyed.age(now);
             let is_fresh = entry.is_named && age < MIN_RETENTION;
             // No restore is pending. An entry that was never assigned counts as assigned at the epoch.
@@ -86,6 +87,7 @@ impl Trash {
                 }
                 continue;
             };
+
             // Decided under the lock, since an operator may assign the entry at any moment.
             if let Err(error) = self.purge_matching(|current| current.is_as(&entry), why) {
                 tracing::warn!("{}; the agent tries again later", error.chain());

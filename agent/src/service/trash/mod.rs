@@ -230,6 +230,7 @@ impl Trash {
             assigned_at: f64::from(u32::MAX),
             ..TrashEntry::default()
         };
+
         self.store(&entry)?;
         rename(directory, &entry.path)?;
         Ok(entry)
@@ -278,6 +279,7 @@ impl Trash {
             Some(root) => root.join(TRASH).join(&id),
             None => directory.find()?.join(format!(".tepui-trash-{id}")),
         };
+
         let is_mount = directory.root.is_none();
         // A crash may have interrupted the move of a MOUNT disk's files.
         let interrupted = if is_mount {
@@ -285,6 +287,7 @@ impl Trash {
         } else {
             None
         };
+
         let persistence = volume.kind.disk.as_ref().and_then(|disk| disk.persistence.as_ref());
         let entry = interrupted.unwrap_or_else(|| TrashEntry {
             id,
@@ -299,6 +302,7 @@ impl Trash {
             path,
             ..TrashEntry::default()
         });
+
         self.store(&entry)?;
         if is_mount {
             Directories::default().make(&entry.path)?;
@@ -329,6 +333,7 @@ impl Trash {
         let _guard = lock(&LOCK);
         let role = volume.reserved_for().to_string();
         let assigned = Some(Assignment { role, volume: volume.volume_id().unwrap_or_default().to_owned() });
+
         // Where an entry on this disk would be. A MOUNT disk has no `root`, and keeps it in its top directory.
         let parent = match &directory.root {
             Some(_) if directory.path.exists() => return Ok(()),
@@ -340,15 +345,18 @@ impl Trash {
         else {
             return Ok(());
         };
+
         if entry.assigned != assigned {
             return self.remove(&entry, "its MOUNT disk gets a new volume").map(drop);
         }
+
         if entry.is_mount {
             move_children(&entry.path, &parent)?;
             fs::remove_dir(&entry.path).map_err(|error| failed("remove", &entry.path, error))?;
         } else {
             rename(&entry.path, &directory.path)?;
         }
+
         tracing::info!(volume = entry.volume, to = volume.volume_id(), "restored a volume from the trash");
         self.store(&TrashEntry { is_restored: true, ..entry })
     }

@@ -84,6 +84,7 @@ impl FileStore {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             result => result.map_err(|e| failed("read the link", &link, e))?,
         };
+
         let name = target.file_name().and_then(|name| name.to_str());
         // Mesos may have used this directory after an earlier tepui release. Mesos' link has an absolute path.
         if target.is_absolute() || name.is_some_and(|name| has_mesos_info(&link.with_file_name(name))) {
@@ -94,10 +95,12 @@ impl FileStore {
             ));
             return Ok(None);
         }
+
         let name = name.and_then(decode);
         let Some(id) = name.map(AgentId::new) else {
             return Err(damaged(&link, "it does not point to an agent directory"));
         };
+
         let file = self.paths.meta_agent(&id).join(SLAVE_INFO);
         let info: v1::AgentInfo = match read_file(&file) {
             Err(CheckpointError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
@@ -110,6 +113,7 @@ impl FileStore {
             }
             read => read?,
         };
+
         if info.id.as_ref().map(AgentId::from).as_ref() != Some(&id) {
             return Err(damaged(&file, "it belongs to another agent"));
         }
@@ -143,6 +147,7 @@ impl FileStore {
         let Some(info) = self.warn_unless_strict(read_file::<v1::FrameworkInfo>(&file), warn)? else {
             return Ok(None);
         };
+
         let mut runs = Vec::new();
         for executor in file_names(&directory.join("executors"))? {
             let directory = directory.join("executors").join(&executor).join("runs");
@@ -155,6 +160,7 @@ impl FileStore {
                 runs.extend(self.warn_unless_strict(loaded, warn)?.flatten());
             }
         }
+
         Ok(Some(RecoveredFramework { info: Arc::new(info), runs }))
     }
 
@@ -162,6 +168,7 @@ impl FileStore {
     fn strays(&self, recovered: &Recovered) -> Result<Vec<(Timestamp, Arc<RunId>)>, CheckpointError> {
         let checkpointed: BTreeSet<&RunId> =
             recovered.frameworks.values().flat_map(|f| f.runs.iter().map(|r| &*r.run)).collect();
+
         let mut strays = Vec::new();
         let root = self.paths.sandboxes();
         for agent in file_names(&root)?.into_iter().filter(|agent| !self.is_of_mesos(agent)) {
@@ -180,6 +187,7 @@ impl FileStore {
                 }
             }
         }
+
         let client_sandboxes = self.paths.client_sandboxes();
         for name in file_names(&client_sandboxes)? {
             if let Some(container) = decode(&name).map(ContainerId::new) {
@@ -187,6 +195,7 @@ impl FileStore {
                 strays.push((modified_at, Arc::new(RunId::of_client(container))));
             }
         }
+
         Ok(strays)
     }
 
@@ -260,13 +269,16 @@ impl CheckpointStore for FileStore {
         directories.make(&meta.join("slaves"))?;
         let mut recovered = Recovered::default();
         directories.sync()?;
+
         // The new boot id is written only after the effects of a reboot are on disk. If this start fails before, the
         // next one has to detect the reboot again.
         let last_boot_id = fs::read_to_string(meta.join(BOOT_ID)).ok();
         recovered.rebooted =
             last_boot_id.as_deref().is_some_and(|last_boot_id| last_boot_id.trim() != self.boot_id);
+
         let resources = self.resources.load();
         recovered.resources = self.warn_unless_strict(resources, warn)?.unwrap_or_default();
+
         let agent = self.load_agent(warn);
         if let Some((id, info)) = self.warn_unless_strict(agent, warn)?.flatten() {
             recovered.id_without_info = info.is_none().then(|| id.clone());
@@ -280,6 +292,7 @@ impl CheckpointStore for FileStore {
                 }
             }
         }
+
         recovered.strays = self.strays(&recovered)?;
         self.remove_former_agents(&recovered, warn)?;
         Ok(recovered)
@@ -297,6 +310,7 @@ impl CheckpointStore for FileStore {
         if self.is_boot_id_unsaved {
             self.save_boot_id()?;
         }
+
         match write {
             Write::Agent(info) => {
                 let Some(id) = info.id.as_ref().map(AgentId::from) else { return Ok(()) };

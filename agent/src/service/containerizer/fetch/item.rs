@@ -54,6 +54,7 @@ impl Item {
             return refuse("it contains characters that are not valid in a URI");
         }
         let source = source(value, frameworks_home).map_err(|why| format!("'{shown}': {why}"))?;
+
         // Mesos: the last part of the URI, including a query.
         let name = value.rsplit('/').next().unwrap_or_default();
         let output_file = uri.output_file.as_deref().filter(|name| !name.is_empty());
@@ -72,6 +73,7 @@ impl Item {
         if base_name.len() > MAX_NAME {
             return refuse("its name is too long for a file; set output_file");
         }
+
         let action = file_action(uri, name, base_name.to_str().unwrap_or_default());
         let normalized = output.components().filter(|part| *part != Component::CurDir).collect();
         Ok(Item { source, output: normalized, action, cache: uri.cache(), shown })
@@ -123,6 +125,7 @@ fn source(value: &str, frameworks_home: Option<&Path>) -> Result<Source, String>
         // `file:/path` means the same.
         None => value.strip_prefix("file:").unwrap_or(value),
     };
+
     match (Path::new(path), frameworks_home) {
         (path, _) if path.is_absolute() => Ok(Source::File(path.to_owned())),
         (path, Some(home)) if scheme.is_none() && !value.is_empty() => Ok(Source::File(home.join(path))),

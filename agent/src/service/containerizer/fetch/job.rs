@@ -233,6 +233,7 @@ impl Work {
         // it.
         let is_executable =
             item.action == FileAction::MakeExecutable || metadata.permissions().mode() & 0o111 != 0;
+
         // Mesos: a cached archive is unpacked, but not copied into the sandbox.
         let is_cached_archive = item.cache && matches!(item.action, FileAction::Unpack | FileAction::Gunzip);
         if !is_cached_archive {
@@ -243,6 +244,7 @@ impl Work {
             self.move_to_sandbox(staged, &item.output, mode)?;
             self.use_quota(size);
         }
+
         match item.action {
             FileAction::Nothing | FileAction::MakeExecutable => {}
             FileAction::NoArchive => self.log.write("It is not unpacked: its name has no archive extension"),

@@ -97,6 +97,7 @@ impl FileFetcher {
         });
         let (target, log) =
             prepared.await?.map_err(|error| failed(format!("Failed to prepare the fetch: {error}")))?;
+
         let quota = if self.enforces_quota { disk_quota(&start.launch.resources) } else { None };
         let job = Job::new(self.sources.clone(), target, log, quota);
         let outcome = tokio::select! {
@@ -106,10 +107,12 @@ impl FileFetcher {
                 return Err(killed);
             }
         };
+
         match outcome {
             Ok(()) => lock(&self.metrics).fetches_succeeded += 1,
             Err(_) => lock(&self.metrics).fetches_failed += 1,
         }
+
         let failure = |why: String| failed(failure_message(&start.launch, &why));
         outcome.map_err(failure)?;
         if precedes_pull(start) { job.find_credentials().await.map_err(failure) } else { Ok(None) }

@@ -25,6 +25,7 @@ pub(super) fn check(program: &Program, task: &v1::TaskInfo) -> Result<(), String
     let linux = linux_info(task);
     let is_nested = program.is_nested();
     let is_of_client = matches!(program, Program::Client { .. });
+
     let unsupported_options = [
         (linux.is_some_and(|l| l.seccomp.is_some()), "linux_info.seccomp"),
         (
@@ -43,6 +44,7 @@ pub(super) fn check(program: &Program, task: &v1::TaskInfo) -> Result<(), String
     if let Some((_, option)) = unsupported_options.iter().find(|(is_set, _)| *is_set) {
         return Err(unsupported(option));
     }
+
     checks::health_check(task)?;
     checks::check(task)?;
     parameters::check(program, task)
@@ -65,9 +67,11 @@ pub(super) fn spec(
     spec.stderr = Some(prepared.sandbox.join("stderr"));
     spec.rotation = rotation(&config.logger, task)?;
     spec.hostname = task.container.as_ref().and_then(|c| c.hostname.clone());
+
     // Mesos: the overhead is for the executor that it gives to command tasks.
     let overhead = if let Program::Task(_) = launch.program { config.overhead } else { Overhead::default() };
     spec.limits = limits(config, &launch.resources, &task.limits, overhead)?;
+
     let isolation = match launch.parent() {
         Some(parent) => {
             spec.shares_ipc_with = shared_ipc(task, parent.container())?;
@@ -79,17 +83,20 @@ pub(super) fn spec(
     if let Program::Client { parent, .. } = &launch.program {
         share_limits(launch, task, parent.as_ref(), &mut spec)?;
     }
+
     parameters::add_to_spec(config, parameters::options(task)?, prepared, &mut spec)?;
     if config.networks.blocks_egress {
         // The host's resolvers are blocked. The network's rules lead port 53 to the servers' actual port.
         spec.host_network_dns = config.networks.dns.get().iter().map(SocketAddr::ip).collect();
     }
+
     privileges::grant(config, task, &mut spec)?;
     add_user_namespace(config, &mut spec)?;
     spec.rlimits = rlimits(task)?;
     if let Some(bytes) = shm_bytes(config, task)? {
         spec.shm_bytes = bytes;
     }
+
     spec.kill_grace = launch.grace;
     spec.max_completion = task.max_completion_time.as_ref().map(|t| nanoseconds(t.nanoseconds));
     spec.health_check = checks::health_check(task)?;
@@ -118,9 +125,11 @@ fn add_process(
         image_config.map(|settings| if config.images.ignore_runtime { &no_settings } else { settings });
     let sandbox_in_container =
         if image.is_some() { config.sandbox_directory.as_path() } else { prepared.sandbox };
+
     let agent_variables = environment::variables(config, launch, prepared, sandbox_in_container);
     let operator_variables: Vec<(String, String)> = config.environment.clone().into_iter().collect();
     spec.user = declared::first_user(config, launch, image_config)?;
+
     if let Program::Shared(_) = launch.program {
         // The container sees no sandbox, not even its own: a symlink there could mislead the agent, which creates the
         // tasks' sandboxes inside it.
@@ -128,6 +137,7 @@ fn add_process(
         spec.env = command::overlay([agent_variables.as_slice(), &operator_variables]);
         return Ok(());
     }
+
     let options = parameters::options(task)?;
     let workdir = options.run.workdir.map(PathBuf::from);
     let mut command = process::first_command(&launch.program, task, image);
@@ -135,10 +145,12 @@ fn add_process(
         options.entrypoint.map(|entrypoint| command::set_entrypoint(&mut command, image, entrypoint));
     let image = overridden.as_ref().or(image);
     let process = process::process(&command, task.container.as_ref(), image, workdir.clone())?;
+
     let JoinRequest { argv, program, env, cwd, terminal, .. } = process;
     (spec.argv, spec.program) = (argv, program);
     let image_variables = image.map(|image| image.env.as_slice()).unwrap_or_default();
     spec.env = command::overlay([image_variables, &agent_variables, &operator_variables, &env]);
+
     let is_docker = process::is_docker(task.container.as_ref());
     // Whether a real image supplies the command. With `--entrypoint`, `image` is set even if the task has no image.
     let runs_image =
@@ -149,16 +161,19 @@ fn add_process(
     spec.cwd = cwd.unwrap_or_else(|| {
         working_directory(image, if starts_in_root { Path::new("/") } else { sandbox_in_container })
     });
+
     spec.stdin = match terminal {
         Some(size) => Stdin::Terminal(size),
         // An extension of Mesos.
         None if model::task_input::is_open(task) => Stdin::Pipe,
         None => Stdin::Null,
     };
+
     spec.sandbox =
         Some(SandboxMount { source: prepared.sandbox.to_owned(), target: sandbox_in_container.to_owned() });
     spec.sandbox_inode = prepared.nested.map(|nested| nested.inode);
     spec.owns_sandbox_content = !command.uris.is_empty();
+
     if let Some((image_config, rootfs)) = prepared.image {
         spec.rootfs = rootfs.clone();
         // Docker creates the directory that --workdir names.

@@ -75,11 +75,13 @@ pub(super) fn resolve(
     let allowed = &policy::config_for(config, &start.confinement).host_volumes;
     let created_in = created_in(allowed, &start.task);
     let parent = launch.parent();
+
     let mut mounts = Mounts::default();
     for wanted in parse::volumes(&start.task).map_err(invalid)? {
         if persistent.redirect(&wanted, &mut mounts)? {
             continue;
         }
+
         let WantedVolume { mut volume, is_in_parent } = wanted;
         match (&mut volume.source, &parent) {
             (VolumeSource::Sandbox(path), Some(parent)) if is_in_parent => {
@@ -100,6 +102,7 @@ pub(super) fn resolve(
         }
         mounts.volumes.push(volume);
     }
+
     persistent.add_own(&mut mounts);
     Ok(mounts)
 }

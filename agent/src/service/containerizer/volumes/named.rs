@@ -70,12 +70,14 @@ impl WantedNamedVolumes {
             |key: &str| start.task.labels.iter().flat_map(|list| &list.labels).any(|label| label.key == key);
         // A Marathon that sets no terms label predates replica numbers, and gives all replicas the first one's volumes.
         let is_unnumbered = has_label(STACK_LABEL) && !has_label(TERMS_LABEL);
+
         let mut wanted = WantedNamedVolumes::default();
         for message in parse::messages(&start.task)? {
             let Some(source) = named_source(&message) else { continue };
             let refuse = |why| format!("Can't mount a volume at {}: {why}", message.container_path);
             let volume = NamedVolume::from_wire(source).map_err(refuse)?;
             let path = volume.path(workload.as_str(), home).map_err(refuse)?;
+
             if volume.is_file && volume.subpath.is_some() {
                 return Err(format!("The volume {path} is mounted as a single file, which has no subpath"));
             }
@@ -89,6 +91,7 @@ impl WantedNamedVolumes {
                     "A nested container at {workload} can't mount {path}; mount it in the task instead"
                 ));
             }
+
             let expected = ids.get(&path.to_string()).cloned();
             let is_exclusive = is_unnumbered && replica_of(path.relative()).is_some();
             let provisional_for = volume.is_provisional().then(|| workload.to_string());
@@ -106,6 +109,7 @@ impl WantedNamedVolumes {
                 subpath: volume.subpath,
             });
         }
+
         Ok(wanted)
     }
 
@@ -186,9 +190,11 @@ impl Setup<'_> {
             // Other paths below the mount point belong to other mounts, and would name directories beside the subpath.
             owners.retain(|owned, _| Path::new(owned).starts_with(target.join(subpath)));
         }
+
         let copy = |source, about| {
             store.copy_project(path, ProjectCopy { source, about, keeps_owners: image.is_root })
         };
+
         let data;
         if let Some(layers) = take_project_image(mounts, target) {
             data = store.open(path, |into| extract_project(&layers, into))?;
@@ -206,6 +212,7 @@ impl Setup<'_> {
                 if copies { images::extract_directory(&image.layers, target, into) } else { Ok(false) }
             };
             data = store.open(path, seed)?;
+
             if let Some((copied_at, about)) = target.to_str().and_then(|target| copied.get_key_value(target))
             {
                 let files = take_files(mounts, start, copied_at, about, &owners);
@@ -219,6 +226,7 @@ impl Setup<'_> {
                 store.fill_if_empty(path, seed)?;
             }
         }
+
         store.set_directories(path, target, &owners, image.is_root)?;
         Ok(data)
     }
@@ -258,6 +266,7 @@ impl Setup<'_> {
             None if mount.is_file => data.join(SINGLE_FILE),
             None => data.to_owned(),
         };
+
         if !mount.read_only {
             let top = Path::new(mount.subpath.as_deref().unwrap_or_default());
             // Creates the image's VOLUME directories that lie inside this volume.
@@ -267,6 +276,7 @@ impl Setup<'_> {
                 }
             }
         }
+
         mounts.managed.push(source.clone());
         mounts.owned.push(source.clone());
         mounts.named.push(mount.target.clone());

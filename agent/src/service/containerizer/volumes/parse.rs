@@ -36,6 +36,7 @@ pub(super) fn volumes(task: &v1::TaskInfo) -> Result<Vec<WantedVolume>, String> 
         .iter()
         .filter(|volume| named_source(volume).is_none() && volume_image(volume).is_none())
         .collect();
+
     let secret_size = |volume: &&v1::Volume| {
         let secret_size = volume.source.as_ref()?.secret.as_ref()?;
         Some(secret_size.value.as_ref()?.data.len())
@@ -44,6 +45,7 @@ pub(super) fn volumes(task: &v1::TaskInfo) -> Result<Vec<WantedVolume>, String> 
         let limit = MAX_SECRET_BYTES >> 10;
         return Err(format!("The secrets of the task's volumes have more than {limit} kB"));
     }
+
     let mut volumes = unnamed.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
     volumes.extend(options.tmpfs.iter().map(|tmpfs| {
         let source = VolumeSource::Memory(MemoryDir {
@@ -84,6 +86,7 @@ fn read(volume: &v1::Volume) -> Result<WantedVolume, String> {
 fn of_source(source: &v1::volume::Source) -> Result<VolumeSource, String> {
     let kind = source.r#type();
     let lacking = || format!("A volume of type {} is missing the matching source field", kind.as_str_name());
+
     match kind {
         Type::HostPath => {
             let host = source.host_path.as_ref().ok_or_else(lacking)?;

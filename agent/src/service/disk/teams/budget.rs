@@ -81,6 +81,7 @@ impl Budget {
     pub(super) fn judge(&mut self, items: &[Item], quota: TeamDiskQuota, space: Option<Space>) -> Verdict {
         let mut total: u64 = items.iter().map(|item| item.bytes).sum();
         let used: u64 = items.iter().filter(|item| !item.is_garbage).map(|item| item.bytes).sum();
+
         let quota = quota.limit.map(|limit| Limit::Quota { limit, used_elsewhere: quota.used_elsewhere });
         let limit = quota
             .into_iter()
@@ -89,11 +90,13 @@ impl Budget {
         let allowed = limit.map_or(u64::MAX, Limit::on_this_agent);
         let exceeded = if used > allowed { limit } else { None };
         let mut verdict = Verdict { used, exceeded, ..Verdict::default() };
+
         let offender = if total > allowed { self.find_offender(items) } else { None };
         // The marks stay while the team is over its limit without an offender, so that slow growth adds up.
         if total <= allowed || offender.is_some() || self.marks.is_none() {
             self.marks = Some(items.iter().map(|item| (item.directory.clone(), item.bytes)).collect());
         }
+
         if let Some(offender) = offender {
             // Small sandboxes stay if deleting them doesn't help: their logs show why tasks have failed.
             let goal = allowed.max(used + TOLERANCE);
@@ -109,6 +112,7 @@ impl Budget {
                 self.offenders.insert(offender.directory.clone());
             }
         }
+
         if exceeded.is_some() {
             verdict.quiet = self.separate_quiet_items(items);
         } else {

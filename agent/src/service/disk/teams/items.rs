@@ -56,6 +56,7 @@ impl Sandboxes {
         runtime: &Runtime,
     ) -> Vec<Item> {
         self.0.retain(|run, _| view.is_live(&run.container) || paths.sandbox(run).exists());
+
         let store = NamedVolumes::new(paths);
         let now = Instant::now();
         let mut items = Vec::new();
@@ -88,6 +89,7 @@ impl Sandboxes {
                     .push((finished_at, Item { directory, bytes, writers: Vec::new(), is_garbage }));
             }
         }
+
         finished_items.sort_by_key(|(finished_at, _)| *finished_at);
         items.extend(finished_items.into_iter().map(|(_, item)| item));
 
@@ -99,6 +101,7 @@ impl Sandboxes {
         for directory in staging::of_team(paths, team) {
             volumes.insert(directory, Vec::new());
         }
+
         let trash = Trash::new(paths).list().into_iter().filter(|entry| belongs_to(team, &entry.role));
         for (directory, writers) in volumes.into_iter().chain(trash.map(|entry| (entry.path, Vec::new()))) {
             items.push(Item { bytes: size(&directory), directory, writers, is_garbage: false });

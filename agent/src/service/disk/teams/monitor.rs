@@ -54,6 +54,7 @@ impl Monitor {
         let mut was_empty = false;
         loop {
             self.take_changes();
+
             let started_at = Instant::now();
             let space = self.space().await;
             let view = self.context.reader.view().await?;
@@ -64,17 +65,20 @@ impl Monitor {
             });
             let items;
             (self, items) = measuring.await.ok()?;
+
             let is_empty_again = was_empty && items.is_empty();
             was_empty = items.is_empty();
             if is_empty_again && self.retire() {
                 return Some(());
             }
+
             let guarded_space = if self.disks.min_free.is_off() { None } else { space };
             let mut verdict = self.budget.judge(&items, self.quota, guarded_space);
             let cost = started_at.elapsed();
             if self.enlarge_share(&verdict).await {
                 verdict.stop.clear();
             }
+
             self.apply(&verdict).await;
             self.wait(&verdict, space, cost, &changed).await;
         }

@@ -173,16 +173,19 @@ impl<'a> Pass<'a> {
         if self.path.len() >= MAX_DEPTH {
             return Err(refused(format!("the volume has directories more than {MAX_DEPTH} levels deep")));
         }
+
         (self.sink)(Change::Enter(name.to_vec()))?;
         self.path.push(name.to_vec());
         let stat = directory.metadata()?;
         // Another file system stays out, as with `cp -x`.
         let listed = if stat.dev() == self.device { list(directory) } else { Ok(Vec::new()) };
         let names = self.tolerate(listed)?.unwrap_or_default();
+
         // Send removals first, to free their disk space.
         for gone in Vec::from_iter(sent.keys().filter(|name| names.binary_search(name).is_err()).cloned()) {
             (self.sink)(Change::Remove(gone))?;
         }
+
         let mut entries = Entries::new();
         for name in names {
             (self.check)()?;
@@ -190,6 +193,7 @@ impl<'a> Pass<'a> {
                 entries.insert(name, known);
             }
         }
+
         self.path.pop();
         let metadata = self.tolerate(describe(&stat, Some(directory)))?;
         (self.sink)(Change::Leave(metadata.map_or_else(|| describe(&stat, None), Ok)?))?;
@@ -212,6 +216,7 @@ impl<'a> Pass<'a> {
             }
         };
         let opened = self.tolerate(opened)?;
+
         let is_updated_in_place = matches!(
             (&opened, &sent),
             (Some((Opened::Directory(_), _)), Some(Known::Directory(_)))
@@ -220,6 +225,7 @@ impl<'a> Pass<'a> {
         if sent.is_some() && !is_updated_in_place {
             (self.sink)(Change::Remove(name.to_vec()))?;
         }
+
         let Some((opened, stat)) = opened else { return Ok(None) };
         Ok(match opened {
             Opened::Unchanged => sent,
@@ -261,10 +267,12 @@ impl<'a> Pass<'a> {
             Mode::empty(),
         )?);
         let stat = handle.metadata()?;
+
         let is_linked = !stat.is_dir() && stat.nlink() > 1 && stat.dev() == self.device;
         if is_linked && let Some(first) = self.linked.get(&stat.ino()) {
             return Ok((Opened::Link(first.clone()), stat));
         }
+
         // A container's lease on the file must not block the agent.
         let flags = OFlags::NONBLOCK | OFlags::CLOEXEC;
         let reopen =
@@ -286,6 +294,7 @@ impl<'a> Pass<'a> {
             let metadata = describe(&stat, Some(&file))?;
             Opened::File(file, metadata)
         };
+
         if is_linked {
             self.linked.insert(stat.ino(), [self.path.as_slice(), &[name.to_vec()]].concat());
         }
@@ -303,6 +312,7 @@ impl<'a> Pass<'a> {
         let find = |hashes: &[(u64, [u8; 16])], offset: u64| {
             hashes.binary_search_by_key(&offset, |(at, _)| *at).ok()
         };
+
         let mut blocks = Vec::new();
         let mut buffer = Vec::new();
         let mut next_offset = 0;
@@ -315,6 +325,7 @@ impl<'a> Pass<'a> {
             if is_zero(&buffer) {
                 continue;
             }
+
             let mut hash = [0; 16];
             hash.copy_from_slice(&blake3::hash(&buffer).as_bytes()[..16]);
             let sent_hash = find(sent, offset).map(|index| sent[index].1);
@@ -327,6 +338,7 @@ impl<'a> Pass<'a> {
             }
             blocks.push((offset, hash));
         }
+
         for (offset, _) in
             sent.iter().filter(|(offset, _)| *offset < size && find(&blocks, *offset).is_none())
         {
