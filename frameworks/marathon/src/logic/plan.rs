@@ -177,6 +177,7 @@ pub fn plan(goal: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
     let kept = to_u32(keep.iter().filter(|i| !is_killed[**i]).count());
     let present = to_u32(instances.iter().filter(|i| !i.inactive).count());
     let launch = count.saturating_sub(kept).min(ceiling.saturating_sub(present));
+
     let is_gone = |i: &InstanceView| i.inactive || (i.stopping && !i.reachable);
     let serves_goal =
         |i: &InstanceView| i.up_to_date && !i.stopping && i.availability == Availability::Serving;

@@ -141,6 +141,7 @@ impl State {
         {
             return;
         }
+
         let surveyed =
             instances_of(&self.instances, id).filter(|(_, instance)| instance.port_status.is_surveyed);
         for instance in surveyed.map(|(instance, _)| instance.clone()).collect::<Vec<_>>() {
@@ -148,6 +149,7 @@ impl State {
                 instance.port_status.is_surveyed = false;
             }
         }
+
         if let Some(app) = self.apps.get_mut(id) {
             let gate = app.record.port_gate.get_or_insert_default();
             gate.is_surveying = true;
@@ -343,6 +345,7 @@ impl State {
         let start_period = self.port_gate(&id.app).and_then(|gate| gate.start_period);
         let Some(instance) = self.instances.get_mut(id) else { return };
         let timeout = instance.port_timeout(&self.settings, start_period);
+
         if instance.health() == Health::Healthy {
             instance.port_status.closed_since.get_or_insert(now.instant);
         }
@@ -352,9 +355,11 @@ impl State {
             && !is_surveying
             && status.closed_since.is_some_and(|since| now >= since + timeout);
         status.is_overdue |= has_just_expired;
+
         let after = if status.is_overdue { format!(" after {} s", timeout.as_secs()) } else { String::new() };
         let cause = format!("port {port} is not open to clients{after}; {}", listeners.describe());
         status.cause = Some(cause);
+
         if has_just_expired {
             self.fail_for_port(now, id, out);
         }

@@ -103,6 +103,7 @@ pub(super) fn choose(
     if !free.contains(&fixed) {
         return None;
     }
+
     let mut rest = free.clone();
     rest.subtract(&fixed);
     let mut choose_one = || {

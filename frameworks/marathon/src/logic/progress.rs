@@ -323,6 +323,7 @@ impl State {
     /// Orders the apps of a deployment by their dependencies.
     pub(super) fn make_plan(&mut self, id: DeploymentId) {
         let Some(deployment) = self.deployments.get(&id) else { return };
+
         let (mut stops, mut starts, mut ordered) = (Vec::new(), Vec::new(), BTreeMap::new());
         for id in &*deployment.apps {
             let Some(app) = self.apps.get(id) else { continue };
@@ -330,10 +331,12 @@ impl State {
             let mut goals = app.record.desired.iter().chain(&app.record.active).chain(previous);
             let is_pod = goals.next().is_some_and(|goal| goal.spec.is_pod());
             let action = |kind| Action { kind, app: id.clone(), is_pod };
+
             let Some(desired) = &app.record.desired else {
                 stops.push(action(ActionKind::Stop));
                 continue;
             };
+
             let restarts = previous.is_some_and(|previous| previous.config != desired.config);
             if previous.is_none() {
                 starts.push(action(ActionKind::Start));
@@ -344,6 +347,7 @@ impl State {
             dependencies.retain(|path| !path.contains(id));
             ordered.insert(id.clone(), (action(kind), dependencies));
         }
+
         let steps =
             [stops, starts].into_iter().chain(layers(ordered)).filter(|step| !step.is_empty()).collect();
         let plan = DeploymentPlan { id: Some(id), version: deployment.version, steps };

@@ -180,8 +180,10 @@ impl State {
             Some(goal) if has_work => goal,
             _ => return drop(self.pulls.apps.remove(id)),
         };
+
         self.pulls.follow_goal(now, id, goal);
         let Some(pulls) = self.pulls.apps.get_mut(id) else { return };
+
         let instances: Vec<_> = ids.iter().filter_map(|id| self.instances.get(id)).collect();
         let successors = instances
             .iter()
@@ -190,12 +192,14 @@ impl State {
         let started = successors.count();
         // Once all successors have started, no old instance makes room for one.
         let pulls_first = started < count as usize && goal.spec.options().pull_first != Some(false);
+
         let mut old_images: BTreeMap<ConfigId, Vec<WantedImage>> = BTreeMap::new();
         for pull in &mut pulls.images {
             pull.is_pullable |= started > 0;
             if pull.has_failed && app.backoff.until <= now {
                 pull.retry(now);
             }
+
             // Rebuilds the agents that must pull, from those of the outdated instances. Their known states carry over.
             let mut agents = BTreeMap::new();
             for (instance, view) in instances.iter().zip(views.iter_mut()) {
@@ -208,11 +212,13 @@ impl State {
                 if !pull.image.force && is_tag(&pull.image.name) && old.contains(&pull.image) {
                     continue;
                 }
+
                 let agent_pull = agents
                     .entry(record.agent.id.clone())
                     .or_insert_with(|| pull.take_or_begin(now, &record.agent));
                 view.is_kept |= view.availability != Availability::Down && pull.is_awaited(agent_pull);
             }
+
             let dropped = std::mem::replace(&mut pull.agents, agents).into_iter();
             let pulled = dropped.filter(|(_, agent_pull)| agent_pull.status.state == PullState::Present);
             pulls.vacated.extend(pulled.map(|(id, agent_pull)| (id, agent_pull.agent)));
@@ -233,13 +239,16 @@ impl State {
         else {
             return;
         };
+
         if pull.apply(now, response) {
             self.dirty.insert(id.clone());
         }
+
         let began = pull.began;
         let Some(failed) = pull.take_failure() else { return };
         let Some(app) = self.apps.get_mut(id) else { return };
         self.dirty.insert(id.clone());
+
         // An earlier event of the same batch may have changed the goal.
         let Some(goal) = app.record.active.as_ref().filter(|goal| goal.config == *config) else { return };
         let is_new = app.backoff.on_failure(now, began, began, &goal.spec);
@@ -254,6 +263,7 @@ impl State {
             message: failed.status.message,
             at: now,
         });
+
         if is_new {
             self.count_failure(now, id, out);
         }

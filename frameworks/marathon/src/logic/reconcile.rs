@@ -33,6 +33,7 @@ impl State {
         self.check_reservations(now, id, out);
         self.stop_surplus_replicas(now, id, out);
         self.advance_survey(now, id, out);
+
         let Some(app) = self.apps.get(id).cloned() else { return };
         let goal = app.record.active.as_ref();
         let no_spec = Spec::default();
@@ -81,10 +82,12 @@ impl State {
             self.offer_demand.requests.increase();
         }
         self.remove_unused_specs(id, &app, out);
+
         // Counted last, since a failure may roll the app back. Instances that fail together count as one failure.
         if failed_start.is_some_and(|config| app.record.is_up_to_date(config)) {
             self.count_failure(now, id, out);
         }
+
         // A deleted app is removed with its last instance. Instances on lost agents don't delay this.
         let is_deleted = matches!(app.record, App { desired: None, active: None, rollout: None, .. });
         if is_deleted && views.iter().all(|view| view.stopping && !view.reachable) {
@@ -150,6 +153,7 @@ impl State {
         let on_all_agents = app.record.active.as_ref().is_some_and(|goal| goal.count == Count::All);
         let in_deployment = app.record.rollout.is_some() || self.moves.apps.contains(id);
         let mut trial = Trial::of(&self.settings, &self.instances, id, app);
+
         let mut ids = Vec::new();
         let mut views = Vec::new();
         let mut wakeup = None;
@@ -161,6 +165,7 @@ impl State {
             if !is_overdue && let Some(from) = inactive_from {
                 wakeup = earlier_of(wakeup, from);
             }
+
             let mut availability = self.availability(now, instance, in_deployment);
             if availability == Availability::Serving
                 && let Some(end) = trial.as_mut().and_then(|trial| trial.end(instance))
@@ -171,6 +176,7 @@ impl State {
                     if instance.health_unobserved { Availability::Unknown } else { Availability::Starting };
                 wakeup = earlier_of(wakeup, end);
             }
+
             let record = &instance.record;
             // Groups are numbered from 1; 0 means that the instance has no GROUP_BY value.
             let next_group = groups.len() + 1;
@@ -190,6 +196,7 @@ impl State {
             });
             ids.push(id.clone());
         }
+
         (ids, views, wakeup)
     }
 

@@ -330,6 +330,7 @@ impl State {
     /// replaced.
     pub(super) fn check_reservations(&mut self, now: Moment, app: &PathId, out: &mut Vec<Effect>) {
         self.mark_replaced(app, out);
+
         let snapshot = self.reservations.clone();
         for (id, reservation) in reservations_of(&snapshot, app) {
             if (reservation.released.is_some() || reservation.replaced)
@@ -337,12 +338,14 @@ impl State {
             {
                 self.stop(now, &reservation.instance_id(id), out);
             }
+
             if reservation.released.is_none() && reservation.stage == Stage::Requested {
                 let deadline = self.reservation_deadline(id);
                 if now < deadline {
                     self.timers.insert((deadline, Timer::ReconcileApp(app.clone())));
                     continue;
                 }
+
                 // An inherited record may come from a backup and have data after all, so it is marked lost and not released.
                 if snapshot.get(id).is_some_and(|state| state.is_inherited) {
                     self.update_reservation(id, out, |record| {
@@ -350,6 +353,7 @@ impl State {
                     });
                     continue;
                 }
+
                 self.release_reservation(now, id, out);
                 if let Some(app) = self.apps.get_mut(app) {
                     app.failed_reservation = Some(reservation.agent.clone());
@@ -397,6 +401,7 @@ impl State {
         out: &mut Vec<Effect>,
     ) -> u32 {
         self.suspend_surplus(app, goal, count as usize, out);
+
         let active = reservations_of(&self.reservations, app);
         let active: Vec<_> = active
             .filter(|(_, reservation)| reservation.is_usable(&goal.spec) && !reservation.suspended)
@@ -404,6 +409,7 @@ impl State {
         let context = &self.volumes.known.map.context;
         let idle = active.iter().filter(|(id, reservation)| self.instance_on(id, reservation).is_none());
         let idle = idle.filter(|(id, reservation)| reservation.find_hold(id, context).is_none());
+
         // For an app on all agents, a lost agent no longer counts.
         let awaited = goal
             .count
@@ -415,6 +421,7 @@ impl State {
         let new_count = new_count.min(count.saturating_sub(to_u32(active.len() + awaited)));
         // The scan may find backups of instances that this scheduler has no record of.
         let new_count = if context.awaits_scan && goal.count.number().is_some() { 0 } else { new_count };
+
         let previous = self.reserved_launches.remove(app);
         if launches > 0 && !reservations.is_empty() {
             if previous.is_none_or(|previous| !previous.reservations.is_superset(&reservations)) {
@@ -435,6 +442,7 @@ impl State {
         let mut usable: Vec<_> = reservations_of(&snapshot, app)
             .filter(|(_, reservation)| reservation.is_usable(&goal.spec))
             .collect();
+
         let is_stopping =
             |id, reservation| self.instance_on(id, reservation).map(|instance| instance.record.is_stopping());
         // Best first: those with an instance that stays, unsuspended ones, idle ones, those with data, recently suspended
@@ -450,12 +458,14 @@ impl State {
                 reservation.created,
             )
         });
+
         let staying =
             usable.iter().filter(|(id, reservation)| is_stopping(id, reservation) == Some(false)).count();
         let lost =
             reservations_of(&snapshot, app).filter(|(_, reservation)| reservation.awaits_replacement());
         // For an app on all agents, a lost agent no longer counts.
         let lost = if goal.count.number().is_some() { lost.count() } else { 0 };
+
         for (rank, (id, reservation)) in usable.into_iter().enumerate() {
             let places = if reservation.suspended { count.saturating_sub(lost) } else { count };
             let suspended = rank >= places.max(staying);

@@ -135,12 +135,14 @@ impl State {
                 self.on_offered(now, id, offered, offer, out);
             }
         }
+
         let awaited = self.reserved_launches.values().flat_map(|waiting| &waiting.reservations);
         let is_due = |id: &&ReservationId| !self.is_in_use(id) && now >= self.reservation_deadline(id);
         let due: Vec<ReservationId> = awaited.chain(&self.released).filter(is_due).cloned().collect();
         if due.is_empty() {
             return;
         }
+
         let by_place: BTreeMap<_, _> = offers
             .iter()
             .map(|candidate| ((&candidate.offer.agent.id, &candidate.offer.role), &candidate.reserved))
@@ -171,12 +173,14 @@ impl State {
         if let Some(state) = self.reservations.get_mut(id) {
             state.missed = is_missing.then_some(now.instant);
         }
+
         if record.released.is_some() {
             if is_missing {
                 self.forget_reservation(id, out);
             }
             return;
         }
+
         // The master failed before the agent had the operations.
         let was_never_made =
             record.stage == Stage::Created && !offered.is_some_and(|held| has_volumes(id, record, held));
@@ -215,6 +219,7 @@ impl State {
         {
             return;
         }
+
         if previous.record.lost {
             self.mark_replaced(&id.app, out);
         }
@@ -228,6 +233,7 @@ impl State {
         {
             app.failed_reservation = None;
         }
+
         // The host has rejoined as a new agent, which killed the old agent's tasks.
         let is_elsewhere = |agent: &super::Agent| agent.id != offer.agent.id;
         let Some(instance) =
@@ -235,6 +241,7 @@ impl State {
         else {
             return;
         };
+
         for task in instance.open_tasks(&instance_id).map(|(task, _)| task).collect::<Vec<_>>() {
             let status = Status {
                 task,
@@ -256,6 +263,7 @@ impl State {
     /// Launches instances on the reservations in an offer, and releases those that no instance will use.
     pub(super) fn use_reservations(&mut self, now: Moment, offer: &mut Candidate, out: &mut Vec<Effect>) {
         self.create_awaited_volumes(now, offer);
+
         for (id, offered) in std::mem::take(&mut offer.reserved) {
             let state = self.reservations.get(&id).cloned();
             if self.is_in_use(&id) {
@@ -265,6 +273,7 @@ impl State {
                 self.log_orphan(id, &offered, &offer.offer);
                 continue;
             }
+
             match state.as_ref().map(|state| &state.record).filter(|record| record.released.is_none()) {
                 // Replaced volumes keep only their disk.
                 Some(record) if record.replaced && record.stage > Stage::Requested => {
@@ -330,17 +339,20 @@ impl State {
         if waiting.count == 0 || !waiting.reservations.contains(id) || offer.is_full(&waiting.goal.spec) {
             return None;
         }
+
         let goal = waiting.goal.clone();
         let addresses = self.next_addresses(&waiting.goal.spec, waiting.instances)?;
         if self.grow_volumes(now, id, &goal.spec, &offered, offer) {
             return None;
         }
+
         let volumes = offered.filter(|resource| resource.volume_id().is_some());
         let mut surplus = offered.filter(|resource| resource.volume_id().is_none());
         offered.add(&offer.offer.resources.unreserved());
         let picked = self.pick_for_relaunch(&offered, &goal.spec, &record.ports);
         self.reservations.get_mut(id)?.lacks_room = picked.is_none();
         let (mut resources, ports) = picked?;
+
         // The picked resources that the reservation doesn't hold yet are reserved; those it holds beyond them are unreserved.
         let lacking = resources.unreserved();
         let added = self.with_labels(&lacking, &record.label(id), &offer.offer)?;
@@ -348,12 +360,14 @@ impl State {
         surplus.subtract_up_to(&resources);
         resources.subtract_up_to(&lacking);
         resources.add(&added);
+
         if !added.is_empty() {
             offer.operations.push(Operation::Reserve(added));
         }
         if !surplus.is_empty() {
             offer.operations.push(Operation::Unreserve(surplus));
         }
+
         self.reservations.get_mut(id)?.growth = None;
         resources.add(&volumes);
         let instance = self.new_instance_id(&id.app, None);
@@ -364,6 +378,7 @@ impl State {
             record.ports.clone_from(&ports);
             record.set_sizes(&volume_sizes(&volumes));
         });
+
         let allocation = Allocation { resources, ports, addresses, reservation: Some(id.uuid) };
         let launch = self.launch(now, instance, &goal, &offer.offer, allocation, out);
         offer.launches.push(launch);
@@ -409,6 +424,7 @@ impl State {
         let resources = pick_resources(&free, spec, &ports)?;
         free.subtract_up_to(&resources);
         let disks = pick_disks(&free, spec)?;
+
         let id = self.new_instance_id(app, None);
         self.send_reserve(&id, resources, disks, offer)?;
         let record =

@@ -15,11 +15,13 @@ pub(super) fn check_change(
     if !old.is_resident() && !new.is_resident() {
         return Ok(());
     }
+
     let refuse = |rule: String| Err(RequestError::Resident { path: "/".to_owned(), rule });
     let volumes = old.persistent_volumes().map(|(name, volume)| (name.clone(), volume.clone())).collect();
     if !new.has_volumes(&volumes) {
         return Err(RequestError::VolumesChanged { is_pod: new.is_pod() });
     }
+
     // A rollback may name a smaller size. The volumes keep theirs.
     let is_rollback = || app.specs.values().any(|earlier| **earlier == *new);
     for (name, volume) in new.persistent_volumes() {
@@ -33,6 +35,7 @@ pub(super) fn check_change(
             return refuse(format!("The persistent volume {name} has {size} MiB, and can't shrink"));
         }
     }
+
     let (before, after) = (settings.role_of(old), settings.role_of(new));
     if before != after && !force {
         let rule = format!(

@@ -145,6 +145,7 @@ impl State {
             return false;
         }
         let Some(state) = self.reservations.get_mut(id) else { return false };
+
         let disks: Resources = additions.iter().map(|(_, disk)| disk.clone()).collect();
         let unreserved: Resources = disks.iter().cloned().map(Resource::without_last_reservation).collect();
         let why =
@@ -164,6 +165,7 @@ impl State {
                 }
                 Growth::AwaitsDisk(_) => "the agent has too little free disk",
             };
+
         tracing::warn!(app = %id.app, host = offer.offer.agent.host, "failed to enlarge a persistent volume: {why}");
         false
     }

@@ -117,10 +117,12 @@ impl State {
         if is_recorded || was_stopped_before_start {
             return;
         }
+
         if is_failure && app.record.is_up_to_date(record.config) {
             app.restarts.add(now, instance.launched_at, app.backoff.until);
             app.restarts.has_exited = record.started.is_some();
         }
+
         let ended = EndedInstance {
             tasks,
             config: record.config,

@@ -61,6 +61,7 @@ impl View {
                 || refusal(format!("{app} has no instance {} with volumes", self.shown_id(instance)));
             return matching.map(|(id, _)| Some(id.clone())).ok_or_else(missing);
         }
+
         let active: Vec<_> = reservations
             .filter(|(_, reservation)| reservation.is_usable(&goal.spec) && !reservation.suspended)
             .collect();
@@ -149,11 +150,13 @@ impl State {
                 id.app
             )));
         }
+
         let previous = self.reservation_with_label(label.clone());
         self.vacate_reservation(&previous, &id, out)?;
         if let Some(replaces) = replaces.filter(|replaces| *replaces != id) {
             self.update_reservation(&replaces, out, |old| (old.replaced, old.suspended) = (true, true));
         }
+
         // When the app is scaled up, its oldest reservation is used first.
         let oldest =
             reservations_of(&self.reservations, &id.app).map(|(_, reservation)| reservation.created).min();
@@ -161,6 +164,7 @@ impl State {
         record.stage = Stage::Used;
         record.origin = Some(label.app).filter(|origin| *origin != id.app);
         record.set_sizes(&sizes);
+
         tracing::info!(app = %id.app, reservation = %id.uuid, host = record.agent.host, "restoring persistent volumes");
         self.use_role(&record.role, out);
         self.insert_reservation(now, id, record, out);
@@ -185,12 +189,14 @@ impl State {
                 return Err(refusal(format!("{} uses the volumes", previous.app)));
             }
         }
+
         if previous == new {
             return Ok(());
         }
         if self.reservations.contains(new) {
             return Err(refusal(format!("the reservation {} exists already", new.name())));
         }
+
         // The old record is removed first, so that no crash leaves two records of one reservation.
         if self.reservations.contains(previous) {
             self.forget_reservation(previous, out);

@@ -82,6 +82,7 @@ impl State {
         if setting.is_none_or(|group: &Group| !group.enforce_role) {
             return Ok(());
         }
+
         let group_role = group.as_str().trim_start_matches('/');
         match &spec.role {
             role if current.is_some_and(|current| current.role == *role) => {}

@@ -44,6 +44,7 @@ impl State {
     ) -> Result<Accepted, RequestError> {
         let deployment = self.deployments.get(&id).cloned().ok_or(RequestError::NoSuchDeployment(id))?;
         let version = self.last_version.next(now.wall);
+
         let (mut goals, mut groups) = (Goals::new(), Groups::new());
         for app in &*deployment.apps {
             let Some(rollout) = self.rollout(app) else { continue };
@@ -55,6 +56,7 @@ impl State {
                 let desired = self.desired(app)?;
                 Some(Goal { count: Count::Number(0), ..desired.clone() })
             };
+
             // Marathon: a user's rollback returns to the goals before the deployment, reached or not. An automatic one
             // needs goals that are known to work.
             let earlier = if author.is_automatic { rollout.previous.as_ref() } else { rollout.goal_before() };
@@ -62,6 +64,7 @@ impl State {
             goals.insert(app.clone(), previous);
             groups.extend(rollout.groups.clone());
         }
+
         // Only an admin may disable `enforceRole`, but any editor can make a deployment fail, or roll back the app that
         // implicitly created a group.
         if author.is_automatic || self.settings.new_groups_enforce_role {
@@ -71,9 +74,11 @@ impl State {
                 }
             }
         }
+
         // Another change may have used the path of a deleted app.
         self.check_paths(&goals, &groups)?;
         let groups = self.set_groups(groups, out);
+
         // A rollback is never aborted automatically.
         let limits = Some(Limits { timeout: None, failures: None, roll_back: false });
         let new = NewDeployment { version, goals, groups, limits, reason: reason.to_owned(), author };
@@ -150,6 +155,7 @@ impl State {
             ..NewDeployment::of(version, goals, Author::automatic())
         };
         self.start_deployment(now, new, out);
+
         let Some(app) = self.apps.get_mut(id) else { return };
         let record = &mut app.record;
         // The rollback is now the newest version, so the failed one is second.
@@ -161,6 +167,7 @@ impl State {
             None
         };
         record.rolled_back = Some(failure.or(exit).unwrap_or_else(|| reason.to_owned()));
+
         if let Some(rollout) = &mut record.rollout {
             rollout.limit = None;
         }

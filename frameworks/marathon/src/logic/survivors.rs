@@ -123,6 +123,7 @@ impl State {
         let Some(id) = InstanceId::of_task(task.as_str()).filter(|id| self.precedes_restore(id)) else {
             return false;
         };
+
         self.dirty.insert(id.app.clone());
         // A container that the restored definition of a pod lacks exits with the others.
         let agent = match &status.agent {
@@ -132,6 +133,7 @@ impl State {
                 return is_running;
             }
         };
+
         let tracked = self.survivors.tasks.get(&id.app).and_then(|tasks| tasks.get(task)).cloned();
         if tracked.is_none() {
             tracing::warn!(%task, app = %id.app, "found a task that is newer than the restored backup");
@@ -140,10 +142,12 @@ impl State {
                 out.extend(Effect::reconcile(&[(task.clone(), agent.clone())]));
             }
         }
+
         let previous_facts = tracked.and_then(|tracked| tracked.facts);
         if let (None, Some(facts)) = (&previous_facts, &status.facts) {
             facts.volumes.iter().for_each(|volume| self.hold_former_users(volume, &id.app, out));
         }
+
         let survivor = Survivor {
             agent,
             facts: status.facts.clone().or(previous_facts),
@@ -234,10 +238,12 @@ impl State {
                 self.release_hold(app, out);
             }
         }
+
         let Some(tasks) = self.survivors.tasks.get(app).cloned() else { return };
         let Some(record) = self.apps.get(app).map(|state| &state.record) else { return };
         let awaits_dependencies = record.active.is_none() && record.desired.is_some();
         let is_replaced = !awaits_dependencies && !self.is_as_restored(app);
+
         for (task, survivor) in tasks.iter() {
             let Some(id) = InstanceId::of_task(task.as_str()) else { continue };
             // A survivor that can't be adopted is killed only once its app has been deployed again.

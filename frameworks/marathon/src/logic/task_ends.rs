@@ -36,6 +36,7 @@ impl State {
         let is_final = (have_all_ended || status.state != TaskState::Finished)
             && !status.is_interrupted
             && self.record_exit(now, id, &instance, status.state, out);
+
         if have_all_ended {
             self.instances.remove(id);
             self.release_addresses(id, &instance.record);
@@ -51,6 +52,7 @@ impl State {
             }
             return;
         }
+
         // The agent killed the task because its health check failed.
         let is_unhealthy = status.state == TaskState::Killed && status.healthy == Some(false);
         let end = TaskEnd { task, state: status.state, message: status.message.clone(), is_unhealthy };
@@ -63,6 +65,7 @@ impl State {
             }
             return;
         }
+
         // An instance of a restored backup that this leader never saw running was replaced long ago.
         if status.state == TaskState::Gone
             && instance.tasks[task].confirmed_session == 0
@@ -73,6 +76,7 @@ impl State {
             }
             return;
         }
+
         if is_final && status.state == TaskState::Finished {
             self.note_end(now, id, &instance, &end, false);
         } else {
@@ -86,6 +90,7 @@ impl State {
         if is_final {
             self.store_last_instance(id, out);
         }
+
         let app = self.apps.get(&id.app);
         let is_current = app.is_some_and(|app| app.record.is_up_to_date(instance.record.config));
         let has_quit = is_final && status.state == TaskState::Finished && instance.spec.is_server();
@@ -93,6 +98,7 @@ impl State {
         if is_current && (has_quit || was_never_healthy) {
             self.count_failure(now, &id.app, out);
         }
+
         if !have_all_ended {
             self.stop(now, id, out);
         }
@@ -114,6 +120,7 @@ impl State {
         if (delays_launches && state != TaskState::Finished) || state == TaskState::Dropped {
             self.failing_agents.on_failure(now, id, instance, &end.message);
         }
+
         let Some(app) = self.apps.get_mut(&id.app) else { return };
         let record = &instance.record;
         let config = record.config;
@@ -129,6 +136,7 @@ impl State {
             message: end.message.clone(),
             at: now,
         });
+
         let is_current = app.record.is_up_to_date(config);
         let is_new_failure = delays_launches
             && is_current

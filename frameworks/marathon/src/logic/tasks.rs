@@ -66,6 +66,7 @@ impl State {
             stored.volume_hosts.into_iter().map(|(id, hosts)| (id, Arc::new(hosts))).collect();
         (self.epoch, self.framework, self.session) = (epoch, framework, 1);
         self.groups = groups.into_iter().map(|(id, group)| (id, Arc::new(group))).collect();
+
         for (id, record) in apps {
             self.last_version = self.last_version.max(last_version(&record));
             self.apps.insert(id, AppState { record, ..AppState::default() });
@@ -77,6 +78,7 @@ impl State {
                 None => out.push(Effect::Store(RecordChange::Spec(id.clone(), *config, None))),
             }
         }
+
         for (id, record) in instances {
             let spec = specs.get(&(id.app.clone(), record.config)).cloned().unwrap_or_default();
             // Session 0 precedes every real one, so the instance is unconfirmed until a status arrives.
@@ -86,10 +88,12 @@ impl State {
             self.hold_addresses(&id, &instance.record);
             self.instances.insert(id, instance);
         }
+
         for (id, record) in reservations {
             self.released.extend(record.released.map(|_| id.clone()));
             self.reservations.insert(id, ReservationState::new(record, now, true));
         }
+
         self.join_stored_deployments(now, now + DEADLINE_GRACE_PERIOD);
         for id in self.deployments.keys().copied().collect::<Vec<_>>() {
             self.begin_steps(now, id, out);
@@ -103,6 +107,7 @@ impl State {
             out.push(Effect::Store(RecordChange::Framework(framework.clone())));
             self.framework = Some(framework);
         }
+
         self.session += 1;
         self.expect_survivors(now);
         self.offer_demand.reset(now.instant);
@@ -111,9 +116,11 @@ impl State {
             // The last change of the roles may have been lost.
             out.push(Effect::UseRoles(self.all_roles().cloned().collect()));
         }
+
         // Agents may be gone. The others send offers again.
         self.last_offers = CowMap::new();
         self.dirty.extend(self.apps.keys().cloned());
+
         let is_launching = |instance: &InstanceState| instance.phase == Phase::Launching;
         let id_if_affected = |(id, instance): (&InstanceId, &Arc<InstanceState>)| {
             let unobserved = is_launching(instance) && !instance.health_unobserved;
@@ -126,6 +133,7 @@ impl State {
                 instance.last_kill = None;
             }
         }
+
         self.search_survivors(out);
         self.update_leaving(now);
         let known_tasks: Vec<_> = self.instances.iter().flat_map(tasks_and_agent).collect();
@@ -177,6 +185,7 @@ impl State {
         self.search_survivors(out);
         self.update_leaving(now);
         self.failing_agents.forget_old(now);
+
         // Unreachable instances are polled, too: a master that was elected after an agent was lost doesn't know whose tasks
         // ran there when it removes the agent.
         let awaits_status = |instance: &InstanceState| {
@@ -189,18 +198,21 @@ impl State {
         let others = others.chain(self.survivors_to_reconcile());
         let tasks: Vec<_> = waiting.flat_map(tasks_and_agent).chain(others).collect();
         out.extend(Effect::reconcile(&tasks));
+
         if now >= self.last_full_reconciliation + FULL_RECONCILIATION_INTERVAL {
             self.reconcile_all(now, out);
             self.forget_old_offers(now);
             self.forget_old_reservations(now, out);
             self.search_reservations(now.instant);
         }
+
         let unsaved = self.instances.iter().filter(|(_, instance)| instance.unsaved);
         for id in unsaved.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             if let Some(instance) = self.instances.get_mut(&id) {
                 instance.save(&id, out);
             }
         }
+
         self.timers.insert((now + SWEEP_INTERVAL, Timer::Sweep));
     }
 
@@ -216,6 +228,7 @@ impl State {
         if !self.reservations.is_empty() && self.on_resident_status(&status, out) {
             return;
         }
+
         let recorded_task = InstanceId::read_task_id(status.task.as_str()).and_then(|(id, container)| {
             let task = self.instances.get(&id)?.spec.task_index(container)?;
             Some((id, task))
@@ -234,6 +247,7 @@ impl State {
                 self.kill_if_due(now, &id, out);
             }
         }
+
         if !status.acknowledge.is_empty()
             && let Some(agent) = status.agent
         {
@@ -257,8 +271,10 @@ impl State {
         if previous.has_ended() {
             return;
         }
+
         let task_state_before = instance.shown(previous.state);
         let instance_state_before = instance.shown_state();
+
         let state = match status.state {
             // Otherwise load balancers would use the instance again.
             TaskState::Running if instance.record.is_stopping() => TaskState::Killing,
@@ -274,11 +290,13 @@ impl State {
         };
         instance.tasks[task] = InstanceTask { state, confirmed_session };
         instance.last_status = now.instant;
+
         // The master generates a status itself after a failover or when the agent has returned. It may have lost the
         // readiness report then, so that is sent again.
         if status.acknowledge.is_empty() {
             instance.reported_readiness = None;
         }
+
         // A new leader receives the state of all tasks. Only those that differ from their records are published.
         let mut is_news = instance.shown(state) != task_state_before;
         let is_changed = instance.shown_state() != instance_state_before;
@@ -287,6 +305,7 @@ impl State {
             is_news |= !instance.spec.is_on_host_network();
         }
         let notice = is_news.then(|| instance.changed(id, task, status.message.clone(), is_changed));
+
         let has_just_started = update_phase(instance, now, id, status.state, out);
         if has_just_started {
             self.failing_agents.on_start(id, &instance.record.agent.id);
@@ -294,6 +313,7 @@ impl State {
         if let Condition::Gone { failed } = condition {
             self.end_task(now, id, task, status, failed, out);
         }
+
         if let Some(notice) = notice {
             self.publish(now, notice, out);
         }
@@ -333,6 +353,7 @@ fn update_phase(
                 instance.save(id, out);
                 return true;
             }
+
             if instance.record.started > Some(start) {
                 // The clock was ahead at the start.
                 let started = instance.started_at.map_or(now.wall, |started| now.wall_of(started));

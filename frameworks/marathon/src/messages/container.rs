@@ -83,6 +83,7 @@ pub(super) fn port_labels(launch: &Launch) -> Vec<(String, String)> {
         if !port.on_host || spec.is_on_host_network() {
             continue;
         }
+
         let is_dynamic = request == PortRequest::Any;
         // Marathon: in a bridge network, `hostPort` defaults to 0.
         let is_backend = [PUBLISH_LABEL, INGRESS_ONLY_LABEL].iter().any(|key| port.labels.contains_key(*key));
@@ -98,6 +99,7 @@ pub(super) fn port_labels(launch: &Launch) -> Vec<(String, String)> {
             firewalled.push(port.number.to_string());
         }
     }
+
     let port_lists =
         [(INTERNAL_PORTS_LABEL, internal), (FIREWALLED_PORTS_LABEL, firewalled), (LOCAL_PORTS_LABEL, local)]
             .into_iter();

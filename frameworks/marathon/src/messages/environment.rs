@@ -40,6 +40,7 @@ impl Port<'_> {
 pub(super) fn ports(launch: &Launch) -> Vec<Port<'_>> {
     let spec = &*launch.spec;
     let host_port_at = |i: usize| launch.instance.ports.get(i).copied().unwrap_or_default();
+
     let definitions = spec.port_definitions.iter().flatten().enumerate().map(|(i, definition)| Port {
         number: host_port_at(i),
         container: host_port_at(i),
@@ -51,6 +52,7 @@ pub(super) fn ports(launch: &Launch) -> Vec<Port<'_>> {
         labels: &definition.labels,
         networks: &[],
     });
+
     let mappings = spec.port_mappings().iter().enumerate().map(|(i, mapping)| {
         let container = container_port(&launch.id, i, mapping.container_port, host_port_at(i));
         let on_host = host_port_at(i) > 0;
@@ -66,6 +68,7 @@ pub(super) fn ports(launch: &Launch) -> Vec<Port<'_>> {
             networks: &mapping.network_names,
         }
     });
+
     let endpoints = spec.pod.iter().flat_map(Pod::endpoints).enumerate();
     let endpoints = endpoints.map(|(i, endpoint)| endpoint_port(launch, i, endpoint, host_port_at(i)));
     definitions.chain(mappings).chain(endpoints).collect()
@@ -129,6 +132,7 @@ pub(super) fn variables(
         set("MARATHON_APP_DOCKER_IMAGE", docker.image.clone());
     }
     set("MARATHON_APP_ENFORCE_GROUP_ROLE", if *enforces_role { "TRUE" } else { "FALSE" }.to_owned());
+
     environment.extend(label_variables(&spec.labels));
     if has_port_variables(&spec.labels) {
         let host = ("HOST".to_owned(), instance.agent.host.clone());
@@ -136,6 +140,7 @@ pub(super) fn variables(
         let prefix = settings.env_vars_prefix.as_deref().unwrap_or_default();
         environment.extend(placed.map(|(name, value)| (format!("{prefix}{name}"), value)));
     }
+
     environment.extend(option_variables);
     environment.extend(plain_variables(&spec.env));
     environment
@@ -150,6 +155,7 @@ pub(super) fn container_variables(
     let Launch { id, instance, spec, settings, enforces_role, .. } = launch;
     let mut environment: BTreeMap<_, _> =
         plain_variables(&spec.env).chain(plain_variables(&container.environment)).collect();
+
     let resources = &container.resources;
     let container_variables = [
         ("MESOS_TASK_ID", id.task_id_of(Some(&container.name)).as_str().to_owned()),
@@ -167,9 +173,11 @@ pub(super) fn container_variables(
     if has_port_variables(&spec.labels) {
         environment.insert("HOST".to_owned(), instance.agent.host.clone());
     }
+
     let mut labels = spec.labels.clone();
     labels.extend(container.labels.clone());
     environment.extend(label_variables(&labels));
+
     let prefix = settings.env_vars_prefix.as_deref().unwrap_or_default();
     environment
         .extend(endpoint_variables(ports).map(|(name, port)| (format!("{prefix}{name}"), port.to_string())));
@@ -229,6 +237,7 @@ fn port_variables(ports: &[Port<'_>]) -> Vec<(String, String)> {
     if ports.is_empty() {
         return Vec::new();
     }
+
     let mut variables = Vec::new();
     for (i, port) in ports.iter().enumerate() {
         let number = port.shown().to_string();
@@ -242,6 +251,7 @@ fn port_variables(ports: &[Port<'_>]) -> Vec<(String, String)> {
             variables.push((format!("PORT_{name}"), number));
         }
     }
+
     // Marathon: host ports come first, then ports that were chosen in the container. Container ports that the app
     // requested aren't listed.
     let chosen = ports.iter().filter(|port| port.host_port().is_none() && port.requested == 0);

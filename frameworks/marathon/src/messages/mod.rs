@@ -33,6 +33,7 @@ pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>
         PortRequest::Any => ANY_PORT,
         PortRequest::Fixed(port) => port,
     };
+
     let agent = Agent::new(AgentId::new("example"), String::new());
     let instance = Instance {
         config: Version::default(),
@@ -53,6 +54,7 @@ pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>
         replica: None,
         reservation: None,
     };
+
     // The containers of a pod take their parts from this.
     let plenty = Milli::from_millis(1 << 48);
     let mem = if spec.pod.is_some() { plenty } else { spec.mem };

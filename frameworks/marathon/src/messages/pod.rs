@@ -28,6 +28,7 @@ const VOLUMES: &str = "volumes";
 pub(super) fn task_group(launch: &Launch, pod: &Pod) -> LaunchInfo {
     let Launch { id, instance, spec, .. } = launch;
     let ports = ports(launch);
+
     let mut remaining = launch.resources.clone();
     let mut resources = take(&mut remaining, &pod.executor_resources);
     let task = |(i, container): (usize, &PodContainer)| {
@@ -40,12 +41,14 @@ pub(super) fn task_group(launch: &Launch, pod: &Pod) -> LaunchInfo {
     let tasks = pod.containers.iter().enumerate().map(task).collect();
     // Marathon: the ports and the persistent volumes belong to the executor.
     resources.add(&remaining);
+
     let network_infos = networks(launch, ContainerType::Mesos, &ports);
     let container = (!network_infos.is_empty()).then(|| v1::ContainerInfo {
         r#type: Type::Mesos.into(),
         network_infos,
         ..v1::ContainerInfo::default()
     });
+
     let mut executor_labels = spec.labels.clone();
     executor_labels.extend(super::container::port_labels(launch));
     let executor = v1::ExecutorInfo {
@@ -82,6 +85,7 @@ fn describe(
     let (spec, image) = (&launch.spec, container.image.as_ref());
     let image = image.map(|image| spec.launched_image(&image.id, image.force_pull == Some(true)));
     let check = spec.check_of(&container.name);
+
     TaskDescription {
         base: CommandTask {
             id: launch.id.task_id_of(Some(&container.name)).as_str().to_owned(),
@@ -139,6 +143,7 @@ fn mount(pod: &Pod, mount: &VolumeMount) -> v1::Volume {
     if let Some(external) = defined.and_then(|volume| volume.external.as_ref()) {
         return external.to_wire(&mount.mount_path, !mount.read_only);
     }
+
     // A persistent volume is in the executor's sandbox under its name.
     let path_of = |volume: &PodVolume| {
         volume.host.clone().or_else(|| volume.persistent.as_ref().map(|_| volume.name.clone()))
@@ -150,6 +155,7 @@ fn mount(pod: &Pod, mount: &VolumeMount) -> v1::Volume {
     if is_on_host {
         return plain;
     }
+
     let path = in_sandbox.unwrap_or_else(|| format!("{VOLUMES}/{}", mount.name));
     let parent = source::sandbox_path::Type::Parent;
     let source = Source {

@@ -22,10 +22,12 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let parameters = docker.into_iter().flat_map(|docker| &docker.parameters);
     let (mut options, agent_parameters) = model::docker::split(parameters.map(Parameter::as_pair));
     let environment = variables(launch, std::mem::take(&mut options.env));
+
     // Mesos: a task has only one health check, so it gets the first that the agent can run.
     let checks = spec.health_checks.iter().enumerate();
     let mut by_agent = checks.filter(|(i, _)| instance.is_checked_by_agent(spec, *i)).map(|(_, check)| check);
     let check = by_agent.find(|check| spec.has_port_of(check));
+
     let task = TaskDescription {
         base: CommandTask {
             id: id.to_string(),
@@ -50,6 +52,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         health_check: check.map(|check| health_check(check, &ports)),
         discovery: Some(discovery(launch, &ports)),
     };
+
     let mut task = task.into_task_info(&(&instance.agent.id).into(), resources);
     spec.secret_uses(None).iter().for_each(|secret| secret.add_to(&mut task));
     if let Some((container, replica)) = task.container.as_mut().zip(instance.replica) {
@@ -95,6 +98,7 @@ pub(super) fn discovery(launch: &Launch, ports: &[Port<'_>]) -> v1::DiscoveryInf
     let mut keys = launch.spec.labels.keys().chain(containers.flat_map(|container| container.labels.keys()));
     // Traefik's labels name ports by their number in the container.
     let names_container_ports = keys.any(|key| key.starts_with("traefik."));
+
     let port = |port: &Port<'_>, protocol: &str| {
         // Marathon's clients need the network to find the address.
         let network = port.networks.first().or(first_network);
@@ -109,6 +113,7 @@ pub(super) fn discovery(launch: &Launch, ports: &[Port<'_>]) -> v1::DiscoveryInf
         if names_container_ports {
             port_labels.insert("container-port".to_owned(), port.container.to_string());
         }
+
         v1::Port {
             number: port.number.into(),
             name: port.name.cloned(),
@@ -117,6 +122,7 @@ pub(super) fn discovery(launch: &Launch, ports: &[Port<'_>]) -> v1::DiscoveryInf
             ..v1::Port::default()
         }
     };
+
     let ports = ports
         .iter()
         .flat_map(|task_port| task_port.protocols.iter().map(|protocol| port(task_port, protocol)));
@@ -138,6 +144,7 @@ pub(super) fn health_check(check: &HealthCheck, ports: &[Port<'_>]) -> v1::Healt
         IpProtocol::V4 => v1::network_info::Protocol::IPv4.into(),
         IpProtocol::V6 => v1::network_info::Protocol::IPv6.into(),
     });
+
     // 0 means the first failure in Mesos, and never in Marathon.
     let failures =
         if check.max_consecutive_failures == 0 { u32::MAX } else { check.max_consecutive_failures };
@@ -153,6 +160,7 @@ pub(super) fn health_check(check: &HealthCheck, ports: &[Port<'_>]) -> v1::Healt
         grace_period_seconds: Some(check.grace_period_seconds as f64),
         ..v1::HealthCheck::default()
     };
+
     match check.protocol {
         HealthProtocol::Command => {
             info.set_type(CheckType::Command);

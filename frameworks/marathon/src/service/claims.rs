@@ -115,6 +115,7 @@ impl ClaimClient {
             Some(cached) if cached.framework == framework && Instant::now() < cached.valid_until => cached,
             _ => self.read(framework).await?,
         };
+
         let mut changes = declared.update(&self.event_loop.view(), &self.framework_name);
         while !changes.is_empty() {
             let mut batch = AppClaims::new();
@@ -125,6 +126,7 @@ impl ClaimClient {
                 size += claims.len() + 1;
                 batch.insert(id, claims);
             }
+
             let response =
                 self.post(&json!({"declare": {"framework": declared.framework, "apps": batch}})).await?;
             if response.status == StatusCode::CONFLICT {
@@ -132,6 +134,7 @@ impl ClaimClient {
                 declared.valid_until = declared.valid_until.min(Instant::now() + RETRY_INTERVAL);
             }
         }
+
         *cache = Some(declared);
         Ok(())
     }

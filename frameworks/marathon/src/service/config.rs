@@ -66,6 +66,7 @@ impl Config {
         flags.refuse_unsupported()?;
         let mut service = ServiceConfig::from_flags(&flags.service(), client, principal, DEFAULTS)?;
         service.http.audit_path = crate::api::audit_path;
+
         let settings = Settings {
             role: service.role.clone(),
             principal: service.principal.clone(),
@@ -83,6 +84,7 @@ impl Config {
             restricts_gpu_agents: restricts_gpu_agents(flags)?,
             is_rehearsal: false,
         };
+
         Ok(Config {
             service,
             settings,

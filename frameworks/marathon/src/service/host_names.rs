@@ -38,12 +38,14 @@ impl HostNames {
         if let Ok(ip) = host.parse() {
             return Ok(with_port(vec![ip]));
         }
+
         let cached = self.known().get(host).cloned();
         if let Some((addresses, found_at)) = &cached
             && found_at.elapsed() < CACHE_TIME
         {
             return Ok(with_port(addresses.clone()));
         }
+
         let resolved = match &cached {
             Some(_) => {
                 let resolved = tokio::time::timeout(LOOKUP_TIMEOUT, self.look_up(host)).await;
@@ -51,6 +53,7 @@ impl HostNames {
             }
             None => self.look_up(host).await,
         };
+
         match (resolved, cached) {
             (Ok(resolved), _) => {
                 self.known().insert(host.to_owned(), (resolved.clone(), Instant::now()));

@@ -36,6 +36,7 @@ pub(super) async fn run(event_loop: LoopHandle<State>, master: MasterClient) -> 
     let prober = Prober { event_loop, master, permits: Arc::new(Semaphore::new(MAX_PARALLEL_REQUESTS)) };
     let mut probed = BTreeSet::new();
     let mut running: JoinSet<InstanceId> = JoinSet::new();
+
     loop {
         let probes = prober.event_loop.view().port_probes.clone();
         for app_probes in probes.values() {
@@ -45,6 +46,7 @@ pub(super) async fn run(event_loop: LoopHandle<State>, master: MasterClient) -> 
                 }
             }
         }
+
         let change = async { views.wait_for(|view| !view.port_probes.is_same(&probes)).await.is_ok() };
         tokio::select! {
             is_leading = change => {

@@ -76,6 +76,7 @@ impl Service for MarathonService {
             instances = stored.instances.len(),
             "leading"
         );
+
         let mut info = config.service.framework_info(&term.own, stored.framework.as_ref(), stored.roles());
         let moves_tasks = wire::v1::Label {
             key: api::labels::MOVES_TASKS_LABEL.to_owned(),
@@ -86,6 +87,7 @@ impl Service for MarathonService {
             scheduling::RestorePoint::request_facts(&mut info);
         }
         info.capabilities.push(Capability { r#type: Some(capability::Type::GpuResources.into()) });
+
         let master = term.master();
         let grants = term.grants();
         let logic = State::new(config.settings.clone(), term.seed()?);
@@ -93,6 +95,7 @@ impl Service for MarathonService {
         let hub = events.clone();
         let publish = Box::new(move |notice| publish(&hub, &notice));
         let (event_loop, mut parts) = term.start(TermParts { logic, stored, info, publish })?;
+
         parts.spawn(checker::run(event_loop.views(), event_loop.inputs(), config.max_health_checks));
         let claims = Arc::new(claims::ClaimClient {
             event_loop: event_loop.clone(),

@@ -79,13 +79,16 @@ impl Probe {
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         // The task exits when the sender is dropped; its error also surfaces in the response.
         background::spawn(connection);
+
         let host = HostPort { host: self.host.clone(), port: self.port }.to_string();
         let request =
             Request::get(request_target(&self.path)).header(HOST, host).header(USER_AGENT, "tepui-marathon");
         let response = sender.send_request(request.body(Empty::<Bytes>::new())?).await?;
+
         let content_type = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let (status, content_type) =
             (response.status().as_u16(), content_type.unwrap_or_default().to_owned());
+
         let mut body = Vec::new();
         if self.keeps_body {
             let mut rest = response.into_body();
@@ -96,6 +99,7 @@ impl Probe {
             }
             body.truncate(MAX_BODY);
         }
+
         Ok(CheckResponse { status, content_type, body: String::from_utf8_lossy(&body).into_owned() })
     }
 

@@ -34,8 +34,10 @@ pub(super) async fn run(event_loop: LoopHandle<State>, master: MasterClient) -> 
         let begun = view.pulls_begun();
         let has_pulls = view.has_pulls();
         drop(view);
+
         min_pause = if begun == last_begun { (2 * min_pause).min(MIN_PAUSE) } else { FIRST_PAUSE };
         last_begun = begun;
+
         let mut requests = JoinSet::new();
         for order in orders {
             if requests.len() >= MAX_PARALLEL_REQUESTS {
@@ -50,6 +52,7 @@ pub(super) async fn run(event_loop: LoopHandle<State>, master: MasterClient) -> 
             });
         }
         while requests.join_next().await.is_some() {}
+
         let pause = if has_pulls { (4 * began.elapsed()).clamp(min_pause, MAX_PAUSE) } else { IDLE_PAUSE };
         // A new app doesn't wait for the pause: the holders of its images should be known before offers arrive.
         if let Ok(Err(_)) = timeout(pause, views.wait_for(|view| view.pulls_begun() != begun)).await {

@@ -106,6 +106,7 @@ impl<'a> Matcher<'a> {
             ranks.extend(
                 order.filter(is_listed).take(limit).map(|index| Reverse(self.rank(spread, offers, index))),
             );
+
             // Without pulls no agent lacks an image.
             if self.pulls.is_none() {
                 break;

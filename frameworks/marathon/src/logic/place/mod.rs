@@ -352,6 +352,7 @@ impl State {
         if !round.candidates.iter().any(|offer| offer.free.mismatch(spec).is_none()) {
             return false;
         }
+
         let mut spread = Spread::new(&self.instances, &self.reservations, id, &app.record, &goal);
         let mut places = self.volumes.places(&self.settings, &self.apps, &self.instances, id, &goal);
         let patience = self.patience(now, id, launch, round, &spread);
@@ -381,12 +382,14 @@ impl State {
                 self.request_other_agents(spec);
                 continue;
             }
+
             // Earlier launches may have worsened this offer's rank.
             let current_rank = matcher.rank(&spread, offers, index);
             if current_rank > queued_rank {
                 best.push(Reverse(current_rank));
                 continue;
             }
+
             let Some(addresses) = self.next_addresses(spec, launch.instances) else {
                 // An earlier app in this round took the last address.
                 self.dirty.insert(id.clone());
@@ -400,11 +403,13 @@ impl State {
             if placed.is_none() {
                 continue;
             }
+
             spread.add(spec, &offers[index].offer.agent, true);
             places = self.volumes.places(&self.settings, &self.apps, &self.instances, id, &goal);
             launch.count -= 1;
             best.push(Reverse(matcher.rank(&spread, offers, index)));
         }
+
         launch.count < initial_count
     }
 
@@ -443,6 +448,7 @@ impl State {
         let offered = || round.candidates.iter().map(|candidate| &candidate.offer.agent.id);
         // Don't wait for an agent where launches fail.
         let has_failed = offered().any(|agent| self.failing_agents.failures(agent, id, *config) > 0);
+
         // A resident instance stays where it is placed, so even a single one waits. So does the last instance of a role
         // that may have a quota limit, since its offers come one by one, and each step of a rolling update.
         let is_step = spec.constraints.is_empty() && self.deployment_of(id).is_some();
@@ -450,11 +456,13 @@ impl State {
         // Named volumes keep instances together.
         let spreads =
             !has_failed && self.volume_paths(id, spec).iter().all(|path| replica_of(path).is_some());
+
         let mut vacated = self.pulls.apps.get(id).into_iter().flat_map(|pulls| pulls.vacated.values());
         let is_awaited = |agent: &Arc<Agent>| {
             let is_free = spread.on_agent(agent) == 0 && spread.mismatch(spec, agent).is_none();
             is_free && offered().all(|offered| *offered != agent.id)
         };
+
         Patience {
             share: if is_new && waits && spreads { round.share(launch) } else { u32::MAX },
             search: if spreads { self.agent_search(now, id, launch) } else { None },
@@ -508,6 +516,7 @@ impl State {
             replica: self.next_replica(app, goal, &offer.agent),
             reservation,
         };
+
         let volume_label = self.use_volumes(now, app, goal, &record, out);
         out.push(Effect::Store(RecordChange::Instance(id.clone(), Some(Box::new(record.clone())))));
         self.dirty.insert(app.clone());
@@ -515,6 +524,7 @@ impl State {
         instance.is_leaving = self.moves.is_leaving(&offer.agent.id);
         self.instances.insert(id.clone(), instance);
         self.hold_addresses(&id, &record);
+
         let enforces_role =
             app.top().and_then(|group| self.groups.get(&group)).is_some_and(|g| g.enforce_role);
         let oldest = self.apps.get(app).and_then(|app| app.record.versions.last());

@@ -59,6 +59,7 @@ impl Constraint {
             text.trim().parse::<u32>().map_err(|_| BadConstraint::Number(name, text.to_owned()))
         };
         let required_value = |name| value.filter(|text| !text.is_empty()).ok_or(BadConstraint::Missing(name));
+
         let name = operator.to_ascii_uppercase();
         // Marathon up to 1.4 accepted an empty value for UNIQUE.
         let value = value.filter(|text| name != "UNIQUE" || !text.is_empty());
@@ -76,6 +77,7 @@ impl Constraint {
             "IS" => required_value("IS").map(|_| Operator::Is)?,
             _ => return Err(BadConstraint::Operator(operator.to_owned())),
         };
+
         let text = value.unwrap_or_default();
         let rule =
             Rule::parse(&name, text).map_err(|why| BadConstraint::Expression(text.to_owned(), why.into()))?;

@@ -44,6 +44,7 @@ impl Spec {
         if !fixed.is_empty() {
             return fixed.into_iter().collect();
         }
+
         // Each port yields `None` if it isn't served, or else its number in the container, with 0 for "same as on the host".
         let definitions = self.port_definitions.iter().flatten().enumerate().map(|(index, definition)| {
             let is_served = (self.require_ports && definition.port > 0)
@@ -60,6 +61,7 @@ impl Spec {
                 endpoint.protocol.is_empty() || endpoint.protocol.iter().any(|protocol| protocol != "udp");
             is_tcp.then_some(endpoint.container_port.unwrap_or(0))
         });
+
         let candidates = definitions.chain(mappings).chain(endpoints).enumerate();
         // 0 stands for the host port.
         let numbers = candidates.filter_map(|(index, port)| match port? {
@@ -86,12 +88,14 @@ impl Spec {
             number: endpoint.host_port.unwrap_or(0),
             container: if self.is_on_host_network() { None } else { endpoint.container_port },
         });
+
         let mut ports: Vec<TaskPort<'_>> = definitions.chain(mappings).chain(endpoints).collect();
         for (index, port) in ports.iter_mut().enumerate() {
             port.number = host_ports.get(index).copied().unwrap_or(port.number);
             // 0 stands for the host port.
             port.container = port.container.filter(|number| *number > 0);
         }
+
         if let Some(pod) = &self.pod {
             ports = ports.get(pod.endpoints_of(task)).unwrap_or_default().to_vec();
         }

@@ -111,6 +111,7 @@ impl Spec {
                 self.secret_uses(container).into_iter().find(is_for_pull).map(|secret_use| secret_use.source);
             WantedImage { name: name.to_owned(), force, secret, may_fetch_credentials }
         };
+
         let mut images: Vec<WantedImage> = match &self.pod {
             Some(pod) => {
                 let image_of = |container: &PodContainer| {
@@ -125,6 +126,7 @@ impl Spec {
                 self.images().map(|name| wanted_image(name, force, None)).collect()
             }
         };
+
         images.sort();
         images.dedup();
         images

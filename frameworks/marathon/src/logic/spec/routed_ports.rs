@@ -40,6 +40,7 @@ impl Spec {
         if self.is_pod() {
             return routed;
         }
+
         let ports = self.instance_ports(host_ports);
         let mut add = |number: u16, keys: Vec<String>| {
             let index = ports.iter().position(|port| port.is_dynamic && port.number == number);
@@ -48,6 +49,7 @@ impl Spec {
                 routed.entry(number).or_default().extend(keys.into_iter().chain([port_key]));
             }
         };
+
         let gateway_ports = self.gateway_ports(0, host_ports);
         let exposures = labels::read(&self.labels_with_service_ports(), "*");
         for route in &exposures.http {
@@ -62,6 +64,7 @@ impl Spec {
             let Some(number) = gateway_ports.listening_port(&route.port) else { continue };
             add(number, vec![format!("tcp {}", route.listen)]);
         }
+
         let numbers: BTreeSet<u16> =
             ports.iter().filter(|port| !port.is_dynamic).map(|port| port.number).collect();
         for port in &ports {
@@ -71,11 +74,13 @@ impl Spec {
             if let Some(number @ 1..) = port.requested {
                 keys.push(format!("host port {number}"));
             }
+
             let has_clients = port.requested.is_some() || !keys.is_empty();
             if port.is_tcp && has_clients && !is_in_range(&numbers, port.number) {
                 add(port.number, keys);
             }
         }
+
         if routed.len() == 1 {
             routed.values_mut().for_each(|keys| keys.extend([ONLY_PORT.to_owned()]));
         }

@@ -43,6 +43,7 @@ impl Spec {
         if self.secrets.is_empty() {
             return Vec::new();
         }
+
         let container_env = container.into_iter().flat_map(|container| &container.environment);
         // Collected into a map, so that a container's variables override the pod's.
         let variables: BTreeMap<&String, &EnvValue> = self.env.iter().chain(container_env).collect();
@@ -50,16 +51,19 @@ impl Spec {
             EnvValue::Secret(reference) => Some((&reference.secret, SecretTarget::Variable(name.clone()))),
             EnvValue::Text(_) => None,
         });
+
         let volumes = self.container.iter().flat_map(|container| &container.volumes);
         let volumes = volumes.filter_map(|volume| Some((volume.secret.as_ref()?, &volume.container_path)));
         let mounts = container.into_iter().flat_map(|container| &container.volume_mounts);
         let mounts =
             mounts.filter_map(|mount| Some((self.pod.as_ref()?.secret_of(&mount.name)?, &mount.mount_path)));
         let files = volumes.chain(mounts).map(|(name, path)| (name, SecretTarget::File(path.clone())));
+
         let pull = match container {
             Some(container) => container.image.as_ref().and_then(|image| image.pull_config.as_ref()),
             None => self.docker().and_then(|docker| docker.pull_config.as_ref()),
         };
+
         let references =
             variables.chain(files).chain(pull.map(|pull| (&pull.secret, SecretTarget::PullConfig)));
         references

@@ -108,6 +108,7 @@ impl View {
         let delay = app.backoff.until.since(now);
         let is_deploying = app.record.rollout.is_some();
         let lost = self.count_lost_residents(id, spec);
+
         if counts.tasks_unhealthy > 0 {
             "unhealthy"
         } else if waiting > 0 && !delay.is_zero() {
@@ -150,11 +151,13 @@ impl View {
                     .push(Problem::warning(ProblemKind::VolumeMoving, subject, cause, remedy).owned_by(id));
                 continue;
             }
+
             let state = self.app_state(now, id, app, goal, &self.task_counts(now, id));
             if matches!(state, "finished" | "failed") {
                 problems.extend(exit_problem(id, app, &goal.spec));
                 continue;
             }
+
             // There is no grace period: requests fail while the only instance starts, too.
             let is_down = goal.count.number() != Some(0)
                 && !self.instances_of(id).any(|(_, instance)| instance.can_serve());
@@ -162,6 +165,7 @@ impl View {
             let failure = problem_kind(state);
             unsuspended_apps += usize::from(goal.count.number() != Some(0));
             has_failures |= is_down && failure.is_some();
+
             let (kind, prefix) = match failure {
                 _ if is_down => (ProblemKind::AppDown, "down: "),
                 Some(kind) => (kind, ""),
@@ -176,6 +180,7 @@ impl View {
                     continue;
                 }
             };
+
             let cause = self.cause(now, id, app, problems.len() < MAX_EXPLAINED);
             let remedy = if app.restarts.is_recent(now) {
                 format!("see `tepui app logs {id}` and `tepui app explain {id}`")
@@ -185,6 +190,7 @@ impl View {
             let subject = Subject::new(if goal.spec.is_pod() { "pod" } else { "app" }, id);
             problems.push(Problem::warning(kind, subject, format!("{prefix}{cause}"), remedy).owned_by(id));
         }
+
         let down = problems.iter().filter(|problem| problem.kind == ProblemKind::AppDown).count();
         // Apps that are just starting are no outage.
         if down > 1 && down == unsuspended_apps && has_failures {
@@ -204,6 +210,7 @@ impl View {
         {
             return obstacle;
         }
+
         let (Explanation { headline, rows, .. }, gist) = self.explain_with_gist(now, id, with_offers);
         let headline = if gist == Gist::NothingWaits { self.unready(id) } else { headline };
         let mut details: Vec<String> = rows
@@ -212,6 +219,7 @@ impl View {
             .take(MAX_DETAILS)
             .map(|row| format!("{}: {}", row.place, row.reason))
             .collect();
+
         if app.restarts.is_recent(now)
             && let Some(failure) = &app.last_failure
         {
@@ -220,6 +228,7 @@ impl View {
                 if app.is_crash_looping(now) && gist != Gist::CrashLoop { "crash loop, " } else { "" };
             details.push(format!("{series}last failure on {}: {message}", failure.agent.host));
         }
+
         if details.is_empty() { headline } else { format!("{headline} ({})", details.join("; ")) }
     }
 

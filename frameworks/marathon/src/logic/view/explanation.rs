@@ -60,6 +60,7 @@ impl View {
             let problem = self.restore_problem(id)?;
             Some(Explanation::new(problem.cause).with_remedy(format!("To resolve this: {}.", problem.remedy)))
         };
+
         let explained = if counts.tasks_unhealthy > 0 {
             self.unhealthy(id, counts.tasks_unhealthy)
         } else if self.is_held(id)
@@ -117,11 +118,13 @@ impl View {
                 }
             }
         };
+
         let is_delayed = counts.tasks_unhealthy == 0 && waiting > 0 && !delay.is_zero();
         let explained = if is_delayed { explained } else { with_restarts(explained, now, id, app) };
         if !with_offers {
             return (explained, gist);
         }
+
         let avoided = self.failing_agents.avoided(now, &self.instances);
         (avoided.texts(id).fold(explained, Explanation::with_remedy), gist)
     }
@@ -160,10 +163,12 @@ impl View {
             });
             return failure.fold(explained, Explanation::with_remedy);
         }
+
         if let Some(why) = self.quota_obstacle(spec) {
             let remedy = "Raise the limit with `tepui quota`, or stop other tasks that share it. Volumes that are kept count, too.";
             return Explanation::new(format!("{waits} for quota: {why}")).with_remedy(remedy);
         }
+
         let mut explained = Explanation::new(format!("{waits} for an agent that fits"));
         if with_offers {
             explained = self.add_agents(now, id, spec, explained);
@@ -210,6 +215,7 @@ impl View {
         if free_places(&self.held_addresses, &goal.spec, count) != Some(0) {
             return None;
         }
+
         let addresses = goal.spec.chosen_addresses().flat_map(|(network, first)| {
             addresses_from(first, count).map(move |address| (network.to_owned(), address))
         });
@@ -230,6 +236,7 @@ impl View {
             let (network, address) = key;
             Some(agent_row(agent, format!("{address} in {network}"), reason))
         };
+
         let rows = addresses.filter_map(row).take(MAX_INSTANCES);
         let headline =
             instances(waiting, "waits until its address is free", "wait until their addresses are free");
@@ -248,18 +255,21 @@ impl View {
         if let Some(obstacle) = places.as_ref().and_then(|places| places.obstacle()) {
             return explained.with_remedy(format!("No agent fits, because {obstacle}."));
         }
+
         for (path, hosts) in places.iter().flat_map(|places| &places.last_hosts) {
             let hosts = Vec::from_iter(hosts.iter().map(String::as_str)).join(", ");
             explained = explained.with_remedy(format!(
                 "Its volume {path} was last on {hosts}; `tepui volume create {path} AGENT` starts over elsewhere."
             ));
         }
+
         let mut offers = self.check_offers(now, id);
         // The agents with the volumes matter most.
         offers.sort_by_key(|(_, why)| *why == Some(Unfit::LacksVolumes));
         let placement = places.and_then(|places| places.placement.ok()).unwrap_or_default();
         if let Some(holders) = &placement.only {
             explained = explained.with_remedy(format!("Its named volumes are on {placement}."));
+
             // An old offer that fits would have been used if the agent had repeated it.
             let is_silent = offers.iter().all(|(last, why)| match why {
                 None => now.since(last.at) > OFFER_DELAY,
@@ -276,6 +286,7 @@ impl View {
                     .with_remedy(Unfit::LacksVolumes.remedy());
             }
         }
+
         self.add_offers(spec, &offers, explained)
     }
 
@@ -293,6 +304,7 @@ impl View {
                 last.offer.agent.host
             ));
         }
+
         let unfit: Vec<(&LastOffer, Unfit)> =
             offers.iter().filter_map(|(last, why)| Some((*last, (*why)?))).collect();
         let rows: Vec<ExplanationRow> = if unfit.len() > MAX_AGENTS {
@@ -312,6 +324,7 @@ impl View {
             };
             unfit.iter().map(row).collect()
         };
+
         let explained = with_table(explained, ["Agent", "In the way"], rows);
         unfit.iter().fold(explained, |explained, (_, why)| explained.with_remedy(why.remedy()))
     }
@@ -319,6 +332,7 @@ impl View {
     /// Why an agent doesn't fit, with its resources and those that the app requests.
     fn reason(&self, spec: &Spec, last: &LastOffer, unfit: Unfit) -> String {
         let Unfit::Mismatch(why) = unfit else { return unfit.text().to_owned() };
+
         let free = accepted_amounts(&self.settings, spec, &last.offer);
         let lack = |free: Milli, unit: &str, needed: Milli| format!("{free} {unit} free, {needed} requested");
         match why {

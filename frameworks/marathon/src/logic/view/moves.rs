@@ -44,10 +44,12 @@ impl View {
             Some(active) if !instance.record.is_stopping() => active,
             _ => return (MOVING, "it is being stopped".to_owned()),
         };
+
         let (spec, stop_hint) = (&*goal.spec, format!("`tepui app scale {app} 0` stops the app"));
         let Some(count) = goal.count.number() else {
             return (MOVING, "its app runs on all agents, so it stops without a replacement".to_owned());
         };
+
         let (floor, _) = update_bounds(count, spec);
         if instance.record.reservation.is_some() {
             let why = "its persistent volumes are on this agent; `tepui volume move` moves it with them. If it is stopped, it waits until the agent is active again";

@@ -41,6 +41,7 @@ impl View {
         let (app, goal) = self.run_spec(id)?;
         let is_held = app.record.active.as_ref().is_none_or(|active| active.version != goal.version);
         let exits = if is_held { Default::default() } else { app.record.exits.clone() };
+
         let uptime = required_uptime(now, app, goal);
         let mut trial = Trial::of(&self.settings, &self.instances, id, app);
         let mut watched_until = now.instant;
@@ -55,6 +56,7 @@ impl View {
             let trial_end = trial.as_mut().and_then(|trial| trial.end(instance));
             watched_until = watched_until.max(started + uptime).max(trial_end.unwrap_or(now.instant));
         }
+
         // The last instance that finished; a failed one if any has failed.
         let last = app
             .ended_instances()

@@ -76,6 +76,7 @@ impl View {
             };
             agent_row(&on_agent.agent, on_agent.agent.host.clone(), state)
         };
+
         let headline = if pull.has_failed {
             format!("no agent can pull {}", unpinned(&pull.image.name))
         } else {
@@ -84,6 +85,7 @@ impl View {
         let rows = pull.awaited().take(MAX_INSTANCES).map(row);
         let explained = with_table(Explanation::new(headline), ["Agent", "Pull"], rows)
             .with_remedy("Old instances keep running until their agents have the image.");
+
         if !pull.has_failed {
             return Some(explained);
         }

@@ -83,9 +83,11 @@ impl View {
     pub fn check_offers(&self, now: Moment, id: &PathId) -> Vec<CheckedOffer<'_>> {
         let Some(app) = self.apps.get(id) else { return Vec::new() };
         let Some(goal) = &app.record.active else { return Vec::new() };
+
         let spread = Spread::new(&self.instances, &self.reservations, id, &app.record, goal);
         let avoided = self.failing_agents.avoided(now, &self.instances);
         let places = self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal);
+
         let offer_mismatch = |offer: &Offer| {
             let is_avoided = !places.is_bound() && avoided.has(&offer.agent.id, id);
             let expected_offer = expected_offer(offer, self.settings.role_of(&goal.spec));
@@ -93,6 +95,7 @@ impl View {
             mismatch(now, &self.settings, &goal.spec, &spread, checked_offer)
                 .or(is_avoided.then_some(Mismatch::LaunchesFail))
         };
+
         let unfit_reason = |last: &LastOffer| {
             let agent = &last.offer.agent;
             if !places.allows(agent) {
@@ -105,6 +108,7 @@ impl View {
             last.kept_for_gpus(&self.settings, &goal.spec)
                 .or_else(|| offer_mismatch(&last.offer).map(Unfit::Mismatch))
         };
+
         self.last_offers.values().map(|last| (&**last, unfit_reason(last))).collect()
     }
 
@@ -125,6 +129,7 @@ impl View {
         // Apps with the same needs are compared with all agents only once.
         let mut by_needs: BTreeMap<Needs<'a>, UnusedOffers> = BTreeMap::new();
         let avoided = self.failing_agents.avoided(now, &self.instances);
+
         let apps = self.apps.iter().filter(move |(id, _)| id.as_str().to_lowercase().contains(id_part));
         apps.filter_map(move |(id, app)| {
             let ((count, since), goal) = (app.missing?, app.record.active.as_ref()?);
@@ -138,6 +143,7 @@ impl View {
                 let offers = self.check_offers(now, id);
                 (UnusedOffers::of(&offers), offers)
             };
+
             Some(QueuedApp {
                 id,
                 goal,

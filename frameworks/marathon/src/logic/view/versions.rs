@@ -40,6 +40,7 @@ impl View {
         let versions = &app.record.versions;
         let current = goal.spec.without_marks();
         let is_stopped = |spec: &Spec| spec.labels.contains_key(STOPPED_LABEL);
+
         if let Some(rollout) = app.record.rollout.as_ref().filter(|rollout| !rollout.cancelled) {
             let previous = rollout.earlier_goals().next()?;
             let is_restart = previous.config != goal.config
@@ -53,6 +54,7 @@ impl View {
                     .then_some(previous.version);
             }
         }
+
         let differs = |past: &PastGoal| {
             app.specs
                 .get(&past.config)

@@ -121,6 +121,7 @@ impl View {
     pub fn volumes(&self, app: &PathId) -> Vec<VolumeRow> {
         let mut reservations: Vec<_> = self.reservations_of(app).collect();
         reservations.sort_by_key(|(_, reservation)| reservation.created);
+
         let mut rows = Vec::new();
         for (id, reservation) in reservations {
             let instance = reservation.instance_id(id);
@@ -132,6 +133,7 @@ impl View {
                 Reservation { suspended: true, .. } => VolumeState::Kept,
                 _ => VolumeState::Waiting,
             };
+
             rows.extend(reservation.volumes.iter().map(|(name, volume)| VolumeRow {
                 name: name.clone(),
                 persistence_id: reservation.label(id).volume_id(name),
@@ -194,6 +196,7 @@ impl View {
         {
             return Some(Explanation::new(format!("Its volumes wait for {}.", hold.operation)));
         }
+
         if !self.lacks_reservations(app, spec) {
             return None;
         }
@@ -204,6 +207,7 @@ impl View {
                 Explanation::new(headline).with_remedy(format!("It waits for that scan: {SCAN_REMEDY}.")),
             );
         }
+
         let volume = awaited_backups(&context.backed_up, &self.reservations, app).into_iter().next()?;
         let headline = format!("An instance waits for its volume {volume}, which is gone and has backups.");
         Some(Explanation::new(headline).with_remedy(format!(
@@ -217,12 +221,14 @@ impl View {
         if let Some(explained) = self.without_data(app, spec) {
             return Some(explained);
         }
+
         let awaited = self
             .awaited_reservations(app, spec)
             .filter(|(_, reservation)| reservation.stage > Stage::Requested);
         let awaited = awaited.map(|(id, reservation)| {
             (reservation.instance_id(id), &reservation.agent, self.absence(now, id, reservation))
         });
+
         let lost = self.instances_of(app).filter(|(id, instance)| {
             instance.is_unreachable()
                 && self
@@ -230,6 +236,7 @@ impl View {
                     .is_some_and(|(_, reservation)| reservation.is_usable(spec) && !reservation.suspended)
         });
         let lost = lost.map(|(id, instance)| (id.clone(), &instance.record.agent, Absence::Unreachable));
+
         let absences: Vec<_> = awaited.chain(lost).collect();
         let (instance, _, gravest) = absences.iter().max_by_key(|(_, _, why)| *why)?;
         let remedy = gravest.remedy(app, &self.shown_id(instance));
@@ -250,11 +257,13 @@ impl View {
         let (Some(state), Some(app)) = (self.reservations.get(id), self.apps.get(&id.app)) else {
             return Absence::OfferDue;
         };
+
         // Offers are requested only while a launch is due.
         let since =
             state.since.max(app.backoff.until).max(app.missing.map_or(now, |(_, since)| since).instant);
         let timeout = self.settings.reservation_timeout;
         let is_overdue = now > since + timeout;
+
         match self.last_offers.get(&reservation.agent.id) {
             None if self.last_offers.values().any(|last| last.offer.agent.host == reservation.agent.host) => {
                 Absence::OtherAgent { is_overdue }

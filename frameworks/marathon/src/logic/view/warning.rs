@@ -39,6 +39,7 @@ impl View {
         if self.last_offers.is_empty() || count as usize <= reserved || has_limits {
             return None;
         }
+
         let unfit_reason = |last: &LastOffer| {
             let constraint = || {
                 empty_spread.mismatch(spec, &last.offer.agent).map(Mismatch::Constraint).map(Unfit::Mismatch)
@@ -53,16 +54,19 @@ impl View {
                 Some(mismatch) => *faults.entry(mismatch.general_text()).or_insert(0_usize) += 1,
             }
         }
+
         if fitting.is_empty() {
             let faults: Vec<String> =
                 faults.iter().map(|(fault, agents)| format!("{fault} on {agents}")).collect();
             return Some(format!("No known agent can run it: {}", faults.join(", ")));
         }
+
         let is_unique = spec.constraints.iter().any(|c| matches!(c.operator, Operator::Unique));
         let has_fixed_ports = spec.fixed_ports().next().is_some();
         if !is_unique && !has_fixed_ports {
             return None;
         }
+
         let places = places(goal, fitting.into_iter());
         let (floor, _) = update_bounds(count, spec);
         if count > places {
@@ -70,6 +74,7 @@ impl View {
                 "Only {places} of its {count} instances can run on the known agents, one on each"
             ));
         }
+
         let is_stuck =
             count == places && floor == count && !spec.has_chosen_addresses() && !spec.has_exclusive_volume();
         (includes_updates && is_stuck && has_fixed_ports).then(|| {

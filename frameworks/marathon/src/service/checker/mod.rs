@@ -55,9 +55,11 @@ pub(super) async fn run(
     let permits = Arc::new(Semaphore::new(max_checks.min(Semaphore::MAX_PERMITS)));
     let checker = Checker { view: view.clone(), inputs, permits, names: Arc::new(HostNames::new()) };
     let (mut active_keys, mut checks) = (BTreeSet::new(), JoinSet::new());
+
     let mut scan = tokio::time::interval(SCAN_INTERVAL);
     scan.set_missed_tick_behavior(MissedTickBehavior::Delay);
     view.mark_changed();
+
     loop {
         scan.tick().await;
         let mut has_changed = match view.has_changed() {
@@ -71,6 +73,7 @@ pub(super) async fn run(
         if !has_changed {
             continue;
         }
+
         let snapshot = view.borrow_and_update().clone();
         for (id, instance) in snapshot.instances.iter().filter(|(id, _)| !runs_in_production(&snapshot, id)) {
             for check in needed_checks(instance) {
@@ -96,12 +99,14 @@ impl Checker {
             let start = Instant::now();
             let (result, response) = check.run(&self.names).await;
             drop(permit);
+
             if let Some(response) = response {
                 let event = Event::Check(CheckEvent::ReadinessResponse(key.0.clone(), Arc::new(response)));
                 if self.inputs.send(Input::Event(event)).await.is_err() {
                     return key;
                 }
             }
+
             // Measured from start to start: a failure often takes less time than the response before it.
             if result.is_ok() || start >= next_failure {
                 has_passed |= result.is_ok();
@@ -110,6 +115,7 @@ impl Checker {
                     return key;
                 }
             }
+
             // Many instances that never respond must not delay the checks of the others.
             let early_interval = (began.elapsed() / 10).max(MIN_INTERVAL);
             let interval = if has_passed { check.interval } else { check.interval.min(early_interval) };
