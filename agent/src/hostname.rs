@@ -79,11 +79,13 @@ fn decide(
     let Some(registered) = registered else {
         return if prefers_mesos { look_up_mesos_name().unwrap_or(default_name) } else { default_name };
     };
+
     // A registered name is outdated if it merely stood for an address that the agent no longer has.
     let is_outdated = match registered.parse::<IpAddr>() {
         Ok(former_ip) => former_ip != ip,
         Err(_) => is_loopback(&registered) && !ip.is_loopback(),
     };
+
     // On a Mesos configuration the name also survives a DNS outage.
     let keeps_without_lookup = prefers_mesos && !is_outdated;
     if registered == default_name

@@ -54,6 +54,7 @@ pub(crate) fn parse(text: &str) -> Result<Isolators, String> {
         only_v1: Vec::new(),
         without_effect: Vec::new(),
     };
+
     let mut seen = BTreeSet::new();
     let mut errors = Vec::new();
     for name in text.split(',').map(str::trim).filter(|name| !name.is_empty()) {
@@ -74,12 +75,14 @@ pub(crate) fn parse(text: &str) -> Result<Isolators, String> {
             isolators.only_v1.push("cgroups/blkio");
         }
     }
+
     if !errors.is_empty() {
         return Err(errors.join("; "));
     }
     if seen.is_empty() {
         return Err("expected a list such as cgroups,namespaces".to_owned());
     }
+
     isolators.nnp = seen.contains("linux/nnp");
     let enabled = &isolators.runtime;
     if isolators.gpus && !enabled.controllers.contains(&Controller::Devices) {
@@ -90,6 +93,7 @@ pub(crate) fn parse(text: &str) -> Result<Isolators, String> {
             "'namespaces/user' needs the other namespaces as well: namespaces,namespaces/user".to_owned()
         );
     }
+
     Ok(isolators)
 }
 

@@ -77,10 +77,12 @@ impl Registry {
                     continue;
                 }
             };
+
             files.retain(|file| {
                 file.extension().is_some_and(|suffix| suffix == "json" || suffix == "yaml") && file.is_file()
             });
             files.sort();
+
             for file in files {
                 match Spec::read(&file) {
                     Ok(spec) => registry.specs.push(spec),
@@ -92,6 +94,7 @@ impl Registry {
                 }
             }
         }
+
         registry
     }
 

@@ -32,6 +32,7 @@ pub(super) fn logger(flags: &Flags) -> Result<Logger, BadFlag> {
             return Err(flags.container_logger.invalid(why));
         }
     };
+
     // Tasks override these settings by name, so `rotation` looks them up by name.
     let flag_values = [
         (flags.max_stdout_size.name(), Some(flags.max_stdout_size.text())),
@@ -40,16 +41,19 @@ pub(super) fn logger(flags: &Flags) -> Result<Logger, BadFlag> {
         (flags.logrotate_stderr_options.name(), flags.logrotate_stderr_options.given()),
     ];
     let setting = |name: &str| flag_values.iter().find(|(flag, _)| *flag == name)?.1;
+
     // Validated even when rotation is off.
     let (rotation, ignored) = rotation::read(default_rotation.unwrap_or(rotation::DEFAULT), &setting)
         .map_err(|InvalidSetting { name, value, why }| invalid_flag(name, &value, &why))?;
     for option in ignored {
         tracing::warn!(option, "ignoring an unsupported logrotate option");
     }
+
     let prefix = flags.environment_variable_prefix.text();
     if prefix.is_empty() || prefix.contains(['=', '\0']) {
         return Err(flags.environment_variable_prefix.invalid("expected an environment variable prefix"));
     }
+
     Ok(Logger { rotation: default_rotation.and(Some(rotation)), prefix: prefix.to_owned() })
 }
 

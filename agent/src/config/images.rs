@@ -65,6 +65,7 @@ pub(super) fn images(flags: &Flags) -> Result<Images, BadFlag> {
     let store_dir = flags.docker_store_dir.text().map(|_| absolute(&flags.docker_store_dir)).transpose()?;
     let mut insecure_registries = flags.insecure_registries.text().map(list).unwrap_or_default();
     let registry = flags.docker_registry.text().map(|text| registry(flags, text, &mut insecure_registries));
+
     Ok(Images {
         store_dir,
         registry: registry.transpose()?,

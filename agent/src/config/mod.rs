@@ -214,10 +214,12 @@ impl Config {
     pub fn from_flags(values: &FlagValues) -> Result<Config, BadFlag> {
         let flags = &Flags::from(values);
         refuse_unsupported(values)?;
+
         let cgroups_root = cgroups_root(flags)?;
         let isolators = flags.isolation.parse(isolation::parse)?;
         warn_of_ignored(&isolators.without_effect);
         let user_ids = container_limits::user_ids(flags)?;
+
         let networks = networks::networks(flags)?;
         if isolators.cni && networks.cni.is_none() {
             tracing::warn!(
@@ -225,13 +227,16 @@ impl Config {
                  are no CNI networks that tasks could join"
             );
         }
+
         let tls = flags.tls.settings()?;
         let guard = guard(flags)?;
         // Whether every client must authenticate, by certificate or in both realms.
         let is_guarded = tls.as_ref().is_some_and(TlsSettings::is_client_cert_required)
             || (guard.protects(READONLY) && guard.protects(READWRITE));
+
         let limits = container_limits::limits(flags, &isolators)?;
         let by_flag = container_limits::limits_by_flag(flags, &limits);
+
         Ok(Config {
             ip: listen_ip(
                 &flags.ip,

@@ -21,20 +21,24 @@ pub(super) fn networks(flags: &Flags) -> Result<NetworkSettings, BadFlag> {
     if ranges.is_empty() {
         return Err(flags.container_network_ranges.invalid("expected a range such as 10.215.0.0/16"));
     }
+
     let mtu = flags.container_network_mtu.get()?;
     if let Some(mtu) = mtu.filter(|mtu| !MTU_RANGE.contains(mtu)) {
         let why = format!("expected {} to {}", MTU_RANGE.start(), MTU_RANGE.end());
         return Err(flags.container_network_mtu.invalid_value(&mtu.to_string(), why));
     }
+
     let servers = flags.dns.text().unwrap_or_default();
     let servers = servers.split(',').map(str::trim).filter(|server| !server.is_empty());
     let dns = servers.map(|server| addresses(flags, server)).collect::<Result<Vec<_>, _>>()?.concat();
+
     let defaults = DefaultDns::read(flags)?;
     let mesos_dns = defaults.find("mesos", |entry| {
         let name = entry["network_name"].as_str();
         entry["network_mode"] == "CNI" && name.is_none_or(|name| name == BUILT_IN_NETWORK)
     })?;
     let docker_dns = defaults.find("docker", |entry| entry["network_mode"] == "BRIDGE")?;
+
     Ok(NetworkSettings {
         ranges,
         mtu,

@@ -41,6 +41,7 @@ fn one_line(text: &str) -> String {
         line[..end].trim().to_owned()
     };
     let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
+
     let mut joined = String::new();
     let mut is_in_list = false;
     for line in lines.map(strip_comment).filter(|line| !line.is_empty()) {
@@ -49,6 +50,7 @@ fn one_line(text: &str) -> String {
             joined.push(';');
         }
         joined.push_str(&line);
+
         // Whether a list is still open depends only on the line's last resource. A `;` closes any earlier list.
         let (continues_list, last_resource) = line
             .rsplit_once(';')
@@ -58,6 +60,7 @@ fn one_line(text: &str) -> String {
             .is_some_and(|(_, value)| value.trim_start().starts_with(['[', '{']));
         is_in_list = (continues_list || opens_list) && !last_resource.ends_with([']', '}']);
     }
+
     joined
 }
 
