@@ -77,6 +77,7 @@ impl ServiceConfig {
         defaults: ServiceDefaults,
     ) -> Result<ServiceConfig, BadFlag> {
         flags.refuse_key_store()?;
+
         let work_dir = flags.work_dir.path();
         let audit = AuditSettings::from_flags(flags.audit, work_dir.as_deref(), defaults.realm)?;
         let http = HttpSettings {
@@ -84,6 +85,7 @@ impl ServiceConfig {
             audit,
             ..HttpSettings::from_flags(flags.http, flags.http_port.get()?, defaults.realm)?
         };
+
         let zk = ensemble(flags, http.ip)?;
         if zk.is_none() && work_dir.is_none() {
             let why = format!(
@@ -92,6 +94,7 @@ impl ServiceConfig {
             );
             return Err(flags.work_dir.invalid_value("", why));
         }
+
         Ok(ServiceConfig {
             http,
             master: master(flags)?,

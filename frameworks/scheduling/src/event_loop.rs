@@ -199,10 +199,12 @@ impl<L: SchedulerLogic> EventLoop<L> {
             };
             self.logic.apply(now, event, &mut effects);
         }
+
         if L::TICK_INTERVAL.is_some() || self.logic.next_wakeup().is_some_and(|when| when <= now) {
             self.logic.apply(now, Event::Tick, &mut effects);
         }
         self.logic.reconcile(now, &mut effects);
+
         // The view is published before the responses: a client then sees the result of its request.
         self.view.send_replace(Arc::new(self.logic.view()));
         let outgoing = self.outgoing(effects);

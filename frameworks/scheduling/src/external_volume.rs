@@ -32,6 +32,7 @@ impl ExternalVolume {
             &["hostPath", "host", "persistent", "secret"],
             "an external volume can't have another source",
         );
+
         let options = field.get("options");
         let pair = |item: &Field<'_>| Some((item.get("key").loose_text()?, item.get("value").loose_text()?));
         let external = ExternalVolume {
@@ -45,6 +46,7 @@ impl ExternalVolume {
             },
             shared: field.get("shared").boolean().unwrap_or(false),
         };
+
         if let Err(why) = external.parse() {
             field.refuse(&why.to_string());
         }

@@ -41,6 +41,7 @@ impl KnownVolumes {
         if demand.terms.copies.is_none() {
             return;
         }
+
         for (path, creates) in &demand.mounts {
             let confirmed = self.map.copies(path).to_vec();
             let mut copies = confirmed.clone();
@@ -58,6 +59,7 @@ impl KnownVolumes {
                 });
             }
             demand.bind(&mut copies, index);
+
             if copies != confirmed && !self.assumed.contains(path) {
                 self.assumed.insert(path.clone(), Assumption { since: now, confirmed });
             }

@@ -79,6 +79,7 @@ pub(crate) async fn lead<S: Service>(
     files.spawn(context.client.follow_files());
     let mut grants = JoinSet::new();
     grants.spawn(context.grants.clone().follow(context.client.clone(), context.detector.leader()));
+
     let result = loop {
         let mut leadership = context.contender.contend(context.candidate.clone());
         let mut term = pin!(next_term(&context, &mut leadership));
@@ -86,17 +87,20 @@ pub(crate) async fn lead<S: Service>(
             end = &mut term => end,
             _ = &mut stop => break finish::<S>(&context.state, term).await,
         };
+
         context.state.send_replace(LeadershipState::Standby);
         match end {
             TermEnd::Failed(error) => break Err(error),
             TermEnd::Lost(why) => tracing::warn!(why, "lost leadership; rejoining the election"),
         }
+
         context.contender.withdraw().await;
         tokio::select! {
             () = tokio::time::sleep(CONTEND_AGAIN_DELAY) => {}
             _ = &mut stop => break Ok(()),
         }
     };
+
     context.state.send_replace(LeadershipState::Standby);
     context.contender.withdraw().await;
     result

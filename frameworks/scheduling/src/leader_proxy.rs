@@ -56,6 +56,7 @@ impl LeaderProxy {
         if request.headers().get_all(&self.via).iter().any(|passed| *passed == via) {
             return Err(ApiError::new(StatusCode::BAD_GATEWAY, "Detected proxying loop."));
         }
+
         let (head, body) = with_body(request).await?.into_parts();
         let client_address = security::client_address(&head.extensions, client.peer().ip());
         let request = HttpRequest {
@@ -65,6 +66,7 @@ impl LeaderProxy {
             timeout: RESPONSE_TIMEOUT,
             ..HttpRequest::get(head.uri.path_and_query().map_or("/", |path| path.as_str()))
         };
+
         let answer = self.client.forward_streaming(&leader.address, &request).await.map_err(|error| {
             let why = model::error_chain(&error);
             tracing::warn!(leader = %leader.address, why, "failed to proxy a request to the leader");

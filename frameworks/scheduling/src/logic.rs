@@ -75,6 +75,7 @@ pub trait SchedulerLogic: Send + Sized + 'static {
                 if !single_tasks.is_empty() {
                     operations.push(launch::launch_tasks(single_tasks));
                 }
+
                 let offer = Offer { id: (&offer).into(), ..Offer::default() };
                 // Nothing is left if all launches were too late; the offer is then returned at once.
                 if operations.is_empty() {

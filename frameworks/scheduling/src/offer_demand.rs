@@ -66,6 +66,7 @@ impl OfferDemand {
         if !(self.has_increased || self.is_suppressed) {
             return None;
         }
+
         // Rate limit: `lead` is how far the revives so far are ahead of the average rate.
         let lead = self.paced_until.map(|until| until.since(now).min(MAX_BURST));
         let is_fast = self.is_searching || lead.is_some_and(|lead| lead < MAX_BURST);
@@ -73,6 +74,7 @@ impl OfferDemand {
         if now < when {
             return Some(when);
         }
+
         let paced_until = Some(now + lead.unwrap_or_default() + MIN_REVIVE_INTERVAL);
         *self = OfferDemand { last_revive: now, paced_until, ..OfferDemand::default() };
         out.push(Effect::Revive);

@@ -59,6 +59,7 @@ impl SchedulerProcess {
         let detector = config.master.detector(config.zk_session_timeout);
         let leadership = LeadershipHandle::new(current_state.clone(), leader);
         let grants = GrantsCopy::default();
+
         let requires_authentication = config.http.guard.protects(config.http.realm);
         let via =
             HeaderName::try_from(format!("x-{}-via", S::NAME)).expect("scheduler names are lower-case words");
@@ -70,6 +71,7 @@ impl SchedulerProcess {
             proxy: LeaderProxy { client: config.client.clone(), via },
             encoders: Encoders::new(MAX_ENCODERS),
         };
+
         let router = router(api).layer(axum::middleware::from_fn(crate::full_disk::refuse_growth));
         let router = router.layer(axum::middleware::from_fn(log_change));
         let copy = grants.clone();
@@ -78,6 +80,7 @@ impl SchedulerProcess {
         let local_address = own_address(config, server.address());
         leadership.set_own_address(local_address.clone());
         tracing::info!(address = %server.address(), master = %config.master, "listening");
+
         let context = LeaderContext {
             service,
             client: config.client.clone(),
@@ -91,6 +94,7 @@ impl SchedulerProcess {
         let (stop, stopped) = oneshot::channel();
         let mut leading = JoinSet::new();
         leading.spawn(lead(context, stopped));
+
         let cluster_ends: EndOfCluster = Box::new(move || {
             let state = current_state.borrow().clone();
             Box::pin(async move {

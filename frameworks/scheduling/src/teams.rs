@@ -42,6 +42,7 @@ impl LaunchInfo {
         for container in tasks.iter_mut().flat_map(|task| &mut task.container) {
             errors.extend(resolve_network(container, is_listed).err());
         }
+
         let executor_container = self.executor.iter().map(|executor| executor.container.as_ref());
         let containers = executor_container.chain(tasks.iter().map(|task| task.container.as_ref()));
         if let Some(restrictions) = grants.restrictions_at(path) {
@@ -54,6 +55,7 @@ impl LaunchInfo {
             // Fails with the first error from resolving the networks.
             errors.into_iter().try_for_each(Err)?;
         }
+
         for interface in containers.flat_map(wanted) {
             grants.check_network(path, &interface.network)?;
         }

@@ -70,13 +70,16 @@ impl Term {
         let (inputs, arriving) = mpsc::channel(MAX_WAITING_INPUTS);
         let (outgoing, to_execute) = mpsc::channel(MAX_WAITING_BATCHES);
         let (master, to_send) = mpsc::unbounded_channel();
+
         let TermParts { mut logic, stored, info, publish } = parts;
         let (now, mut effects) = (clock::now(), Vec::new());
         logic.apply(now, Event::Elected(Box::new(stored)), &mut effects);
         logic.reconcile(now, &mut effects);
+
         let stored_grants = stored_grants(&self.contents);
         stored_grants.iter().for_each(|stored| self.grants.restore_record(stored.clone()));
         let storing = store_grants(self.grants, stored_grants, outgoing.clone());
+
         let (event_loop, view) = EventLoop::new(logic, effects, outgoing);
         let outbox = Outbox { store: self.store, lease: self.lease, master, publish };
         let connection = MasterConnection::new();
@@ -89,6 +92,7 @@ impl Term {
             connection: connection.clone(),
             inputs: inputs.clone(),
         };
+
         let mut running = JoinSet::new();
         running.spawn(event_loop.run(arriving));
         running.spawn(outbox.run(to_execute));

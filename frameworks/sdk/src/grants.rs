@@ -145,6 +145,7 @@ impl GrantsCopy {
         let known_version = (last_request == RequestResult::Received).then(|| master_version.to_string());
         let path = format!("/access?after={}", known_version.unwrap_or_default());
         let request = HttpRequest { timeout: REQUEST_TIMEOUT, ..HttpRequest::get(path) };
+
         let result = match client.send_request(master, &request).await {
             Err(error) => RequestResult::Failed(model::error_chain(&error)),
             Ok(answer) => match (answer.status, AccessRecord::from_json(&answer.body)) {
@@ -162,6 +163,7 @@ impl GrantsCopy {
                 (status, _) => RequestResult::Failed(format!("/access at {master}: HTTP {status}")),
             },
         };
+
         self.record(result, None);
         RETRY_PAUSE
     }
@@ -184,6 +186,7 @@ impl GrantsCopy {
                 }
                 _ => {}
             }
+
             if let Some(received) = received {
                 state.master_version = received.version;
                 let kept = state.grants.take().filter(|copy| is_kept(copy, &received));

@@ -110,6 +110,7 @@ impl TaskDescription {
     pub fn into_task_info(mut self, agent: &AgentId, resources: &Resources) -> TaskInfo {
         self.complete_container();
         let TaskDescription { base, options, .. } = self;
+
         // Mesos: without a shell `value` is the program and `arguments[0]` its argv[0]; without a value the image's
         // entrypoint runs, and arguments take the place of the image's command.
         let (shell, value, arguments) = match base.command {
@@ -119,6 +120,7 @@ impl TaskDescription {
             Command::Shell(line) => (true, Some(line), Vec::new()),
         };
         let variables: Vec<_> = options.env.into_iter().chain(base.environment).map(variable).collect();
+
         TaskInfo {
             name: base.name,
             task_id: v1::TaskId { value: base.id },

@@ -180,6 +180,7 @@ impl Driver {
     async fn run(mut self, mut inputs: Inputs, scheduler_events: mpsc::Sender<SchedulerEvent>) {
         let leader = address(&inputs.leader.borrow_and_update());
         self.step(Event::Leader(leader));
+
         let mut detecting = true;
         while !(self.has_failed && self.backlog.is_empty()) {
             self.send_next();

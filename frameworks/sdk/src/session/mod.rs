@@ -388,6 +388,7 @@ impl Session {
                 "no heartbeat from the master",
             ),
         };
+
         if deadline <= now {
             out.push(Effect::Close { connection });
             self.lost(now, why.to_owned(), out);
