@@ -13,8 +13,10 @@ pub fn rewrite(arguments: &mut Vec<OsString>) {
     if arguments.get(1).is_none_or(|word| word != "run") {
         return;
     }
+
     let program = tepui_for(arguments);
     let run = program.find_subcommand("run").expect("it is one of the commands");
+
     // Start after `tepui run`, and stop at the first word that is not an option.
     let mut index = 2;
     loop {
@@ -24,6 +26,7 @@ pub fn rewrite(arguments: &mut Vec<OsString>) {
         else {
             return;
         };
+
         let (name, value) = option.split_once('=').unwrap_or((option, word(index + 1).unwrap_or_default()));
         let is_joined = option.contains('=');
         let replacement = match name {
@@ -34,6 +37,7 @@ pub fn rewrite(arguments: &mut Vec<OsString>) {
             }
             _ => None,
         };
+
         match replacement {
             Some(replacement) => {
                 arguments[index] = replacement.into();

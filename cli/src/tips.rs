@@ -175,11 +175,13 @@ pub fn improve(mut error: clap::Error, program: &Command, words: &[String]) -> c
         }
         _ => return error,
     };
+
     // clap also writes the flag that it suggests into the usage line.
     if error.get(ContextKind::SuggestedArg).is_some() {
         let usage = command.clone().bin_name(format!("tepui {path}").trim_end().to_owned()).render_usage();
         error.insert(ContextKind::Usage, ContextValue::StyledStr(usage));
     }
+
     for kind in [ContextKind::SuggestedArg, ContextKind::SuggestedSubcommand, ContextKind::Suggested] {
         error.remove(kind);
     }

@@ -25,6 +25,7 @@ pub fn candidates(program: &Command, words: &[String]) -> Candidates {
     else {
         return Candidates::Files;
     };
+
     let mut positionals = command.get_positionals();
     // Words beyond the last positional argument count as further values of it.
     let positional = positionals.nth(positional_count).or_else(|| command.get_positionals().last());
@@ -32,6 +33,7 @@ pub fn candidates(program: &Command, words: &[String]) -> Candidates {
     if positional.is_some_and(Arg::is_trailing_var_arg_set) && positional_count > 0 {
         return Candidates::Files;
     }
+
     if open_flag.is_some() {
         return values_of(open_flag);
     }
@@ -41,6 +43,7 @@ pub fn candidates(program: &Command, words: &[String]) -> Candidates {
     if typed.starts_with('-') {
         return Candidates::Words(flags(command, typed.trim_start_matches('-').contains('-')));
     }
+
     if command.has_subcommands() {
         let shown = command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set());
         let mut names: Vec<String> = shown.map(|subcommand| subcommand.get_name().to_owned()).collect();
@@ -49,6 +52,7 @@ pub fn candidates(program: &Command, words: &[String]) -> Candidates {
         }
         return Candidates::Words(names);
     }
+
     values_of(positional)
 }
 
@@ -93,6 +97,7 @@ fn position_after<'a>(program: &'a Command, words: &[String]) -> Option<Position
         words[0] = "task";
         words.insert(1, subcommand);
     }
+
     let mut command = program;
     let mut positional_count = 0;
     let mut open_flag = None;
@@ -111,6 +116,7 @@ fn position_after<'a>(program: &'a Command, words: &[String]) -> Option<Position
             positional_count += 1;
         }
     }
+
     Some(Position { command, positional_count, open_flag })
 }
 

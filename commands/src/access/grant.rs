@@ -44,6 +44,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let grant =
         Grant { who: parsed(matches, "who")?, role: parsed(matches, "role")?, path: path_of(matches)? };
     sso_groups::refuse_holder(&grant.who.to_string())?;
+
     if let Some(members) = grant_flags.members.non_empty() {
         let Who::Team(name) = grant.who.clone() else {
             return Err(usage(format!("--members is for teams; write team:{}", grant.who)));
@@ -53,11 +54,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         for member in &add {
             sso_groups::refuse_member(member, &grant.role.to_string(), grant.path.as_str())?;
         }
+
         send(
             flags,
             &client::json_request("/access", &json!(Change::Team { name, add, remove: BTreeSet::new() })),
         )?;
     }
+
     let old_grants: AccessRecord = client::view(&send(flags, &HttpRequest::get("/access"))?);
     let path = grant.path.clone();
     // The exemption must be in place before the grant, which would otherwise give the path a workload policy.
@@ -75,10 +78,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             &client::json_request("/access", &json!(AccessChange::Unrestricted { path: path.clone() })),
         )?;
     }
+
     let gets_policy = !is_exempt && old_grants.needs_policy(&grant);
     let warning = mistyped_holder(&old_grants, &grant.who);
     let success_text = format!("granted: {grant}");
     let code = apply(flags, &Change::Grant(grant), &success_text)?;
+
     if let Some(warning) = warning {
         print::note(print::visible(&warning));
     }

@@ -55,15 +55,18 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if timeout.is_some() && !waits {
         return Err(usage("--timeout needs --wait"));
     }
+
     let mut fields = json!({"mark_gone": marks_gone});
     if let Some(grace) = drain_flags.max_grace_period.get()? {
         fields["max_grace_period"] = json!({"seconds": grace.as_secs(), "nanos": grace.subsec_nanos()});
     }
+
     let (masters, marathon) = (Connection::new(flags).masters()?, Connection::new(flags).marathon()?);
     with_master(flags, async |master| {
         let agent = find(flags, &master, name).await?;
         let query = if is_forced { "" } else { "?move_tasks=true" };
         check(&call(&master, "DRAIN_AGENT", query, &agent, fields).await?)?;
+
         let volumes = Box::pin(fetch_volumes(&master, &marathon, &agent, true)).await.unwrap_or_default();
         // The persistent volumes of other frameworks can't move.
         for volume in &volumes {
@@ -77,6 +80,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 ));
             }
         }
+
         let mut progress = Progress::new(master, masters, marathon, &agent, marks_gone);
         let state = if waits { progress.wait(timeout).await? } else { progress.report_once().await? };
         let is_over = ["drained", "gone"].contains(&state.as_str());

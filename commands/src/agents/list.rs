@@ -29,6 +29,7 @@ fn table(answer: &AgentList) -> TextTable {
     } else {
         TextTable::new(&heading[..5])
     };
+
     for agent in registered {
         table.row([
             agent.id.clone(),
@@ -39,6 +40,7 @@ fn table(answer: &AgentList) -> TextTable {
             agent.problem.clone(),
         ]);
     }
+
     for (agents, state) in [(recovered, "recovered"), (lost, "unreachable")] {
         for agent in agents {
             let Agent { id, problem, .. } = agent.clone();

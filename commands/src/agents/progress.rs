@@ -87,6 +87,7 @@ impl Progress {
                     }
                 }
             }
+
             if let Some(timeout) = timeout.filter(|timeout| began.elapsed() >= *timeout) {
                 let (name, timeout) = (&self.hostname, format_duration(timeout));
                 bail!(
@@ -143,6 +144,7 @@ impl Progress {
             lines.push(format!("{name}: killing the remaining tasks"));
         }
         self.print(lines);
+
         if !moves.is_empty() && moves.iter().all(|instance| instance.state == "stuck") {
             bail!(
                 "{name} is not drained: the instances above can't move, and no task was killed for the drain. It gets no \
@@ -150,6 +152,7 @@ impl Progress {
                  reactivate`"
             );
         }
+
         if moves.is_empty() && agent.state == "active" && self.last_news.elapsed() > REPORT_DELAY {
             self.report_tasks().await;
         }

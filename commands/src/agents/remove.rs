@@ -90,16 +90,19 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let is_forced = remove_flags.force.get()?;
     let is_off = remove_flags.powered_off.get()?;
     let as_json = flags.json()?;
+
     let marathon = Connection::new(flags).marathon()?;
     let membership = (flags.context.is_some() || flags.local_server.is_some())
         .then(|| ClusterApi::connect(flags))
         .transpose()?;
+
     with_master(flags, async |master| {
         let removal = Removal { master: &master, marathon, membership, is_forced, is_off };
         let names = match name {
             Some(name) => vec![name.to_owned()],
             None => Vec::from_iter(Records::fetch_complete(&master).await?.list.down),
         };
+
         if names.is_empty()
             && removal.membership.as_ref().is_some_and(|cluster| cluster.view().is_rehearsal())
         {
@@ -107,6 +110,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             return Ok(());
         }
         ensure!(!names.is_empty(), "all agents respond; nothing was removed");
+
         for name in names {
             let (result, text) = Box::pin(removal.remove(&name)).await?;
             print::result(as_json, &result, &text)?;
@@ -141,6 +145,7 @@ impl Removal<'_> {
             Some(cluster) => cluster.get("/cluster/hosts").await?,
             None => Vec::new(),
         };
+
         // An empty search text matches all agents. A name that matches none may be that of an agent removed earlier.
         let Target { agent, host } = match select(&search(master, "").await?, &hosts, name) {
             Ok(target) => target,
@@ -156,6 +161,7 @@ impl Removal<'_> {
                 return Ok((json!({"id": writer.agent_id, "state": "removed", "may_write": false}), text));
             }
         };
+
         let mut volumes = Vec::new();
         if let Some(agent) = &agent {
             volumes = fetch_volumes(master, &self.marathon, agent, self.is_forced).await?;
@@ -164,9 +170,11 @@ impl Removal<'_> {
             }
             check(&call(master, "MARK_AGENT_GONE", "", agent, json!({})).await?)?;
         }
+
         if let Some((cluster, host)) = self.membership.as_ref().zip(host.as_ref()) {
             cluster.delete::<HostInfo>(&format!("/cluster/hosts/{}?kind=agent", host.address)).await?;
         }
+
         let mut text = describe_removal(name, &volumes);
         let writer = self.await_stop(agent.as_ref(), name).await?;
         if let Some(writer) = &writer {
@@ -176,6 +184,7 @@ impl Removal<'_> {
                  `tepui agents remove {id} --powered_off`. Until then all hosts drop its traffic."
             );
         }
+
         let id = agent.map(|agent| agent.id);
         let may_write = writer.is_some();
         Ok((
@@ -207,6 +216,7 @@ fn describe_removal(name: &str, volumes: &[Volume]) -> String {
     if !volumes.is_empty() {
         text += &format!("; the data of these volumes remains on its disk:{}", list(volumes));
     }
+
     let (backed_up, without_backup): (Vec<&Volume>, Vec<&Volume>) =
         volumes.iter().filter(|volume| !volume.is_replaced).partition(|volume| volume.has_backup);
     for entry in backed_up {
@@ -215,6 +225,7 @@ fn describe_removal(name: &str, volumes: &[Volume]) -> String {
             "\n{volume} has backups; `tepui volume restore {volume} --to=AGENT` gets the last one, without any later writes."
         );
     }
+
     if !without_backup.is_empty() {
         let names = Vec::from_iter(without_backup.iter().map(|volume| visible(&volume.volume))).join(", ");
         text += &format!(
@@ -255,6 +266,7 @@ fn select(agents: &[Agent], hosts: &[HostInfo], name: &str) -> anyhow::Result<Ta
             }
         }
     };
+
     let host = hosts.iter().find(|host| is_on(&agent, host));
     let is_on_server = host.is_some_and(|host| host.kind != HostKind::Agent);
     ensure!(
@@ -262,6 +274,7 @@ fn select(agents: &[Agent], hosts: &[HostInfo], name: &str) -> anyhow::Result<Ta
         "{} is part of a server; drain it, and restart `tepui server` there without --agent first",
         visible(name)
     );
+
     // The host stays a member if it is a server, or if it has another agent, such as the successor of a lost one.
     let has_other_agent =
         |host: &HostInfo| agents.iter().any(|other| other.id != agent.id && is_on(other, host));
@@ -294,6 +307,7 @@ pub(super) async fn fetch_volumes(
         }
         listed => listed.unwrap_or_default(),
     };
+
     let mut volumes = Vec::new();
     for app in listed.apps {
         let agent_rows = app.volumes.into_iter().filter(|row| row.agent_id == agent.id);
@@ -304,6 +318,7 @@ pub(super) async fn fetch_volumes(
             has_backup: false,
         }));
     }
+
     for volume in
         reservation::fetch(master, "agent_id", &agent.id).await?.into_iter().filter_map(|row| row.volume)
     {
@@ -311,6 +326,7 @@ pub(super) async fn fetch_volumes(
             volumes.push(Volume { volume, app: None, is_replaced: false, has_backup: false });
         }
     }
+
     let records = Records::fetch(master).await?;
     ensure!(
         is_forced || !records.list.unlisted.contains_key(&agent.id),
@@ -323,6 +339,7 @@ pub(super) async fn fetch_volumes(
         is_replaced: false,
         has_backup: false,
     }));
+
     let statuses = records.list.backups.as_ref().map_or(&[][..], |backups| &backups.statuses);
     for volume in &mut volumes {
         volume.has_backup = statuses

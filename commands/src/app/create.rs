@@ -54,6 +54,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let marathon = Connection::new(flags).marathon()?;
     let options = ChangeOptions::read(flags)?;
     let definition = read(flags, matches)?;
+
     run_async(async {
         let query = crate::git::with_commit(options.query(), &file_commit(matches));
         let (apps, answer) = match definition {
@@ -76,6 +77,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 (apps.iter().map(|app| PathId::new(&app.id)).collect(), answer)
             }
         };
+
         Change::of(answer).finish_apps(&marathon, options, &apps).await
     })
 }
@@ -85,6 +87,7 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<New, CommandError> {
     let create_flags: CreateFlags = flags.typed();
     let changes = Changes::read(flags, matches)?;
     let id = create_flags.id.text();
+
     let Some(definition) = read_file(matches)? else {
         if !changes.has_program() {
             return Err(usage(
@@ -97,6 +100,7 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<New, CommandError> {
         let implied = changes.apply(&mut app, &AppDefinition::default())?;
         return Ok(New::App { app, implied });
     };
+
     if is_pod(&definition) {
         if id.is_some() || !changes.is_empty() {
             return Err(usage("FILE defines a pod, to which flags such as --id don't apply"));
@@ -104,6 +108,7 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<New, CommandError> {
         refuse_unknown(&definition, &POD)?;
         return Ok(New::Pod(definition));
     }
+
     if defines_group(&definition) {
         if id.is_some() || !changes.is_empty() {
             return Err(usage("FILE defines a group of apps, to which flags such as --id don't apply"));
@@ -116,12 +121,14 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<New, CommandError> {
         refuse_unknown(&definition, &GROUP)?;
         return Ok(New::Group(definition, id));
     }
+
     refuse_unknown(&definition, &APP)?;
     let mut app = Box::new(AppDefinition::from_json(&definition));
     // A definition that isn't a JSON object is sent unchanged, so that Marathon reports the error.
     if !definition.is_object() {
         return Ok(New::App { app, implied: None });
     }
+
     let implied = changes.apply(&mut app, &AppDefinition::default())?;
     if let Some(id) = id {
         app.id = id.into();

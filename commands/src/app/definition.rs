@@ -94,6 +94,7 @@ impl Changes {
         if networks.as_deref().is_some_and(ports::are_own) && matches!(ports, Some(Ports::Host(_))) {
             return Err(usage("--ports: with --network=NAME give pairs such as 8080:80 or 0:80"));
         }
+
         // A value is a mount if it has a `:` and no `,`. Any other value is a persistent volume.
         let volumes = all_values(matches, "volume").into_iter();
         let (persistent, mounts): (Vec<_>, Vec<_>) =
@@ -103,6 +104,7 @@ impl Changes {
             let registration = marathon.registration(None).await.ok()?;
             Some(registration.master)
         })?;
+
         Ok(Changes {
             image: definition_flags.image.text().map(|image| image.trim().to_owned()),
             program: program(
@@ -149,6 +151,7 @@ impl Changes {
             constraints: self.constraints.clone().into(),
             ..AppDefinition::default()
         });
+
         match self.program.clone() {
             None => {}
             Some(Program::Line(line)) => {
@@ -160,6 +163,7 @@ impl Changes {
                 definition.args = arguments.into();
             }
         }
+
         for (name, value) in &self.env {
             definition.env.edit_from(&current.env).insert(name.clone(), value.as_str().into());
         }
@@ -169,11 +173,13 @@ impl Changes {
             container.image.clear();
             container.docker.edit().image = image.as_str().into();
         }
+
         self.volumes.iter().for_each(|volume| volume.apply(definition, current));
         self.mounts
             .iter()
             .try_for_each(|mount| mount.apply(definition.container.edit_from(&current.container)))?;
         self.secrets.iter().for_each(|secret| super::secrets::apply(secret, definition, current));
+
         if let Some(networks) = &self.networks {
             definition.set_networks(networks.clone());
         }
@@ -181,12 +187,14 @@ impl Changes {
         if let Some(ports) = &self.ports {
             ports.apply(definition, current);
         }
+
         if self.auto_rollback {
             let (label, max_failures) = FAILURES_LABEL;
             definition.labels.edit_from(&current.labels).insert(label.to_owned(), max_failures.into());
         }
         self.health.apply(definition, current)?;
         self.host_names.iter().try_for_each(|names| names.apply(definition, current))?;
+
         Ok((definition.networks != named).then_some(ImpliedNetwork { named }))
     }
 }

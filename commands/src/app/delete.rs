@@ -39,12 +39,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let is_group = delete_flags.group.get()?;
     let is_dry_run = delete_flags.dry_run.get()?;
     let path = if is_group { group_path(&id) } else { app_path(&id) };
+
     run_async(async {
         let volumes =
             if is_group { marathon.volumes_below(&id).await } else { marathon.details(&id).await.volumes };
         let names = volumes
             .iter()
             .map(|volume| visible(&format!("the volume {} on {}", volume.persistence_id, volume.host)));
+
         if is_dry_run {
             // No DELETE is sent: a Marathon that ignores `dryRun` would carry it out.
             marathon.get::<Value>(&path).await?;
@@ -53,12 +55,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             });
             return Ok(print::result(options.json, &json!({"destroysVolumes": volumes}), &text)?);
         }
+
         let answer = marathon.send(Method::DELETE, &format!("{path}{}", options.query()), None).await?;
         for name in names {
             print::note(format_args!(
                 "{id}: destroying {name}; `tepui volume restore` gets it back from the trash"
             ));
         }
+
         if Change::of(answer).finish(&marathon, options).await? {
             print::result(options.json, &json!({"deleted": id.as_str()}), &format!("{id}: deleted"))?;
         }

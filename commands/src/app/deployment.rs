@@ -137,6 +137,7 @@ impl Change {
                 tokio::time::sleep(UNCHECKED_APP_DELAY).await;
                 app = marathon.find_app(id).await?;
             }
+
             match status::outcome(app.as_deref(), &self.version) {
                 Ok(_) if options.json => {}
                 Ok(outcome) => {
@@ -160,6 +161,7 @@ impl Change {
             }
             app_definitions.extend(app.map(|app| app.json));
         }
+
         if options.json {
             print::json(&json!({ "apps": app_definitions }))?;
         }
@@ -174,6 +176,7 @@ impl Change {
         let pulls = Pulls::default();
         let mut stuck = if self.is_restart { StuckApps::without_rollback_advice() } else { StuckApps::new() };
         let mut outage = Outage::default();
+
         loop {
             if let Some(progress) = outage.tolerate(self.print_progress(marathon, &pulls, notes).await)? {
                 let Some(apps) = progress else { return Ok(()) };
@@ -182,6 +185,7 @@ impl Change {
                 for (id, app) in apps {
                     stuck.check(marathon, &id, &app, &self.version).await?;
                 }
+
                 for _ in 0..idle_polls {
                     tokio::time::sleep(POLL_INTERVAL).await;
                     // After an error or the deployment's end, stop idling: the outer loop handles both.
@@ -208,6 +212,7 @@ impl Change {
         let Some(deployment) = deployments.iter().find(|deployment| deployment.id == self.deployment) else {
             return Ok(None);
         };
+
         let (problem, mut apps, mut waiting_apps) = (marathon.problem().await, Vec::new(), Vec::new());
         for action in &deployment.current_actions {
             let Some(id) = action.app.as_deref().or(action.pod.as_deref()).map(PathId::new) else { continue };
@@ -215,11 +220,13 @@ impl Change {
                 notes.print_new(NoteKind::Progress, &id, "stopping its instances".to_owned());
                 continue;
             };
+
             notes.print_new(NoteKind::Progress, &id, status::progress(&app));
             if let Some(problem) = &problem {
                 notes.print_new(NoteKind::Reason, &id, problem.clone());
                 continue;
             }
+
             let awaited_pull = if app.old_count() > 0 { marathon.details(&id).await.pull } else { None };
             let pull = match &awaited_pull {
                 Some(summary) => Some(summary.clone().rounded().to_string()),
@@ -228,6 +235,7 @@ impl Change {
             if let Some(pull) = pull {
                 notes.print_new(NoteKind::Pull, &id, pull);
             }
+
             if let Some(failure) = app.failure_since(&self.version) {
                 let text = if failure.is_pull() {
                     format!("the pull failed on {}: {}", failure.host, failure.message)
@@ -241,12 +249,14 @@ impl Change {
             {
                 notes.print_new(NoteKind::Check, &id, format!("a health check fails: {cause}"));
             }
+
             // New instances may fit only once the old ones are gone.
             if app.lacks_instances() && awaited_pull.is_none() {
                 waiting_apps.push(id.clone());
             }
             apps.push((id, app.typed));
         }
+
         if !waiting_apps.is_empty() {
             // The request doesn't embed the unused offers, because a large cluster has many.
             let queue: Queue = marathon.get("/v2/queue").await?;
@@ -258,6 +268,7 @@ impl Change {
                 } else {
                     Default::default()
                 };
+
                 let offer_summary = queued.and_then(offers::summary);
                 let is_hidden_from_offers =
                     details.waits_for_quota_or_volumes.unwrap_or(offer_summary.is_none());
@@ -265,12 +276,14 @@ impl Change {
                     Some(explanation) if is_hidden_from_offers => Some(explanation.headline),
                     _ => offer_summary,
                 };
+
                 if let Some(why) = why {
                     let text = format!("{why}; `tepui app explain {id}` says more");
                     notes.print_new(NoteKind::Reason, &id, text);
                 }
             }
         }
+
         Ok(Some(apps))
     }
 }

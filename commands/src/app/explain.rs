@@ -26,12 +26,14 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (marathon, id) = (Connection::new(flags).marathon()?, app_or_service(flags, matches)?);
     let as_json = flags.json()?;
+
     run_async(async {
         let app = marathon.app(&id).await?;
         // Marathons other than tepui's ignore `id` and return all apps.
         let path = format!("/v2/queue?embed=lastUnusedOffers&embed=explanation&id={id}");
         let queue: Queue = marathon.get(&path).await?;
         let queued = offers::queued(&queue, &id);
+
         if as_json {
             let queue: Vec<&Value> = queued.iter().map(|entry| &entry.json).collect();
             let mut answer = json!({"queue": queue});
@@ -42,6 +44,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             }
             return Ok(print::json(&answer)?);
         }
+
         let Details { apps, explanation, expected_ports, .. } = marathon.details(&id).await;
         let mut explained = explanation.unwrap_or_else(|| summary(&app, queued.map(|entry| &entry.typed)));
         if let Some(expected) = expected_ports {
@@ -52,6 +55,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 !is_running,
             );
         }
+
         let (mut problems, requests) =
             tokio::join!(Box::pin(reported::by_hosts(flags, &id)), traffic::fetch(&marathon, &id));
         // Marathon and the gateways both report a closed route.
@@ -59,6 +63,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         for why in explained.remedies.iter().filter_map(|remedy| remedy.strip_prefix(&prefix)) {
             problems.retain(|problem| !problem.contains(why));
         }
+
         explained.remedies.extend(problems);
         explained.remedies.extend(traffic::describe(&app, requests.as_ref()));
         explained.remedies.extend(Box::pin(describe_separation(&marathon, &app)).await);

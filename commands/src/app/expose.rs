@@ -86,6 +86,7 @@ impl HostNames {
     ) -> Result<(), BadFlag> {
         let program = [definition.cmd.or(&current.cmd).text(), definition.args.or(&current.args).text()];
         let uses_variable = program.iter().any(|text| text.contains("PORT"));
+
         match definition.declared_ports().or(current.declared_ports()) {
             Some(ports) if !ports.is_empty() && !is_default(ports) => match ports.len() {
                 count if index < count => Ok(()),

@@ -33,12 +33,14 @@ pub(super) fn update(flags: &Flags, matches: &ArgMatches, id: &PathId, group: &V
     if let Some(file_id) = group["id"].as_str().map(PathId::new).filter(|named| named != id) {
         return Err(usage(format!("FILE defines the group {file_id}, not {id}")));
     }
+
     let mut group = group.clone();
     group["id"] = json!(id);
     // The group exists, so it has its role already.
     group["enforceRole"] = Value::Null;
     let apps = apps_of_group(&group).map_err(|problems| usage(problems.to_string()))?;
     let ids: Vec<PathId> = apps.iter().map(|app| PathId::new(&view::<IdOnly>(app).id)).collect();
+
     let marathon = Connection::new(flags).marathon()?;
     let options = ChangeOptions::read(flags)?;
     // The path below already has a query, so `?force=true` becomes `&force=true`.
@@ -46,6 +48,7 @@ pub(super) fn update(flags: &Flags, matches: &ArgMatches, id: &PathId, group: &V
     let pull = if update_flags.pull.get()? { "&pull=true" } else { "" };
     let path = format!("/v2/apps?partialUpdate={}{force}{pull}", !update_flags.replace.get()?);
     let path = crate::git::with_commit(&path, &crate::scheduler::definition::file_commit(matches));
+
     run_async(async {
         // Fails if the group doesn't exist.
         marathon.get::<Value>(&group_path(id)).await?;
