@@ -208,6 +208,7 @@ impl Download<'_> {
         self.window = RateWindow::default();
         let mut response = self.request().await?;
         let status = response.status();
+
         // 200 brings the whole file. A resumed request needs a 206 that continues it; 416 or another range means it has changed.
         if status == StatusCode::OK {
             self.start_file(&response).await?;
@@ -220,12 +221,14 @@ impl Download<'_> {
             self.restart().await?;
             return Err(DownloadError::Changed { host: host(&self.url) });
         }
+
         while let Some(bytes) = self.receive(&mut response).await? {
             self.got += bytes.len() as u64;
             self.check_size(self.got)?;
             self.into.write_all(&bytes).await.map_err(DownloadError::Write)?;
             listener(DownloadEvent::Progress { got: self.got, total: self.total });
         }
+
         match self.total {
             Some(total) if total != self.got => Err(self.broken(None)),
             _ => Ok(()),
@@ -278,6 +281,7 @@ impl Download<'_> {
             if let Some(fence) = &self.downloader.fence {
                 fence.check(&url).await?;
             }
+
             let mut request = self.downloader.client(&self.url, &url)?.get(url.clone());
             if self.got > 0 {
                 request = request.header(RANGE, format!("bytes={}-", self.got));
@@ -285,12 +289,14 @@ impl Download<'_> {
                     request = request.header(IF_RANGE, version);
                 }
             }
+
             let sent = timeout(limits.connect_timeout + limits.idle_timeout, request.send()).await;
             let response = sent.map_err(|_| self.stalled())?;
             let response = response.map_err(|source| DownloadError::Unreachable {
                 host: host(&url),
                 source: source.without_url(),
             })?;
+
             match next_url(&url, &response) {
                 None => return Ok(response),
                 Some(next) => {
@@ -304,6 +310,7 @@ impl Download<'_> {
                 }
             }
         }
+
         Err(refused(&url, &url, "there are more than 20 redirects"))
     }
 

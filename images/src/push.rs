@@ -67,6 +67,7 @@ pub async fn push(
     let limits = config.limits.clone();
     let repository = Repository::new(config, destination, Access::Push, progress.clone())?;
     let push = Push { repository, destination, limits: limits.clone(), progress };
+
     let anywhere = AllowedDirs::default();
     match source.clone() {
         ImageName::Registry(_) => Err(PushError::NotLocal),
@@ -136,6 +137,7 @@ impl Push<'_> {
             Some(index) => (index, None),
             None => (source.root_document().await?, source.expected_digest().cloned()),
         }];
+
         for _ in 0..=MAX_DEPTH {
             for (raw, expected) in std::mem::take(&mut level) {
                 let algorithm = expected.as_ref().map_or(Algorithm::Sha256, Digest::algorithm);
@@ -143,6 +145,7 @@ impl Push<'_> {
                 if let Some(expected) = expected.filter(|expected| *expected != digest) {
                     return Err(PushError::Damaged { expected, actual: digest });
                 }
+
                 // An index may also list attestations, which aren't images.
                 let (document, media_type) =
                     Document::parse_any(&raw.bytes, raw.content_type.as_deref(), &self.limits)?;
@@ -167,6 +170,7 @@ impl Push<'_> {
                 }
             }
         }
+
         if level.is_empty() { Ok(plan) } else { Err(ManifestError::TooDeep.into()) }
     }
 
@@ -196,6 +200,7 @@ impl Push<'_> {
             progress.layer(&blob.digest, LayerEvent::Cached);
             return Ok(false);
         }
+
         // The bounded channel limits memory to a few buffers per blob.
         let (sender, mut receiver) = mpsc::channel(2);
         let upload =
@@ -205,6 +210,7 @@ impl Push<'_> {
             tokio::time::sleep(self.repository.timeout()).await;
             Ok::<_, PushError>(())
         };
+
         tokio::select! {
                     // A local error also breaks the upload, and is the one to report.
                     biased;
@@ -212,6 +218,7 @@ impl Push<'_> {
         outcome = read => return outcome.and(Err(self.timed_out(blob))),
                     outcome = upload => outcome?,
                 }
+
         progress.layer(&blob.digest, LayerEvent::Done);
         Ok(true)
     }
@@ -241,10 +248,12 @@ impl Push<'_> {
                 Err(SendTimeoutError::Closed(_)) => return Ok(()),
             }
         }
+
         let actual = hasher.finish();
         if actual != blob.digest {
             return Err(PushError::Damaged { expected: blob.digest.clone(), actual });
         }
+
         // If this fails, so does the upload.
         let _ = sender.send_timeout(held_back, self.repository.timeout()).await;
         Ok(())

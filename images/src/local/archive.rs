@@ -113,17 +113,20 @@ impl<'a> Archive<'a> {
         }
         let file = host_files::open_regular(&found).map_err(failed)?;
         let (mut file, mut length) = file.ok_or_else(|| LocalError::NotAFile(path.into()))?;
+
         let (compression, mut identity) = (Compression::at(&file, 0).map_err(failed)?, None);
         if compression != Compression::Plain {
             identity = Some(FileIdentity::of(&file).map_err(failed)?);
             if identity == options.known {
                 return Ok(None);
             }
+
             let failed = |source| LocalError::Decompress(path.into(), source);
             let mut plain = (options.scratch)().map_err(failed)?;
             length = compressed::decompress(&file, compression, &mut plain, limits).map_err(failed)?;
             file = plain;
         }
+
         let members = Members::read(&file, length).map_err(|source| LocalError::Tar(path.into(), source))?;
         Ok(Some(Self { path, file, members, limits, compressed: identity }))
     }
@@ -177,10 +180,12 @@ impl<'a> Archive<'a> {
         let listing = self.read_small("manifest.json", listing)?;
         let entries = docker::entries(&listing).map_err(|why| self.unusable(why))?;
         let entry = self.choose(&entries, reference)?;
+
         let config = self.members.find(&entry.config);
         let config = config.ok_or_else(|| self.unusable("its configuration is missing"))?;
         let config_bytes = self.read_small("configuration", config)?;
         let file = ConfigFile::parse(&config_bytes).map_err(|error| self.unusable(error.to_string()))?;
+
         let (paths, diff_ids) = (entry.layers.as_deref().unwrap_or_default(), file.diff_ids());
         if paths.len() != diff_ids.len() {
             let (layers, diff_ids) = (paths.len(), diff_ids.len());
@@ -190,6 +195,7 @@ impl<'a> Archive<'a> {
             let (count, limit) = (paths.len(), self.limits.layers);
             return Err(self.manifest_error(ManifestError::TooMany { what: "layers", count, limit }));
         }
+
         let config_digest = Digest::of(Algorithm::Sha256, &config_bytes);
         let mut manifest = format!(
             r#"{{"schemaVersion":2,"mediaType":"{OCI_MANIFEST}","config":{},"layers":["#,
@@ -205,6 +211,7 @@ impl<'a> Archive<'a> {
             blobs.insert(digest, span);
         }
         manifest.push_str("]}");
+
         let top = RawDocument { bytes: manifest.into(), content_type: Some(OCI_MANIFEST.into()) };
         Ok(self.source(blobs, top, None))
     }

@@ -27,6 +27,7 @@ impl BlobBody for FileBody {
             if self.left == 0 {
                 return Ok(None);
             }
+
             let (file, at) = (self.file.clone(), self.at);
             let length = usize::try_from(self.left).unwrap_or(BUFFER_SIZE).min(BUFFER_SIZE);
             let read = move || {
@@ -42,6 +43,7 @@ impl BlobBody for FileBody {
                     io::Error::new(io::ErrorKind::UnexpectedEof, "it was truncated while being read");
                 return Err(self.path.read_error(truncated).into());
             }
+
             self.at += piece.len() as u64;
             self.left -= piece.len() as u64;
             Ok(Some(piece))

@@ -26,6 +26,7 @@ pub(super) fn choose(
         Document::Index(index) => index.manifests,
         Document::Manifest(_) => return Err(malformed("it is an image manifest".into())),
     };
+
     let matching = match name {
         Some(name) => by_name(&index, name),
         None if is_one_image(&index) => index.clone(),
@@ -35,6 +36,7 @@ pub(super) fn choose(
         let tags: Vec<&str> = index.iter().filter_map(Descriptor::ref_name).take(20).collect();
         return Err(LocalError::no_image(location, name, &tags));
     };
+
     if entry.size > limits.manifest_bytes {
         return Err(malformed(format!(
             "it has {} bytes, more than the {} allowed",

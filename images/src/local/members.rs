@@ -35,10 +35,12 @@ impl Members {
         let mut reader = BufReader::with_capacity(BUFFER_SIZE, file);
         reader.rewind().map_err(UnpackError::Read)?;
         let mut tar = TarStream::new(reader);
+
         let (mut members, mut count) = (BTreeMap::new(), 0);
         while let Some(entry) = tar.next()? {
             count += 1;
             check_limit(count, MAX_MEMBERS, "entries")?;
+
             let name = EntryPath::parse(&entry.path)?;
             let member = match entry.kind {
                 Kind::Regular if entry.parts.is_some() => {
@@ -52,6 +54,7 @@ impl Members {
                 Kind::Hardlink => Member::Link(EntryPath::parse(&entry.link)?.path().to_vec()),
                 _ => continue,
             };
+
             // Tar readers disagree about which of two members with the same name counts.
             if members.insert(name.path().to_vec(), member).is_some() {
                 return Err(UnpackError::refuse(&entry.path, "it occurs twice"));

@@ -125,6 +125,7 @@ impl ConfigFile {
         let words = |list: Option<Vec<String>>| {
             list.filter(|words| words.iter().any(|word| !word.is_empty())).unwrap_or_default()
         };
+
         let config = ImageConfig {
             env: run.env.unwrap_or_default().iter().filter_map(|line| variable(line)).collect(),
             cmd: words(run.cmd),
@@ -140,6 +141,7 @@ impl ConfigFile {
                 .unwrap_or_default(),
             is_foreign: self.platform().is_some_and(|platform| platform.fit(&Platform::host()).is_none()),
         };
+
         refuse_nul(&config)?;
         Ok(config)
     }

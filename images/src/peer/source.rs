@@ -71,11 +71,13 @@ impl<'a> Resolver<'a> {
                 Ok(_) => None,
                 Err(error) => Some(error).filter(|error| error.is_outage() && !force),
             };
+
             if let Some(outage) = &outage
                 && let Some(source) = self.look_up(&registry, outage).await
             {
                 return Ok(source);
             }
+
             // An agent with the image may register during the retries, after its reboot or with a new leader.
             let from_peer = async {
                 let Some(outage) = &outage else { return std::future::pending().await };
@@ -86,6 +88,7 @@ impl<'a> Resolver<'a> {
                     }
                 }
             };
+
             // GET is retried, and its errors have the registry's message.
             let root = match select(Box::pin(registry.root_document()), Box::pin(from_peer)).await {
                 Either::Left((root, _)) => root?,
@@ -130,6 +133,7 @@ impl<'a> Resolver<'a> {
         if registry.expected_digest().is_some_and(|expected| *expected != known.digest) {
             return None;
         }
+
         let age = ImageRecord::now().saturating_sub(known.resolution.resolved_at);
         tracing::warn!(
             image = %registry.name(),

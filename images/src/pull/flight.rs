@@ -76,6 +76,7 @@ impl<K: Eq + Hash, T: Clone> SingleFlight<K, T> {
             flight.fanout.join(progress);
             return work;
         }
+
         flights.retain(|_, flight| flight.work.upgrade().is_some_and(|work| work.peek().is_none()));
         let fanout = Arc::new(Fanout::default());
         fanout.join(progress);

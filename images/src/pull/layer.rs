@@ -110,6 +110,7 @@ async fn fetch(job: &Arc<LayerPull>, mut source: Arc<dyn BlobSource>) -> Result<
     let size = job.layer.blob.size;
     let saves_partial =
         source.is_resumable() && (size >= job.store.limits.resume_from || job.offer.is_some());
+
     let mut is_first_attempt = true;
     loop {
         let name = saved_as.clone();
@@ -123,6 +124,7 @@ async fn fetch(job: &Arc<LayerPull>, mut source: Arc<dyn BlobSource>) -> Result<
             Ok(lease) => return Ok(lease),
             Err(error) => error,
         };
+
         // Retry only if something changes: space is freed, a suspect sender is excluded, or a resumed download starts over.
         if is_first_attempt && error.is_no_space() {
             // Tasks matter more than the blob cache.
@@ -136,6 +138,7 @@ async fn fetch(job: &Arc<LayerPull>, mut source: Arc<dyn BlobSource>) -> Result<
         } else if !(is_first_attempt && attempt.is_resumed.load(Ordering::Relaxed)) {
             return Err(error);
         }
+
         is_first_attempt = false;
         tracing::warn!(layer = %digest, %error, "downloading the layer again from the start");
     }
@@ -171,11 +174,13 @@ impl Attempt {
         let job = &self.job;
         let file = if job.offer.is_some() { partial.as_ref().and_then(Partial::reader) } else { None };
         job.offer_download(file.clone());
+
         let outcome = self.unpack(source, partial).await;
         if outcome.is_err() {
             job.offer_download(None);
             job.budget.fetch_add(self.spent.swap(0, Ordering::Relaxed), Ordering::Relaxed);
         }
+
         // A later pull can continue only after a network failure. Small blobs are saved only for other agents.
         let is_small = job.layer.blob.size < job.store.limits.resume_from;
         let is_partial_obsolete = outcome.as_ref().err().is_none_or(LayerError::invalidates_partial);
@@ -205,12 +210,14 @@ impl Attempt {
         let from = partial.as_ref().map_or(0, Partial::len);
         let missing = blob.size.saturating_sub(from);
         job.store.blocking(move |store| require_room(store, missing)).await?;
+
         let fanout = job.fanout.clone();
         let digest = blob.digest.clone();
         let waiting = Arc::new(move |_: &str, pause| fanout.layer(&digest, LayerEvent::Waiting { pause }));
         let is_complete = from == blob.size && from > 0;
         let body =
             if is_complete { None } else { Some(source.blob(blob, FetchOptions { from, waiting }).await?) };
+
         let (network, pieces) = mpsc::channel(pipe::MAX_QUEUED_READS);
         let (to_hash, hash_input) = sync_channel(pipe::MAX_QUEUED_CHUNKS);
         let (to_unpack, unpack_input) = sync_channel(pipe::MAX_QUEUED_CHUNKS);
@@ -220,6 +227,7 @@ impl Attempt {
         let inflating = spawn_blocking(move || inflater.run(partial, pieces));
         let hashing = spawn_blocking(move || pipe::hash_all(&hash_input, hasher));
         let unpacking = spawn_blocking(move || unpack(&pull, TarReader::new(unpack_input)));
+
         let sent = self.send(body, from, network).await;
         let inflated = join(inflating).await.flatten();
         let hashed = join(hashing).await?;
@@ -260,6 +268,7 @@ impl Attempt {
             blocking(move || drop(staged)).await;
             return Err(mismatch);
         }
+
         let (staged, unpacked) = staged;
         let record = LayerRecord::new(expected, unpacked);
         blocking(move || {
@@ -284,11 +293,13 @@ impl Attempt {
         let (digest, total) = (&job.layer.blob.digest, job.layer.blob.size);
         let (mut done, mut reported) = (offset, offset);
         job.fanout.layer(digest, LayerEvent::Fetching { done, total });
+
         if let Some(mut body) = body {
             loop {
                 let piece = body.next().await;
                 self.is_resumed.fetch_or(body.is_resumed(), Ordering::Relaxed);
                 let Some(piece) = piece? else { break };
+
                 done += piece.len() as u64;
                 if job.origin.origin.registry.is_some() {
                     job.store.peers.count_received(piece.len() as u64, body.agent().is_some());
@@ -296,6 +307,7 @@ impl Attempt {
                 if inflater.send(Flow::Data(piece)).await.is_err() {
                     return Err(LayerError::Aborted);
                 }
+
                 if done - reported >= PROGRESS_STEP || done == total {
                     if let Some(agent) = body.agent() {
                         job.fanout.source(agent);
@@ -305,6 +317,7 @@ impl Attempt {
                 }
             }
         }
+
         job.fanout.layer(digest, LayerEvent::Unpacking);
         inflater.send(Flow::End).await.map_err(|_| LayerError::Aborted)
     }

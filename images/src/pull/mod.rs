@@ -273,14 +273,17 @@ async fn fetch(pull: &Pull, source: Arc<dyn BlobSource>) -> Result<Image, PullFa
     if let Some(offer) = source.offer() {
         plan.publish(&offer);
     }
+
     let leases = fetch_layers(store, source.clone(), &plan.layers, fanout).await?;
     let image = plan.image(name, leases);
+
     let (store, canonical) = (store.clone(), name.to_string());
     // Images that the registry gave without credentials of this pull are available to every pull.
     let is_private = matches!(name, ImageName::Registry(_)) && source.is_private();
     let grant = if is_private { pull.grant.clone() } else { None };
     let layers = image.leases.clone();
     let resolutions = source.resolution().into_iter().collect();
+
     blocking(move || {
         store.check_layers(&layers)?;
         let Plan { top, manifest, media_type, config, index_bytes, manifest_bytes, config_bytes, .. } = plan;
@@ -300,6 +303,7 @@ async fn fetch(pull: &Pull, source: Arc<dyn BlobSource>) -> Result<Image, PullFa
         store.save_image(record, grant, index_bytes.as_deref(), &manifest_bytes, &config_bytes)
     })
     .await?;
+
     tracing::info!(image = %name, manifest = %image.manifest_digest, layers = image.layers.len(), "image pulled");
     Ok(image)
 }
@@ -314,6 +318,7 @@ async fn fetch_layers(
 ) -> Result<Vec<Arc<LayerLease>>, PullFailure> {
     let budget = Arc::new(AtomicU64::new(store.limits.image_bytes));
     let (working, mut ended) = mpsc::channel::<()>(1);
+
     let fetch_layer = |layer: &PlannedLayer| {
         let digest = layer.blob.digest.clone();
         let job = |fanout| layer::LayerPull {
@@ -330,12 +335,14 @@ async fn fetch_layers(
             blob: digest.clone(),
             registry: source.repository().registry,
         };
+
         // Stays `Some` if this pull joins a download that another pull has started.
         let mut unstarted_job = Some(job(fanout.clone()));
         let flight = store.flights.layers.join(key, fanout.clone(), |fanout| {
             unstarted_job = None;
             layer::pull_layer(job(fanout), source.clone()).boxed()
         });
+
         let source = source.clone();
         async move {
             let mut outcome = flight.await;
@@ -347,9 +354,11 @@ async fn fetch_layers(
             outcome.map_err(|source| PullFailure::Layer { digest, source })
         }
     };
+
     let jobs: Vec<_> = layers.iter().map(fetch_layer).collect();
     drop(working);
     let outcome = stream::iter(jobs).buffered(store.limits.parallel_layers.max(1)).try_collect().await;
+
     if outcome.is_err() {
         // Nothing is ever sent: the channel closes when the last layer job has been dropped.
         let _ = tokio::time::timeout(store.limits.idle_timeout, ended.recv()).await;

@@ -64,6 +64,7 @@ pub(super) async fn resolve(
         Some(verifier) => Some(require_signature(source, name, store, verifier).await?),
         None => None,
     };
+
     let config_bytes = match stored_document(store, source, "configs", &manifest.config.digest).await {
         Some(bytes) => bytes,
         None => fetch_config(source, limits, &manifest.config).await?,
@@ -71,6 +72,7 @@ pub(super) async fn resolve(
     let config = ConfigFile::parse(&config_bytes)?;
     config.check_platform(&host)?;
     let image_config = config.image_config()?;
+
     let (layers, diff_ids) = (manifest.layers.len(), config.diff_ids().len());
     if layers != diff_ids {
         return Err(ManifestError::LayerCount { layers, diff_ids }.into());
@@ -79,6 +81,7 @@ pub(super) async fn resolve(
         let (expected, actual) = (limits.layer_bytes, blob.size);
         return Err(PullFailure::WrongSize { what: "layer", expected, actual });
     }
+
     let layers = manifest.layers.into_iter().zip(config.diff_ids());
     let layers = layers.map(|(blob, diff_id)| PlannedLayer { blob, diff_id: diff_id.clone() });
     Ok(Plan {
@@ -124,11 +127,13 @@ async fn find_manifest(
     if let Some(unchanged) = unchanged_manifest(source, name, store).await {
         return Ok(unchanged);
     }
+
     let mut raw = source.root_document().await?;
     let expected_digest = source.expected_digest().cloned();
     let top = verify("manifest", &raw.bytes, expected_digest)?;
     let mut digest = top.clone();
     let mut index_bytes = None;
+
     for _ in 0..=MAX_NESTED_INDEXES {
         let document = Document::parse(&raw.bytes, raw.content_type.as_deref(), limits);
         let index = match document? {
@@ -137,6 +142,7 @@ async fn find_manifest(
             }
             Document::Index(index) => index,
         };
+
         index_bytes.get_or_insert_with(|| raw.bytes.clone());
         let entry = index.choose(host)?;
         check_size("manifest", entry.size, limits)?;
@@ -148,6 +154,7 @@ async fn find_manifest(
         digest = verify("manifest", &raw.bytes, Some(entry.digest.clone()))?;
         check_media_type(entry, &mut raw)?;
     }
+
     Err(ManifestError::TooDeep.into())
 }
 

@@ -45,30 +45,36 @@ pub(crate) async fn resolve(
     let grant = options.grant(&store, &name);
     let pull = Pull { store, name, options, grant, trusted, fanout: Arc::default() };
     let to_pull_error = |failure| PullError::new(&pull.name, failure);
+
     let ImageName::Registry(reference) = &pull.name else {
         let image = Box::pin(run(&pull)).await.map_err(to_pull_error)?;
         return Ok(Resolved { digest: image.top, config: image.config, failure: None });
     };
+
     let source = pull.source(reference).await.map_err(to_pull_error)?;
     if (prefer_stored || reference.digest.is_some())
         && let Some(resolved) = stored(&pull, pull.name.clone()).await
     {
         return Ok(resolved);
     }
+
     let error = match Box::pin(ask_registry(&pull, reference, &source)).await {
         Ok(resolved) => return Ok(resolved),
         Err(failure) => to_pull_error(failure),
     };
+
     let mut resolved = None;
     if let Some(outage) = error.outage() {
         let from_peers = Box::pin(ask_peers(&pull, reference, &source, outage));
         resolved = tokio::time::timeout(SHORT_TIMEOUT, from_peers).await.ok().flatten();
     }
+
     // As at a launch, an unforced name that is in the store needs no registry.
     let may_use_store = error.is_outage() || !pull.options.force;
     if resolved.is_none() && may_use_store {
         resolved = last_resolved(&pull, reference).await;
     }
+
     match resolved {
         Some(resolved) => Ok(Resolved { failure: Some(error), ..resolved }),
         None => Err(error),
@@ -87,6 +93,7 @@ async fn ask_registry(
     let is_impatient = was_silent(&pull.store, registry) && registry != crate::CLUSTER_REGISTRY;
     let head_timeout = if is_impatient { SHORT_TIMEOUT } else { TIMEOUT };
     let mut deadline = tokio::time::Instant::now() + TIMEOUT;
+
     let head_error = match tokio::time::timeout(head_timeout, source.head()).await {
         Err(_) => {
             lock(&pull.store.silent_registries).entry(registry.clone()).or_insert_with(Instant::now);
@@ -95,6 +102,7 @@ async fn ask_registry(
         Ok(Err(error)) if error.is_connect() => return Err(SourceError::from(error).into()),
         Ok(response) => response.err(),
     };
+
     let is_overloaded = head_error.as_ref().is_some_and(RegistryError::is_outage);
     if is_overloaded {
         deadline = deadline.min(tokio::time::Instant::now() + RETRY_TIME);

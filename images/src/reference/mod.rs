@@ -99,12 +99,14 @@ impl RegistryRef {
             Some((rest, digest)) => (rest, Some(digest.parse().map_err(|_| "the digest is malformed")?)),
             None => (text, None),
         };
+
         let (name, tag) = split_tag(rest);
         if let Some(tag) = tag
             && !is_tag(tag)
         {
             return Err("a tag has at most 128 letters, digits, underscores, dots and dashes");
         }
+
         let (registry, repository) = split_registry(name, default_registry);
         if registry.len() + repository.len() > NAME_MAX {
             return Err("registry and repository are longer than 255 bytes");
@@ -121,6 +123,7 @@ impl RegistryRef {
                 "a repository has lower-case letters, digits, and single separators . _ __ - between them",
             );
         }
+
         let tag = match (&digest, tag) {
             (None, None) => Some("latest".to_owned()),
             (_, tag) => tag.map(str::to_owned),

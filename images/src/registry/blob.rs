@@ -63,6 +63,7 @@ impl RegistryBody {
             if !endpoint.is_up() {
                 continue;
             }
+
             let mut retries = endpoint.retries();
             match blob.request(&endpoint, &options, &mut retries).await {
                 Ok(current) => {
@@ -122,6 +123,7 @@ impl RegistryBody {
             self.retries_reset_at = self.got;
             self.retries = self.endpoint().retries();
         }
+
         let options = FetchOptions { from: self.got, waiting: self.waiting.clone() };
         loop {
             let endpoint = self.source.endpoints[self.server].clone();
@@ -132,6 +134,7 @@ impl RegistryBody {
                 self.server = next;
                 self.retries = self.endpoint().retries();
             }
+
             let endpoint = self.source.endpoints[self.server].clone();
             match self.blob.request(&endpoint, &options, &mut self.retries).await {
                 Ok(current) => {
@@ -208,11 +211,13 @@ impl Blob {
             }
             _ => (response, options.from),
         };
+
         let is_rest = is_ranged && skip == 0;
         if response.status() != StatusCode::OK && !is_rest {
             let missing = Missing::Blob(&self.digest);
             return Err(endpoint.refusal(response, self.digest.to_string(), missing).await);
         }
+
         let expected = if is_rest { self.size - options.from } else { self.size };
         match response.content_length() {
             Some(length) if length != expected => {

@@ -56,10 +56,12 @@ impl CertificateFiles {
                 Ok(chain)
             }
         };
+
         let mut certificates = Certificates::default();
         if let Some(path) = &self.authorities {
             certificates.authorities = read_certificates(path)?;
         }
+
         // Host names may be written in upper case.
         let dir = self.dir.join(registry.to_ascii_lowercase());
         let mut files: Vec<PathBuf> = match fs::read_dir(&dir) {
@@ -73,6 +75,7 @@ impl CertificateFiles {
             Err(error) => return Err(failed(&dir, &error)),
         };
         files.sort();
+
         for path in files {
             match path.extension().and_then(|extension| extension.to_str()) {
                 Some("crt") => certificates.authorities.extend(read_certificates(&path)?),

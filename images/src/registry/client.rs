@@ -99,6 +99,7 @@ impl Registries {
                 down,
             })
         };
+
         let mut endpoints = Vec::new();
         if reference.registry == CLUSTER_REGISTRY {
             // All servers but the last take the place of mirrors.
@@ -119,6 +120,7 @@ impl Registries {
             let host = RegistryHost::new(&reference.registry, &self.trust)?;
             endpoints.push(endpoint(reference.clone(), host, false));
         }
+
         Ok(RegistrySource {
             endpoints: endpoints.into(),
             digest: reference.digest.clone(),
@@ -248,6 +250,7 @@ impl RegistrySource {
             mirror.record_failure(&error);
             mirror_errors.push(error.to_string());
         }
+
         let document = origin.document(target, limit, &self.waiting).await;
         document.map_err(|error| with_mirrors(origin, &mirror_errors, error))
     }

@@ -57,6 +57,7 @@ impl Clients {
         if is_own_host && let Some(client) = &peer.cluster_client {
             return Ok(client.clone());
         }
+
         let rules = Rules {
             uses_proxy: !peer.loopback,
             allows_loopback: peer.loopback || is_own_host,
@@ -68,6 +69,7 @@ impl Clients {
             let builder = client_builder(limits).dns_resolver(resolver);
             if rules.uses_proxy { builder } else { builder.no_proxy() }
         };
+
         // Like Docker, ignore the registry's certificate files if certificates aren't verified.
         if rules.verifies_certificates {
             let certificates = self.certificates.read(&peer.registry)?;
@@ -75,10 +77,12 @@ impl Clients {
                 return self.with_certificates(builder(), peer, is_own_host, certificates);
             }
         }
+
         let mut clients = lock(&self.shared_clients);
         if let Some(client) = clients.get(&rules) {
             return Ok(client.clone());
         }
+
         let builder = if rules.verifies_certificates {
             builder().tls_backend_preconfigured(verifier::config())
         } else {

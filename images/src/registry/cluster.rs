@@ -36,6 +36,7 @@ pub(super) fn hosts(
     if addresses.is_empty() {
         return Err(RegistryError::NoCluster);
     }
+
     let tls = servers.tls().map_err(|error| RegistryError::Certificate {
         registry: registry(),
         path: "this host's certificate".into(),
@@ -49,6 +50,7 @@ pub(super) fn hosts(
     };
     let client =
         client.map_err(|source| RegistryError::Client { registry: registry(), source: Arc::new(source) })?;
+
     let host = |address: SocketAddr| {
         let path = if is_plain { format!("http://{address}/") } else { format!("https://{address}/hosts/") };
         let base = Url::parse(&path).map_err(|_| RegistryError::Url { registry: registry(), path })?;

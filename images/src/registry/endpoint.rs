@@ -115,16 +115,19 @@ impl Endpoint {
         } else {
             format!("v2/{}/{path}", self.reference.repository)
         };
+
         let authorization = self.tokens.cached_header(&self.reference).await;
         let (from, waiting) = (options.from, options.waiting.clone());
         let url = self.url(&path).await?;
         let mut request =
             HttpRequest { method, url, what, accept, authorization, from, form: None, has_digest, waiting };
+
         let mut response = self.http.send(&self.peer, &request, retries).await?;
         if self.requires_tls(&response).await {
             request.url = self.url(&path).await?;
             response = self.http.send(&self.peer, &request, retries).await?;
         }
+
         if self.peer.allows_http && response.status() != StatusCode::BAD_REQUEST {
             let scheme = if request.url.scheme() == "https" { "https" } else { "http" };
             self.http.clients.remember(&self.peer, scheme);
@@ -163,6 +166,7 @@ impl Endpoint {
         {
             return Ok(first_response);
         }
+
         let mut challenge = auth::challenge(first_response.headers());
         let refused_header = request.authorization.take();
         // Repeat the request anonymously: it either succeeds or returns a fresh challenge.
@@ -173,6 +177,7 @@ impl Endpoint {
             }
             challenge = if is_own_response(&repeated) { auth::challenge(repeated.headers()) } else { None };
         }
+
         let Some(challenge) = challenge else {
             // Without credentials, 403 is final, and the registry's own message says more.
             let is_final = status == StatusCode::FORBIDDEN && refused_header.is_none();
@@ -182,6 +187,7 @@ impl Endpoint {
                 Err(self.denial(first_response, refused_header.as_deref()).await)
             };
         };
+
         let reason = self.reason(first_response).await;
         let auth_request = AuthRequest {
             http: &self.http,
@@ -195,6 +201,7 @@ impl Endpoint {
         if request.authorization.is_none() {
             return Err(self.unauthorized(status, &reason, refused_header.as_deref()));
         }
+
         let response = self.http.send(&self.peer, &request, retries).await?;
         if response.status() == StatusCode::UNAUTHORIZED && is_own_response(&response) {
             return Err(self.denial(response, request.authorization.as_deref()).await);
@@ -317,6 +324,7 @@ impl Endpoint {
         if !response.status().is_success() {
             return Err(self.refusal(response, what, Missing::Image(target)).await);
         }
+
         let header = |name: &str| {
             response.headers().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned)
         };
@@ -324,6 +332,7 @@ impl Endpoint {
         let content_type = header(CONTENT_TYPE.as_str());
         let bytes = self.http.read(&self.peer, &what, response, limit).await?;
         self.check_digest_header(stated, &bytes, what)?;
+
         let document = RawDocument { bytes, content_type };
         lock(&self.manifests).insert(&self.reference, target, &document);
         Ok(document)

@@ -54,6 +54,7 @@ async fn run(program: &OsStr, registry: &str, timeout: Duration) -> Result<Optio
         .kill_on_drop(true)
         .spawn()
         .map_err(|error| format!("it can't be started ({error}); is it in the PATH?"))?;
+
     let group = child.id();
     let outcome = tokio::time::timeout(timeout, exchange(&mut child, registry)).await;
     let (success, output) = match outcome {
@@ -67,6 +68,7 @@ async fn run(program: &OsStr, registry: &str, timeout: Duration) -> Result<Optio
             });
         }
     };
+
     if !success {
         let has_no_credentials = output.windows(NOTHING_FOUND.len()).any(|part| part == NOTHING_FOUND);
         return if has_no_credentials {

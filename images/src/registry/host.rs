@@ -38,6 +38,7 @@ impl RegistryHost {
         if registry == super::CLUSTER_REGISTRY {
             return Err(RegistryError::NoCluster);
         }
+
         let refuse = || RegistryError::Url { registry: registry.into(), path: "/v2/".into() };
         let listed = |host: &str| {
             trust
@@ -49,6 +50,7 @@ impl RegistryHost {
                 })
                 .any(|entry| entry.eq_ignore_ascii_case(registry) || entry.eq_ignore_ascii_case(host))
         };
+
         let url_with_scheme =
             |scheme: &str| Url::parse(&format!("{scheme}://{registry}/")).map_err(|_| refuse());
         let base = url_with_scheme("https")?;
@@ -56,11 +58,13 @@ impl RegistryHost {
         let (loopback, listed) = (guard::is_loopback_host(host), listed(host));
         // A registry on the loopback is tried with plain HTTP first, unless the operator has listed it as insecure.
         let base = if loopback && !listed { url_with_scheme("http")? } else { base };
+
         let registry_services = trust
             .token_services
             .iter()
             .filter(|(service_registry, _)| service_registry.eq_ignore_ascii_case(registry));
         let token_services = registry_services.map(|(_, host)| host.to_ascii_lowercase()).collect();
+
         Ok(Self {
             registry: registry.to_owned(),
             base,

@@ -130,6 +130,7 @@ impl Http {
         for _ in 0..=MAX_REDIRECTS {
             self.check_fence(peer, &url).await?;
             peer.check(&url, request.has_digest)?;
+
             let client = self.clients.of(&self.limits, peer, &url)?;
             let mut builder = client.request(request.method.clone(), url.clone());
             if let Some(form) = &request.form {
@@ -149,6 +150,7 @@ impl Http {
             if request.from > 0 {
                 builder = builder.header(RANGE, format!("bytes={}-", request.from));
             }
+
             let response = self.send_once(peer, request, builder).await?;
             match redirect_target(peer, &url, &response)? {
                 Some(next) if request.form.is_some() => {
@@ -162,6 +164,7 @@ impl Http {
                 None => return Ok(response),
             }
         }
+
         Err(refused(peer, &url, "it redirects more than 5 times"))
     }
 
@@ -215,6 +218,7 @@ impl Http {
         if response.content_length().is_some_and(|length| length > limit) {
             return Err(too_large());
         }
+
         let mut body = Vec::new();
         let started = Instant::now();
         loop {
@@ -228,11 +232,13 @@ impl Http {
                 total: response.content_length().unwrap_or(0),
                 source: Arc::new(error.without_url()),
             })?;
+
             let Some(chunk) = chunk else { return Ok(body.into()) };
             if received + chunk.len() as u64 > limit {
                 return Err(too_large());
             }
             body.extend_from_slice(&chunk);
+
             // A server that trickles bytes never hits the idle timeout, so the total time is limited too.
             if started.elapsed() > self.limits.idle_timeout * 4 {
                 return Err(self.stalled(peer, what, body.len() as u64, 0));

@@ -142,6 +142,7 @@ impl Repository {
             _ if retries.wait_for_retry(&error, &self.waiting).await => {}
             _ => return Err(error),
         }
+
         let options = FetchOptions { from: 0, waiting: self.waiting.clone() };
         let what = format!("an upload to {}", self.endpoint.reference.repository);
         let response =
@@ -168,6 +169,7 @@ impl Repository {
         if let Some(session) = current.as_ref().filter(|session| session.header == header) {
             return Ok(session.clone());
         }
+
         let options = FetchOptions { from: 0, waiting: self.waiting.clone() };
         let mut retries = self.endpoint.retries();
         match self
@@ -179,6 +181,7 @@ impl Repository {
             Ok(_) | Err(RegistryError::Unauthorized { .. }) => {}
             Err(error) => return Err(error),
         }
+
         let header = tokens.cached_header(reference).await;
         let auth = header.as_deref().and_then(parse_authorization).unwrap_or(RegistryAuth::Anonymous);
         let client = self.client().await?;
@@ -192,6 +195,7 @@ impl Repository {
                 client.tokens.insert(&self.reference("latest"), operation, token.clone()).await;
             }
         }
+
         Ok(current.insert(Session { header, client }).clone())
     }
 
@@ -203,6 +207,7 @@ impl Repository {
             let why = "this host has no CA certificates; install ca-certificates, or set SSL_CERT_FILE";
             return Err(self.failed(&reference.repository, why));
         }
+
         let base = http.clients.base(&http.limits, peer).await;
         let mut config = ClientConfig {
             protocol: if base.scheme() == "http" { ClientProtocol::Http } else { ClientProtocol::Https },
@@ -212,6 +217,7 @@ impl Repository {
             user_agent: concat!("tepui/", env!("CARGO_PKG_VERSION")),
             ..ClientConfig::default()
         };
+
         if !peer.allows_http {
             let authorities = http.clients.certificates.read(&peer.registry)?.authorities.into_iter();
             let convert = |der: &[u8]| Certificate { encoding: CertificateEncoding::Der, data: der.to_vec() };
@@ -222,6 +228,7 @@ impl Repository {
             config.http_proxy = Some(base.to_string());
             config.no_proxy = Some("*,0.0.0.0/0,::/0".to_owned());
         }
+
         Client::try_from(config).map_err(|error| self.error(&reference.repository, error))
     }
 
@@ -281,6 +288,7 @@ impl Repository {
             },
             other => return self.failed(what, other),
         };
+
         match StatusCode::from_u16(status) {
             Ok(status @ (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)) => {
                 let header =

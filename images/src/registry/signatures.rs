@@ -75,6 +75,7 @@ impl Search<'_> {
             listed = self.document(&format!("manifests/{}", tag_of(digest))).await?;
         }
         let Some(Document::Index(index)) = listed else { return Ok(None) };
+
         // `artifactType` can't be used: under the tag, cosign 3.0 gives that of the empty configuration.
         let mut referrers = index.manifests;
         referrers.retain(|entry| {
@@ -82,6 +83,7 @@ impl Search<'_> {
         });
         // Referrers that are annotated as signatures go last, because `limit` begins at the end.
         referrers.sort_by_key(|entry| entry.annotation(PREDICATE_ANNOTATION).is_some());
+
         for referrer in self.limit(referrers) {
             let document = self.document(&format!("manifests/{}", referrer.digest)).await?;
             let Some(Document::Manifest(manifest)) = document else { continue };
@@ -93,6 +95,7 @@ impl Search<'_> {
                     found => return Ok(found),
                 }
             };
+
             let signature = self.layer(&bundle).await?.and_then(|bytes| Signature::from_bundle(&bytes));
             if let Some(signature) = signature.filter(|signature| self.verifier.accepts(signature)) {
                 return Ok(Some(signature));
@@ -180,6 +183,7 @@ impl Search<'_> {
         {
             return Ok(Some(cached));
         }
+
         let what = format!("the signatures of {}", endpoint.reference.repository);
         let response = endpoint.request(Method::GET, path, what.clone(), &self.start, retries).await?;
         // Not all registries without the referrers API answer 404.
@@ -189,6 +193,7 @@ impl Search<'_> {
         if !response.status().is_success() {
             return Err(endpoint.refusal(response, what, Missing::Image(path)).await);
         }
+
         let content_type = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let content_type = content_type.map(str::to_owned);
         let bytes = endpoint.http.read(&endpoint.peer, &what, response, MAX_DOCUMENT_SIZE).await?;

@@ -62,6 +62,7 @@ impl TagList<'_> {
         let mut visited = BTreeSet::new();
         let mut path = format!("tags/list?n={PAGE_SIZE}");
         let (mut has_links, mut was_short_page) = (false, false);
+
         // A path that was visited before means that the pages form a cycle.
         while tags.len() < MAX_TAGS && visited.len() < MAX_PAGES && visited.insert(path.clone()) {
             let page = match self.page(&path).await {
@@ -71,10 +72,12 @@ impl TagList<'_> {
                 ) if was_short_page => Page::default(),
                 page => page?,
             };
+
             let (previous_count, page_tags) = (tags.len(), page.tags.unwrap_or_default());
             tags.extend(page_tags.iter().map(|tag| printable(tag, 128)));
             has_links |= page.next.is_some();
             was_short_page = !has_links && page_tags.len() < PAGE_SIZE;
+
             path = match (page.next, page_tags.last()) {
                 (Some(next), _) => next,
                 // Without links, the list ends with the first page that has no new tag.
@@ -85,6 +88,7 @@ impl TagList<'_> {
                 _ => return Ok(tags.into_iter().collect()),
             };
         }
+
         Err(self.failed(&format!("the list doesn't end after {} tags", tags.len())))
     }
 

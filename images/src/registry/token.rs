@@ -166,6 +166,7 @@ impl TokenCache {
         {
             return Ok(Some(token.header.clone()));
         }
+
         let credential = self.credential(request.of).await?;
         let fresh = match (request.challenge, credential.clone()) {
             (_, Some(token @ Credential::RegistryToken(_))) => token.header().map(CachedToken::for_a_day),
@@ -174,6 +175,7 @@ impl TokenCache {
                 Some(request.token(self, realm, service.as_deref(), credential, retries).await?)
             }
         };
+
         let fresh = fresh.map(|token| CachedToken { credential, ..token });
         cached.clone_from(&fresh);
         // Credentials that were refused already are not tried again.
@@ -187,6 +189,7 @@ impl TokenCache {
         if let Some(host) = without_credentials {
             return without_credentials_hint(registry, &host);
         }
+
         let docker_config = self.docker_config();
         let action = if self.access == Access::Push { "push" } else { "pull" };
         let wrong_in = |whose: &str| {
@@ -199,6 +202,7 @@ impl TokenCache {
                  store these (or an access token) in \"auth\""
             );
         }
+
         let has_credentials = |config: &Option<DockerConfig>| {
             config.as_ref().is_some_and(|config| config.stored(image).is_some())
         };
@@ -208,6 +212,7 @@ impl TokenCache {
         if has_credentials(&docker_config) || sent_header.is_some_and(|header| header.starts_with("Basic ")) {
             return wrong_in("the Docker configuration");
         }
+
         let hint = docker_config.unwrap_or_default().hint(image);
         // Registries refuse an anonymous pull in the same way if the repository doesn't exist. A push would create it.
         if self.access == Access::Push { hint } else { format!("{hint}, or the image does not exist") }
@@ -264,6 +269,7 @@ impl AuthRequest<'_> {
                     RegistryError::Refused { registry, to, why }
                 }
             })?;
+
         let (registry, host) = (self.peer.registry.clone(), url.host_str().unwrap_or_default().to_owned());
         let is_trusted = is_trusted
             || credential
@@ -279,6 +285,7 @@ impl AuthRequest<'_> {
             let has_credential = credential.is_some();
             if has_credential { "with the configured credentials" } else { "without credentials" }.to_owned()
         };
+
         let request = self.token_request(url, service, credential, cache.access);
         loop {
             match self.token_once(&request, &credentials_note, retries).await {
@@ -307,6 +314,7 @@ impl AuthRequest<'_> {
             let reason = error_message(&body.unwrap_or_default());
             return Err(failed(format!("it returned {} {credentials_note}{reason}", status.as_u16())));
         }
+
         let bytes = self.http.read(self.peer, &request.what, response, MAX_RESPONSE_BYTES).await?;
         let (token, seconds) = parse_token(&bytes).map_err(|why| failed(why.into()))?;
         // A tenth less, so that a token does not expire during a request.
@@ -326,6 +334,7 @@ impl AuthRequest<'_> {
         let scope = format!("repository:{}:{actions}", self.of.repository);
         let service = service.map(|service| ("service", service));
         let pairs = service.into_iter().chain([("scope", scope.as_str())]);
+
         let (mut method, mut form, mut authorization) = (Method::GET, None, None);
         match &credential {
             Some(Credential::IdentityToken(token)) => {
@@ -346,6 +355,7 @@ impl AuthRequest<'_> {
                 authorization = other.as_ref().and_then(Credential::header);
             }
         }
+
         let what = format!("a token for {}", self.of.repository);
         let (accept, waiting) = (None, self.waiting.clone());
         HttpRequest { method, url, what, accept, authorization, from: 0, form, has_digest: false, waiting }

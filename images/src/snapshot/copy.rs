@@ -78,6 +78,7 @@ impl<'a> Copy<'a> {
         if is_whiteout(&stat) {
             return tree::remove_at(dir, new_name);
         }
+
         match FileType::from_raw_mode(stat.st_mode) {
             FileType::Directory => self.subdirectory((from, name), to, path, &stat),
             FileType::RegularFile => self.file((from, name), to, path, &stat),
@@ -140,12 +141,14 @@ impl<'a> Copy<'a> {
         {
             return Ok(());
         }
+
         let read_flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let source = rustix::fs::openat(from, name, read_flags, Mode::empty())?;
         let write_flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let target = rustix::fs::openat(to, new_name, write_flags, Mode::RUSR)?;
         let (mut source, mut target) = (File::from(source), File::from(target));
         std::io::copy(&mut source, &mut target).map_err(|e| Errno::from_io_error(&e).unwrap_or(Errno::IO))?;
+
         // Owner before attributes: changing it drops setuid bits and capabilities.
         copy_metadata(&target, stat)?;
         copy_attributes(&source, &target)?;

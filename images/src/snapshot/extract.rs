@@ -41,12 +41,14 @@ fn resolve(layers: &[PathBuf], path: &Path) -> Result<Option<Vec<OsString>>, Err
     let mut directories = open_merged(layers, &resolved_names)?;
     let mut pending_names = reversed_names(path);
     let mut followed_links = 0;
+
     while let Some(name) = pending_names.pop() {
         if name == ".." {
             resolved_names.pop();
             directories = open_merged(layers, &resolved_names)?;
             continue;
         }
+
         let topmost = directories.iter().find_map(|directory| {
             Some((directory, rustix::fs::statat(directory, &name, AtFlags::SYMLINK_NOFOLLOW).ok()?))
         });
@@ -70,6 +72,7 @@ fn resolve(layers: &[PathBuf], path: &Path) -> Result<Option<Vec<OsString>>, Err
             _ => return Ok(None),
         }
     }
+
     // Nothing can be mounted on the root.
     Ok((!resolved_names.is_empty()).then_some(resolved_names))
 }

@@ -50,6 +50,7 @@ impl Inheritance {
     pub(super) fn apply(&self, top: &Path) -> Result<(), SnapshotError> {
         let failed = |e: Errno| SnapshotError::new("put directories of lower layers into", top, e);
         let root = tree::open_dir(rustix::fs::CWD, top).map_err(failed)?;
+
         for (path, _) in &self.directories {
             let (parent, base_name) = split_path(path);
             match open_plain(&root, parent).and_then(|dir| rustix::fs::mkdirat(dir, base_name, Mode::RWXU)) {
@@ -57,9 +58,11 @@ impl Inheritance {
                 Err(error) => return Err(failed(error)),
             }
         }
+
         for (source, names) in &self.files {
             copy_file(&root, source, names).map_err(failed)?;
         }
+
         // Creating files in a directory changes its time, so attributes are set last.
         for (path, source) in self.directories.iter().rev() {
             let target = open_plain(&root, path).map_err(failed)?;

@@ -38,11 +38,13 @@ impl Snapshotter for OverlaySnapshotter {
             _ => self.max_layers - 1,
         };
         let (unmerged, merged) = topmost_first.split_at(unmerged);
+
         let mut lower: Vec<PathBuf> = unmerged.iter().map(|layer| layer.short.clone()).collect();
         // `lower` holds the flattened excess layers, or stays empty for an image without layers.
         if !merged.is_empty() || lower.is_empty() {
             lower.push(dir.join("lower"));
         }
+
         Snapshot::new(dir, lower).build(|snapshot| {
             make_dir(&snapshot.upper)?;
             set_root_metadata(&snapshot.upper, &topmost_first)?;

@@ -66,6 +66,7 @@ impl Union {
         for layer in topmost_first {
             let root = tree::open_dir(rustix::fs::CWD, &layer.fs);
             let root = root.map_err(|e| SnapshotError::new("open the layer", &layer.fs, e))?;
+
             let mut inherited = Inherited::default();
             if let Some(path) = &layer.inherited {
                 let failed = |e: io::Error| SnapshotError::new("read", path, e);
@@ -80,10 +81,12 @@ impl Union {
             }
             layers.push(OpenLayer { root, fs: layer.fs.clone(), inherited });
         }
+
         // The lowest layer has none below from which its directories could get attributes.
         if let Some(lowest) = layers.last_mut() {
             lowest.inherited.directories.clear();
         }
+
         let merged = (0..layers.len()).collect();
         let root =
             MergedDirectory { path: Vec::new(), merged, source: None, is_blocked: false, is_listed: true };
@@ -160,6 +163,7 @@ impl Union {
             is_blocked: false,
             is_listed: false,
         };
+
         // Layers below an opaque directory contribute no files, but may still provide the directory's metadata.
         let mut is_covered = false;
         for &index in &self.stack[self.stack.len() - 1].merged {
@@ -173,6 +177,7 @@ impl Union {
                     break;
                 }
             };
+
             if !is_covered {
                 directory.merged.push(index);
             }
@@ -273,6 +278,7 @@ impl Union {
         let (mut dir, mut is_covered) = (None, false);
         let root = &self.layers[index].root;
         let absent = |is_covered| Ok(if is_covered { Entry::Hidden } else { Entry::Missing });
+
         for component in parent.split(|b| *b == b'/').filter(|component| !component.is_empty()) {
             self.lookups += 1;
             match tree::open_dir(dir.as_ref().unwrap_or(root), component) {
@@ -284,6 +290,7 @@ impl Union {
                 Err(_) => return Ok(Entry::Hidden),
             }
         }
+
         match rustix::fs::statat(dir.as_ref().unwrap_or(root), base_name, AtFlags::SYMLINK_NOFOLLOW) {
             Err(Errno::NOENT) => absent(is_covered),
             Err(error) => Err(failed(error)),

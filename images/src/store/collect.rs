@@ -51,6 +51,7 @@ pub(super) fn choose(input: &GcInput, target: GcTarget, now: u64) -> GcPlan {
     for layer in input.names.iter().flat_map(|candidate| &candidate.layers) {
         *reference_counts.entry(layer).or_default() += 1;
     }
+
     let used: BTreeSet<&Digest> = input.uses.iter().flatten().collect();
     let free = |plan: &mut GcPlan, layer: &Digest| {
         if !used.contains(layer)
@@ -60,10 +61,12 @@ pub(super) fn choose(input: &GcInput, target: GcTarget, now: u64) -> GcPlan {
             plan.bytes += bytes;
         }
     };
+
     let mut plan = GcPlan::default();
     for orphan in input.layers.keys().filter(|layer| !reference_counts.contains_key(layer)) {
         free(&mut plan, orphan);
     }
+
     let mut candidates: Vec<&GcCandidate> = input.names.iter().filter(|candidate| !candidate.kept).collect();
     candidates.sort_by_key(|candidate| (candidate.used_at, &candidate.name));
     for candidate in candidates {
@@ -78,6 +81,7 @@ pub(super) fn choose(input: &GcInput, target: GcTarget, now: u64) -> GcPlan {
             plan.in_use.push(candidate.name.clone());
             continue;
         }
+
         for layer in &candidate.layers {
             // A layer is freed together with the last name that needs it.
             let count = reference_counts.entry(layer).or_default();

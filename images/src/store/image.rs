@@ -98,11 +98,13 @@ impl StoreState {
             return Ok(None);
         };
         let Some(parts) = self.parts(&record)? else { return Ok(None) };
+
         let mut leases = Vec::new();
         for layer in &parts.layers {
             let Some(lease) = self.lease(&layer.diff_id)? else { return Ok(None) };
             leases.push(lease);
         }
+
         // A record that was found by digest under another name is saved under the requested name too.
         if record.name != name.to_string() {
             let _locked = self.root.lock()?;
@@ -114,6 +116,7 @@ impl StoreState {
         } else {
             self.touch(&record.name);
         }
+
         Ok(Some(Image {
             name: name.clone(),
             manifest_digest: record.manifest,

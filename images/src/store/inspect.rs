@@ -60,6 +60,7 @@ impl StoreState {
         let record = self.find_image_record(name)?.ok_or_else(not_found)?;
         let parts = self.parts(&record)?.ok_or_else(not_found)?;
         let metadata = ConfigMetadata::parse(&self.document("configs", &record.config)?.unwrap_or_default());
+
         let time = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
         let uses_all_layers = |snapshot: &super::remove::SnapshotRecord| {
             !parts.layers.is_empty()
@@ -69,6 +70,7 @@ impl StoreState {
             let _locked = self.root.lock()?;
             self.snapshots()?.into_iter().filter(uses_all_layers).map(|snapshot| snapshot.dir).collect()
         };
+
         let layers = parts.layers.iter().map(|layer| self.inspect_layer(layer)).collect::<Result<_, _>>()?;
         Ok(Inspection {
             platform: format!("{}/{}", metadata.os, metadata.architecture),

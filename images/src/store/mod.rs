@@ -145,6 +145,7 @@ impl ImageStore {
             partial::sweep(&root, partial::MAX_PARTIAL_AGE, false)?;
             (staging, names::fingerprint_key(&root)?)
         };
+
         let state = StoreState {
             flights: InFlightPulls::default(),
             peers: Peers::default(),
@@ -161,6 +162,7 @@ impl ImageStore {
             fingerprint_key,
             root,
         };
+
         state.sync_in_background();
         Ok(Self { state: Arc::new(state) })
     }

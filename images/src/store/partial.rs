@@ -81,6 +81,7 @@ fn open(path: &Path, size: u64) -> io::Result<Option<Partial>> {
     let mut options = OpenOptions::new();
     options.create(true).read(true).append(true).mode(0o600).custom_flags(flags);
     let file = options.open(path)?;
+
     match files::flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(None),
         other => other?,
@@ -89,6 +90,7 @@ fn open(path: &Path, size: u64) -> io::Result<Option<Partial>> {
     if !is_same(&file, path) {
         return Ok(None);
     }
+
     let mut unread = file.metadata()?.len();
     if unread > size {
         file.set_len(0)?;

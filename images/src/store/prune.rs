@@ -75,10 +75,12 @@ impl StoreState {
     pub(super) fn prune(&self, policy: &PrunePolicy) -> Result<PruneReport, StoreError> {
         let locked = self.root.lock()?;
         let records = self.image_records()?;
+
         let headroom_deficit = self.bytes_to_free(policy.headroom)?;
         // Cached blobs go first: no task on this host needs them.
         let evicted = self.evict_blobs(headroom_deficit.max(policy.bytes), policy.dry_run)?;
         let mut bytes = headroom_deficit.saturating_sub(evicted);
+
         let input = self.gc_input(&records, policy)?;
         let unused_for = policy.unused_for.map(|time| time.as_secs());
         let now = ImageRecord::now();
@@ -88,17 +90,21 @@ impl StoreState {
             bytes = bytes.max(orphan_bytes.saturating_add(policy.bytes - evicted));
         }
         let plan = collect::choose(&input, GcTarget { unused_for, bytes }, now);
+
         // Recent partial blobs go too if space is needed, or if everything unused is to be removed.
         let removes_all = bytes > 0 || unused_for == Some(0);
         let min_age = if removes_all { Duration::ZERO } else { MIN_PARTIAL_AGE };
         let partial_bytes = evicted + partial::sweep(&self.root, min_age, policy.dry_run)?;
+
         let GcPlan { names, layers, bytes, in_use } = plan;
         if policy.dry_run {
             return Ok(PruneReport { names, in_use, layers: layers.len(), bytes, partial_bytes });
         }
+
         for name in &names {
             files::remove_file(&self.root.by_name("names", name.as_bytes()))?;
         }
+
         let removed_names: BTreeSet<&String> = names.iter().collect();
         // Names last used in the future, because the clock was wrong: they are marked as used now, so that they age
         // like all others.
@@ -107,14 +113,17 @@ impl StoreState {
                 self.touch(&candidate.name);
             }
         }
+
         let kept_records: Vec<ImageRecord> =
             records.into_iter().filter(|record| !removed_names.contains(&record.name)).collect();
         let needed = self.needed(&kept_records)?;
         let (removed, moved) = self.sweep(&needed)?;
         drop(locked);
+
         for layer in &moved {
             layers::remove(layer)?;
         }
+
         if !names.is_empty() || removed.layers > 0 {
             tracing::info!(
                 names = names.len(),
@@ -137,6 +146,7 @@ impl StoreState {
                 layers: self.diff_ids(record)?,
             });
         }
+
         input.uses =
             self.snapshots()?.into_iter().map(|record| record.layers.into_iter().collect()).collect();
         let mut leased = BTreeSet::<Digest>::new();

@@ -87,6 +87,7 @@ impl TreeHasher {
         }
         drop(entries);
         names.sort();
+
         for name in &names {
             let stat = rustix::fs::statat(&dir, name, AtFlags::SYMLINK_NOFOLLOW)?;
             self.entry(name.to_bytes(), &stat);
@@ -104,6 +105,7 @@ impl TreeHasher {
                 _ => {}
             }
         }
+
         // Marks the end of the directory.
         self.hasher.update(&[0xff]);
         Ok(())
@@ -137,6 +139,7 @@ impl TreeHasher {
                 return Ok(());
             }
         }
+
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let mut file = File::from(rustix::fs::openat(dir, name, flags, Mode::empty())?);
         self.attributes(&file)?;

@@ -58,6 +58,7 @@ impl StoreState {
     pub(super) fn shared_images(&self, limit: usize) -> Result<Vec<SharedImage>, StoreError> {
         let mut records = self.image_records()?;
         records.sort_by_cached_key(|record| Reverse(self.used_at(record)));
+
         let mut images: Vec<SharedImage> = Vec::new();
         // Several names may refer to one image; their resolutions are merged into one entry.
         for record in records {
@@ -76,6 +77,7 @@ impl StoreState {
                 }
             }
         }
+
         for image in &mut images {
             image
                 .resolutions

@@ -145,6 +145,7 @@ impl Verifier<'_> {
                 }
                 continue;
             };
+
             self.report.layers += 1;
             let stored_seal = files::read_small(&dir.join(layers::SEAL), 200)?;
             let stored_seal = stored_seal.and_then(|text| String::from_utf8(text).ok());
@@ -191,6 +192,7 @@ impl Verifier<'_> {
     fn repair(&mut self) -> Result<(), StoreError> {
         let locked = self.store.root.lock()?;
         let snapshots = self.store.snapshots()?;
+
         let mut moved = Vec::new();
         for (location, problem) in self.locations.iter().zip(&mut self.report.problems) {
             problem.repaired = Some(match location {
@@ -218,6 +220,7 @@ impl Verifier<'_> {
                 }
             });
         }
+
         drop(locked);
         moved.iter().try_for_each(|layer| layers::remove(layer))
     }

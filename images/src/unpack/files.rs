@@ -61,10 +61,12 @@ pub fn unpack_gzip(
     if Compression::at(compressed, 0).map_err(UnpackError::Read)? != Compression::Gzip {
         return Err(UnpackError::malformed("it is not a gzip file"));
     }
+
     let left = compressed.metadata().map_err(UnpackError::Read)?.len();
     let content = FileSection { file: compressed, at: 0, left, is_cancelled };
     let decoder = Compression::Gzip.decoder(BufReader::with_capacity(BUFFER_SIZE, content));
     let mut reader = BufReader::with_capacity(BUFFER_SIZE, decoder.map_err(UnpackError::Read)?);
+
     let mut total = 0;
     loop {
         let bytes = reader.fill_buf().map_err(UnpackError::Read)?;
@@ -72,6 +74,7 @@ pub fn unpack_gzip(
         if count == 0 {
             return Ok(total);
         }
+
         total += count as u64;
         check_limit(total, limit, "bytes")?;
         into.write_all(bytes).map_err(|e| UnpackError::write("write", "", e))?;
@@ -130,6 +133,7 @@ impl Unpacker {
         self.count_bytes(entry.size)?;
         let name = EntryPath::parse(&entry.path)?;
         drop_privileges(&mut entry);
+
         match (&entry.kind, name.is_root()) {
             // The root directory exists already and keeps its attributes.
             (Kind::Directory, true) | (Kind::Label, _) => {}
@@ -143,6 +147,7 @@ impl Unpacker {
                 return Err(UnpackError::refuse(&entry.path, "it is a device"));
             }
         }
+
         let created = self.dirs.take_created();
         self.count(created)
     }

@@ -83,6 +83,7 @@ impl Unpacker {
         if FileType::from_raw_mode(target_stat.st_mode) == FileType::Directory {
             return Err(UnpackError::refuse(name.path(), "it is a hard link to a directory"));
         }
+
         let dir = self.dirs.open(name.parent())?;
         if let Some(existing) = stat_entry(&*dir, name.last()).map_err(failed)? {
             if (existing.st_dev, existing.st_ino) == (target_stat.st_dev, target_stat.st_ino) {
@@ -90,6 +91,7 @@ impl Unpacker {
             }
             self.remove_existing(&dir, name)?;
         }
+
         match rustix::fs::linkat(&*target_dir, target.last(), &*dir, name.last(), AtFlags::empty()) {
             Ok(()) => Ok(true),
             // The target was inside the directory that the link replaced.

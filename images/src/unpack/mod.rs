@@ -176,6 +176,7 @@ impl Unpacker {
             }
             return self.whiteout(&name, whiteout);
         }
+
         match (&entry.kind, name.is_root()) {
             (Kind::Directory, true) => self.root_directory(entry),
             (_, true) => Err(UnpackError::refuse(&entry.path, "only a directory can be the root")),

@@ -25,6 +25,7 @@ impl EntryPath {
         if raw.contains(&0) {
             return Err(UnpackError::refuse(raw, "its name has a NUL byte"));
         }
+
         let mut path = Vec::with_capacity(raw.len());
         // Offsets of the components.
         let mut starts: Vec<usize> = Vec::new();
@@ -44,12 +45,14 @@ impl EntryPath {
                 }
                 _ => {}
             }
+
             if !path.is_empty() {
                 path.push(b'/');
             }
             starts.push(path.len());
             path.extend_from_slice(component);
         }
+
         if starts.len() > MAX_DEPTH {
             return Err(UnpackError::refuse(raw, "it is nested deeper than 256 directories"));
         }

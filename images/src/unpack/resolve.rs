@@ -144,6 +144,7 @@ impl Dirs {
     fn open_or_create(&mut self, path: &[u8]) -> Result<OwnedFd, UnpackError> {
         let refuse = |reason| UnpackError::refuse(path, reason);
         let failed = |e: Errno| UnpackError::write("open the directory", &String::from_utf8_lossy(path), e);
+
         let mut current_path = path.to_vec();
         for _ in 0..=MAX_LINKS {
             let dir = match open_in(&self.root, &current_path, self.resolve) {
@@ -168,11 +169,13 @@ impl Dirs {
                 }
                 Err(error) => return Err(failed(error)),
             };
+
             if self.depth(&dir).map_err(failed)? > MAX_DEPTH {
                 return Err(refuse("it is nested deeper than 256 directories"));
             }
             return Ok(dir);
         }
+
         Err(refuse("its path has more than 40 links"))
     }
 
@@ -186,6 +189,7 @@ impl Dirs {
                 offset = component_end;
                 continue;
             }
+
             let is_new = match rustix::fs::mkdirat(&dir, component, DIRECTORY_MODE) {
                 Ok(()) => true,
                 Err(Errno::EXIST) => {
@@ -206,6 +210,7 @@ impl Dirs {
                 }
                 Err(error) => return Err(error),
             };
+
             dir = crate::tree::open_dir(&dir, component)?;
             if is_new {
                 // `mkdirat` has applied the umask.

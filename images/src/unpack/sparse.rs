@@ -53,6 +53,7 @@ impl PaxSparse {
             b"numblocks" => {}
             _ => return Err(invalid_map("is not in order")),
         }
+
         if self.numbers.len() > 2 * MAX_PARTS { Err(too_many(MAX_PARTS)) } else { Ok(()) }
     }
 }
@@ -89,6 +90,7 @@ impl<R: BufRead> TarStream<R> {
                 stored_size.checked_sub(BLOCK_SIZE).ok_or_else(|| invalid_map("ends too early"))?;
             let mut block = [0; BLOCK_SIZE as usize];
             self.read_block(&mut block)?;
+
             for byte in block {
                 if expected_count.is_some_and(|expected_count| numbers.len() == expected_count) {
                     break;
@@ -100,6 +102,7 @@ impl<R: BufRead> TarStream<R> {
                     }
                     continue;
                 }
+
                 let number = digits(&digits_so_far).ok_or_else(|| invalid_map("has a bad number"))?;
                 digits_so_far.clear();
                 match expected_count {
@@ -129,6 +132,7 @@ impl<R: BufRead> TarStream<R> {
             }
             if parts.len() > max_parts { Err(too_many(max_parts)) } else { Ok(()) }
         };
+
         add(&gnu.sparse)?;
         let mut has_extension = gnu.is_extended();
         while has_extension {
@@ -137,6 +141,7 @@ impl<R: BufRead> TarStream<R> {
             add(extension.sparse())?;
             has_extension = extension.is_extended();
         }
+
         let real_size = number(&gnu.realsize)?;
         Ok((check(parts, real_size, stored_size)?, real_size))
     }

@@ -93,6 +93,7 @@ impl<R: BufRead> TarStream<R> {
                     Ok(None)
                 };
             };
+
             let size = number(&header.as_old().size)?;
             // `x` is a PAX header, `g` a global one; `L` and `K` are GNU's long name and long link target.
             match header.as_old().linkflag[0] {
@@ -130,11 +131,13 @@ impl<R: BufRead> TarStream<R> {
         if (name.is_some() && pax.path.is_some()) || (link.is_some() && pax.linkpath.is_some()) {
             return Err(UnpackError::malformed("a member has a GNU and a PAX name"));
         }
+
         let sparse_name = pax.sparse.as_mut().and_then(|sparse| sparse.name.take());
         let path = sparse_name.or(pax.path).or(name).unwrap_or_else(|| header.path_bytes().into_owned());
         let link = pax.linkpath.or(link);
         let link = link.unwrap_or_else(|| header.link_name_bytes().unwrap_or_default().into_owned());
         let kind = kind_of(header, flag, &path)?;
+
         // Directories and links may state a size, but no content follows them; Go's reader does the same.
         let mut stored_size = if kind == Kind::Regular { member_size(header_size, pax.size)? } else { 0 };
         // The flag `S` marks GNU's old sparse format, whose map is in the header.
@@ -150,9 +153,11 @@ impl<R: BufRead> TarStream<R> {
             Some((parts, real_size)) => (Some(parts), real_size),
             None => (None, stored_size),
         };
+
         self.left = stored_size;
         // The padding fills the last block.
         self.padding = stored_size.wrapping_neg() % BLOCK_SIZE;
+
         let fields = header.as_old();
         Ok(Entry {
             kind,

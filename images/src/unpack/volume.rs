@@ -291,6 +291,7 @@ impl VolumeUnpacker<'_> {
     ) -> Result<(), Errno> {
         // `lsetxattr` takes no directory handle, so the parent is reached through `/proc`.
         let path = [format!("/proc/self/fd/{}/./", parent.as_raw_fd()).as_bytes(), name.last()].concat();
+
         // The entry may have inherited ACLs from its directory; only those in the archive count.
         if self.has_default_acls {
             for inherited in [ACCESS_ACL, DEFAULT_ACL] {
@@ -300,6 +301,7 @@ impl VolumeUnpacker<'_> {
                 }
             }
         }
+
         for (key, value) in attributes {
             let is_kept = match key.as_slice() {
                 ACCESS_ACL | DEFAULT_ACL | b"security.capability" => !value.is_empty(),

@@ -40,6 +40,7 @@ pub(super) fn parse(name: &EntryPath) -> Result<Option<Whiteout<'_>>, UnpackErro
     if !name.path().windows(PREFIX.len()).any(|window| window == PREFIX) {
         return Ok(None);
     }
+
     for parent in name.parent().split(|b| *b == b'/') {
         if parent.starts_with(AUFS_PREFIX) {
             return Ok(Some(Whiteout::Ignored));
@@ -48,6 +49,7 @@ pub(super) fn parse(name: &EntryPath) -> Result<Option<Whiteout<'_>>, UnpackErro
             return Err(refuse("a whiteout can't contain other entries"));
         }
     }
+
     if name.last() == OPAQUE_MARKER {
         return Ok(Some(Whiteout::Directory));
     }
@@ -118,6 +120,7 @@ impl Unpacker {
         if self.unpacked.opaque_root {
             return Ok(parents);
         }
+
         let mut previous: Option<Box<[u8]>> = None;
         for (key, hidden) in pending {
             // Skip paths below a directory that is already hidden. They sort right after it, with NUL as the separator.
@@ -127,6 +130,7 @@ impl Unpacker {
             {
                 continue;
             }
+
             let path = from_sort_key(&key);
             let (parent, last) = split_path(&path);
             let was_created = match hidden {
@@ -136,6 +140,7 @@ impl Unpacker {
             if was_created? && !parent.is_empty() && !parents.contains(parent) {
                 parents.insert(parent.to_vec());
             }
+
             let created = self.dirs.take_created();
             self.count(created)?;
             previous = Some(key);

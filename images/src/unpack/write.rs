@@ -56,6 +56,7 @@ impl Unpacker {
             let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             rustix::fs::openat(parent, last, flags, INCOMPLETE_MODE)
         })?;
+
         let mut file = File::from(file);
         let failed = |e: std::io::Error| UnpackError::write("write", &name.display(), e);
         match &entry.parts {
@@ -69,6 +70,7 @@ impl Unpacker {
                 }
             }
         }
+
         meta::set(&file, entry, name)?;
         rustix::fs::futimens(&file, &meta::times(entry.mtime)).map_err(|e| failed(e.into()))
     }

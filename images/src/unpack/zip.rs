@@ -173,6 +173,7 @@ impl Member {
         if !fixed.starts_with(b"PK\x01\x02") {
             return Err(UnpackError::malformed("its central directory is corrupt"));
         }
+
         let system = fixed[5];
         let flags = field::<2>(&fixed, 8);
         let method = field::<2>(&fixed, 10);
@@ -227,18 +228,21 @@ impl Member {
             95 => Compression::Xz.decoder(raw).map_err(UnpackError::Read)?,
             _ => return Err(UnpackError::refuse(&path, "its compression method is not supported")),
         };
+
         let mut content = BufReader::with_capacity(BUFFER_SIZE, CrcReader::new(unpacked));
         if entry.kind == Kind::Symlink {
             // No system has longer targets; the unpacker refuses a truncated one.
             content.by_ref().take(4096).read_to_end(&mut entry.link).map_err(UnpackError::Read)?;
             entry.size = 0;
         }
+
         let has_content = matches!(entry.kind, Kind::Regular | Kind::Symlink);
         let size = entry.size;
         unpacker.unpack_member(entry, &mut TarStream::of_content(&mut content, size))?;
         if !has_content {
             return Ok(());
         }
+
         if !content.fill_buf().map_err(UnpackError::Read)?.is_empty() {
             return Err(UnpackError::refuse(&path, "it is longer than the archive says"));
         }

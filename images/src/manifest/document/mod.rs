@@ -167,6 +167,7 @@ impl Document {
         }
         refuse_lookalikes(&outline.other_keys)?;
         let media_type = agreed_type(content_type, outline.media_type.as_deref())?;
+
         let descriptors =
             |list: &[oci::Descriptor]| list.iter().map(Descriptor::try_from).collect::<Result<_, _>>();
         let document = match media::document(&media_type) {
