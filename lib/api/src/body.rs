@@ -103,11 +103,13 @@ fn cause(text: &str, line: &str, column: usize, parser_message: &str) -> Option<
     if !text.starts_with(['{', '[', '"']) {
         return Some(no_json_at_all(text));
     }
+
     // The parser reports the column of the unexpected character, counted from 1.
     let at = column.saturating_sub(1);
     let rest = line.get(at.min(line.len())..).unwrap_or_default();
     let from_previous = line.get(at.saturating_sub(1).min(line.len())..).unwrap_or_default();
     let is_at_error = |mark: &str| rest.starts_with(mark) || from_previous.starts_with(mark);
+
     if ["//", "/*", "#"].iter().any(|mark| is_at_error(mark)) {
         return Some("JSON has no comments: remove them".to_owned());
     }
@@ -117,6 +119,7 @@ fn cause(text: &str, line: &str, column: usize, parser_message: &str) -> Option<
     if ["None", "True", "False"].iter().any(|word| is_at_error(word)) {
         return Some("None, True and False are Python's; JSON has null, true and false".to_owned());
     }
+
     if parser_message.contains("control character") {
         let has_curly_quote = line.contains(['“', '”', '„', '‘', '’']);
         return Some(if has_curly_quote {
@@ -128,6 +131,7 @@ fn cause(text: &str, line: &str, column: usize, parser_message: &str) -> Option<
     if is_at_error("“") || is_at_error("”") {
         return Some("a curly quote doesn't begin a string: use plain quotes (\")".to_owned());
     }
+
     if parser_message.contains("invalid escape") {
         return Some("a backslash in a string must be doubled (\\\\)".to_owned());
     }
@@ -140,6 +144,7 @@ fn cause(text: &str, line: &str, column: usize, parser_message: &str) -> Option<
             if is_last { "maybe left over from the shell" } else { "but JSON requires double quotes (\")" };
         return Some(format!("a single quote, {why}"));
     }
+
     let causes = [
         ("expected `,`", "a comma is missing, or there is an unexpected character"),
         ("EOF", "the text ends too early: a bracket or a quote is missing"),

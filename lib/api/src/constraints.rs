@@ -82,6 +82,7 @@ impl Expression {
             let why = why.to_string();
             why.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
         };
+
         let anchored = format!("^(?:{text})$");
         let linear = |text: &str| RegexBuilder::new(text).size_limit(MAX_EXPRESSION_SIZE).build();
         let backtracking = |text: &str| {
@@ -92,6 +93,7 @@ impl Expression {
                 .max_prog_size(MAX_EXPRESSION_SIZE);
             builder.build()
         };
+
         // The expression is compiled by itself first: `a)|(b` must not become valid by the group around it.
         match linear(&text).and_then(|_| linear(&anchored)) {
             Ok(expression) => Ok(Expression(Engine::Linear(expression))),

@@ -63,6 +63,7 @@ impl NewNetwork {
         }
         let subnet: Subnet = request.subnet.parse()?;
         check_subnet(subnet)?;
+
         let usable = AddressRange { first: subnet.first(), last: subnet.last() };
         let gateway = match request.gateway.as_str() {
             "" => usable.first,
@@ -70,6 +71,7 @@ impl NewNetwork {
                 || NetworkError::Gateway { gateway: text.escape_default().to_string(), usable },
             )?,
         };
+
         let range = match request.range.as_str() {
             "" => usable,
             text => {
@@ -84,6 +86,7 @@ impl NewNetwork {
         if range.first > range.last || range == (AddressRange { first: gateway, last: gateway }) {
             return Err(NetworkError::EmptyRange);
         }
+
         if request.vni > MAX_VNI {
             return Err(NetworkError::Vni(request.vni));
         }
@@ -92,6 +95,7 @@ impl NewNetwork {
         if labels.len() > MAX_LABELS || labels.iter().any(is_too_long) {
             return Err(NetworkError::Labels);
         }
+
         // 0 means that the request names no VNI.
         let vni = Some(request.vni).filter(|vni| *vni > 0);
         Ok(NewNetwork { name: request.name.clone(), vni, subnet, gateway, range, labels })

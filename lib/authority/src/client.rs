@@ -98,6 +98,7 @@ impl Servers {
             // During a rotation the cluster has two CAs.
             format!("{CA_PATH}?fingerprint={}", wire::query::encode(fingerprint))
         };
+
         let fetch = |address: HostPort| {
             let client = client.clone();
             let fingerprint = fingerprint.to_owned();
@@ -112,16 +113,19 @@ impl Servers {
                     }
                     other => other,
                 })?;
+
                 let pem = String::from_utf8_lossy(&response.body).into_owned();
                 if crate::fingerprint(&pem) != Some(fingerprint) {
                     return Err(ClusterError::WrongCa(address));
                 }
+
                 let time =
                     response.headers.get(TIME_HEADER).and_then(|time| time.to_str().ok()?.parse().ok());
                 check_clock(&address.host, now(), time)?;
                 Ok((address, pem))
             }
         };
+
         let (server, pem) = self.race(fetch).await?;
         // `false` sorts first, so this moves the server to the front and keeps the order of the others.
         self.addresses.sort_by_key(|address| *address != server);
@@ -184,6 +188,7 @@ impl Servers {
                 attempt.await
             });
         }
+
         let mut causes = Vec::new();
         let mut specific_error = None;
         while let Some(outcome) = attempts.join_next().await {
@@ -196,6 +201,7 @@ impl Servers {
                 Err(error) => specific_error = specific_error.or(Some(error)),
             }
         }
+
         let port = self.addresses.first().map_or(0, |server| server.port);
         Err(specific_error.unwrap_or(ClusterError::Unreachable { causes: causes.join("; "), port }))
     }

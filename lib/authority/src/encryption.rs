@@ -125,16 +125,19 @@ impl HostEncryption {
         if record.stage.is_committed() {
             next.committed_at = view.stamp();
         }
+
         if !self.stage.is_committed() || record.last_off > self.committed_at {
             return next;
         }
         if view.stamp() < self.committed_at {
             return self.clone();
         }
+
         next.committed_at = next.committed_at.max(self.committed_at);
         if record.stage != Stage::On {
             next.stage = self.stage;
         }
+
         // A restored cluster learns of newer hosts and keys only when these hosts report.
         if !record.stage.is_committed() || record.restored_at.is_some_and(|time| now < time + DAY) {
             let listed_keys: BTreeSet<&String> = record.peers.values().flat_map(|peer| &peer.key).collect();
@@ -148,6 +151,7 @@ impl HostEncryption {
                 }
             }
         }
+
         for server in view.addresses().into_iter().filter_map(tunnel_address) {
             next.peers.entry(server).or_default();
         }

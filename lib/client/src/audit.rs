@@ -101,6 +101,7 @@ impl AuditServers {
         for agent in absent.into_iter().filter(|agent| !is_back(agent)) {
             results.add(&source_of(agent), Err(SearchFailure::NoAnswer), filter);
         }
+
         let mut waiting = active.into_iter();
         let mut requests = JoinSet::new();
         loop {
@@ -112,11 +113,13 @@ impl AuditServers {
                 let source = source_of(agent);
                 requests.spawn(async move { (source, master.get_within(&path, TIMEOUT).await) });
             }
+
             let Some(finished) = requests.join_next().await else { break };
             if let Ok((source, response)) = finished {
                 results.add(&source, response.map_err(failure), filter);
             }
         }
+
         results.missing.sort_by(|a, b| a.host.cmp(&b.host));
     }
 }

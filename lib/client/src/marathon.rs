@@ -160,6 +160,7 @@ fn refusal(status: StatusCode, body: &[u8]) -> String {
     if status == StatusCode::UNAUTHORIZED {
         return needs_credentials("Marathon");
     }
+
     let error: ErrorBody = parse(body).unwrap_or_default();
     let deployments: Vec<&str> = error.deployments.iter().map(|deployment| deployment.id.as_str()).collect();
     if status == StatusCode::CONFLICT && !deployments.is_empty() {
@@ -169,6 +170,7 @@ fn refusal(status: StatusCode, body: &[u8]) -> String {
             visible(&deployments.join(", "))
         );
     }
+
     let message = match error.message.as_str() {
         "" => visible(&format!("{status} {}", String::from_utf8_lossy(body).trim())),
         message => visible(message),
@@ -177,6 +179,7 @@ fn refusal(status: StatusCode, body: &[u8]) -> String {
         Value::String(detail) => vec![detail],
         list => view::<Vec<ErrorDetail>>(&list).iter().map(describe_detail).collect(),
     };
+
     match &details[..] {
         [] => message,
         [only] => format!("{message}: {}", visible(only)),

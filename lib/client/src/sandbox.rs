@@ -62,6 +62,7 @@ impl Sandbox {
         let request =
             HttpRequest { limit: 16 << 20, timeout: READ_TIMEOUT, ..call_request("/api/v1", &call) };
         let reply = self.agent.send(&request).await?;
+
         match reply.status {
             StatusCode::OK => {
                 let response: Response = media::decode_body(ContentType::Protobuf, &reply.body)

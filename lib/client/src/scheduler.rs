@@ -143,6 +143,7 @@ impl SchedulerClient {
         // Only Marathon knows this header.
         let (name, value) = PODS_AS_APPS;
         let request = HttpRequest { method, ..request }.header(HeaderName::from_static(name), value);
+
         let mut connect_errors = Vec::new();
         for address in self.addresses().await? {
             match self.http.send_request(&address, &request).await {
@@ -154,6 +155,7 @@ impl SchedulerClient {
                     {
                         return Err(Error::WrongServer(why));
                     }
+
                     // The warning about the address is printed at the first response.
                     if self.last_address().replace(address).is_none() {
                         self.warning.iter().for_each(|warning| (self.warn)(warning));
@@ -168,6 +170,7 @@ impl SchedulerClient {
                 }
             }
         }
+
         *self.last_address() = None;
         Err(Error::NoServer { server: self.name, attempts: connect_errors })
     }

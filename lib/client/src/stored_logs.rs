@@ -118,12 +118,14 @@ pub async fn find(
     let known = master.get::<WithJson<TaskList>>(TaskList::PATH).await?.typed.tasks;
     let AgentList { slaves, recovered_slaves, lost_slaves } =
         master.get::<WithJson<AgentList>>("/slaves").await?.typed;
+
     // Each search would wait for the timeout of a host that has lost power, until the master gives it up.
     let down = master.get::<VolumeList>("/volumes").await.unwrap_or_default().down;
     let (silent, responsive): (Vec<Agent>, Vec<Agent>) =
         slaves.into_iter().partition(|agent| down.contains(&agent.id));
     let absent = silent.into_iter().chain(recovered_slaves).chain(lost_slaves);
     let mut listings: Vec<Listing> = absent.map(|agent| Listing { agent, response: None }).collect();
+
     let mut unasked = responsive.into_iter();
     let mut requests = JoinSet::new();
     loop {
@@ -135,9 +137,11 @@ pub async fn find(
                 Listing { agent, response: Some(response) }
             });
         }
+
         let Some(listing) = requests.join_next().await else { break };
         listings.push(listing.map_err(|why| RequestError::InvalidResponse(why.to_string()))?);
     }
+
     Ok(combine(listings, &known, query, is_wanted))
 }
 
@@ -184,6 +188,7 @@ fn combine(
             known_by_agent.entry(&task.slave_id).or_default().push(stored);
         }
     }
+
     listings.sort_by(|a, b| a.agent.hostname.cmp(&b.agent.hostname));
     let mut logs = StoredLogs::default();
     // The ids of the tasks that have run. Those that no agent serves are gone.
@@ -214,6 +219,7 @@ fn combine(
                 continue;
             }
         };
+
         let agent = Arc::new(agent);
         for task in tasks.into_iter().filter(is_wanted) {
             if task.is_removed {
@@ -223,17 +229,20 @@ fn combine(
             }
         }
     }
+
     // The agents of the remaining tasks have left. A host that has joined again serves them under its new id.
     expected.extend(known_by_agent.into_values().flatten().map(|task| task.id));
     for found in &logs.tasks {
         expected.remove(&found.task.id);
     }
+
     if !expected.is_empty() {
         logs.gaps.push(Gap::Removed(expected.len()));
     }
     if query.since.or(query.until).is_some_and(|time| time < kept_since) {
         logs.gaps.push(Gap::Retention(kept_since));
     }
+
     logs.tasks.sort_by_cached_key(|found| (Reverse(found.task.latest_output()), found.task.id.clone()));
     logs
 }

@@ -71,6 +71,7 @@ impl Team {
     fn new(name: &str, grants: &AccessRecord, roles: &[RoleRow], networks: &Networks) -> Team {
         let path = Path::of(name);
         let role = roles.iter().find(|role| role.name == name).cloned().unwrap_or_default();
+
         // At the team's own path, these grants are already shown as its members and admins.
         let is_implied = |row: &Grant| match &row.who {
             Who::Team(team) => team == name && row.role == Role::Edit,
@@ -79,12 +80,14 @@ impl Team {
         };
         let other_grants =
             grants.rows.iter().filter(|row| path.covers(&row.path) && !(row.path == path && is_implied(row)));
+
         let is_for_team = |row: &Grant| matches!(&row.who, Who::Team(team) if team == name);
         let network = networks.networks.iter().find(|network| network.name == name);
         let policy = match grants.restrictions_at(&path) {
             Some(restrictions) => restrictions.policy.clone(),
             None => WorkloadPolicy { allow: Rule::ALL.into(), ..WorkloadPolicy::default() },
         };
+
         Team {
             id: grants.team_id(&path).cloned(),
             has_grant: grants.rows.iter().any(|row| is_for_team(row) && row.path.covers(&path)),

@@ -66,10 +66,12 @@ impl ClusterApi {
                 fingerprint: context.fingerprint().map_err(failed)?,
             });
         }
+
         let layout = Layout::new(work_dir.path().unwrap_or_else(crate::local_server::server_dir));
         let member = Membership::read(&layout).context(REMEDY).map_err(failed)?;
         let member = member.filter(|member| member.kind == HostKind::Server);
         let member = member.ok_or_else(|| failed(NoCluster(layout.root().to_owned())))?;
+
         if let Some(source) = remote_address_source(flags)
             && !work_dir.is_given()
         {

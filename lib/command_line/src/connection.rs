@@ -117,6 +117,7 @@ impl Connection<'_> {
             let locator = SchedulerLocator::At(vec![context.gateway()]);
             return Ok(SchedulerClient::new(name, self.http()?.with_prefix(prefix), locator, None, warn));
         }
+
         if let Some(server) = &self.flags.local_server {
             let address = HostPort { host: server.master.host.clone(), port: port(&server.ports) };
             return Ok(SchedulerClient::new(
@@ -127,6 +128,7 @@ impl Connection<'_> {
                 warn,
             ));
         }
+
         let default = flag.default_text();
         let expected =
             format!("expected host:port without credentials, such as {default}, or zk://host1:2181,…/path");

@@ -88,10 +88,12 @@ impl Invocation {
         };
         let is_mesos_dns = name == Some("mesos-dns");
         let needs_execute_resources = name == Some("mesos-execute") && !names_resources(&arguments);
+
         if let Some(command) = command {
             arguments[0] = "tepui".into();
             arguments.insert(1, command.into());
         }
+
         // From here on, index 0 is the program and index 1 the command, so flags begin at 2.
         if needs_execute_resources {
             arguments.insert(2, EXECUTE_RESOURCES.into());
@@ -100,12 +102,14 @@ impl Invocation {
             let flags = legacy_arguments::of_mesos_dns(&arguments.split_off(2));
             arguments.extend(flags);
         }
+
         if arguments.is_empty() {
             arguments.push("tepui".into());
         }
         if command.is_none() {
             names::resolve(&mut arguments);
         }
+
         let mut not_flags = Vec::new();
         if arguments.get(1).is_some_and(|command| command == "marathon" || command == "chronos") {
             let (flags, others) = legacy_arguments::of_scheduler(arguments.split_off(2));
@@ -146,6 +150,7 @@ impl Invocation {
             &FlagSources { variable: &variable, directories: &directories, files: &files },
             &self.unknown_flags,
         )?;
+
         logging::start(flags.typed::<CommonFlags>().log_format.text(), level).map_err(usage)?;
         flags.log();
         environment.warn_of_unevaluated();
@@ -156,6 +161,7 @@ impl Invocation {
                 "ignoring {ignored}: arguments for Java or a start script have no effect in tepui"
             );
         }
+
         if table.speaks_tls() {
             keep_certificate_renewed(&flags, level)?;
         }

@@ -30,6 +30,7 @@ pub fn of_scheduler(arguments: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
     {
         ignored.push(function.to_string_lossy().into_owned());
     }
+
     while let Some(argument) = arguments.next() {
         // Drop the part after `=`: ignored options are logged, and their value may be a password.
         let option = argument.to_str().unwrap_or_default().split('=').next().unwrap_or_default();
@@ -39,6 +40,7 @@ pub fn of_scheduler(arguments: Vec<OsString>) -> (Vec<OsString>, Vec<String>) {
         if takes_value && !has_inline_value {
             arguments.next();
         }
+
         if takes_value
             || SCRIPT_OPTIONS.contains(&option)
             || JAVA_OPTIONS.iter().any(|prefix| option.starts_with(prefix))

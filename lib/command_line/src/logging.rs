@@ -26,6 +26,7 @@ pub fn start(format: &str, level: Level) -> Result<(), String> {
     };
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(default));
     let initial = filter.to_string();
+
     // Events that can't be written (disk full, reader closed) are dropped. The library would report that to standard
     // error as well, and panic there.
     let coloured = format == "text" && io::IsTerminal::is_terminal(&io::stderr());
@@ -34,6 +35,7 @@ pub fn start(format: &str, level: Level) -> Result<(), String> {
         .with_ansi(coloured)
         .with_writer(OneLine { coloured, prefix: "" })
         .log_internal_errors(false);
+
     let started = match format {
         "text" => {
             let log = log.with_filter_reloading();
@@ -117,6 +119,7 @@ fn on_one_line(event: &[u8], coloured: bool) -> Cow<'_, [u8]> {
     if text.iter().all(is_plain) {
         return Cow::Borrowed(event);
     }
+
     let mut line = Vec::with_capacity(event.len() + 16);
     while let [byte, rest @ ..] = text {
         if coloured && let Some(length) = colour(text) {
@@ -125,6 +128,7 @@ fn on_one_line(event: &[u8], coloured: bool) -> Cow<'_, [u8]> {
             text = rest;
             continue;
         }
+
         if is_plain(byte) {
             line.push(*byte);
         } else {
@@ -132,6 +136,7 @@ fn on_one_line(event: &[u8], coloured: bool) -> Cow<'_, [u8]> {
         }
         text = rest;
     }
+
     line.extend(newline);
     Cow::Owned(line)
 }

@@ -158,6 +158,7 @@ impl Checker<'_> {
                 }
             }
         }
+
         let required = rows.iter().filter(|row| matches!(row.shape, Shape::Required(_)));
         for key in required.flat_map(|row| row.keys.split(' ')) {
             if checked.get(key).is_none_or(|child| child.is_null() && child.tag != Tag::Invalid) {
@@ -165,6 +166,7 @@ impl Checker<'_> {
                 checked.insert(key.to_owned(), Node { tag: Tag::Invalid, ..Node::default() });
             }
         }
+
         node.value = Value::Map(checked);
     }
 

@@ -27,6 +27,7 @@ impl EnvFiles {
         let text = files::decode(&file.at, file.bytes)
             .map_err(|problem| report.abandon(problem))
             .unwrap_or_default();
+
         let mut rest = text.as_str();
         let mut line = 1;
         while !rest.is_empty() && report.spend(&file.at, 1) {
@@ -36,6 +37,7 @@ impl EnvFiles {
             line += consumed.matches('\n').count();
             rest = statement.rest;
             report.spend(&at, consumed.len());
+
             let sources = [outer_variables, &[&self.values]].concat();
             let value = match statement.value {
                 Assigned::Nothing => None,
@@ -47,6 +49,7 @@ impl EnvFiles {
                     None
                 }
             };
+
             if let Some(value) = value.filter(|value| report.spend(&at, NODE_SIZE + value.len())) {
                 self.nodes.insert(statement.name.to_owned(), Node::new(&at, Value::Text(value.clone())));
                 self.values.insert(statement.name.to_owned(), value);
@@ -82,6 +85,7 @@ impl Statement<'_> {
         let (name, value) =
             content.split_once(['=', ':']).map_or((content, None), |(name, value)| (name, Some(value)));
         let name = name.trim();
+
         let value = match value {
             _ if content.is_empty() || name.starts_with('#') => Assigned::Nothing,
             _ if name.is_empty() || !name.chars().all(|c| c.is_alphanumeric() || "_.-[]/".contains(c)) => {
@@ -122,6 +126,7 @@ fn unquote(text: &str) -> (Assigned, &str) {
             value.push(c);
             continue;
         }
+
         match chars.next() {
             escaped if escaped == quote => value.extend(escaped),
             // The value is interpolated later, which turns `$$` into a literal `$`.
@@ -133,5 +138,6 @@ fn unquote(text: &str) -> (Assigned, &str) {
             other => value.extend([c].into_iter().chain(other)),
         }
     }
+
     (Assigned::Invalid("the closing quote is missing"), "")
 }

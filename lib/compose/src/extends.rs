@@ -66,6 +66,7 @@ impl Resolver<'_, '_> {
                 .stop(referrer.problem(format!("extends is nested more than {MAX_DEPTH} levels deep")));
             return None;
         }
+
         let mut service = self.take(id, referrer)?;
         if let Some(extends) = service.remove("extends") {
             self.chain.push(id.clone());
@@ -80,6 +81,7 @@ impl Resolver<'_, '_> {
             }
             self.chain.pop();
         }
+
         self.resolved.insert(id.clone(), service);
         Some(())
     }
@@ -105,6 +107,7 @@ impl Resolver<'_, '_> {
             (!is_unusable)
                 .then(|| documents.iter_mut().flat_map(|document| document.take_map("services")).collect())
         });
+
         let Some(mut service) = services.as_mut()?.remove(&id.name) else {
             let place =
                 id.file.as_deref().map_or("this file".to_owned(), |file| source.locate(file).to_string());
@@ -113,6 +116,7 @@ impl Resolver<'_, '_> {
                 .abandon(referrer.problem(format!("extends: {place} has no service {}", quote(&id.name))));
             return None;
         };
+
         // A service from another file is interpolated and checked now; those of the current document already are.
         if !service.is_null()
             && let Some(directory) = id.file.as_deref().and_then(Path::parent)

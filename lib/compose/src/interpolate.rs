@@ -50,6 +50,7 @@ impl Template<'_> {
         if !self.report.spend(self.at, text.len()) {
             return None;
         }
+
         let mut expanded = String::new();
         let mut rest = text;
         let mut is_valid = true;
@@ -66,6 +67,7 @@ impl Template<'_> {
             } else {
                 (self.evaluate(name, depth), tail)
             };
+
             // Continue after an error, so that errors in the remaining variables are reported too.
             is_valid &= value.is_some();
             let value = value.unwrap_or_default();
@@ -74,6 +76,7 @@ impl Template<'_> {
             }
             expanded.push_str(&value);
         }
+
         is_valid.then(|| expanded + rest)
     }
 
@@ -83,6 +86,7 @@ impl Template<'_> {
         if name.is_empty() {
             return self.invalid();
         }
+
         let value = lookup(self.sources, name);
         if operation.is_empty() {
             if value.is_none() {
@@ -90,6 +94,7 @@ impl Template<'_> {
             }
             return Some(value.unwrap_or_default().to_owned());
         }
+
         // With a colon, an empty variable counts as unset.
         let value = value.filter(|value| !value.is_empty() || !operation.starts_with(':'));
         match (operation.strip_prefix(':').unwrap_or(operation).split_at_checked(1), value) {

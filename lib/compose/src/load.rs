@@ -84,12 +84,14 @@ impl Loader<'_> {
         let mut variables = options.environment.clone();
         // Files often use `$PWD`, which sudo and service managers don't set.
         variables.entry("PWD".to_owned()).or_insert_with(|| options.directory.to_string_lossy().into_owned());
+
         let mut requested_files = options.files.clone();
         if requested_files.is_empty() {
             // The variables of the current directory can name the files.
             variables = self.variables(&variables, &options.directory);
             requested_files = files_named_by(&variables);
         }
+
         let paths = self.find_files(&requested_files)?;
         let directory = paths.iter().find(|path| path.is_absolute()).and_then(|path| path.parent());
         let directory = directory.unwrap_or(&options.directory);
@@ -161,6 +163,7 @@ impl Loader<'_> {
             self.source.report.abandon(Location::default().problem(message));
             None
         };
+
         if requested_files.is_empty() {
             return current_dir
                 .ancestors()
@@ -168,6 +171,7 @@ impl Loader<'_> {
                 .find(|files| !files.is_empty())
                 .or_else(|| report_missing(current_dir));
         }
+
         let mut paths = Vec::new();
         for path in requested_files {
             let absolute = clean(&current_dir.join(path));
@@ -201,11 +205,13 @@ impl Loader<'_> {
             }
             return name.clone();
         }
+
         let mut name_node =
             files.iter().flatten().filter_map(|document| document.get("name")).next_back().cloned();
         if let Some(node) = &mut name_node {
             interpolate(node, variables, report);
         }
+
         let mut name = project_name(&name_node.and_then(|node| node.scalar()).unwrap_or_default());
         if name.is_empty() {
             name = project_name(&directory.file_name().unwrap_or_default().to_string_lossy());
@@ -257,6 +263,7 @@ impl Loader<'_> {
             [] => self.source.with_dotenv(outer.variables, directory),
             env_files => self.source.with_env_files(outer.variables, env_files, entry),
         };
+
         let mut model = Node::default();
         for path in &paths {
             self.admit(path, &entry.at)?;
@@ -264,6 +271,7 @@ impl Loader<'_> {
             self.add_file(&mut model, path, documents, Scope { directory, variables: &variables });
         }
         settle("", &mut model);
+
         for (_, resource) in model.map("secrets").chain(model.map("configs")) {
             let variable = resource.text("environment").and_then(|name| variables.get_key_value(name));
             if let Some((name, value)) = variable

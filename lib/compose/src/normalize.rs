@@ -23,6 +23,7 @@ pub(crate) fn fill(
     let env_files = model.map("services").flat_map(|(_, service)| service.list("env_file"));
     project.secret_files =
         secrets.chain(env_files.filter_map(|file| file.text("path"))).map(PathBuf::from).collect();
+
     for (name, service) in model.take_map("services") {
         let service_profiles = service.list("profiles");
         let is_selected =
@@ -34,12 +35,14 @@ pub(crate) fn fill(
             project.disabled.insert(name);
         }
     }
+
     for service in project.services.values_mut().filter(|service| service.tag != Tag::Invalid) {
         add_env_files(service, "env_file", "environment", variables, source);
         add_env_files(service, "label_file", "labels", variables, source);
         add_defaults(service, &project.directory);
         add_dependencies(service);
     }
+
     model.or_insert("networks", Value::Null).or_insert("default", Value::Null);
     [project.networks, project.volumes, project.secrets, project.configs] =
         RESOURCES.map(|section| used_resources(project, section, model.take_map(section)));

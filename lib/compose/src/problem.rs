@@ -156,6 +156,7 @@ impl Report {
         if let Some(problem) = self.exceeded {
             return Err(problem.into());
         }
+
         if !self.errors.is_empty() {
             // An unset variable on the line of an error is its likely cause.
             let explain = |mut error: Problem| {
@@ -169,6 +170,7 @@ impl Report {
             };
             return Err(Problems(self.errors.into_iter().map(explain).collect()));
         }
+
         // Each unset variable gets only one warning.
         let mut seen = BTreeSet::new();
         for Problem { at, message: name } in self.unset.iter().filter(|unset| seen.insert(&unset.message)) {

@@ -148,6 +148,7 @@ fn pairs(checker: &mut Checker<'_>, node: &mut Node, default: &dyn Fn(&str) -> V
         }
         node.value = Value::Map(map);
     }
+
     let Value::Map(map) = &mut node.value else {
         return Err(expected("a mapping or a list of NAME=VALUE", node));
     };
@@ -284,6 +285,7 @@ pub fn split_command(
             }
         }
     }
+
     if let Some(end) = closing {
         return Err(at.problem(format!("the closing {end} is missing")));
     }

@@ -17,6 +17,7 @@ fn has_drive(text: &str) -> bool {
 /// Rewrites `[SOURCE:]TARGET[:OPTIONS]`.
 pub(crate) fn volume(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     let Some(text) = node.scalar() else { return Ok(()) };
+
     // The colon of a Windows drive is not a separator if a target follows.
     let drive_length = if has_drive(&text) && text[2..].contains(":/") { 2 } else { 0 };
     let (source, rest) = match text[drive_length..].split_once(':') {
@@ -27,12 +28,14 @@ pub(crate) fn volume(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem
     if source == Some("") || target.is_empty() || options.contains(':') {
         return Err(expected("[SOURCE:]TARGET[:OPTIONS]", node));
     }
+
     let is_bind = drive_length > 0 || source.is_some_and(|source| source.starts_with(['.', '/', '~', '\\']));
     let kind = if is_bind { "bind" } else { "volume" };
     node.set("type", kind.into());
     node.set(kind, Value::Map(Map::new()));
     node.set("target", target.into());
     node.set("source", source.unwrap_or_default().into());
+
     // Compose ignores unknown options, such as `cached`.
     for option in options.split(',').map(str::trim) {
         match option {

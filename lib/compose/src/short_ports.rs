@@ -38,12 +38,14 @@ fn expand_item(checker: &mut Checker<'_>, item: &Node, text: &str) -> Result<Vec
     let host_ports = parts.next().filter(|host_ports| !host_ports.is_empty());
     let published = host_ports.map(|host_ports| parse_range(host_ports).ok_or_else(invalid)).transpose()?;
     let address = parts.next().unwrap_or_default().trim_matches(['[', ']']);
+
     if targets.len() > 1 && published.as_ref().is_some_and(|range| range.len() != targets.len()) {
         return Err(expected("port ranges of equal length", item));
     }
     if !checker.report.spend(&item.at, targets.len() * (PORT_SIZE + address.len() + protocol.len())) {
         return Ok(Vec::new());
     }
+
     let port = |target: u16| {
         let mut port = Node::new(&item.at, Value::Null);
         port.set("target", Value::Int(target.into()));
@@ -67,6 +69,7 @@ pub(crate) fn complete(checker: &mut Checker<'_>, port: &mut Node) -> Result<(),
     if let Some(target) = port.get("target").filter(|target| !matches!(target.as_i64(), Some(1..=65535))) {
         return Err(expected("a port from 1 to 65535", target));
     }
+
     let invalid_entry = |key: &str, is_valid: fn(&str) -> bool| {
         port.get(key).filter(|node| !node.as_str().is_some_and(is_valid))
     };
@@ -76,6 +79,7 @@ pub(crate) fn complete(checker: &mut Checker<'_>, port: &mut Node) -> Result<(),
     if let Some(address) = invalid_entry("host_ip", |text| text.parse::<IpAddr>().is_ok()) {
         return Err(expected("an IP address", address));
     }
+
     port.or_insert("mode", "ingress".into());
     let protocol = port.or_insert("protocol", "tcp".into());
     protocol.value = match protocol.as_str().unwrap_or_default().to_ascii_lowercase().as_str() {

@@ -326,6 +326,7 @@ impl Definition {
                 for old in volumes.extract_if(.., |volume| volume.secret.is_set()) {
                     secrets.remove(old.secret.as_str());
                 }
+
                 for (number, (target, file)) in files.iter().enumerate() {
                     let name = format!("file{number}");
                     let file_mode = Field::non_empty(&file.mode);
@@ -337,6 +338,7 @@ impl Definition {
                 let secrets = job.secrets.edit();
                 // Secrets that are not files stay, after the new ones.
                 secrets.retain(|secret| secret.file.as_str().is_empty());
+
                 let file_secrets = files.iter().map(|(target, file)| JobSecret {
                     source: file.source.as_str().into(),
                     file: target.as_str().into(),

@@ -105,6 +105,7 @@ impl SecretUsers {
             has_all_secrets: !inventory.partial,
             ..SecretUsers::default()
         };
+
         let no_tasks = LiveTasks::default();
         let tasks = inventory.tasks.as_ref().unwrap_or(&no_tasks);
         if inventory.tasks.is_none() {
@@ -113,6 +114,7 @@ impl SecretUsers {
         if tasks.awaits_agents {
             users.unknown.push("some agents are not back since the master's election".to_owned());
         }
+
         let mut defined = BTreeMap::<TaskOrigin, &Workload>::new();
         for scheduler in schedulers {
             for Definition { workload, sources } in &scheduler.workloads {
@@ -125,6 +127,7 @@ impl SecretUsers {
                 defined.insert(origin, workload);
             }
         }
+
         for task in &tasks.users {
             let workload = defined.get(&task.origin).copied().cloned();
             let workload = workload.unwrap_or_else(|| undefined_workload(task, schedulers));

@@ -169,6 +169,7 @@ impl ClusterContext {
         if self.session.is_some() {
             return Ok(());
         }
+
         let has_other_credentials = credentials.is_some();
         let client = self.direct_client(credentials)?;
         let outcome = authority::find_gateway(self.profile.gateways(), &client, &self.ca_file()).await;
@@ -180,6 +181,7 @@ impl ClusterContext {
             has_other_credentials,
             source: Box::new(error),
         })?;
+
         let mut profile = self.profile.clone();
         profile.prefer(gateway);
         if view.is_newer_than(&profile.view) && !view.servers.is_empty() {
@@ -192,6 +194,7 @@ impl ClusterContext {
                 tracing::debug!("failed to update the context: {}", model::error_chain(&error));
             }
         }
+
         // Only the context's stored JWT may be renewed, not credentials from a flag.
         let renewal_client = (!has_other_credentials).then_some(&client);
         if let Err(error) = Box::pin(self.follow_rotations(renewal_client)).await {

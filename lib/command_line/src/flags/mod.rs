@@ -223,6 +223,7 @@ impl FlagSet {
         found.refused.extend(unknown.iter().map(|name| self.unknown(&format!("--{name}"), name)));
         self.command_line(matches, &mut found);
         self.environment(sources, &mut found)?;
+
         let mut notes = Vec::new();
         for (directory, must_exist) in self.directories(&found, sources) {
             let entries = directory::read(&directory, must_exist)?;
@@ -231,14 +232,17 @@ impl FlagSet {
             notes.push(Note::Read(entries.iter().map(|entry| entry.path.clone()).collect()));
             notes.extend(directory::warnings(&directory).into_iter().map(Note::Ignored));
         }
+
         // The single files are those of Mesos' packages.
         found.is_reading_mesos = true;
         self.single_files(sources, &mut found, &mut notes);
+
         self.check_refused(&found)?;
         notes.retain(|note| *note != Note::Read(Vec::new()));
         let mut flags = self.values(&found)?;
         flags.notes.splice(0..0, notes);
         flags.from_mesos = found.from_mesos;
+
         // Mesos: /flags and /state show all given flags.
         found.ignored.iter().for_each(|(name, value)| flags.values.set(name, value.as_str()));
         flags.notes.extend(found.ignored.keys().map(|name| {
@@ -287,6 +291,7 @@ impl FlagSet {
                 }
                 text_of(sources, &format!("{prefix}{}", name.to_uppercase().replace('.', "_")))
             };
+
             for flag in self.rows() {
                 for name in names(flag) {
                     if let Some(value) = read(name) {
@@ -300,6 +305,7 @@ impl FlagSet {
                 }
             }
         }
+
         for (variable, name) in ADDRESSES {
             if let (Some(flag), Some(value)) = (self.row(name), text_of(sources, variable)) {
                 found.value(flag.name, flag.name, &value?);
@@ -456,12 +462,14 @@ fn content(flag: &Flag, text: &str) -> Result<(String, Option<PathBuf>), BadUsag
         None if flag.form == FlagType::Json && text.starts_with('/') => text,
         None => return Ok((text.to_owned(), None)),
     };
+
     let read = std::fs::read_to_string(path).map_err(|source| BadUsage::ValueFile {
         flag: flag.name.to_owned(),
         value: text.to_owned(),
         source,
     });
     let content = read?;
+
     // Quotes may be part of a password.
     let keeps_quotes =
         flag.form == FlagType::Json || VERBATIM.contains(&flag.name) || SECRETS.contains(&flag.name);

@@ -50,6 +50,7 @@ pub fn take_unknown(command: &Command, arguments: &mut Vec<OsString>) -> Vec<Str
         };
         ["help", "version"].contains(&name) || command.get_arguments().any(has_name)
     };
+
     let mut unknown = Vec::new();
     let mut words = std::mem::take(arguments).into_iter().peekable();
     while let Some(word) = words.next_if(|word| word != "--") {
@@ -59,12 +60,14 @@ pub fn take_unknown(command: &Command, arguments: &mut Vec<OsString>) -> Vec<Str
             arguments.push(word);
             continue;
         };
+
         // Without `=`, the value may be the next word.
         if flag == Some(name) {
             words.next_if(|value| !value.to_string_lossy().starts_with('-'));
         }
         unknown.push(name.to_owned());
     }
+
     arguments.extend(words);
     unknown
 }

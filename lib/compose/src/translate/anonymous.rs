@@ -17,11 +17,13 @@ pub(super) fn of_image(service: &Service<'_>, mounts: &Mounts) -> BTreeSet<Strin
     if !service.has(Behaviour::AnonymousVolumes) || service.is_job {
         return BTreeSet::new();
     }
+
     let declared = match service.context.options.images.get(service.name) {
         Some(image) => image.volumes.clone(),
         // An outage of the registry must not separate a service from its data.
         None => deployed(service),
     };
+
     let node = service.node;
     let tmpfs = texts(node, "tmpfs").filter_map(|(text, _)| Some((text.split(':').next()?, true)));
     let volume_targets = node
@@ -31,6 +33,7 @@ pub(super) fn of_image(service: &Service<'_>, mounts: &Mounts) -> BTreeSet<Strin
     // Each mount point, with whether it is writable.
     let other_mounts: Vec<(&str, bool)> =
         volume_targets.chain(tmpfs).chain(mounts.files.keys().map(|file| (file.as_str(), false))).collect();
+
     // A VOLUME below a writable mount counts as replaced. Docker would nest an anonymous volume there, which hides data and is
     // lost with the project.
     let is_replaced = |path: &Path| {

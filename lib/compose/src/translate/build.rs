@@ -107,6 +107,7 @@ fn read(service: &Service<'_>) -> Option<Build> {
         }
         return None;
     }
+
     keys::check_build(service, node);
     let inputs = read_inputs(service, node);
     let build = Build {
@@ -119,6 +120,7 @@ fn read(service: &Service<'_>) -> Option<Build> {
         inputs,
         location: node.at.clone(),
     };
+
     if let Some(platform) = &build.inputs.platform
         && !build.is_allowed_on(platform)
     {
@@ -172,6 +174,7 @@ fn flags(node: &Node) -> Vec<String> {
     for key in ["target", "network"] {
         flags.extend(node.text(key).filter(|text| !text.is_empty()).map(|text| format!("--{key}={text}")));
     }
+
     for (key, flag) in
         [("no_cache", "--no-cache"), ("pull", "--pull"), ("privileged", "--allow=security.insecure")]
     {
@@ -182,10 +185,12 @@ fn flags(node: &Node) -> Vec<String> {
     for (key, flag) in [("entitlements", "--allow"), ("no_cache_filter", "--no-cache-filter")] {
         flags.extend(texts(node, key).map(|(value, _)| format!("{flag}={value}")));
     }
+
     // Only newer versions of Docker also take HOST=ADDRESS.
     flags.extend(
         texts(node, "extra_hosts").map(|(entry, _)| format!("--add-host={}", entry.replacen('=', ":", 1))),
     );
+
     // Docker: a size of 0 means the default.
     let shm_size = node.get("shm_size").and_then(Node::bytes).filter(|bytes| *bytes > 0);
     flags.extend(shm_size.map(|bytes| format!("--shm-size={bytes}")));

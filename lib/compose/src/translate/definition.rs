@@ -54,6 +54,7 @@ impl<'a> Workload<'a> {
         storage: &mut Storage,
     ) -> Workload<'a> {
         keys::check(service);
+
         let node = service.node;
         let deploy_labels = node.get("deploy").into_iter().flat_map(|deploy| deploy.map("labels"));
         let labels: Labels<'a> = node.map("labels").chain(deploy_labels).collect();
@@ -73,6 +74,7 @@ impl<'a> Workload<'a> {
             network,
             labels,
         };
+
         network::add_parameters(&mut workload);
         workload.mounts.tmpfs.iter().for_each(|tmpfs| workload.parameters.add("tmpfs", tmpfs));
         placement::check_global(&workload);
@@ -120,11 +122,13 @@ impl<'a> Workload<'a> {
             || !self.addresses.is_empty()
             || deploy::stops_first(self.service, replicas, exclusive);
         let volumes = self.app_volumes(stops_first);
+
         let mut labels = self.labels();
         if !self.aliases.is_empty() {
             let aliases: Vec<&str> = self.aliases.iter().map(String::as_str).collect();
             labels.insert(ALIASES_LABEL.to_owned(), aliases.join(",").into());
         }
+
         let docker = Docker {
             image: build::image(self.service).into(),
             force_pull_image: (node.text("pull_policy") == Some("always")).into(),
@@ -151,6 +155,7 @@ impl<'a> Workload<'a> {
             container: Container { docker: docker.into(), ..docker_container(volumes) }.into(),
             ..AppDefinition::default()
         };
+
         self.ports.add_to(&mut app, &self.network);
         lifecycle::add_to(&mut app, self.service, stops_first);
         app
@@ -174,6 +179,7 @@ impl<'a> Workload<'a> {
         if node.flag("privileged") {
             parameters.add("privileged", "true");
         }
+
         let mut container = Container {
             image: build::image(self.service).into(),
             force_pull_image: (node.text("pull_policy") == Some("always")).into(),
@@ -186,11 +192,13 @@ impl<'a> Workload<'a> {
             Network::Host | Network::None => "HOST",
         };
         container.set_job_networks(mode, self.network.names());
+
         // A job takes only the constraints that select agents, and Chronos calls `IS` `EQUALS`.
         let constraints = self.constraints.iter().filter(|constraint| deploy::selects_agents(constraint));
         let constraints = constraints.map(|constraint| {
             vec![constraint[0].clone(), constraint[1].replace("IS", "EQUALS"), constraint[2].clone()]
         });
+
         let mut job = JobDefinition {
             name: name.into(),
             group: format!("/{}", self.service.context.stack).into(),
@@ -225,6 +233,7 @@ impl<'a> Workload<'a> {
         for (key, value) in &self.labels {
             set(key, value.as_str().unwrap_or_default());
         }
+
         if !self.mounts.copied.is_empty() {
             set(COPIED_LABEL, &json!(self.mounts.copied).to_string());
         }
@@ -234,12 +243,14 @@ impl<'a> Workload<'a> {
         if let Some(targets) = &self.mounts.propagated {
             set(api::labels::PROPAGATION_LABEL, &json!(targets).to_string());
         }
+
         for (key, value) in network::labels(self) {
             set(key, value);
         }
         for (key, value) in super::process::labels(self.service) {
             set(key, value);
         }
+
         // Marathon and Chronos would set HOST and PORT to the agent's, which many servers bind to.
         set(PORT_VARIABLES_LABEL, "false");
         set(LABEL, &self.service.context.stack);

@@ -75,6 +75,7 @@ pub(super) fn constraints(service: &Service<'_>) -> Vec<Vec<String>> {
         let reason = "agents have only node.hostname, and their attributes as node.labels.NAME";
         service.warn(node, &format!("the placement {} has no effect: {reason}", quoted(text)));
     };
+
     for (text, item) in texts(placement, "constraints") {
         let equal = text.split_once("==").map(|(name, value)| (name, "IS", value.trim().to_owned()));
         let unequal = text.split_once("!=").map(|(name, value)| (name, "UNLIKE", escape_regex(value.trim())));
@@ -90,6 +91,7 @@ pub(super) fn constraints(service: &Service<'_>) -> Vec<Vec<String>> {
             None => warn_ignored(item, text),
         }
     }
+
     for preference in placement.list("preferences") {
         let name = preference.text("spread").unwrap_or_default();
         match attribute(name) {
@@ -97,6 +99,7 @@ pub(super) fn constraints(service: &Service<'_>) -> Vec<Vec<String>> {
             None => warn_ignored(preference, name),
         }
     }
+
     if let Some(max_per_node) =
         placement.get("max_replicas_per_node").and_then(Node::as_i64).filter(|max_per_node| *max_per_node > 0)
     {

@@ -178,15 +178,18 @@ impl Reader {
         if !metadata.is_dir() {
             return Err(FileError::Special);
         }
+
         if keeps_access(metadata.mode(), metadata.uid(), self.project_uid) {
             let owner = Owner::of_directory(metadata.uid(), metadata.gid(), metadata.mode());
             self.directories.insert(target.to_owned(), owner);
         }
+
         self.count_entry(target)?;
         let mut entries = fs::read_dir(source)?.peekable();
         if entries.peek().is_none() {
             self.empty.insert(target.to_owned());
         }
+
         for entry in entries {
             let entry = entry?;
             let mut path = entry.path();
@@ -195,6 +198,7 @@ impl Reader {
             if self.targets.contains(&entry_target) {
                 continue;
             }
+
             if entry.file_type()?.is_symlink() {
                 let Some(link_target) = self.resolve(root, &path) else {
                     // Don't report Emacs lock files, which are always dangling symlinks.
@@ -206,6 +210,7 @@ impl Reader {
                 };
                 path = link_target;
             }
+
             // Sockets and FIFOs have no content.
             if path.is_file() || path.is_dir() {
                 self.visit(root, &path, &entry_target, files)?;
