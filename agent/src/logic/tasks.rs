@@ -260,42 +260,47 @@ impl State {
     fn draft_of_exit(&self, key: &TaskKey, container: &Container) -> Option<StatusDraft> {
         let task = self.task(key)?;
         let was_killed = task.kill.is_some();
-        let parent = container.parent.as_ref().and_then(|id| self.containers.get(id));
-        // Set if the task's default executor exited first, and nobody had asked to kill the task.
-        let ended_executor = parent.filter(|parent| parent.has_ended() && !was_killed);
-
-        Some(match &container.state {
+        let exit = match &container.state {
             ContainerState::Running => return None,
             ContainerState::Failed(failure) if was_killed || failure.kind == LaunchFailureKind::Killed => {
-                killed_during_launch()
+                return Some(killed_during_launch());
             }
-            ContainerState::Failed(failure) => status::of_failure(failure),
-            ContainerState::Exited(exit) => match (exit.killed, ended_executor) {
-                // The agent killed the task, because its executor had exited.
-                (None | Some(KillCause::Requested), Some(executor)) => match exit.status {
-                    ExitStatus::Signal(_) => {
-                        let (resources, _) = self.needed_size(&task.run).unwrap_or_default();
-                        status::of_executor_end(&executor.state, executor.over_quota.clone(), &resources)
-                    }
-                    ExitStatus::Code(_) => {
-                        status::of_exit(ContainerExit { killed: None, ..*exit }, &task.info, &task.resources)
-                    }
-                },
-                (Some(KillCause::DiskQuota), _) => {
-                    limits::of_disk(container.over_quota.clone(), &task.resources)
-                }
-                (Some(KillCause::Unhealthy), _) => checks::of_unhealthy(task, *exit),
-                (killed, _) => {
-                    // Mesos: a command that exits by itself after the kill was requested counts as killed.
-                    let killed = killed.or(was_killed.then_some(KillCause::Requested));
-                    status::of_exit(ContainerExit { killed, ..*exit }, &task.info, &task.resources)
-                }
-            },
+            ContainerState::Failed(failure) => return Some(status::of_failure(failure)),
             ContainerState::Lost(why) => {
                 let state = if was_killed { TaskState::Killed } else { TaskState::Failed };
-                StatusDraft::agent(state, Reason::ExecutorTerminated, why.as_str())
+                return Some(StatusDraft::agent(state, Reason::ExecutorTerminated, why.as_str()));
             }
-        })
+            ContainerState::Exited(exit) => *exit,
+        };
+
+        match exit.killed {
+            Some(KillCause::DiskQuota) => {
+                return Some(limits::of_disk(container.over_quota.clone(), &task.resources));
+            }
+            Some(KillCause::Unhealthy) => return Some(checks::of_unhealthy(task, exit)),
+            _ => {}
+        }
+
+        // The default executor exited first, and nobody had asked to kill the task, so the agent killed it.
+        if let Some(executor) = container.parent.as_ref().and_then(|id| self.containers.get(id))
+            && executor.has_ended()
+            && !was_killed
+            && matches!(exit.killed, None | Some(KillCause::Requested))
+        {
+            return Some(match exit.status {
+                ExitStatus::Signal(_) => {
+                    let (resources, _) = self.needed_size(&task.run).unwrap_or_default();
+                    status::of_executor_end(&executor.state, executor.over_quota.clone(), &resources)
+                }
+                ExitStatus::Code(_) => {
+                    status::of_exit(ContainerExit { killed: None, ..exit }, &task.info, &task.resources)
+                }
+            });
+        }
+
+        // Mesos: a command that exits by itself after the kill was requested counts as killed.
+        let killed = exit.killed.or(was_killed.then_some(KillCause::Requested));
+        Some(status::of_exit(ContainerExit { killed, ..exit }, &task.info, &task.resources))
     }
 
     /// Reports tasks that the master expects here and that never arrived.
