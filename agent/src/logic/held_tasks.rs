@@ -92,17 +92,19 @@ impl State {
 
         for run in std::mem::take(&mut self.held.runs) {
             let Some(executor) = self.executor(&run).cloned() else { continue };
-            let is_hopeless = |(key, task): &(TaskKey, &Task)| {
-                task.stage == Stage::Queued
-                    && !self.awaits_operations(key)
-                    && self.lacks(key, &needed(&executor, task))
-            };
-            let hopeless: Vec<TaskKey> =
-                self.undelivered(&executor).filter(is_hopeless).map(|(key, _)| key).collect();
+            let mut hopeless = Vec::new();
+            for (key, task) in self.undelivered(&executor) {
+                if task.stage == Stage::Queued
+                    && !self.awaits_operations(&key)
+                    && self.lacks(&key, &needed(&executor, task))
+                {
+                    hopeless.push(key);
+                }
+            }
+
             for key in hopeless {
                 self.drop_without_resources(&key);
             }
-
             self.advance(&run);
         }
     }
