@@ -60,16 +60,14 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
         add_and_drop(bounding.or_else(|| effective.clone()).unwrap_or_else(|| allowed.default.clone()));
     spec.effective = effective.map(add_and_drop);
 
-    // The names of the capabilities in `set` that aren't permitted, for a message; `None` if there are none.
-    let outside = |set: &BTreeSet<Capability>, permitted: &BTreeSet<Capability>| {
-        let names: Vec<String> =
-            set.difference(permitted).map(|capability| short_name(*capability)).collect();
-        (!names.is_empty()).then(|| names.join(", "))
-    };
-    if let Some(names) = outside(&spec.capabilities, &allowed.bounding) {
+    check_capabilities(spec, &allowed.bounding)
+}
+
+/// Checks a container's bounding set against the agent's, and its effective set against its bounding set.
+fn check_capabilities(spec: &ContainerSpec, allowed: &BTreeSet<Capability>) -> Result<(), String> {
+    if let Some(names) = list_forbidden(&spec.capabilities, allowed) {
         // The message suggests the complete value of the flag, including what is allowed already.
-        let list: Vec<String> =
-            (&allowed.bounding | &spec.capabilities).into_iter().map(short_name).collect();
+        let list: Vec<String> = (allowed | &spec.capabilities).into_iter().map(short_name).collect();
         return Err(format!(
             "The task asks for capabilities that this agent forbids: {names}; start the agent with \
              --bounding_capabilities={} to allow them",
@@ -78,13 +76,19 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
     }
 
     // Mesos: effective capabilities must be among the bounding ones.
-    match spec.effective.as_ref().and_then(|effective| outside(effective, &spec.capabilities)) {
+    match spec.effective.as_ref().and_then(|effective| list_forbidden(effective, &spec.capabilities)) {
         Some(names) => Err(format!(
             "linux_info.effective_capabilities includes capabilities missing from bounding_capabilities: \
              {names}"
         )),
         None => Ok(()),
     }
+}
+
+/// The names of the capabilities in `set` that aren't permitted, for a message; `None` if there are none.
+fn list_forbidden(set: &BTreeSet<Capability>, permitted: &BTreeSet<Capability>) -> Option<String> {
+    let names: Vec<String> = set.difference(permitted).map(|capability| short_name(*capability)).collect();
+    (!names.is_empty()).then(|| names.join(", "))
 }
 
 /// The capability sets that a task sets.
