@@ -409,18 +409,21 @@ impl State {
         let context = &self.volumes.known.map.context;
         let idle = active.iter().filter(|(id, reservation)| self.instance_on(id, reservation).is_none());
         let idle = idle.filter(|(id, reservation)| reservation.find_hold(id, context).is_none());
+        let reservations: BTreeSet<ReservationId> = idle.map(|(id, _)| (*id).clone()).collect();
 
         // For an app on all agents, a lost agent no longer counts.
-        let awaited = goal
-            .count
-            .number()
-            .map_or(0, |_| awaited_backups(&context.backed_up, &self.reservations, app).len());
-        let reservations: BTreeSet<ReservationId> = idle.map(|(id, _)| (*id).clone()).collect();
+        let has_fixed_count = goal.count.number().is_some();
+        let awaited = if has_fixed_count {
+            awaited_backups(&context.backed_up, &self.reservations, app).len()
+        } else {
+            0
+        };
         let to_u32 = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-        let new_count = launches.saturating_sub(to_u32(reservations.len()));
-        let new_count = new_count.min(count.saturating_sub(to_u32(active.len() + awaited)));
+        let unreserved_launches = launches.saturating_sub(to_u32(reservations.len()));
+        let free_places = count.saturating_sub(to_u32(active.len() + awaited));
         // The scan may find backups of instances that this scheduler has no record of.
-        let new_count = if context.awaits_scan && goal.count.number().is_some() { 0 } else { new_count };
+        let new_count =
+            if context.awaits_scan && has_fixed_count { 0 } else { unreserved_launches.min(free_places) };
 
         let previous = self.reserved_launches.remove(app);
         if launches > 0 && !reservations.is_empty() {
