@@ -223,30 +223,18 @@ impl NamedVolumes {
     /// The list for the master, without sizes. Volumes of earlier versions get their ids here.
     fn scan(&self) -> Result<HeldVolumes, NamedVolumeError> {
         let _guard = lock(&LOCK);
-        let describe = |(path, containers): (VolumePath, usize)| {
-            let id = match self.read_id(&path).ok()? {
-                Some(id) => id,
-                None => self.write_id(&path, None).unwrap_or_default(),
-            };
-            let containers = u32::try_from(containers).unwrap_or(u32::MAX);
-            let replaces = self.read_replaced(&path);
-            let is_sealed = self.is_sealed(&path);
-            let workloads = self.read_workloads(&path).into_iter().collect();
-            Some(HeldVolume {
-                path: path.to_string(),
-                id,
-                bytes: None,
-                containers,
-                replaces,
-                is_sealed,
-                workloads,
-            })
-        };
-
         let mut listed = self.list()?;
         listed.retain(|path, containers| self.settle(path, *containers));
         self.report_seals(listed.keys());
-        let volumes = listed.into_iter().filter(|(path, _)| self.verify(path)).filter_map(describe).collect();
+
+        let mut volumes = Vec::new();
+        for (path, containers) in listed {
+            if self.verify(&path)
+                && let Some(volume) = self.describe_volume(&path, containers)
+            {
+                volumes.push(volume);
+            }
+        }
 
         let trash = Trash::new(&self.paths).list();
         serving::problems::set("diverged volumes", trash.iter().filter_map(TrashEntry::divergence));
@@ -258,6 +246,23 @@ impl NamedVolumes {
         let paths = trash.iter().filter(|entry| entry.is_named).map(|entry| entry.volume.clone());
         let has_trash = !trash.is_empty() || super::orphans::are_present();
         Ok(HeldVolumes { volumes, deleted: ids.chain(paths).collect(), has_trash })
+    }
+
+    /// A volume's entry in the list for the master; `None` if its id can't be read. Writes an id if it has none.
+    fn describe_volume(&self, path: &VolumePath, containers: usize) -> Option<HeldVolume> {
+        let id = match self.read_id(path).ok()? {
+            Some(id) => id,
+            None => self.write_id(path, None).unwrap_or_default(),
+        };
+        Some(HeldVolume {
+            path: path.to_string(),
+            id,
+            bytes: None,
+            containers: u32::try_from(containers).unwrap_or(u32::MAX),
+            replaces: self.read_replaced(path),
+            is_sealed: self.is_sealed(path),
+            workloads: self.read_workloads(path).into_iter().collect(),
+        })
     }
 
     /// Records a deleted volume's id as an empty file. At [`MAX_DELETED`] records, the oldest tenth is dropped first.
