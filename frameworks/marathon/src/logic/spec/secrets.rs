@@ -44,32 +44,42 @@ impl Spec {
             return Vec::new();
         }
 
+        let mut uses = Vec::new();
+        let mut add = |name: &str, target: SecretTarget| {
+            if let Some(secret) = self.secrets.get(name) {
+                uses.push(SecretUse { source: secret.source.clone(), target });
+            }
+        };
+
         let container_env = container.into_iter().flat_map(|container| &container.environment);
         // Collected into a map, so that a container's variables override the pod's.
         let variables: BTreeMap<&String, &EnvValue> = self.env.iter().chain(container_env).collect();
-        let variables = variables.into_iter().filter_map(|(name, value)| match value {
-            EnvValue::Secret(reference) => Some((&reference.secret, SecretTarget::Variable(name.clone()))),
-            EnvValue::Text(_) => None,
-        });
+        for (name, value) in variables {
+            if let EnvValue::Secret(reference) = value {
+                add(&reference.secret, SecretTarget::Variable(name.clone()));
+            }
+        }
 
-        let volumes = self.container.iter().flat_map(|container| &container.volumes);
-        let volumes = volumes.filter_map(|volume| Some((volume.secret.as_ref()?, &volume.container_path)));
-        let mounts = container.into_iter().flat_map(|container| &container.volume_mounts);
-        let mounts =
-            mounts.filter_map(|mount| Some((self.pod.as_ref()?.secret_of(&mount.name)?, &mount.mount_path)));
-        let files = volumes.chain(mounts).map(|(name, path)| (name, SecretTarget::File(path.clone())));
+        for volume in self.container.iter().flat_map(|container| &container.volumes) {
+            if let Some(secret) = &volume.secret {
+                add(secret, SecretTarget::File(volume.container_path.clone()));
+            }
+        }
+        if let (Some(pod), Some(container)) = (&self.pod, container) {
+            for mount in &container.volume_mounts {
+                if let Some(secret) = pod.secret_of(&mount.name) {
+                    add(secret, SecretTarget::File(mount.mount_path.clone()));
+                }
+            }
+        }
 
         let pull = match container {
             Some(container) => container.image.as_ref().and_then(|image| image.pull_config.as_ref()),
             None => self.docker().and_then(|docker| docker.pull_config.as_ref()),
         };
-
-        let references =
-            variables.chain(files).chain(pull.map(|pull| (&pull.secret, SecretTarget::PullConfig)));
-        references
-            .filter_map(|(name, target)| {
-                Some(SecretUse { source: self.secrets.get(name)?.source.clone(), target })
-            })
-            .collect()
+        if let Some(pull) = pull {
+            add(&pull.secret, SecretTarget::PullConfig);
+        }
+        uses
     }
 }
