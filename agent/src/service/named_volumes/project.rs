@@ -200,10 +200,6 @@ impl Locked {
     /// Carries the changes out, and notes them in the record.
     fn write(&mut self, entries: &Entries, changes: &Changes, copy: &Target<'_>) -> io::Result<()> {
         let tree = &self.tree;
-        let exists = |path: &str| {
-            tree.read_with(path, u64::MAX, |_| Ok(())).is_ok_and(|found| !matches!(found, Found::Nothing))
-        };
-
         if self.record.files.is_empty() && !copy.keeps_owners {
             // A new volume is filled from the image, with its owners. The runtime gives only root's to the user.
             let owned_directories = entries.directories.iter().filter(|(_, owner)| owner.is_some());
@@ -212,25 +208,36 @@ impl Locked {
             }
         }
 
-        changes.removed.iter().try_for_each(|path| tree.remove(path))?;
+        for path in &changes.removed {
+            tree.remove(path)?;
+        }
         self.record.files.retain(|path, copied| {
             // Another mount decides about the files that this one doesn't see.
             if copy.about.is_covered(path) && !entries.files.contains_key(path) {
                 return true;
             }
             copied.is_kept = changes.kept.contains(path);
-            if copied.is_kept { exists(path) } else { entries.files.contains_key(path) }
+            if copied.is_kept { has_entry(tree, path) } else { entries.files.contains_key(path) }
         });
 
-        for (path, (content, new)) in
-            entries.files.iter().filter(|(path, _)| !changes.conflicts.contains(*path))
-        {
+        self.write_files(entries, changes, copy.keeps_owners)?;
+        self.create_directories(entries, copy)
+    }
+
+    /// Writes and records the project's files, except those with a conflict.
+    fn write_files(&mut self, entries: &Entries, changes: &Changes, keeps_owners: bool) -> io::Result<()> {
+        let tree = &self.tree;
+        for (path, (content, new)) in &entries.files {
+            if changes.conflicts.contains(path) {
+                continue;
+            }
+
             let last = self.record.files.get(path);
-            let access = access(last, new, copy.keeps_owners);
+            let access = access(last, new, keeps_owners);
             match changes.written.get(path) {
                 // A running container may have added files to a directory that the project replaces.
-                Some(false) if exists(path) && !changes.obstructed.contains(path) => continue,
-                Some(false) if exists(path) => {
+                Some(false) if has_entry(tree, path) && !changes.obstructed.contains(path) => continue,
+                Some(false) if has_entry(tree, path) => {
                     tree.move_aside(Path::new(path), &format!(".replaced-{}", hex::encode(random::<4>())))?;
                 }
                 Some(_) => {}
@@ -253,20 +260,32 @@ impl Locked {
             }
             self.record.files.insert(path.clone(), new.clone());
         }
+        Ok(())
+    }
 
-        for directory in
-            entries.directories.keys().map(PathBuf::as_path).chain(copy.about.empty.iter().map(Path::new))
-        {
-            match tree.directory(directory, true) {
-                Err(error) if !is_obstructed(&error) => return Err(error),
-                _ => {}
+    /// Creates the project's directories unless they are obstructed, and initializes their owners.
+    fn create_directories(&self, entries: &Entries, copy: &Target<'_>) -> io::Result<()> {
+        let empty_directories = copy.about.empty.iter().map(Path::new);
+        for directory in entries.directories.keys().map(PathBuf::as_path).chain(empty_directories) {
+            if let Err(error) = self.tree.directory(directory, true)
+                && !is_obstructed(&error)
+            {
+                return Err(error);
             }
         }
 
-        let mut directory_owners =
-            entries.directories.iter().filter_map(|(path, owner)| Some((path, (*owner)?)));
-        directory_owners.try_for_each(|(path, owner)| tree.initialize_access(path, owner, copy.keeps_owners))
+        for (path, owner) in &entries.directories {
+            if let Some(owner) = *owner {
+                self.tree.initialize_access(path, owner, copy.keeps_owners)?;
+            }
+        }
+        Ok(())
     }
+}
+
+/// Whether the volume has anything at `path`; `false` if it can't be read.
+fn has_entry(tree: &Tree, path: &str) -> bool {
+    tree.read_with(path, u64::MAX, |_| Ok(())).is_ok_and(|found| !matches!(found, Found::Nothing))
 }
 
 /// A [`ProjectCopy`] whose source has been read.
