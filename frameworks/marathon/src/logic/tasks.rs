@@ -122,11 +122,14 @@ impl State {
         self.dirty.extend(self.apps.keys().cloned());
 
         let is_launching = |instance: &InstanceState| instance.phase == Phase::Launching;
-        let id_if_affected = |(id, instance): (&InstanceId, &Arc<InstanceState>)| {
-            let unobserved = is_launching(instance) && !instance.health_unobserved;
-            (unobserved || instance.last_kill.is_some()).then(|| id.clone())
-        };
-        for id in self.instances.iter().filter_map(id_if_affected).collect::<Vec<_>>() {
+        let mut affected = Vec::new();
+        for (id, instance) in self.instances.iter() {
+            let becomes_unobserved = is_launching(instance) && !instance.health_unobserved;
+            if becomes_unobserved || instance.last_kill.is_some() {
+                affected.push(id.clone());
+            }
+        }
+        for id in affected {
             if let Some(instance) = self.instances.get_mut(&id) {
                 instance.health_unobserved |= is_launching(instance);
                 // A KILL of an earlier session may have been lost.
