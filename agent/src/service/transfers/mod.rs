@@ -22,6 +22,7 @@ mod steps;
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
+use std::os::unix::net::UnixStream;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
@@ -168,9 +169,11 @@ impl Transfers {
         let key = (transfer.volume.clone(), transfer.job.clone());
         let mut jobs = lock(&self.jobs);
         // Keep the staged data of a move's first volumes from expiring while it copies the others.
-        jobs.iter()
-            .filter(|((_, name), job)| *name == transfer.job && job.is_staged())
-            .for_each(|(_, job)| job.touch());
+        for ((_, name), job) in jobs.iter() {
+            if *name == transfer.job && job.is_staged() {
+                job.touch();
+            }
+        }
 
         match jobs.get(&key) {
             Some(job) if job.join(transfer) => return Ok((job.clone(), false)),
@@ -195,30 +198,36 @@ impl Transfers {
 
         let (job, stream) = Job::open(transfer)?;
         let job = Arc::new(job);
-        let (transfers, running_job) = (self.clone(), job.clone());
+        let transfers = self.clone();
+        let running_job = job.clone();
         std::thread::Builder::new().name("transfer".to_owned()).spawn(move || {
-            // Without an outcome the job would run forever, and keep others of its name from starting.
-            let outcome = catch_unwind(AssertUnwindSafe(|| transfers.run(&order, &running_job, &stream)))
-                .unwrap_or_else(|_| Err(refused("the transfer has panicked; see the agent's log")));
-
-            let is_untouched = outcome.is_err() && transfers.has_installed_nothing(&order.transfer);
-            running_job.progress.send_modify(|progress| {
-                progress.is_untouched = is_untouched;
-                progress.has_found_damage = outcome.as_ref().is_err_and(TransferError::is_damage);
-            });
-            let outcome = outcome.map_err(|error| error.describe());
-            if let Err(why) = &outcome {
-                tracing::warn!(volume = %order.transfer.volume, "a transfer has failed: {why}");
-            }
-
-            running_job.touch();
-            // Publish the outcome before the stream closes, so that its reader can tell a failure from the end.
-            running_job.progress.send_modify(|progress| progress.outcome = Some(outcome));
-            drop(stream);
+            transfers.run_job(&order, &running_job, stream);
         })?;
 
         jobs.insert(key, job.clone());
         Ok((job, true))
+    }
+
+    /// Runs a job on the current thread, and publishes its outcome.
+    fn run_job(&self, order: &Order, job: &Job, stream: UnixStream) {
+        // Without an outcome the job would run forever, and keep others of its name from starting.
+        let outcome = catch_unwind(AssertUnwindSafe(|| self.run(order, job, &stream)))
+            .unwrap_or_else(|_| Err(refused("the transfer has panicked; see the agent's log")));
+
+        let is_untouched = outcome.is_err() && self.has_installed_nothing(&order.transfer);
+        job.progress.send_modify(|progress| {
+            progress.is_untouched = is_untouched;
+            progress.has_found_damage = outcome.as_ref().is_err_and(TransferError::is_damage);
+        });
+        let outcome = outcome.map_err(|error| error.describe());
+        if let Err(why) = &outcome {
+            tracing::warn!(volume = %order.transfer.volume, "a transfer has failed: {why}");
+        }
+
+        job.touch();
+        // Publish the outcome before the stream closes, so that its reader can tell a failure from the end.
+        job.progress.send_modify(|progress| progress.outcome = Some(outcome));
+        drop(stream);
     }
 
     /// Whether a transfer installs a named volume, and the receipts show that its data is not in place.
