@@ -148,20 +148,19 @@ fn mount(pod: &Pod, mount: &VolumeMount) -> v1::Volume {
     let path_of = |volume: &PodVolume| {
         volume.host.clone().or_else(|| volume.persistent.as_ref().map(|_| volume.name.clone()))
     };
-    let host = defined.and_then(path_of);
-    let (on_host, in_sandbox) = (host.clone().filter(|path| path.starts_with('/')), host);
-    let is_on_host = on_host.is_some();
-    let plain = volume(&mount.mount_path, on_host, !mount.read_only);
-    if is_on_host {
-        return plain;
-    }
+    let path = match defined.and_then(path_of) {
+        Some(path) if path.starts_with('/') => {
+            return volume(&mount.mount_path, Some(path), !mount.read_only);
+        }
+        Some(path) => path,
+        None => format!("{VOLUMES}/{}", mount.name),
+    };
 
-    let path = in_sandbox.unwrap_or_else(|| format!("{VOLUMES}/{}", mount.name));
     let parent = source::sandbox_path::Type::Parent;
     let source = Source {
         r#type: Some(source::Type::SandboxPath.into()),
         sandbox_path: Some(source::SandboxPath { r#type: Some(parent.into()), path }),
         ..Source::default()
     };
-    v1::Volume { source: Some(source), ..plain }
+    v1::Volume { source: Some(source), ..volume(&mount.mount_path, None, !mount.read_only) }
 }
