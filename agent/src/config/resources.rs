@@ -36,25 +36,24 @@ pub(super) fn resources(flags: &Flags) -> Result<ConfiguredResources, BadFlag> {
 
 /// Joins the lines of a resources file, one resource a line, and removes comments.
 fn one_line(text: &str) -> String {
-    let strip_comment = |line: &'_ str| {
-        let end = line.find(" #").unwrap_or(line.len());
-        line[..end].trim().to_owned()
-    };
-    let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
-
     let mut joined = String::new();
     let mut is_in_list = false;
-    for line in lines.map(strip_comment).filter(|line| !line.is_empty()) {
+    for line in text.lines().map(str::trim) {
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        let end = line.find(" #").unwrap_or(line.len());
+        let line = line[..end].trim();
+
         // Ranges and sets may continue on the next line.
         if !is_in_list && !joined.is_empty() {
             joined.push(';');
         }
-        joined.push_str(&line);
+        joined.push_str(line);
 
         // Whether a list is still open depends only on the line's last resource. A `;` closes any earlier list.
-        let (continues_list, last_resource) = line
-            .rsplit_once(';')
-            .map_or((is_in_list, line.as_str()), |(_, last_resource)| (false, last_resource));
+        let continues_list = is_in_list && !line.contains(';');
+        let last_resource = line.rsplit(';').next().unwrap_or(line);
         let opens_list = last_resource
             .split_once(':')
             .is_some_and(|(_, value)| value.trim_start().starts_with(['[', '{']));
