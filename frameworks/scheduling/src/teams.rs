@@ -38,9 +38,9 @@ impl LaunchInfo {
             grants.policies.values().flat_map(|policy| &policy.networks).any(|network| network == name)
         };
         let mut tasks = self.tasks.clone();
-        let mut errors = Vec::new();
+        let mut network_errors = Vec::new();
         for container in tasks.iter_mut().flat_map(|task| &mut task.container) {
-            errors.extend(resolve_network(container, is_listed).err());
+            network_errors.extend(resolve_network(container, is_listed).err());
         }
 
         let executor_container = self.executor.iter().map(|executor| executor.container.as_ref());
@@ -51,9 +51,12 @@ impl LaunchInfo {
                 None => tasks.iter().try_for_each(|task| restrictions.check_task(task))?,
             }
             restrictions.check_memory(self.executor.as_ref(), &tasks)?;
-            containers.clone().flatten().try_for_each(|container| check_volumes(container, path))?;
-            // Fails with the first error from resolving the networks.
-            errors.into_iter().try_for_each(Err)?;
+            for container in containers.clone().flatten() {
+                check_volumes(container, path)?;
+            }
+            if let Some(error) = network_errors.into_iter().next() {
+                return Err(error.into());
+            }
         }
 
         for interface in containers.flat_map(wanted) {
