@@ -213,7 +213,9 @@ impl Change {
             return Ok(None);
         };
 
-        let (problem, mut apps, mut waiting_apps) = (marathon.problem().await, Vec::new(), Vec::new());
+        let problem = marathon.problem().await;
+        let mut apps = Vec::new();
+        let mut waiting_apps = Vec::new();
         for action in &deployment.current_actions {
             let Some(id) = action.app.as_deref().or(action.pod.as_deref()).map(PathId::new) else { continue };
             let Some(app) = marathon.find_app(&id).await? else {
@@ -258,34 +260,43 @@ impl Change {
         }
 
         if !waiting_apps.is_empty() {
-            // The request doesn't embed the unused offers, because a large cluster has many.
-            let queue: Queue = marathon.get("/v2/queue").await?;
-            for id in waiting_apps {
-                let queued = offers::queued(&queue, &id).map(|entry| &entry.typed);
-                // Offers don't show that an instance waits for its quota, or for the agent with its volumes.
-                let details = if queued.is_some() && notes.began.elapsed() > OFFER_DELAY {
-                    marathon.details(&id).await
-                } else {
-                    Default::default()
-                };
-
-                let offer_summary = queued.and_then(offers::summary);
-                let is_hidden_from_offers =
-                    details.waits_for_quota_or_volumes.unwrap_or(offer_summary.is_none());
-                let why = match details.explanation {
-                    Some(explanation) if is_hidden_from_offers => Some(explanation.headline),
-                    _ => offer_summary,
-                };
-
-                if let Some(why) = why {
-                    let text = format!("{why}; `tepui app explain {id}` says more");
-                    notes.print_new(NoteKind::Reason, &id, text);
-                }
-            }
+            print_wait_reasons(marathon, waiting_apps, notes).await?;
         }
 
         Ok(Some(apps))
     }
+}
+
+/// Prints why the missing instances of these apps have not been launched.
+async fn print_wait_reasons(
+    marathon: &Marathon,
+    waiting_apps: Vec<PathId>,
+    notes: &mut PrintedNotes,
+) -> anyhow::Result<()> {
+    // The request doesn't embed the unused offers, because a large cluster has many.
+    let queue: Queue = marathon.get("/v2/queue").await?;
+    for id in waiting_apps {
+        let queued = offers::queued(&queue, &id).map(|entry| &entry.typed);
+        // Offers don't show that an instance waits for its quota, or for the agent with its volumes.
+        let details = if queued.is_some() && notes.began.elapsed() > OFFER_DELAY {
+            marathon.details(&id).await
+        } else {
+            Default::default()
+        };
+
+        let offer_summary = queued.and_then(offers::summary);
+        let is_hidden_from_offers = details.waits_for_quota_or_volumes.unwrap_or(offer_summary.is_none());
+        let why = match details.explanation {
+            Some(explanation) if is_hidden_from_offers => Some(explanation.headline),
+            _ => offer_summary,
+        };
+
+        if let Some(why) = why {
+            let text = format!("{why}; `tepui app explain {id}` says more");
+            notes.print_new(NoteKind::Reason, &id, text);
+        }
+    }
+    Ok(())
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
