@@ -56,18 +56,18 @@ async fn run(program: &OsStr, registry: &str, timeout: Duration) -> Result<Optio
         .map_err(|error| format!("it can't be started ({error}); is it in the PATH?"))?;
 
     let group = child.id();
-    let outcome = tokio::time::timeout(timeout, exchange(&mut child, registry)).await;
-    let (success, output) = match outcome {
-        Ok(Ok(result)) if result.1.len() as u64 <= MAX_OUTPUT => result,
-        failure => {
-            kill_group(group);
-            return Err(match failure {
-                Err(_) => format!("it did not answer within {} s", timeout.as_secs_f32()),
-                Ok(Err(error)) => format!("communication with it failed ({error})"),
-                Ok(Ok(_)) => format!("its output exceeds {MAX_OUTPUT} bytes"),
-            });
+    let outcome = match tokio::time::timeout(timeout, exchange(&mut child, registry)).await {
+        Err(_) => Err(format!("it did not answer within {} s", timeout.as_secs_f32())),
+        Ok(Err(error)) => Err(format!("communication with it failed ({error})")),
+        Ok(Ok((_, output))) if output.len() as u64 > MAX_OUTPUT => {
+            Err(format!("its output exceeds {MAX_OUTPUT} bytes"))
         }
+        Ok(Ok(result)) => Ok(result),
     };
+    if outcome.is_err() {
+        kill_group(group);
+    }
+    let (success, output) = outcome?;
 
     if !success {
         let has_no_credentials = output.windows(NOTHING_FOUND.len()).any(|part| part == NOTHING_FOUND);
