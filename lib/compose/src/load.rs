@@ -155,21 +155,12 @@ impl Loader<'_> {
     /// The absolute paths of the project's files; at least one.
     fn find_files(&mut self, requested_files: &[PathBuf]) -> Option<Vec<PathBuf>> {
         let current_dir = &self.source.options.directory;
-        let mut report_missing = |directory: &Path| {
-            let message = format!(
-                "{} has no compose.yaml or docker-compose.yml; name a file with -f",
-                directory.display()
-            );
-            self.source.report.abandon(Location::default().problem(message));
-            None
-        };
-
         if requested_files.is_empty() {
-            return current_dir
-                .ancestors()
-                .map(default_files)
-                .find(|files| !files.is_empty())
-                .or_else(|| report_missing(current_dir));
+            let nearest = current_dir.ancestors().map(default_files).find(|files| !files.is_empty());
+            if nearest.is_none() {
+                self.report_no_default_file(current_dir);
+            }
+            return nearest;
         }
 
         let mut paths = Vec::new();
@@ -178,16 +169,23 @@ impl Loader<'_> {
             if path == Path::new(STDIN) {
                 paths.push(path.clone());
             } else if absolute.is_dir() {
-                paths.extend(
-                    Some(default_files(&absolute))
-                        .filter(|files| !files.is_empty())
-                        .or_else(|| report_missing(&absolute))?,
-                );
+                let files = default_files(&absolute);
+                if files.is_empty() {
+                    self.report_no_default_file(&absolute);
+                    return None;
+                }
+                paths.extend(files);
             } else {
                 paths.push(absolute);
             }
         }
         Some(paths)
+    }
+
+    fn report_no_default_file(&mut self, directory: &Path) {
+        let message =
+            format!("{} has no compose.yaml or docker-compose.yml; name a file with -f", directory.display());
+        self.source.report.abandon(Location::default().problem(message));
     }
 
     /// The project's name: from `-p` or `COMPOSE_PROJECT_NAME`, else the last `name` in the files, else the directory's name.
