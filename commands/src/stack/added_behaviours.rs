@@ -37,6 +37,7 @@ pub(super) fn find_missing(
         .filter(|key| matches!(key.kind, Kind::App | Kind::Job))
         .map(|key| snapshot.objects[key].definition.id())
         .collect();
+
     let mut missing = Missing::default();
     for addition in &ADDITIONS {
         // No service has a `/` in its name.

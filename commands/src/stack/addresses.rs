@@ -129,6 +129,7 @@ fn assign_in(
     let column = |address: Ipv4Addr| {
         range.contains(address).then(|| (address.to_bits() - range.first.to_bits()) % step)
     };
+
     let deployed = || snapshot.objects.values().map(|object| &object.definition);
     let definitions = deployed().chain(stack.objects.iter().map(|object| &object.definition));
     let fixed: BTreeSet<Ipv4Addr> = definitions
@@ -137,6 +138,7 @@ fn assign_in(
         .collect();
     let used = deployed().filter_map(|definition| Some(addresses_of(definition, name)?.range.first));
     let mut taken_columns: BTreeSet<u32> = used.chain(fixed.iter().copied()).filter_map(column).collect();
+
     // Services that return after a `down` choose before new ones.
     let mut returning = BTreeMap::new();
     for id in stack.objects.iter().filter(|object| snapshot.find(object).is_none()).map(|object| &object.id) {
@@ -147,6 +149,7 @@ fn assign_in(
             returning.insert(id.clone(), last);
         }
     }
+
     for object in stack.objects.iter_mut().filter(|object| keeps_addresses(&object.definition)) {
         let previous = snapshot.find(object).map(|deployed| &deployed.definition);
         let is_dynamic = |attachment: &&mut Network| {
@@ -155,6 +158,7 @@ fn assign_in(
         };
         let networks = object.definition.app_mut().and_then(|app| app.networks.get_mut());
         let Some(attachment) = networks.into_iter().flatten().find(is_dynamic) else { continue };
+
         let kept =
             previous.and_then(|previous| addresses_of(previous, name)).or(returning.remove(&object.id));
         let kept = kept.filter(|kept| range.contains(kept.range.first) && !fixed.contains(&kept.range.first));
@@ -166,6 +170,7 @@ fn assign_in(
             let first = Ipv4Addr::from_bits(range.first.to_bits() + free);
             Some(ReplicaAddresses { range: AddressRange { first, last: range.last }, step })
         };
+
         match kept.or_else(allocate) {
             Some(addresses) => drop(attachment.labels.edit().insert(REPLICA_ADDRESSES.to_owned(), addresses.to_string().into())),
             None if previous.is_none() => findings.notes.push(object.location.problem(format!(

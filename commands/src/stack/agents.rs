@@ -91,12 +91,14 @@ async fn ask(master: &Master, agent: &Agent, records: &Records) -> AgentState {
         return state;
     }
     let Ok(client) = master.client_for(agent) else { return state };
+
     let agent_records = records.all().filter(|record| record.agent_id == agent.id && !record.is_lost());
     state.volumes = Some(agent_records.map(|record| record.path.clone()).collect());
     let (flags, ports) = tokio::select! {
         both = join(client.get::<AgentFlags>("/flags"), client.get::<PortReport>("/ports")) => both,
         () = Box::pin(wait_until_down(master, agent)) => return AgentState { volumes: None, ..state },
     };
+
     state.settings = flags.ok().map(|answer| answer.flags);
     state.platform = ports.as_ref().ok().map(|report| report.platform.clone());
     state.is_old =
@@ -166,6 +168,7 @@ fn find_silent_agent(
             return Some(describe(&app.id, &task.host));
         }
     }
+
     for app in starting {
         if let Some(host) = app.pinned_host() {
             // A host that has registered again is also listed under its former id.
@@ -174,6 +177,7 @@ fn find_silent_agent(
                 return Some(describe(app.id(), host));
             }
         }
+
         for path in app.named_volumes() {
             let records = volumes.volumes.iter().map(|listed| &listed.record);
             let copies: Vec<_> = records.filter(|copy| copy.path == path && !copy.is_lost()).collect();

@@ -105,6 +105,7 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
     if options.volumes && !options.prune {
         return Err(usage("--volumes destroys the data of what --prune removes; give both, or neither"));
     }
+
     let apply_flags: ApplyFlags = flags.typed();
     options.is_dry_run = apply_flags.dry_run.get()?;
     let rolls_back = apply_flags.rollback.get()?;
@@ -112,9 +113,11 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
     let is_confirmed = run_flags.yes.get()?;
     let force_unlock = run_flags.force_unlock.get()?;
     let timeout = run_flags.timeout.get()?.or(timeout);
+
     forbid_core_files();
     let source = files::read(project, &options.selection.named)?;
     let name = &source.name();
+
     block_on(async {
         let clients = Clients::connect(flags).await.map_err(|error| source.prefer_own_errors(error))?;
         if options.is_dry_run {
@@ -123,6 +126,7 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
                 .map_err(failed)?;
             return Ok(ExitCode::SUCCESS);
         }
+
         let lease = Lease::new(&clients.master, name).map_err(failed)?;
         let work = async {
             with_timeout(timeout, lease.acquire(force_unlock)).await?;
@@ -130,9 +134,11 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
             // A closed pipe must not end the command with success before anything is applied.
             let _ = print::text(&plan.describe());
             teardown::confirm(&plan.removal, is_confirmed).await?;
+
             Box::pin(release::confirm(&clients, &lease, name)).await;
             let begin = |settings| StackChange::Begin { origin: plan.origin.clone(), settings };
             lease.update(begin(plan.settings.clone())).await?;
+
             let changes = async {
                 let outcome = Box::pin(rollout::run(&clients, &plan, wait, rerun)).await?;
                 Box::pin(remove_unused(&clients, &plan, options.prune)).await?;
@@ -150,12 +156,14 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
                     return Err(error);
                 }
             };
+
             let settings = super::kept_images::after_apply(&plan);
             if settings != plan.settings {
                 lease.update(begin(settings)).await?;
             }
             Box::pin(release::keep(&clients, &lease, &plan, outcome)).await;
             Box::pin(super::outdated_secrets::note(&clients, &plan.stack)).await;
+
             let has_changed = plan.has_changes() || plan.is_resumed || outcome.has_started;
             let message = if has_changed { "applied" } else { "up to date" };
             let _ = print::line(&format!("{name}: {message}"));

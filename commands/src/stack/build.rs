@@ -66,6 +66,7 @@ impl Building {
                 Builder::ALL.into_iter().find(|candidate| candidate.name().eq_ignore_ascii_case(text.trim()));
             matching.ok_or_else(|| builder.invalid_value(text, "expected docker, podman or buildah"))
         };
+
         let parse_registry = |text: &str| {
             let name = text.trim().trim_start_matches("https://").trim_end_matches('/').to_ascii_lowercase();
             if name == "none" || name == cluster_images::HOST {
@@ -81,6 +82,7 @@ impl Building {
                 Err(build_registry.invalid("expected a name such as registry.example.com/team, or none"))
             }
         };
+
         let arguments =
             compose::split_command(builder_args.text().unwrap_or_default(), &Location::default(), |text| {
                 warn(text);
@@ -161,6 +163,7 @@ impl Work {
         let directories =
             stack.large_directories.iter().filter(|directory| selected.contains(directory.service.as_str()));
         work.directories.extend(directories.cloned());
+
         for build in stack
             .builds
             .iter()
@@ -198,6 +201,7 @@ impl Work {
                 _ => work.builds.push(build.clone()),
             }
         }
+
         let outdated = agents.iter().find(|state| state.is_old || state.platform.as_deref() == Some(""));
         if let Some(outdated) = outdated
             && work.needs_servers()
@@ -234,6 +238,7 @@ impl Work {
                 "only a cluster of `tepui server` keeps built images; name a registry with --build_registry";
             registry.context(advice)?.ping().await?;
         }
+
         let mut names = BTreeMap::new();
         let mut images = Vec::new();
         if !self.builds.is_empty() {
@@ -245,6 +250,7 @@ impl Work {
                 images.extend(made.with_context(|| format!("failed to build {services}"))?);
             }
         }
+
         let mut packings = BTreeMap::<_, Packing>::new();
         for directory in &self.directories {
             let packing = packings.entry((&directory.source, &directory.except)).or_default();
@@ -253,6 +259,7 @@ impl Work {
                 || format!("service {}: failed to mount {}", directory.service, directory.source.display());
             images.extend(made.with_context(|| directory.location.problem(failure()).to_string())?);
         }
+
         for made in &images {
             let name = Box::pin(made.push(registry)).await;
             let name = name.with_context(|| format!("failed to push {}", made.repository))?;
@@ -291,6 +298,7 @@ impl Work {
                 print::note(visible(&format!("{}: {why}. Building it instead", build.service)));
             }
         }
+
         let default_platform = self.platforms.first().or(platforms.first());
         let platform = inputs.platform.as_ref().or(default_platform.filter(|name| !builder.is_native(name)));
         let names = group.iter().flat_map(|build| [&build.repository].into_iter().chain(&build.local_name));
@@ -301,6 +309,7 @@ impl Work {
             names: names.map(String::as_str).collect(),
             arguments: &building.arguments,
         };
+
         let directories = group.iter().map(|_| scratch()).collect::<anyhow::Result<Vec<_>>>()?;
         let image = builder.build(&request, directories[0].path()).await?;
         let content = if cluster_images::split(repository).is_some() {
@@ -312,6 +321,7 @@ impl Work {
         } else {
             Content::InBuilder(Arc::new(image))
         };
+
         let made = group.iter().zip(directories).map(|(build, scratch)| Made {
             service: &build.service,
             repository: &build.repository,
@@ -336,6 +346,7 @@ impl Work {
             let owned_directory = directory.clone();
             packing.fingerprint = spawn_blocking(move || pack::fingerprint(&owned_directory)).await??;
         }
+
         let fingerprint = packing.fingerprint.clone();
         let prefix = format!("{repository}:{fingerprint}@");
         let unchanged = deployed.as_ref().and_then(|name| name.strip_prefix(&prefix));
@@ -348,12 +359,14 @@ impl Work {
         {
             return Ok(None);
         }
+
         let scratch = scratch()?;
         let scratch_path = scratch.path().to_owned();
         ensure!(
             !scratch_path.starts_with(source),
             "it contains the directory for temporary files; set TMPDIR to another one"
         );
+
         let owned_directory = directory.clone();
         let platform = self.platforms.first().cloned().unwrap_or_default();
         let image = match packing.image.clone() {

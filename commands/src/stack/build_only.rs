@@ -60,6 +60,7 @@ async fn build(
         let record = clients.master.find_stacks(&name).await?.unwrap_or_default().pop().unwrap_or_default();
         options = options.with_stored(record.settings);
     }
+
     let registry = options.settings.build_registry.clone();
     let build = BuildOptions { builds_all: true, registry, ..BuildOptions::default() };
     let translation = translate::Options { build, ..translate::Options::default() };
@@ -67,10 +68,12 @@ async fn build(
     for build in &mut stack.builds {
         build.inputs.flags.extend_from_slice(flags);
     }
+
     let agents = agents::fetch(&clients.master, &Records::default()).await?;
     let mut findings = Findings { warnings: std::mem::take(&mut stack.warnings), ..Findings::default() };
     let work = Work::select(&stack, project, &options, &agents, &mut findings)?;
     findings.report(false)?;
+
     let made = work.run(clients, project, &options).await?;
     let built = stack.builds.iter().filter(|build| made.contains_key(&build.repository));
     let services = built.map(|build| build.service.as_str()).collect::<Vec<_>>().join(", ");

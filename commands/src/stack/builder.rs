@@ -238,12 +238,14 @@ impl Builder {
         } else if context.is_absolute() {
             dockerfile = find_dockerfile(context, &inputs.dockerfile)?;
         }
+
         let mut command = self.command("build");
         command.current_dir(self.prepare_directory(request, &dockerfile, scratch)?);
         command.arg("--file").arg(&dockerfile);
         command.envs(project.environment.iter().filter(|(name, _)| inputs.variables.contains(*name)));
         self.add_flags(&mut command, request).await?;
         command.args(request.platform.map(|platform| format!("--platform={platform}")));
+
         let image = BuiltImage::new(self)?;
         let names = request.names.iter().copied().chain([image.name.as_str()]);
         command.args(names.map(|name| format!("--tag={name}")));
@@ -265,11 +267,13 @@ impl Builder {
         if request.arguments.is_empty() {
             return Ok(directory);
         }
+
         // podman and buildah look for the Dockerfile of a remote context in the working directory first.
         let local_dockerfile = project.join(dockerfile);
         if self == Builder::Docker || dockerfile.is_absolute() || !local_dockerfile.exists() {
             return Ok(project.clone());
         }
+
         // Mirror the project with symlinks, without the entry that leads to that local Dockerfile.
         for entry in fs::read_dir(project)? {
             let entry = entry?;
@@ -294,6 +298,7 @@ impl Builder {
             }
             return Ok(());
         }
+
         if let Some((_, keys)) = DOCKER_FLAGS.iter().find(|(flag, _)| has(flag)) {
             bail!("{} has no flag for {keys}; remove the key, or use --builder=docker", self.name());
         }

@@ -116,6 +116,7 @@ async fn check_once(
     let live = Feed::new(&clients.marathon, &plan.stack.name).next().await?.apps;
     // A user who may not see the quotas learns of them when an instance waits.
     let quotas: RoleQuotas = clients.master.get("/roles").await.unwrap_or_default();
+
     let find = |id: &str| live.iter().find(|app| app.id == id);
     let demands = plan.steps().filter(launches).map(|(object, action)| Demand {
         object,
@@ -131,9 +132,11 @@ async fn check_once(
             && (demand.live.is_some() || demand.object.one_shot || matches!(demand.action, Action::Create))
     };
     let demands: Vec<Demand<'_>> = demands.filter(is_known).collect();
+
     let stops = plan.predecessors.iter().map(|old| &old.stop).chain(&plan.blockers);
     let stopped = stops.map(|stop| &stop.key).chain(&plan.former_kinds);
     let stopped: Vec<&App> = stopped.filter_map(|key| find(&key.id)).collect();
+
     for quota in &quotas.roles {
         check_quota(quota, &demands, &stopped, plan, findings);
     }
@@ -190,6 +193,7 @@ fn check_quota(
         let held = |app: &&App| amount_of(app, resource) * app.tasks.len() as f64;
         let freed: f64 = stopped.iter().map(held).sum();
         let left = (limit - role.quota.consumed.scalar(resource).unwrap_or_default() + freed).max(0.0);
+
         // The growth of all apps up to this one's phase, plus one instance for a one-shot job or a start-first update,
         // plus the predecessors that stop in a later phase.
         let peak = |demand: &Demand<'_>| {
@@ -206,6 +210,7 @@ fn check_quota(
                 + stopped.iter().filter(stops_later).map(held).sum::<f64>()
                 + if is_extra { demand.each(resource) } else { 0.0 }
         };
+
         let worst =
             role_demands.iter().map(|demand| (demand, peak(demand))).max_by(|a, b| a.1.total_cmp(&b.1));
         if let Some((demand, needed)) = worst.filter(|(_, needed)| *needed > left + TOLERANCE) {
@@ -232,6 +237,7 @@ fn check_room(
     let stops_any = !stopped.is_empty() || demands.iter().any(is_replaced);
     let mut apps: Vec<&Demand<'_>> =
         demands.iter().filter(|demand| stops_any && !demand.object.one_shot).collect();
+
     let live = demands.iter().filter_map(|demand| demand.live.map(|app| &app.role));
     let roles: Vec<&str> = live.chain(new_roles.values()).map(String::as_str).collect();
     let no_app = App::default();
@@ -245,6 +251,7 @@ fn check_room(
         })
     };
     let mut free: Vec<Amounts> = agents.iter().map(unused).collect();
+
     // Replaced apps are placed first, beginning with the ones that don't grow, since they make room for the others.
     apps.sort_by_key(|demand| {
         (!is_replaced(demand), RESOURCES.iter().any(|name| demand.growth(name) > TOLERANCE))
@@ -256,6 +263,7 @@ fn check_room(
         volumes.retain(|path| agents.iter().any(|state| state.has_volume(path)));
         let desired = demand.count().unwrap_or(1.0);
         let mut missing = desired;
+
         let mut places: Vec<_> = agents.iter().zip(&mut free).collect();
         // Agents that already run the app come first, and get back what its old instances hold.
         places.sort_by_key(|(state, _)| instances_on(app, state) < 1.0);
@@ -269,6 +277,7 @@ fn check_room(
                 missing -= count;
             }
         }
+
         if missing > 0.0 {
             findings.errors.push(demand.object.location.problem(format!(
                 "the stack keeps running as it is: for {}, \

@@ -71,11 +71,13 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
     request.yes |= run_flags.yes.get()?;
     let force_unlock = run_flags.force_unlock.get()?;
     let timeout = run_flags.timeout.get()?;
+
     let source = match files::name_without_files(&project)? {
         Some(name) => Source::named(name),
         None => files::read(project, &[])?,
     };
     let name = &source.name();
+
     block_on(async {
         let clients = Clients::connect(flags).await?;
         let lease = Lease::new(&clients.master, name).map_err(failed)?;
@@ -86,8 +88,10 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
             if removal.is_empty() && (source.project().is_some() || name.contains('/')) {
                 super::access::require_role(&clients.master, name).await?;
             }
+
             let _ = print::text(&removal.describe());
             teardown::confirm(&removal, request.yes).await?;
+
             let is_deleted = matches!(last_change, StackChange::Delete(_));
             // Users who deploy with `down` and `up -d` would otherwise never have a good release.
             if !request.volumes {
@@ -96,6 +100,7 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
                     warn(format_args!("failed to check in time whether the last release works"));
                 }
             }
+
             let changes = async {
                 keep_hosts(&lease, name, hosts).await?;
                 if source.project().is_none() && request.volumes && request.services.is_empty() {
@@ -119,6 +124,7 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
                 }
             };
             with_timeout(timeout, Box::pin(changes)).await?;
+
             let outcome = match last_change {
                 _ if removal.is_empty() => "nothing to delete",
                 StackChange::Release if request.services.is_empty() => "deleted in part",
@@ -166,6 +172,7 @@ async fn plan(
     let options = Options::default().with_stored(record.settings);
     let Defined { mut stack, disabled, findings, .. } =
         prepare::define(clients, snapshot, source, &options, &[]).await?;
+
     // A stack that was only named with `-p` has no files, and so no objects.
     let is_selected_by_name = stack.objects.is_empty();
     let is_whole = request.services.is_empty();
@@ -174,6 +181,7 @@ async fn plan(
     // The volumes of other services stay, even if those aren't deployed.
     stack.objects.retain(|object| is_whole || selected.contains(&object.id));
     let stack = &stack;
+
     // Errors must stop the command: invalid definitions are left out, and a stack without objects selects everything.
     if !findings.errors.is_empty() {
         return Err(invalid(findings.errors));
@@ -188,6 +196,7 @@ async fn plan(
         );
     }
     snapshot.check_jobs(stack, true)?;
+
     let mut defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
     // A service may have been deployed as a job and be an app now, or the reverse.
     for deployed in source
@@ -197,6 +206,7 @@ async fn plan(
     {
         defined.insert(Key::new(if deployed.job().is_some() { Kind::Job } else { Kind::App }, deployed.id()));
     }
+
     let is_selected = |key: &Key| {
         if is_whole {
             is_selected_by_name || request.orphans || defined.contains(key)
@@ -206,6 +216,7 @@ async fn plan(
     };
     let (keys, kept_keys): (Vec<Key>, Vec<Key>) =
         snapshot.owned_by(&stack.name).cloned().partition(is_selected);
+
     for key in kept_keys.iter().filter(|key| is_whole && !snapshot.objects[*key].is_stopped()) {
         let why = if disabled.contains(key) { "its profile isn't active" } else { "it isn't in the files" };
         warn(format_args!("{key} stays, because {why}; `tepui delete -p {}` removes all", stack.name));
@@ -215,6 +226,7 @@ async fn plan(
     {
         warn(format_args!("{key} stays, because it doesn't belong to the stack {}", stack.name));
     }
+
     let has_replica_volumes = records.all().any(|record| model::replicas::replica_of(&record.path).is_some());
     let agents = if destroys || has_replica_volumes {
         agents::fetch(&clients.master, &records).await?
@@ -224,6 +236,7 @@ async fn plan(
     let selection = Selection { keys, stack, is_stack_kept: false, destroys };
     let mut removal = Removal::plan(&selection, snapshot, &agents);
     removal.note_unreachable(records.all());
+
     // The record knows the volumes that no definition names any more.
     let mut volumes = options.settings.volumes;
     let staying = snapshot.objects.iter().filter(|(key, _)| !selection.keys.contains(key));
@@ -239,10 +252,12 @@ async fn plan(
             agents.iter().filter(|state| state.has_volume(path)).map(|state| PlacedVolume::new(path, state)),
         );
     }
+
     volume_owners::spare_foreign(&clients.master, &mut removal, stack, snapshot, &records).await?;
     if request.keeps_directories {
         removal.keep_project_directories();
     }
+
     volumes.retain(|path| {
         records.all().any(|record| record.path == *path)
             && removal.volumes.iter().all(|volume| volume.path != *path)

@@ -86,6 +86,7 @@ pub(super) async fn compare(
 ) -> anyhow::Result<Vec<Vec<FieldChange>>> {
     let stack = located.stack;
     let mut changes = vec![Vec::new(); stack.objects.len()];
+
     let workloads = [located.indexes(Kind::App), located.indexes(Kind::Pod)].concat();
     // The dry run is skipped if a new network has an invalid subnet, since Marathon would only repeat that error.
     let has_subnet = |object: &Object| {
@@ -130,6 +131,7 @@ pub(super) async fn compare(
             }
         }
     }
+
     let jobs = located.indexes(Kind::Job);
     if !jobs.is_empty() {
         clients.chronos.require_dry_runs().await?;

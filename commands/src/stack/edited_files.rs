@@ -60,6 +60,7 @@ pub(super) fn graft(deployed: &Definition, new: &Definition) -> (Definition, BTr
     let mut owners = deployed.file_owners();
     let new_files = new.secret_files();
     let new_owners = new.file_owners();
+
     for path in files.keys().chain(new_files.keys()).cloned().collect::<BTreeSet<String>>() {
         let versions = [files.get(&path), new_files.get(&path)];
         let is_mounted = versions.iter().all(Option::is_some)
@@ -75,6 +76,7 @@ pub(super) fn graft(deployed: &Definition, new: &Definition) -> (Definition, BTr
         }
     }
     result.set_secret_files(&files);
+
     for old in result
         .container_mut()
         .into_iter()
@@ -90,6 +92,7 @@ pub(super) fn graft(deployed: &Definition, new: &Definition) -> (Definition, BTr
             edited.insert(old.container_path.as_str().trim_start_matches(SOURCE_PREFIX).to_owned());
         }
     }
+
     let mut copied = deployed.copied_directories();
     copied.retain(|target, _| !common_targets.contains(target));
     copied.extend(new.copied_directories().into_iter().filter(|(target, _)| common_targets.contains(target)));
@@ -144,6 +147,7 @@ pub(crate) async fn store(
     let record =
         master.find_stacks(&source.name()).await.ok().flatten().and_then(|mut records| records.pop());
     let Some(record) = record else { return Ok(new_definitions) };
+
     let mut snapshot = Box::pin(Snapshot::fetch(clients)).await?;
     let mut deployed = earlier_rules::deployed(project, &snapshot);
     deployed.retain(|name, definition| {
@@ -161,6 +165,7 @@ pub(crate) async fn store(
         ));
         return Ok(new_definitions);
     }
+
     let selection = ServiceSelection {
         named: deployed.keys().cloned().collect(),
         no_deps: true,
@@ -170,6 +175,7 @@ pub(crate) async fn store(
     options.building.is_wanted = Some(false);
     options.earlier = earlier_rules::as_deployed(project, &snapshot);
     let agents = agents::fetch(master, &Records::fetch(master).await?).await?;
+
     let mut stack = match Box::pin(translate(clients, &source, &snapshot, &mut options, &agents)).await {
         Ok(stack) => stack,
         Err(error) => {
@@ -180,6 +186,7 @@ pub(crate) async fn store(
     snapshot.match_job_names(&stack);
     let directories = project_files::list(&stack, Some(project));
     secrets::resolve(master, &mut stack, &mut Findings::default()).await?;
+
     let mut notes = Vec::new();
     let mut changed = Vec::new();
     for (index, object) in stack.objects.iter().enumerate() {
@@ -188,6 +195,7 @@ pub(crate) async fn store(
         else {
             continue;
         };
+
         let (mut definition, edited) = graft(old, &object.definition);
         if definition.secret_files() != object.definition.secret_files() {
             warn(format_args!("{}: its mounts have changed; `tepui compose up -d` applies that", object.id));
@@ -208,6 +216,7 @@ pub(crate) async fn store(
             new_definitions.insert(old.id().to_owned(), definition);
         }
     }
+
     let mut findings = Findings::default();
     let comparison = Comparison {
         stack: &stack,
@@ -218,6 +227,7 @@ pub(crate) async fn store(
     };
     let changes = Box::pin(project_files::check(master, comparison, &mut findings)).await;
     findings.report(false)?;
+
     let used: BTreeSet<String> = new_definitions
         .values()
         .flat_map(|definition| definition.secret_files().into_values())

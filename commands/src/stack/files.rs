@@ -83,6 +83,7 @@ pub(super) fn read(mut options: compose::Options, services: &[String]) -> Result
         let path = std::mem::replace(&mut options.files[index], STDIN.into());
         options.stdin = Some(compose::read(&path).map_err(failed)?);
     }
+
     let refuse = |problems| failed(invalid(problems));
     let Some(documents) = native_documents(&options).map_err(refuse)? else {
         let load = |options: &compose::Options| compose::load(options).map_err(|problems| refuse(problems.0));
@@ -102,17 +103,20 @@ pub(super) fn read(mut options: compose::Options, services: &[String]) -> Result
             );
             project = load(&options)?;
         }
+
         if project.services.is_empty() {
             let advice = if project.disabled.is_empty() { "" } else { " without a profile; give --profile" };
             return Err(failed(anyhow::anyhow!("the files define no service{advice}")));
         }
         return Ok(Source::Compose(Box::new(project)));
     };
+
     if !options.profiles.is_empty() || !options.env_files.is_empty() {
         return Err(usage(
             "--profile and --env_file are for Compose files; native definitions are not interpolated",
         ));
     }
+
     let mut definitions = native::read(name_of(&options)?, &documents);
     definitions.files = options.files;
     // With --prune, an empty file from a failed generator would otherwise remove the whole stack.
@@ -128,6 +132,7 @@ fn native_documents(options: &compose::Options) -> Result<Option<Vec<Node>>, Vec
     if options.files.is_empty() || options.files.iter().any(is_project) {
         return Ok(None);
     }
+
     let mut documents = Vec::new();
     let mut problems = Vec::new();
     for argument in &options.files {
@@ -150,6 +155,7 @@ fn native_documents(options: &compose::Options) -> Result<Option<Vec<Node>>, Vec
             }
         }
     }
+
     if problems.is_empty() { Ok(Some(documents)) } else { Err(problems) }
 }
 

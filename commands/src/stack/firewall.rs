@@ -100,6 +100,7 @@ fn explain(stack: &Stack, reports: &[(&str, PortReport)], findings: &mut Finding
                 closed.entry(ports_text).or_default().insert(*host);
             }
         }
+
         for (app, port) in served(stack, host) {
             let [requested, substitute] = [port.requested, port.port].map(|number| name(number, port));
             if report.denied.contains(&requested) && !report.closed.contains(&substitute) {
@@ -111,6 +112,7 @@ fn explain(stack: &Stack, reports: &[(&str, PortReport)], findings: &mut Finding
             }
         }
     }
+
     for (ports_text, hosts) in closed {
         let hosts: Vec<&str> = hosts.into_iter().collect();
         findings.notes.push(

@@ -54,6 +54,7 @@ pub(super) async fn watch_replicas(
             versions.insert(&object.id, started.get(&object.id).cloned().flatten());
         }
     }
+
     let mut feed = Feed::new(marathon, &stack.name);
     let began = Instant::now();
     let mut is_shared = !versions.is_empty();

@@ -41,6 +41,7 @@ pub(super) async fn fetch_facts(
             answers.extend(located.into_iter().map(|answer| answer.map(|(_, found)| found)));
         }
     }
+
     let on_agents: BTreeMap<String, HostPath> =
         paths.iter().filter_map(|path| Some(((*path).to_owned(), find_most(path, &answers)?))).collect();
     let has_data =
@@ -50,6 +51,7 @@ pub(super) async fn fetch_facts(
     let unknown = paths.into_iter().filter(|path| !on_agents.contains_key(*path));
     let not_on_reachable_agents =
         unknown.filter(|path| find_most(path, &relevant).is_some()).map(str::to_owned).collect();
+
     MountFacts {
         recorded: options.settings.mounts.clone(),
         volumes: &snapshot.volumes | &options.settings.volumes,

@@ -36,6 +36,7 @@ impl Hosts {
     ) -> anyhow::Result<Hosts> {
         let mut hosts = Hosts { kept, ..Hosts::default() };
         hosts.kept.extend(of_deployed(&stack.name, snapshot));
+
         let users = || stack.host_users.iter().map(|index| &stack.objects[*index]);
         if users()
             .filter_map(|object| snapshot.find(object))
@@ -46,6 +47,7 @@ impl Hosts {
             hosts.running =
                 user_apps.filter_map(|app| Some((app.id, app.tasks.first()?.host.clone()))).collect();
         }
+
         let members =
             || stack.placement_sets.iter().flat_map(|set| &set.members).map(|index| &stack.objects[*index]);
         let has_new_path = |object: &Object| {

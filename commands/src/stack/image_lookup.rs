@@ -54,12 +54,14 @@ pub(super) async fn insist(
     {
         return best;
     }
+
     if !failed.is_timeout {
         return failed;
     }
     let Some(agent) = request.agents.first().or(agents.first()) else {
         return failed;
     };
+
     print::note(visible(&format!("{}: {}; pulling the image", request.image, failed.message)));
     match Box::pin(pull(master, &PullRequest { resolve_only: false, ..request_for(agent) })).await {
         Ok(()) => resolve(master, &PullRequest { prefer_stored: true, ..request_for(agent) }).await,

@@ -89,6 +89,7 @@ impl Service {
         };
         let has_same_name = live_name == image
             || (object.kind == Kind::Job && deployed.as_ref().is_some_and(|old| old.pin(image) == live_name));
+
         let label = object.definition.label(PIN_LABEL).unwrap_or_default();
         let is_pinned = is_tag(image) && !label.trim().eq_ignore_ascii_case("false");
         let is_known = |old: &ImageInfo| !old.platform.is_empty() && (!is_pinned || !old.digest.is_empty());
@@ -98,6 +99,7 @@ impl Service {
             Some(old) if is_pinned && !force => old.pin(image),
             _ => image.to_owned(),
         };
+
         Service {
             name: name.to_owned(),
             key: Key::of(object),
@@ -203,6 +205,7 @@ impl Images {
         let master = &clients.master;
         let apps = kept_images::fetch_apps(clients, &draft.name).await?;
         let selected = options.selection.resolve(project)?;
+
         let mut services = Vec::new();
         for name in project.services.keys() {
             let ids = ids(&draft.name, name);
@@ -213,6 +216,7 @@ impl Images {
                 Kind::Job => translation.deployed.get(name).filter(|deployed| deployed.job().is_some()),
                 _ => app.map(|app| &app.definition),
             };
+
             let is_selected = selected.contains(name.as_str());
             let image = object.definition.image();
             let is_pulled = is_selected && (options.pull || options.settings.pulled.contains(image));
@@ -231,6 +235,7 @@ impl Images {
         if agents.is_empty() {
             return Ok(Images(services));
         }
+
         let requests: Vec<_> = services
             .iter()
             .filter(|service| service.needs_stored())
@@ -241,6 +246,7 @@ impl Images {
             service.choice.image = found.image;
         }
         Box::pin(reuse_digests(master, inputs, &apps, &mut services)).await;
+
         // Images only add warnings to the diff of a new stack.
         let is_optional =
             options.is_diff && !options.strict && !options.pull && translation.deployed.is_empty();
@@ -250,6 +256,7 @@ impl Images {
             services.iter_mut().for_each(|service| service.is_skipped = true);
             return Ok(Images(services));
         };
+
         for service in services.iter_mut().filter(|service| service.needs_registry()) {
             let mut resolution = found[&service.wanted].clone();
             // After `compose pull`, the agents' copy is the image that the user wants.
@@ -340,6 +347,7 @@ impl Images {
                 app.set_resolved_image(&service.image, &service.info().unwrap_or_default());
             }
         }
+
         // Marathon must not look up the image of a directory, which may not be pushed yet.
         for directory in &stack.large_directories {
             if let Some(app) = stack.objects[directory.object].definition.app_mut() {
@@ -386,6 +394,7 @@ async fn reuse_digests(master: &Master, inputs: &Inputs<'_>, apps: &[LiveApp], s
     if !services.iter().any(is_new) {
         return;
     }
+
     let stack = &inputs.draft.name;
     let settings = &inputs.options.settings;
     let running = kept_images::running(master, stack, apps, settings.pull_secret.as_ref()).await;
@@ -395,6 +404,7 @@ async fn reuse_digests(master: &Master, inputs: &Inputs<'_>, apps: &[LiveApp], s
             service.wanted.clone_from(pinned);
         }
     }
+
     if running.is_empty() && services.iter().any(|service| is_new(service) && service.wanted != service.image)
     {
         let pulled = Vec::from_iter(forced.iter().map(String::as_str)).join(", ");
@@ -415,6 +425,7 @@ async fn look_up(master: &Master, inputs: &Inputs<'_>, services: &[Service]) -> 
             service.force;
     }
     let requests: Vec<PullRequest> = requests.into_values().collect();
+
     // `volumes` is `None` for an unreachable agent.
     let connected = inputs.agents.iter().filter(|state| state.volumes.is_some());
     let agents: &Vec<String> = &connected.map(|state| state.agent.id.clone()).collect();

@@ -80,6 +80,7 @@ pub(crate) async fn running(
             }),
         }
     }
+
     let stored = resolve_all(master, &requests).await;
     for (request, resolution) in requests.into_iter().zip(stored) {
         pinned.extend(resolution.image.map(|image| (request.path, image.pin(&request.image))));

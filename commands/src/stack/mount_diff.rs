@@ -50,6 +50,7 @@ fn replace(
     if old == new || !changes.iter().any(is_raw) {
         return;
     }
+
     changes.retain(|change| !is_raw(change));
     for field in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
         let [old, new] = match [old.get(field), new.get(field)] {
@@ -89,10 +90,12 @@ fn mounts(definition: &Definition) -> BTreeMap<String, Entry> {
             (_, Some(image)) => plain(format!("image {image}")),
             _ => plain(format!("host path {}{access}", volume.host_path.as_str())),
         };
+
         let path = volume.container_path.as_str();
         let copied = path.strip_prefix(SOURCE_PREFIX).map(|target| format!("files of {target}"));
         mounts.insert(copied.unwrap_or_else(|| format!("mount {path}")), entry);
     }
+
     let owners = definition.file_owners();
     let copies = definition.copied_directories();
     for (path, secret) in definition.secret_files() {
@@ -102,6 +105,7 @@ fn mounts(definition: &Definition) -> BTreeMap<String, Entry> {
         }
         let target = path.strip_suffix(SINGLE_FILE).map(|target| target.trim_end_matches('/'));
         entry.text += if target.is_some() { ", writable" } else { "" };
+
         let mut subpaths = copies.iter().filter(|(_, copy)| copy.only.is_some());
         let in_subpath = subpaths.find_map(|(target, copy)| {
             Some((target, copy.container_path(target, copy.path_of(target, Path::new(&path))?)))

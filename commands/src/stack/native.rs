@@ -139,6 +139,7 @@ impl Definitions {
                 self.refuse(node, &format!("/{field}"), why);
             }
         }
+
         let mut is_list = |field: &str| {
             let is_list = node.get(field).is_none_or(|list| matches!(list.value, NodeValue::List(_)));
             if !is_list {
@@ -152,6 +153,7 @@ impl Definitions {
         if node.get("id").is_some_and(|id| id.as_str().is_none()) {
             return self.refuse(node, "/id", "id: expected a string");
         }
+
         let id = parent.id.resolve(node.text("id").unwrap_or_default());
         let declared = node.list("dependencies").iter().filter_map(Node::as_str).map(|path| id.resolve(path));
         let dependencies = parent.dependencies.iter().cloned().chain(declared).collect();
@@ -172,6 +174,7 @@ impl Definitions {
                 format!("this {kind} needs a string as its {field}"),
             );
         };
+
         let id = if field == "id" { parent.id.resolve(name).to_string() } else { name.to_owned() };
         definition[field] = json!(id);
         if kind == Kind::App {
@@ -180,6 +183,7 @@ impl Definitions {
         if !matches!(definition["labels"], Value::Null | Value::Object(_)) {
             return self.refuse(node, "/labels", "labels: expected a map of names and values");
         }
+
         let mut definition = typed(kind, &definition);
         if !self.stack.name.is_empty() {
             definition.set_label(LABEL, &self.stack.name);

@@ -42,6 +42,7 @@ pub(super) fn complete(
         .iter()
         .filter_map(|object| object.definition.network()?.subnet.as_str().parse::<Subnet>().ok());
     taken.extend(explicit_subnets);
+
     for network in stack.objects.iter_mut().filter(|object| object.kind == Kind::Network) {
         // The translation derives the range from the static addresses, which may change while the network exists.
         if let Definition::Network(definition) = &mut network.definition
@@ -50,6 +51,7 @@ pub(super) fn complete(
         {
             definition.range.clear();
         }
+
         let problem = |why: &str| network.location.problem(format!("network {}: {why}", network.id));
         if let Some(deployed) = snapshot.find(network) {
             findings.errors.extend(difference(network, deployed).as_deref().map(problem));
@@ -60,6 +62,7 @@ pub(super) fn complete(
             }
             continue;
         }
+
         if needs_subnet(network, snapshot) {
             let previous = remembered.get(&network.id).and_then(|text| text.parse::<Subnet>().ok());
             let free = previous.filter(|previous| !taken.iter().any(|other| other.overlaps(*previous)));
@@ -79,6 +82,7 @@ pub(super) fn complete(
                 new.subnet = subnet.to_string().into();
             }
         }
+
         let parsed = serde_json::from_value::<OverlayNetwork>(network.definition.to_json());
         let checked = parsed
             .map_err(|error| error.to_string())
@@ -102,6 +106,7 @@ fn difference(network: &Object, deployed: &Deployed) -> Option<String> {
         Ok(desired) => desired,
         Err(why) => return Some(why.to_string()),
     };
+
     // Each entry has the field, whether the files set it, its current value, and the requested one.
     let settings = [
         ("subnet", requested.subnet.is_set(), current.subnet.text(), desired.subnet.to_string()),

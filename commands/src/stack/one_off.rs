@@ -42,10 +42,12 @@ pub(crate) fn prepare(
     let source = files::read(project, &named)?;
     let project = source.project().ok_or_else(|| usage("the files are not a Compose project"))?;
     let node = project.services.get(service).cloned().unwrap_or_default();
+
     let selection = ServiceSelection { named, no_deps, no_recreate: true, ..ServiceSelection::default() };
     let options = Options { selection, prune: false, is_one_off: true, ..Options::read(flags)? };
     let name = &source.name();
     let service_ids = ids(name, service);
+
     let mut prepared = None;
     let code = block_on(async {
         let clients = Clients::connect(flags).await?;
@@ -57,6 +59,7 @@ pub(crate) fn prepare(
             let object = object.context("the service is not in the stack")?.clone();
             plan.skipped.insert(object.id.clone());
             plan.former_kinds.retain(|key| !service_ids.contains(&key.id));
+
             // The record keeps the result and the settings of the last `apply`, if there was one.
             let records = clients.master.find_stacks(name).await?.unwrap_or_default();
             let is_new = records.iter().all(|record| record.last_result.is_none());
@@ -68,6 +71,7 @@ pub(crate) fn prepare(
                     })
                     .await?;
             }
+
             Box::pin(rollout::run(&clients, &plan, Wait::Healthy, false)).await?;
             prepared = Some(Prepared { object, node });
             let finish =

@@ -164,6 +164,7 @@ pub(crate) async fn warn_about(master: &Master, project: &Project, mut tasks: BT
     if tasks.is_empty() {
         return;
     }
+
     let build = BuildOptions { has_cluster_registry: true, ..BuildOptions::default() };
     let mounts = fetch_mount_facts(master, &stack_name(&project.name)).await;
     let options = translate::Options { build, mounts, ..translate::Options::default() };
@@ -174,11 +175,13 @@ pub(crate) async fn warn_about(master: &Master, project: &Project, mut tasks: BT
             stack.name_secret(entry, digest);
         }
     }
+
     for (service, task) in tasks {
         let paths = outdated_paths(project, &stack, &service, task);
         if paths.is_empty() {
             continue;
         }
+
         let names = Vec::from_iter(paths.iter().take(MAX_NAMED).map(String::as_str)).join(", ");
         let more = if paths.len() > MAX_NAMED {
             format!(" and {} more", paths.len() - MAX_NAMED)

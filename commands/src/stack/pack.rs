@@ -47,6 +47,7 @@ fn list(directory: &LargeDirectory) -> anyhow::Result<Entries> {
         check_limits(root_metadata.len(), 1)?;
         return Ok(Entries::from([(SINGLE_FILE.into(), root_metadata)]));
     }
+
     let mut entries = Entries::new();
     let mut unvisited = vec![PathBuf::new()];
     let mut bytes = 0;
@@ -67,6 +68,7 @@ fn list(directory: &LargeDirectory) -> anyhow::Result<Entries> {
                 "images reserve names that start with .wh.; rename {}",
                 path.display()
             );
+
             let metadata = entry.metadata()?;
             if metadata.is_dir() {
                 unvisited.push(path.clone());
@@ -144,6 +146,7 @@ fn write(
         // A directory's time changes with each new file, and would change all layers that have it.
         let has_time = has_times && !metadata.is_dir();
         header.set_mtime(if has_time { u64::try_from(metadata.mtime()).unwrap_or_default() } else { 0 });
+
         if metadata.is_symlink() {
             header.set_entry_type(EntryType::Symlink);
             archive.append_link(&mut header, &path, fs::read_link(&source)?)?;
@@ -159,6 +162,7 @@ fn write(
             ensure!(content.limit() == 0, "{} changed while it was read; try again", source.display());
         }
     }
+
     let mut hashing = archive.into_inner()?;
     hashing.flush()?;
     Ok(hashing.finish())
@@ -246,6 +250,7 @@ pub(super) fn image(
         )?;
         layers.push(Layer { digest, media_type: LAYER.to_owned(), blob: Blob::of_file(file)? });
     }
+
     let digests: Vec<&String> = layers.iter().map(|layer| &layer.digest).collect();
     let config = scratch.join("config");
     let architecture = platform.split('/').nth(1).unwrap_or("amd64");

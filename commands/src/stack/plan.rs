@@ -133,6 +133,7 @@ impl Plan {
         lines.extend(self.new_claim.iter().map(NewClaim::describe));
         lines.extend(self.separation.widenings.iter().map(Widening::describe));
         lines.extend(self.former_kinds.iter().map(|key| format!("- {key}")));
+
         for (object, action) in self.steps() {
             let key = Key::of(object);
             match action {
@@ -149,6 +150,7 @@ impl Plan {
                 }
             }
         }
+
         lines.extend(self.predecessors.iter().map(|Predecessor { stop, successor, .. }| {
             format!("~ {}: stops before {successor} starts, to free its volumes and ports", stop.key)
         }));
@@ -289,6 +291,7 @@ pub(super) fn order_jobs(
         deployed_jobs.map(|(key, job)| (key.id.as_str(), &job.definition)).collect();
     jobs.extend(indexes.iter().map(|(name, index)| (*name, &stack.objects[*index].definition)));
     let (sorted, cyclic) = sort_jobs(&jobs);
+
     for job in indexes.values().map(|index| &stack.objects[*index]) {
         let mut refuse =
             |why: String| findings.errors.push(job.location.problem(format!("job {}: {why}", job.id)));

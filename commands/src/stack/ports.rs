@@ -110,6 +110,7 @@ fn wishes(stack: &Stack, snapshot: &Snapshot) -> Vec<Wish> {
                 tries: 0,
                 obstacle: None,
             };
+
             // A mapping starts from the port that was deployed for the same request, which may be a substitute.
             // A release has its own substitutes.
             let request = Published { port: first.requested, ..first };
@@ -125,6 +126,7 @@ fn wishes(stack: &Stack, snapshot: &Snapshot) -> Vec<Wish> {
             wishes.push(wish);
         }
     }
+
     wishes.sort_by_key(|wish| !wish.is_deployed);
     wishes
 }
@@ -256,17 +258,20 @@ pub(super) async fn assign(
     if wishes.is_empty() {
         return Ok(Assignment::default());
     }
+
     let assignment = match project {
         Some(project) => {
             Box::pin(default_route::assign(clients, stack, snapshot, project, options, findings)).await?
         }
         None => Assignment::default(),
     };
+
     let Permissions { policy, .. } =
         master.get(&format!("/access/may?path=/{}", escape(&stack.name))).await?;
     let is_restricted = policy.is_some_and(|policy| !policy.restrictions().allows(Rule::HostNetwork));
     let servers = clients.servers.clone();
     let mut usage = Usage { is_restricted, servers, ..Usage::of(stack, snapshot, options.prune) };
+
     let services: BTreeMap<String, &str> = project
         .into_iter()
         .flat_map(|project| project.services.keys())
@@ -275,6 +280,7 @@ pub(super) async fn assign(
     let service_of = |id: &str| {
         services.get(id).copied().unwrap_or_else(|| id.rsplit('/').next().unwrap_or(id)).to_owned()
     };
+
     let moved = wishes.iter().filter(|wish| wish.has_substitute());
     let requested_names: Vec<String> =
         moved.flat_map(|wish| wish.requested().map(|port| wish.name(port))).collect();
@@ -284,12 +290,14 @@ pub(super) async fn assign(
         options.selection.recreates(&service_of(&wish.id))
             || snapshot.find(&stack.objects[wish.object]).is_some_and(Deployed::is_stopped)
     });
+
     // Repeats until the agents have been asked about every candidate.
     while !usage.choose(&mut wishes).is_empty() {
         let port_names: Vec<String> = wishes.iter().flat_map(Wish::names).collect();
         reports = ask(master, agents, &port_names).await;
         usage.learn(port_names, &reports);
     }
+
     for wish in &wishes {
         store(stack, wish, &service_of(&wish.id), findings);
         pin_to_address(stack, wish, snapshot, &reports, findings);
@@ -319,6 +327,7 @@ fn pin_to_address(
     let app = &mut stack.objects[wish.object];
     let port = wish.ports[0];
     let Some(address) = port.address.filter(|ip| !ip.is_loopback() && !ip.is_unspecified()) else { return };
+
     let name = wish.name(port);
     let owners = reports.iter().filter(|(_, report)| report.local.contains(&name));
     let owners: Vec<&str> = owners.map(|(host, _)| host.as_str()).collect();
@@ -328,6 +337,7 @@ fn pin_to_address(
     let problem = |why: &str| {
         app.location.problem(format!("{}: port {} is not published on {address}, {why}", wish.id, port.port))
     };
+
     let host = match (&owners[..], unreachable_pin) {
         (&[host], _) | ([], Some(host)) => host,
         ([], None) => {
@@ -336,6 +346,7 @@ fn pin_to_address(
         }
         _ => return,
     };
+
     if let Some(pinned_host) = app.definition.pinned_host() {
         if pinned_host != host {
             let why = format!("which is on {host}, since the service must run on {pinned_host}");
@@ -366,6 +377,7 @@ fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings)
             labels.insert(REQUESTED_LABEL.to_owned(), requested.to_string().into());
         }
     }
+
     if port == requested {
         return;
     }
@@ -375,6 +387,7 @@ fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings)
             app.id
         )));
     };
+
     let headline = format!("{}: port {requested} {}", app.id, obstacle.cause);
     if wish.tries > MAX_SUBSTITUTES {
         return findings.errors.push(
@@ -386,6 +399,7 @@ fn store(stack: &mut Stack, wish: &Wish, service: &str, findings: &mut Findings)
         // The substitute is expected, and is printed with the service's addresses.
         return;
     }
+
     let advice = match (requested, &obstacle.remedy) {
         (80 | 443, _) => {
             let router = app.id.trim_start_matches('/').replace(['/', '.'], "-");

@@ -88,6 +88,7 @@ impl Options {
             plan_flags.pull_secret.text().filter(is_set).map(str::parse::<SecretPath>).transpose();
         let pull_secret =
             pull_secret.map_err(|why| plan_flags.pull_secret.invalid_value("…", why.to_string()))?;
+
         Ok(Options {
             prune: plan_flags.prune.get()?,
             adopt: plan_flags.adopt.get()?,
@@ -178,6 +179,7 @@ pub(super) async fn define(
             });
         }
     };
+
     let name = stack_name(&project.name);
     let permissions: Permissions =
         clients.master.get(&format!("/access/may?path=/{}", escape(&name))).await?;
@@ -189,6 +191,7 @@ pub(super) async fn define(
     let mut stack = translate(project, &translation).map_err(|problems| invalid(problems.0))?;
     // This warning is printed now, not with the findings, since the first refused request ends the command.
     access::advise(&name, permissions.roles.as_deref().unwrap_or_default()).into_iter().for_each(warn);
+
     let mut findings = Findings::default();
     let images = loop {
         let inputs = images::Inputs { project, draft: &stack, translation: &translation, agents, options };
@@ -204,11 +207,13 @@ pub(super) async fn define(
             break images;
         }
     };
+
     images.pin(&mut stack);
     options.selection.complete(&mut stack, project, snapshot)?;
     removal::label_external_volumes(&mut stack);
     findings.warnings.append(&mut stack.warnings);
     findings.notes.append(&mut stack.notes);
+
     let mut passwords = Passwords::default();
     project.environment.iter().for_each(|(name, value)| passwords.add(name, value));
     Ok(Defined {
@@ -265,10 +270,12 @@ async fn validate(
         tokio::join!(Box::pin(Snapshot::fetch(clients)), Box::pin(fetch_from_master));
     let mut snapshot = snapshot?;
     let (records, agents, stack_records) = master_state?;
+
     // `find_stacks` gives `None` if the master is too old to keep records of stacks.
     let is_old_cluster = stack_records.is_none();
     let mut record = stack_records.unwrap_or_default().pop().unwrap_or_default();
     record.settings.volumes.retain(|path| !needs_agents || records.all().any(|volume| volume.path == *path));
+
     let origin = origin::of(source);
     let is_deployed = snapshot.owned_by(&name).next().is_some();
     // Native definitions may reuse the name of a deleted project if they leave its volumes alone.
@@ -281,6 +288,7 @@ async fn validate(
             record.settings.volumes.clear();
         }
     }
+
     let exists = is_deployed || !record.settings.volumes.is_empty();
     if exists
         && !options.adopt
@@ -292,6 +300,7 @@ async fn validate(
             visible(other_origin)
         );
     }
+
     if exists
         && record.origin.directory != origin.directory
         && let Some(last) = &record.last_result
@@ -303,6 +312,7 @@ async fn validate(
         );
         command_line::print::note(visible(&text));
     }
+
     record.settings.rollback_target = None;
     let lacks_subpaths =
         !records.list.mounts_subpaths || agents.iter().any(|state| state.mounts_subpaths == Some(false));
@@ -310,6 +320,7 @@ async fn validate(
     snapshot.volumes = records.all().map(|record| record.path.clone()).collect();
     let (mut plan, mut findings) =
         Box::pin(choose_mounts(clients, source, &mut options, &mut snapshot, &agents, &records)).await?;
+
     volume_owners::spare_foreign(master, &mut plan.removal, &plan.stack, &snapshot, &records).await?;
     note_unlimited(&plan, &options, &mut findings);
     let fetched_records = needs_agents.then_some(&records);
@@ -324,6 +335,7 @@ async fn validate(
     Box::pin(super::replica_volumes::check_scheduler(&clients.marathon, &plan, &mut findings)).await;
     Box::pin(super::outdated_secrets::check_newer(clients, &plan, &mut findings)).await;
     super::mount_points::check(&plan.stack, &mut findings);
+
     plan.origin = origin;
     if let Some(mounts) = &plan.stack.mounts {
         plan.settings.mounts.clone_from(mounts);
@@ -336,6 +348,7 @@ async fn validate(
             plan.settings.volumes.insert(volume.path.clone());
         }
     }
+
     let work =
         source.project().map(|project| Work::select(&plan.stack, project, &options, &agents, &mut findings));
     Ok((plan, findings, work.transpose()?.unwrap_or_default()))
@@ -378,6 +391,7 @@ async fn choose_rules(
     let Some(project) = source.project() else {
         return Box::pin(draft(clients, source, options, snapshot, agents, records)).await;
     };
+
     let has_old_agent = agents.iter().any(|state| state.keeps_files == Some(false));
     let newest = options
         .is_old_cluster
@@ -388,6 +402,7 @@ async fn choose_rules(
     } else {
         earlier_rules::candidates(project, snapshot, options)
     };
+
     // Plans again until none of the services that keep their earlier rules is replaced.
     loop {
         options.earlier.clone_from(&unchanged.earlier);
@@ -427,6 +442,7 @@ async fn draft(
     images.check(options, agents, &mut findings);
     snapshot.match_job_names(&stack);
     let snapshot = &*snapshot;
+
     // A release has the pull secret with which it was deployed.
     if !matches!(source, Source::Release(_))
         && let Some(secret) =
@@ -434,6 +450,7 @@ async fn draft(
     {
         super::pull_secret::add(&mut stack, &secret);
     }
+
     snapshot.check_jobs(&stack, options.prune)?;
     plan::check_ownership(&stack, snapshot, options.adopt, &mut findings);
     plan::keep_counts(&mut stack, snapshot);
@@ -443,6 +460,7 @@ async fn draft(
     if matches!(source, Source::Native(_)) {
         unrecognized::keep_generations(&mut stack, snapshot);
     }
+
     let addresses =
         Box::pin(choose_addresses(clients, &mut stack, snapshot, source, options, &mut findings)).await?;
     let mut assignment = Assignment::default();
@@ -454,10 +472,12 @@ async fn draft(
         super::firewall::check(&clients.master, &stack, agents, &mut findings).await;
         super::requirements::check_agents(&stack, agents, !clients.is_joined, &mut findings);
     }
+
     let hosts =
         Box::pin(Hosts::fetch(clients, &stack, snapshot, agents, options.settings.hosts.clone())).await?;
     let cluster = placement::Cluster { snapshot, agents, records, hosts: &hosts };
     let placed = placement::place(&mut stack, cluster, options.force, &mut findings);
+
     let directories = super::project_files::list(&stack, source.project());
     let secrets = secrets::resolve(&clients.master, &mut stack, &mut findings).await?;
     let located = Located { stack: &stack, nodes: &nodes };
@@ -466,6 +486,7 @@ async fn draft(
         let located = Located { stack: &stack, nodes: &nodes };
         changes = dry_run::compare(clients, located, snapshot, &secrets, &mut Findings::default()).await?;
     }
+
     let mut plan = Plan {
         stack,
         volumes: placed.volumes,
@@ -481,6 +502,7 @@ async fn draft(
     plan.settings.hosts.extend(placed.hosts);
     plan.settings.addresses = addresses;
     plan.settings.pulled.extend(images.moved_for_jobs());
+
     plan.unrecognized = unrecognized::restart(&mut plan.stack, &changes);
     add_actions(&mut plan, changes, snapshot);
     if let Some(project) = source.project() {
@@ -501,6 +523,7 @@ async fn draft(
     let comparison =
         super::project_files::Comparison { stack: &plan.stack, snapshot, agents, options, directories };
     plan.files = Box::pin(super::project_files::check(&clients.master, comparison, &mut findings)).await;
+
     for object in Vec::from_iter(
         plan.files
             .iter()
@@ -534,6 +557,7 @@ fn add_removals(
             }
         }
     }
+
     plan.predecessors = succession::predecessors(stack, snapshot, &leftovers, options.prune, findings);
     if !options.prune {
         let reported = leftovers.drain(..).filter(|key| !snapshot.objects[key].is_stopped());
@@ -541,11 +565,13 @@ fn add_removals(
             |key| Location::default().problem(format!("{key} is no longer in the files; --prune removes it"));
         findings.notes.extend(reported.map(note));
     }
+
     succession::drop_claim_warnings(&leftovers, findings);
     plan.job_order = plan::order_jobs(stack, snapshot, &leftovers, findings);
     let running = plan::running(stack, snapshot);
     let is_blocker = |key: &&Key| running.iter().any(|deployment| deployment.affects(&key.id));
     plan.blockers = leftovers.iter().filter(is_blocker).map(|key| Stop::of(key, snapshot)).collect();
+
     let selection = Selection { keys: leftovers, stack, is_stack_kept: true, destroys: options.volumes };
     plan.removal = Removal::plan(&selection, snapshot, agents);
     plan.is_resumed = !running.is_empty();

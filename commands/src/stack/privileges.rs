@@ -30,10 +30,12 @@ pub(super) async fn check(master: &Master, plan: &Plan, agents: &[AgentState], f
     if objects.is_empty() {
         return;
     }
+
     let mut answers = Vec::new();
     for agents in agents.chunks(MAX_PARALLEL) {
         answers.extend(join_all(agents.iter().map(|state| ask(master, state, &needs))).await);
     }
+
     for (index, object) in objects.into_iter().enumerate() {
         let mut volumes = object.definition.named_volumes();
         volumes.retain(|path| agents.iter().any(|state| state.has_volume(path)));
@@ -42,6 +44,7 @@ pub(super) async fn check(master: &Master, plan: &Plan, agents: &[AgentState], f
                 && state.agent.meets_all(object.definition.constraints())
                 && volumes.iter().all(|path| state.has_volume(path))
         });
+
         // `None` as soon as one agent allows everything, or hasn't answered. The schedulers report what no flag allows.
         let refusals: Option<Vec<String>> = eligible
             .map(|(state, answer)| {

@@ -96,6 +96,7 @@ fn of_large(stack: &Stack, large: &LargeDirectory) -> Option<Directory> {
     let inside = mounts
         .chain(definition.secret_files().into_keys())
         .filter_map(|path| Some(Path::new(&path).strip_prefix(&large.target).ok()?.to_str()?.to_owned()));
+
     let top = large.only.clone().unwrap_or_default();
     let except = inside
         .filter(|path| !path.is_empty())
@@ -140,6 +141,7 @@ async fn compare(
         Some(large) => background::spawn_blocking(move || pack::hashes(&large)).await??,
         None => listing.files.clone().into_iter().collect(),
     };
+
     let empty = Listing { files: BTreeMap::new(), ..listing.clone() };
     let mut conflicts = empty.clone();
     // An older agent takes a small directory only as a whole, and a batch is larger than that.
@@ -148,6 +150,7 @@ async fn compare(
         let conflicting: Vec<String> = request(master, agent, "compare", volume, &part).await?;
         conflicts.files.extend(conflicting.iter().filter_map(|file| part.files.remove_entry(file)));
     }
+
     let mut dropped = Dropped::default();
     if state.keeps_files == Some(true) {
         let project = files.iter().map(|(path, _)| path.as_str()).collect();
@@ -158,6 +161,7 @@ async fn compare(
             dropped = copied.compare(&project, &empty.directory);
         }
     }
+
     Ok(FileChanges {
         object: directory.object,
         agent: agent.clone(),
@@ -232,6 +236,7 @@ pub(super) async fn check(
     let is_unchanged = |directory: &Directory| {
         directory.large.as_ref().is_some_and(|large| large.deployed.as_ref() == Some(&large.image))
     };
+
     let mut all_changes = Vec::new();
     for directory in directories.into_iter().filter(|directory| overwrites || !is_unchanged(directory)) {
         let object = &stack.objects[directory.object];
@@ -247,6 +252,7 @@ pub(super) async fn check(
                     state.agent.hostname
                 )));
             }
+
             let changes = match compare(master, state, directory, overwrites).await {
                 Ok(changes) => changes,
                 // The agent never overwrites a file that a container has changed, so nothing is at risk.

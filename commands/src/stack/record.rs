@@ -73,6 +73,7 @@ impl<'a> Lease<'a> {
                 ) => return Ok(()),
                 Err(error) => return Err(error.into()),
             }
+
             // Wait until the holder has released the lease, and then try again.
             let mut outage = Outage::default();
             loop {
@@ -144,6 +145,7 @@ impl<'a> Lease<'a> {
                 StackChange::Release
             }
         };
+
         let (change, result) = tokio::select! {
             result = work => match result {
                 Ok(change) => (change, Ok(ExitCode::SUCCESS)),
@@ -157,6 +159,7 @@ impl<'a> Lease<'a> {
             }
             error = self.renew() => return Err(error.into()),
         };
+
         self.release(change).await;
         result
     }

@@ -79,9 +79,11 @@ impl Removal {
                 }
             }
         }
+
         // Children go first: Chronos gives them the schedule of a deleted parent.
         let jobs = sort_jobs(&jobs).0.into_iter().rev().map(|name| Key::new(Kind::Job, name));
         removal.deleted.splice(0..0, jobs);
+
         let staying = staying(selection, snapshot);
         for key in selection.keys.iter().filter(|key| key.kind == Kind::Network) {
             match staying.iter().find(|(_, workload)| uses_network(workload, &key.id)) {
@@ -89,6 +91,7 @@ impl Removal {
                 None => removal.deleted.push(key.clone()),
             }
         }
+
         removal.add_replica_volumes(selection, &staying, agents);
         removal.add_named_volumes(selection, snapshot, &staying, agents);
         removal
@@ -152,6 +155,7 @@ impl Removal {
             // The files still name the volumes of a stack that was deleted before.
             paths.extend(defined.clone().flat_map(|workload| snapshot.data_of(workload)));
         }
+
         let external: BTreeSet<&str> = removed
             .chain(defined)
             .flat_map(|workload| workload.label(EXTERNAL_LABEL).unwrap_or_default().split(','))
@@ -160,6 +164,7 @@ impl Removal {
             .iter()
             .flat_map(|(key, workload)| workload.named_volumes().into_iter().map(move |path| (path, key)))
             .collect();
+
         paths.retain(|path| replica_of(path).is_none());
         let mut spared = BTreeSet::new();
         for path in &paths {
@@ -173,6 +178,7 @@ impl Removal {
             }
             spared.insert(path.clone());
         }
+
         let paths = &paths - &spared;
         if !selection.destroys {
             if !self.deleted.is_empty() {
@@ -180,6 +186,7 @@ impl Removal {
             }
             return;
         }
+
         // Nothing tells whether a volume without a definition was the stack's own, or external.
         let directory = format!("/{}", selection.stack.name);
         let is_leftover = |path: &&String| {
@@ -193,6 +200,7 @@ impl Removal {
             .filter(is_leftover)
             .cloned()
             .collect();
+
         if paths.is_empty() {
             return;
         }

@@ -264,6 +264,7 @@ pub(super) async fn assign(
     if ports.is_empty() {
         return Ok(Assignment::default());
     }
+
     let mut services = BTreeMap::new();
     for name in options.selection.resolve(project)? {
         // `compose run` deploys only the dependencies of its service.
@@ -273,6 +274,7 @@ pub(super) async fn assign(
         let [id, _] = ids(&stack.name, name);
         services.insert(id, name);
     }
+
     let Some(ingress) = fetch_ingress(clients, stack).await? else {
         note_old_leader(stack, snapshot, options, &services, findings);
         return Ok(Assignment::default());
@@ -280,6 +282,7 @@ pub(super) async fn assign(
     if !ports.iter().any(|port| ingress.ports.contains(&port.number)) {
         return Ok(Assignment::default());
     }
+
     let facts = Facts::fetch(&clients.master, ingress, stack, snapshot).await?;
     Ok(Chooser { facts, snapshot, options, services }.choose(stack, findings))
 }
@@ -303,6 +306,7 @@ fn note_old_leader(
                 ports.push(port.number);
             }
         }
+
         if !ports.is_empty() && (snapshot.find(app).is_none() || options.selection.recreates(service)) {
             findings.notes.push(app.location.problem(format!(
                 "{}: traffic on {} of the ingress doesn't reach it, because the leading server is too old for default \
@@ -344,6 +348,7 @@ impl Chooser<'_> {
         let has_claim = self.has_claim(&owner);
         let is_team = self.facts.ingress.is_team;
         let mut assignment = Assignment::default();
+
         for object in 0..stack.objects.len() {
             let Some(service) = self.services.get(&stack.objects[object].id) else { continue };
             let mut ports = tcp_ports(&stack.objects[object].definition);
@@ -354,6 +359,7 @@ impl Chooser<'_> {
                     Some(obstacle) => Some(self.describe(obstacle, stack, service, port.number)),
                     None => self.describe_catch_all(stack, port.number),
                 };
+
                 let app = &mut stack.objects[object];
                 match remark {
                     Some(remark) => {
@@ -364,6 +370,7 @@ impl Chooser<'_> {
                 if obstacle.is_some() {
                     continue;
                 }
+
                 let key = label_key(port.number);
                 let value = app.definition.label(&key).map_or_else(|| port.index.to_string(), str::to_owned);
                 app.definition.set_label(&key, &value);
@@ -395,11 +402,13 @@ impl Chooser<'_> {
         if port.has_address {
             return Some(Obstacle::HostAddress);
         }
+
         let owner = owner_of(stack);
         let has_claim = self.has_claim(&owner);
         if has_claim && self.is_deployed_with(app, port.number) {
             return None;
         }
+
         if let Some(rival) = self.rival(stack, app, port.number) {
             return Some(Obstacle::Holder(rival));
         }
@@ -407,6 +416,7 @@ impl Chooser<'_> {
         if !has_claim && let Some(holder) = self.facts.holders.last() {
             return Some(Obstacle::Holder(holder.clone()));
         }
+
         let is_allowed = if has_claim { self.facts.may_edit_owner } else { self.facts.is_admin };
         if !is_allowed {
             return Some(Obstacle::NotAdmin);

@@ -56,6 +56,7 @@ pub(super) fn find_losses<'a>(objects: &[&'a Object], snapshot: &Snapshot) -> Ve
     let routes: Vec<Exposure> = objects.iter().flat_map(|object| http_routes(&object.definition)).collect();
     let whole = routes.iter().filter(|route| route.paths.iter().any(|path| path.text() == "/"));
     let whole_hosts: BTreeSet<&HostPattern> = whole.flat_map(|route| &route.hosts).collect();
+
     let mut losses = Vec::new();
     for &object in objects {
         let routes = http_routes(&object.definition);
@@ -70,6 +71,7 @@ pub(super) fn find_losses<'a>(objects: &[&'a Object], snapshot: &Snapshot) -> Ve
             }
         }
     }
+
     // Reading the labels of all apps takes a while in a large cluster.
     if !losses.is_empty() {
         let deployed = snapshot.objects.values().flat_map(|deployed| http_routes(&deployed.definition));
@@ -96,6 +98,7 @@ pub(super) fn describe(
                 None => Some("another project"),
             }
         })?;
+
     Some(match loss {
         Loss::AllHttps => format!(
             "its route without a host name stops all HTTPS connections to the default route of {victim}; give the route \

@@ -211,12 +211,14 @@ pub(super) fn place(stack: &mut Stack, cluster: Cluster<'_>, force: bool, findin
         paths.map(str::to_owned).collect(),
         [host_sets().map(|set| set.cpus).sum(), host_sets().map(|set| set.mem).sum()],
     );
+
     let map = records.to_map();
     let home = cluster.find_home(stack, &map);
     let mut placer = Placer { agents, hosts, home, at_home, map, force, promised: BTreeMap::new() };
     let given_up = replica_volumes::check(stack, snapshot, agents, &mut placer.map, force, findings);
     let mut placed = Placed { given_up, ..Placed::default() };
     let has_errors = !findings.errors.is_empty();
+
     for (index, set) in sets.iter().enumerate() {
         let members: Vec<&Object> = set.members.iter().map(|member| &stack.objects[*member]).collect();
         let pinned = members.iter().find_map(|member| cluster.host_of(member));
@@ -225,6 +227,7 @@ pub(super) fn place(stack: &mut Stack, cluster: Cluster<'_>, force: bool, findin
         let deployed = members.iter().filter_map(|member| snapshot.find(member));
         let mounted = deployed.flat_map(|old| old.definition.named_volumes()).collect();
         let demand = Demand { set, members, mounted, pinned, uses_host: uses_host(set) };
+
         let state = match placer
             .choose(&demand)
             .and_then(|state| placer.check_host(&demand, state, cluster, findings))
@@ -248,6 +251,7 @@ pub(super) fn place(stack: &mut Stack, cluster: Cluster<'_>, force: bool, findin
                 continue;
             }
         };
+
         let host = &state.agent.hostname;
         let written = demand.members.iter().flat_map(|member| member.definition.written_host_paths());
         placed.hosts.extend(written.map(|path| (path.to_owned(), host.clone())));
@@ -266,6 +270,7 @@ pub(super) fn place(stack: &mut Stack, cluster: Cluster<'_>, force: bool, findin
                 }
             }
         }
+
         // All members are pinned. If the set needs no pin, only the members that were deployed with this pin keep it.
         let unpinned = if needs_pin {
             Vec::new()
@@ -327,6 +332,7 @@ impl<'a> Placer<'a> {
         }) {
             return if accepts(set, pinned_agent) { Ok(pinned_agent) } else { Err(excluded(pinned_agent)) };
         }
+
         let volume_holder = self.find_holder(demand)?;
         let new_volumes: Vec<_> =
             set.volumes.iter().filter(|volume| self.map.copies(&volume.path).is_empty()).collect();
@@ -346,6 +352,7 @@ impl<'a> Placer<'a> {
         {
             return Err(Obstacle::Unscanned { path: volume.path.clone() }.into());
         }
+
         let pinned_agent = pinned_agent.filter(|pinned_agent| {
             accepts(set, pinned_agent) && (pinned_agent.volumes.is_some() || new_volumes.is_empty())
         });
@@ -386,6 +393,7 @@ impl<'a> Placer<'a> {
                 }
                 note(format!("{id} now runs on {host}; what it has written to {path} stays on {data_host}"));
             }
+
             for (path, _) in member.definition.host_paths().filter(|(_, is_writable)| !is_writable) {
                 if self.hosts.find(state, path) == Some(HostPath::Missing)
                     && !matches!(path, "/etc/localtime" | "/etc/timezone")
@@ -393,6 +401,7 @@ impl<'a> Placer<'a> {
                     note(format!("{id}: {host} has no {path}, so an empty directory is mounted"));
                 }
             }
+
             for path in member.definition.written_host_paths() {
                 let has_files = |agent: &&AgentState| self.hosts.find(agent, path) == Some(HostPath::Present);
                 if matches!(self.hosts.find(state, path), Some(HostPath::Missing | HostPath::Empty))
@@ -404,6 +413,7 @@ impl<'a> Placer<'a> {
                     ));
                 }
             }
+
             if home != host && cluster.snapshot.find(member).is_none() {
                 note(format!("{id} runs on {host}, apart from the services that use the host {home}"));
             }
@@ -425,6 +435,7 @@ impl<'a> Placer<'a> {
             mounts: set.volumes.iter().map(|volume| (volume.path.clone(), false)).collect(),
             terms: Terms::single(),
         };
+
         // New shared volumes must be where the replicas have their own.
         for member in &demand.members {
             volume_demand
@@ -444,6 +455,7 @@ impl<'a> Placer<'a> {
                     .map(|path| (path, false)),
             );
         }
+
         let is_accepted =
             |copy: &VolumeRecord| self.agent(&copy.agent_id).is_none_or(|state| accepts(set, state));
         let is_pinned = |copy: &VolumeRecord| Some(copy.host.as_str()) == demand.pinned && is_accepted(copy);
@@ -451,6 +463,7 @@ impl<'a> Placer<'a> {
         self.map.exclude(&mut volume_demand, |copy| {
             !is_accepted(copy) || (!is_pinned(copy) && self.map.copies(&copy.path).iter().any(is_pinned))
         });
+
         let placement = self.map.place(&volume_demand).map_err(|obstacle| match obstacle {
             Obstacle::Scattered(places) => PlacementError::Scattered(places),
             other => PlacementError::Obstacle(other),
@@ -483,6 +496,7 @@ impl<'a> Placer<'a> {
                 && set.ports.iter().all(|port| total.has_port(*port))
                 && paths.all(|path| state.allows_host_path(path) != Some(false))
         };
+
         let top = demand.members[0].definition.path().top();
         let role = top.as_ref().map_or("", |top| top.as_str().trim_start_matches('/'));
         let rank = |state: &AgentState| {
@@ -496,6 +510,7 @@ impl<'a> Placer<'a> {
             let (all_paths, home_needs) = &self.at_home;
             let needs = if demand.uses_host { *home_needs } else { [set.cpus, set.mem] };
             let has_room = cpus >= needs[0] && mem >= needs[1] && !set.ports.iter().any(is_taken);
+
             let has_content = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Present);
             let is_empty_path = |path: &&str| self.hosts.find(state, path) == Some(HostPath::Empty);
             let member_paths = || demand.members.iter().flat_map(|member| host_paths(member));
@@ -513,6 +528,7 @@ impl<'a> Placer<'a> {
             ];
             (order, mem)
         };
+
         // The last of equal agents wins, so the list is reversed.
         let best = self.agents.iter().rev().filter(fits).max_by(|a, b| {
             let (a, b) = (rank(a), rank(b));
@@ -523,6 +539,7 @@ impl<'a> Placer<'a> {
             mem: command_line::print::plain(set.mem),
             members: demand.members.iter().map(|member| member.id.as_str()).collect::<Vec<_>>().join(", "),
         })?;
+
         self.promised.entry(&best.agent.id).or_default().push(set.clone());
         Ok(best)
     }

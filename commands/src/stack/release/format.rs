@@ -250,6 +250,7 @@ fn capture_object(
     if planned.is_none() && (is_retired(deployed) || is_one_shot(&deployed.definition)) {
         return None;
     }
+
     let one_shot = planned.is_some_and(|job| job.one_shot || is_one_shot(&job.definition));
     let definition = match (key.kind, planned) {
         _ if one_shot => json!({"name": key.id}),
@@ -262,6 +263,7 @@ fn capture_object(
         (Kind::Job, None) => without_status(deployed.definition.to_json()),
         (Kind::Network, _) => capture_network(deployed, planned)?,
     };
+
     let last_phase = stack.objects.iter().map(|object| object.phase).max().unwrap_or_default();
     let ports = stack.fixed_host_ports.iter().filter(|fixed| Some(fixed.object) == index);
     let traits = Traits {
@@ -356,6 +358,7 @@ fn capture_set(stack: &Stack, set: &PlacementSet, objects: &[StoredObject]) -> O
     if members.is_empty() {
         return None;
     }
+
     let volumes = set.volumes.iter().filter(|volume| mounted.contains(&volume.path));
     Some(StoredSet {
         members,

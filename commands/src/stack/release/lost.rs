@@ -45,10 +45,12 @@ pub(in crate::stack) fn check_volumes(restored: &Restored, current: &Current) ->
         if count_when_started(&definition) == Count::Number(0) {
             continue;
         }
+
         let deployed = current.snapshot.objects.get(&object.key());
         if object.traits.is_resident && deployed.is_none() {
             reasons.insert(format!("{} was deleted with its persistent volumes; {REDEPLOY}", object.key()));
         }
+
         let mounted = deployed.map(|deployed| deployed.definition.named_volumes()).unwrap_or_default();
         let provisional = definition.provisional_volumes();
         // The replicas that the release had, and that start again.
@@ -75,6 +77,7 @@ pub(in crate::stack) async fn check_plan(
 ) -> anyhow::Result<()> {
     let mut reasons: BTreeSet<String> =
         plan.volumes.iter().map(|volume| describe_volume(&volume.path)).collect();
+
     let replaced: BTreeSet<Key> =
         plan.steps().filter(|(_, action)| action.replaces()).map(|(object, _)| Key::of(object)).collect();
     let mut images = BTreeSet::<String>::new();
@@ -83,12 +86,14 @@ pub(in crate::stack) async fn check_plan(
         images.extend(object.traits.images.iter().cloned());
         copies.extend(object.typed().secret_files().into_values().map(|file| file.source));
     }
+
     copies.retain(|path| without_digest(path).is_some());
     if !copies.is_empty() {
         let stored = clients.master.get::<SecretList>("/secrets").await?.secrets;
         copies.retain(|path| !stored.iter().any(|secret| secret.path == *path && secret.problem.is_none()));
     }
     reasons.extend(copies.iter().map(|path| format!("its file {path} was pruned or deleted; {REDEPLOY}")));
+
     for image in images {
         if Box::pin(is_missing(clients, &image)).await {
             reasons.insert(format!(
@@ -118,6 +123,7 @@ pub(super) fn outside_lookups(plan: &Plan) -> Vec<PullRequest> {
         if !is_new || name.is_empty() || split(name).is_some() {
             continue;
         }
+
         let image = definition.app().and_then(|app| app.resolved_image(name)).unwrap_or_default().pin(name);
         let request = PullRequest {
             image: image.clone(),

@@ -81,6 +81,7 @@ pub(super) async fn keep(clients: &Clients, lease: &Lease<'_>, plan: &Plan, outc
     if !lease.is_held() {
         return;
     }
+
     let kept = async {
         let release = Box::pin(capture(clients, plan)).await?;
         // The apply has waited only for the selected services.
@@ -90,6 +91,7 @@ pub(super) async fn keep(clients: &Clients, lease: &Lease<'_>, plan: &Plan, outc
         let new = NewRelease { digest: release.digest(), is_good, content: json!(release) };
         anyhow::Ok(lease.update(StackChange::KeepRelease(new)).await?)
     };
+
     let Err(error) = Box::pin(kept).await else { return };
     let why = match error.downcast_ref::<Error>() {
         // An older master fails to parse the request.

@@ -55,6 +55,7 @@ impl RestartRelease {
         if !has_succeeded && !Box::pin(current.runs(clients, &restored)).await? {
             return Ok(None);
         }
+
         let mut plan = Plan {
             stack: restored.stack.clone(),
             is_compose: restored.is_compose(),
@@ -69,6 +70,7 @@ impl RestartRelease {
             }
         }
         restored.adapt(&mut plan);
+
         let mut commit = newest.commit;
         if !commit.is_empty() && !commit.ends_with(DIRTY_SUFFIX) {
             commit.push_str(DIRTY_SUFFIX);

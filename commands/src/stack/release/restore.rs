@@ -56,6 +56,7 @@ impl Restored {
         for object in &stored {
             add_object(&mut stack, object, &location);
         }
+
         current.snapshot.match_job_names(&stack);
         let current = &*current;
         if release.is_compose {
@@ -63,6 +64,7 @@ impl Restored {
             separation::keep_deployed(&mut stack, &current.snapshot, current.record.settings.separation);
         }
         addresses::keep_deployed(&mut stack, &current.snapshot);
+
         let mut notes = Vec::new();
         let is_stopped = is_stack_stopped(current);
         for (object, stored) in stack.objects.iter_mut().zip(stored) {
@@ -81,6 +83,7 @@ impl Restored {
                 notes.push(format!("{}: returns stopped, like the rest of the stack", object.id));
             }
         }
+
         stack.placement_sets =
             release.placement_sets.iter().map(|set| restore_set(set, &stack, &location)).collect();
         stack.placement_sets.retain(|set| !set.members.is_empty());
@@ -204,6 +207,7 @@ fn keep_state(object: &mut Object, deployed: &Deployed, is_pruned: bool) -> Opti
         **network = NetworkDefinition { name, labels, ..NetworkDefinition::default() };
         return None;
     }
+
     copy_label(live, definition, GENERATION_LABEL);
     // Running on every agent is part of the definition, and not a matter of scale.
     if object.kind == Kind::Job
@@ -211,6 +215,7 @@ fn keep_state(object: &mut Object, deployed: &Deployed, is_pruned: bool) -> Opti
     {
         return None;
     }
+
     let recorded = count_when_started(definition);
     for label in COUNT_LABELS {
         copy_label(live, definition, label);
@@ -220,6 +225,7 @@ fn keep_state(object: &mut Object, deployed: &Deployed, is_pruned: bool) -> Opti
         set_instances(definition, deployed.count().into());
         return None;
     }
+
     set_instances(definition, live.instances().cloned().unwrap_or(Field::Absent));
     let count = live.count();
     if deployed.is_stopped() {
