@@ -24,28 +24,43 @@ pub(super) fn of_image(service: &Service<'_>, mounts: &Mounts) -> BTreeSet<Strin
         None => deployed(service),
     };
 
-    let node = service.node;
-    let tmpfs = texts(node, "tmpfs").filter_map(|(text, _)| Some((text.split(':').next()?, true)));
-    let volume_targets = node
-        .list("volumes")
-        .iter()
-        .filter_map(|mount| Some((mount.text("target")?, !mount.flag("read_only"))));
-    // Each mount point, with whether it is writable.
-    let other_mounts: Vec<(&str, bool)> =
-        volume_targets.chain(tmpfs).chain(mounts.files.keys().map(|file| (file.as_str(), false))).collect();
-
-    // A VOLUME below a writable mount counts as replaced. Docker would nest an anonymous volume there, which hides data and is
-    // lost with the project.
-    let is_replaced = |path: &Path| {
-        other_mounts.iter().any(|(target, is_writable)| {
-            path == Path::new(target) || (*is_writable && path.starts_with(target))
-        })
-    };
+    let targets = mount_targets(service, mounts);
     declared
         .iter()
         .filter_map(|path| mount_point(path))
-        .filter(|path| !is_replaced(Path::new(path)))
+        .filter(|path| !targets.iter().any(|target| target.replaces(Path::new(path))))
         .collect()
+}
+
+/// The mount point of a volume, tmpfs or file that the Compose file gives a service.
+struct MountTarget<'a> {
+    path: &'a Path,
+    is_writable: bool,
+}
+
+impl MountTarget<'_> {
+    /// A VOLUME below a writable mount counts as replaced. Docker would nest an anonymous volume there, which hides data
+    /// and is lost with the project.
+    fn replaces(&self, volume: &Path) -> bool {
+        volume == self.path || (self.is_writable && volume.starts_with(self.path))
+    }
+}
+
+fn mount_targets<'a>(service: &'a Service<'_>, mounts: &'a Mounts) -> Vec<MountTarget<'a>> {
+    let mut targets = Vec::new();
+    for mount in service.node.list("volumes") {
+        if let Some(target) = mount.text("target") {
+            targets.push(MountTarget { path: Path::new(target), is_writable: !mount.flag("read_only") });
+        }
+    }
+    for (text, _) in texts(service.node, "tmpfs") {
+        let target = text.split_once(':').map_or(text, |(target, _)| target);
+        targets.push(MountTarget { path: Path::new(target), is_writable: true });
+    }
+    for file in mounts.files.keys() {
+        targets.push(MountTarget { path: Path::new(file), is_writable: false });
+    }
+    targets
 }
 
 /// The mount points of the deployed service's anonymous volumes.
