@@ -45,6 +45,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         ..Consent::default()
     };
     let ids = all_values(matches, "ids");
+
     let work = async {
         let inventory = Inventory::fetch(&clusters.old, &ids).await?;
         let selection = inventory.select(&ids)?;
@@ -52,6 +53,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let mut planner = Planner::new(&clusters, &inventory, Side::Old, consent);
         let entries = planner.plan(&selection).await?;
         planner.approve(&entries)?;
+
         for family in &selection.families {
             Box::pin(clusters.jobs().await?.hand_over(family, Side::Old, &[], &planner, pace.timeout))
                 .await?;

@@ -46,6 +46,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let clusters = Clusters::new(flags, OldCluster::read(&check_flags.clusters.old)?)?;
     let consent = check_flags.plan.read()?;
     let ids = all_values(matches, "ids");
+
     let work = async {
         let inventory = Inventory::fetch(&clusters.old, &ids).await?;
         let selection = if ids.is_empty() { inventory.everything() } else { inventory.select(&ids)? };
@@ -60,6 +61,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         Ok((rows, entries))
     };
     let (rows, entries) = block_on(async { Box::pin(work).await.map_err(failed) })?;
+
     let agent_flags = most_useful_flags(&entries);
     let steps: Vec<PlannedMove<'_>> =
         entries.iter().filter_map(|entry| PlannedMove::of(entry, consent)).collect();
@@ -78,6 +80,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             print::note(format_args!("agents with {} would unblock {count}", flags.join(" and ")));
         }
     }
+
     match rows.iter().filter(|row| row.result == "blocked").count() {
         0 => Ok(ExitCode::SUCCESS),
         blocked => Err(failed(anyhow!("{blocked} of {} are blocked", rows.len()))),

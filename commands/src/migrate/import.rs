@@ -69,10 +69,12 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         is_stopped: import_flags.stopped.get()?,
         adds_docker_defaults: import_flags.docker_defaults.docker_defaults.get()?,
     };
+
     let source = matches.get_one::<String>("source").map_or("-", String::as_str);
     let tls_flags =
         "--ssl_enabled and --ssl_ca_file; or let curl fetch it, and pipe that to `tepui marathon import`";
     let source = Source::open(source, Connection::new(&flags).tls()?, tls_flags)?;
+
     let work = async {
         let rows = Box::pin(import(&marathon, read_marathon(&source).await?, options)).await?;
         ensure!(!rows.is_empty(), "{}: it contains no apps or groups", source.name());
@@ -113,6 +115,7 @@ async fn import(marathon: &Marathon, exported: Exported, options: Options) -> an
         marathon.get("/v2/groups?embed=group.groups&embed=group.apps&embed=group.pods").await?;
     let mut existing_ids = BTreeSet::new();
     add_ids(&root_group, &mut existing_ids);
+
     let mut workloads: Vec<&Workload> = exported.workloads.values().collect();
     workloads.sort_by_key(|workload| matches!(workload.definition, Definition::Pod(_)));
     let is_new = |workload: &&&Workload| !existing_ids.contains(workload.definition.id());
@@ -120,6 +123,7 @@ async fn import(marathon: &Marathon, exported: Exported, options: Options) -> an
         definition: workload.definition.clone(),
         adds_docker_defaults: options.adds_docker_defaults,
     };
+
     let mut rows = Vec::new();
     // Groups come first, because apps may depend on them and get their roles from them.
     for group in exported.groups.values() {
@@ -129,6 +133,7 @@ async fn import(marathon: &Marathon, exported: Exported, options: Options) -> an
             create_group(marathon, group, options.is_dry).await
         });
     }
+
     let inspector = Inspector::of_scheduler(Schedulers { marathon: Some(marathon), chronos: None }).await;
     let subjects = workloads.iter().filter(is_new).map(subject).collect();
     // There is one verdict for each new workload, in the same order.
@@ -144,6 +149,7 @@ async fn import(marathon: &Marathon, exported: Exported, options: Options) -> an
             rows.push(Row::new(workload.definition.id(), "exists", &[]));
         }
     }
+
     rows.extend(
         exported.refused.iter().map(|(entry, why)| Row::new(entry, REFUSED, std::slice::from_ref(why))),
     );
@@ -162,12 +168,14 @@ async fn create(marathon: &Marathon, workload: &Workload, mut verdict: Verdict, 
              `tepui app scale`"
         ));
     }
+
     if options.is_dry {
         return dry_row(&verdict);
     }
     if had_data || options.is_stopped {
         set_count(&mut verdict.definition, 0);
     }
+
     let route = if let Definition::Pod(_) = verdict.definition { "/v2/pods" } else { "/v2/apps" };
     // The real request decides about a refusal, so those of the dry run aren't reported.
     verdict.refusals.clear();

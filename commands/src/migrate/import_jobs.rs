@@ -32,6 +32,7 @@ async fn inspect(
         }
         !has_moved
     });
+
     let subject = |job: JobDefinition| {
         // Sending tepui's own list back must not widen privileges.
         let lacks_defaults =
@@ -41,6 +42,7 @@ async fn inspect(
     };
     let inspector = Inspector::of_scheduler(Schedulers { chronos: Some(chronos), marathon: None }).await;
     let mut verdicts = Box::pin(inspector.inspect(jobs.into_iter().map(subject).collect())).await?;
+
     // Chronos' dry run assumes that the parents will exist, so they are checked here.
     let mut available: Vec<String> = existing.into_keys().collect();
     for verdict in &mut verdicts {

@@ -260,11 +260,13 @@ impl<'a> Inspector<'a> {
                     self.agents.iter().collect()
                 }
             };
+
             let widened = if adds_docker_defaults { docker_defaults::add(&verdict.definition) } else { None };
             let agents = candidates.into_iter().map(|agent| agent.id.as_str()).collect();
             plans.push(Questions { needs: placement::needs(&verdict.definition), widened, agents, count });
             verdicts.push(verdict);
         }
+
         let admissions = Box::pin(self.ask_agents(&plans)).await;
         for ((verdict, plan), admission) in verdicts.iter_mut().zip(plans).zip(admissions) {
             let lookup_errors = Box::pin(self.look_up_images(verdict, &plan)).await;
@@ -303,12 +305,14 @@ impl<'a> Inspector<'a> {
         if !host_paths.is_empty() {
             differences.push(format!("a move doesn't copy the host path {}", host_paths.join(", ")));
         }
+
         empty_volumes.retain(|path| !self.volumes.contains_key(path));
         differences.extend(
             empty_volumes.iter().map(|path| {
                 format!("the volume {path} would start empty; fill it with `tepui volume import`")
             }),
         );
+
         if definition.job().is_some_and(|job| job.parents.items().len() > 1) {
             differences.push("after a move it waits for a new run of each parent".to_owned());
         }
@@ -321,6 +325,7 @@ impl<'a> Inspector<'a> {
                 "'{first_argument}' was the program's name under Mesos, and is its first argument here"
             ));
         }
+
         Verdict { differences, empty_volumes, ..Verdict::new(definition) }
     }
 
@@ -363,11 +368,13 @@ impl<'a> Inspector<'a> {
             ..PullRequest::default()
         };
         let requests: Vec<PullRequest> = images.map(request).collect();
+
         let mut messages = Vec::new();
         for (request, resolution) in requests.iter().zip(resolve_all(master, &requests).await) {
             if resolution.image.is_some() || resolution.message.is_empty() {
                 continue;
             }
+
             let text = format!("can't look up the image {}: {}", request.image, resolution.message);
             // Only a launch fetches the files, which may have the credentials.
             let has_files = plan.needs.uris.iter().any(|uri| may_hold_credentials(uri, None));
@@ -403,6 +410,7 @@ impl<'a> Inspector<'a> {
             }
             _ => return Ok(()),
         };
+
         let is_new = |text: &String| !lookup_errors.iter().any(|lookup_error| text.contains(lookup_error));
         match result {
             Ok(Diff { changes, warnings, blocker, .. }) => {
@@ -537,6 +545,7 @@ fn apply_admission(verdict: &mut Verdict, widened: Option<Definition>, admission
         // The schedulers don't know the agents' rules, so tasks land there too.
         verdict.other_refusals = texts.map(|text| format!("it fails {text}")).collect();
     }
+
     let Some(widened) = widened else { return };
     let names = docker_defaults::NAMES;
     match admission.without_defaults {

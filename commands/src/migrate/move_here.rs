@@ -47,6 +47,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let move_flags: MoveFlags = flags.typed();
     let clusters = Clusters::new(flags, OldCluster::read(&move_flags.clusters.old)?)?;
     clusters.old.require_servers()?;
+
     let options = Options {
         flags,
         masters: &clusters.masters,
@@ -61,6 +62,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         ..move_flags.plan.read()?
     };
     let ids = all_values(matches, "ids");
+
     let work = async {
         let inventory = Inventory::fetch(&clusters.old, &ids).await?;
         let selection = inventory.select(&ids)?;
@@ -68,6 +70,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let mut planner = Planner::new(&clusters, &inventory, Side::New, consent);
         let entries = planner.plan(&selection).await?;
         planner.approve(&entries)?;
+
         let mut definitions: Vec<Definition> =
             entries.into_iter().map(|entry| entry.verdict.definition).collect();
         // The definitions of apps and pods come first, followed by the jobs.
@@ -83,6 +86,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             moved.with_context(|| id.clone())?;
             planner.finish(id.as_str());
         }
+
         for family in &selection.families {
             Box::pin(clusters.jobs().await?.hand_over(
                 family,

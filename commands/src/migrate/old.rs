@@ -71,6 +71,7 @@ impl OldCluster {
         });
         let tls = tls.transpose()?;
         let token = flags.old_token_file.text().map(read_token).transpose().map_err(failed)?;
+
         let open = |flag: &Setting<Option<String>>| -> Result<Option<Source>, CommandError> {
             let Some(text) = flag.text().map(str::trim).filter(|text| !text.is_empty()) else {
                 return Ok(None);
@@ -81,6 +82,7 @@ impl OldCluster {
             }
             Ok(Some(source))
         };
+
         let old = OldCluster {
             marathon: open(&flags.old_marathon)?,
             chronos: open(&flags.old_chronos)?,

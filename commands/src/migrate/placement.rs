@@ -92,6 +92,7 @@ pub(super) fn candidates<'a>(definition: &Definition, agents: &'a [Agent]) -> Re
         remaining.retain(|agent| keeps(agent));
         if remaining.is_empty() { Err(format!("no {among} {requirement}; {remedy}")) } else { Ok(()) }
     };
+
     // Fails only if there is no agent at all.
     narrow(&|_| true, "is active", "see `tepui agents list`")?;
     for constraint in &demand.constraints {
@@ -103,10 +104,12 @@ pub(super) fn candidates<'a>(definition: &Definition, agents: &'a [Agent]) -> Re
         let requirement = format!("meets the constraint {}", constraint.join(":"));
         narrow(&|agent| agent.meets(constraint), &requirement, &format!("start one with matching --{flag}"))?;
     }
+
     for port in demand.fixed_ports() {
         let remedy = format!("add it to an agent's --resources, as in 'ports:[{port}-{port},31000-32000]'");
         narrow(&|agent| agent.resources.has_port(port), &format!("offers the port {port}"), &remedy)?;
     }
+
     for resource in RESOURCES {
         let Some(amount) = definition.amount(resource) else { continue };
         let requirement = format!("has {resource}:{} free", plain(amount));

@@ -151,12 +151,14 @@ impl<'a> Room<'a> {
             }
             quota.add(-f64::from(count), demand.amounts);
         }
+
         let places = after.fill(demand, count, agents);
         let fitting = places.values().sum();
         if fitting < count {
             each.extend(demand.fixed_ports().map(|port| format!(", port {port}")));
             return Err(NoRoom::Agents { fitting, count, each, earlier });
         }
+
         *self = Room { placed_workloads: earlier + usize::from(count > 0), ..after };
         Ok(places)
     }
@@ -168,6 +170,7 @@ impl<'a> Room<'a> {
         let mut candidates: Vec<&mut AgentRoom<'_>> =
             self.agents.iter_mut().filter(|room| agents.contains(&room.agent.id)).collect();
         let mut places = Places::new();
+
         for _ in 0..count {
             candidates
                 .retain(|room| room.fits(demand) && spreads.iter().all(|spread| spread.allows(room.agent)));
@@ -183,6 +186,7 @@ impl<'a> Room<'a> {
                 crowding(room.agent).cmp(&crowding(other.agent)).then_with(by_cpus)
             });
             let Some(room) = best else { break };
+
             room.take(demand);
             *places.entry(room.agent.hostname.clone()).or_default() += 1;
             for spread in &mut spreads {

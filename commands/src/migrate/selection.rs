@@ -170,6 +170,7 @@ impl Inventory {
                 );
             }
             selected.insert(name);
+
             // A job with parents in several families merges these families.
             let joined: BTreeSet<&str> =
                 parents.iter().filter_map(|parent| family_of.get(parent.as_str()).copied()).collect();
@@ -182,6 +183,7 @@ impl Inventory {
                     .for_each(|family| *family = key);
                 families.entry(key).or_default().extend(members);
             }
+
             family_of.insert(name, key);
             families.entry(key).or_default().push(name.to_owned());
         }

@@ -69,6 +69,7 @@ fn objection(record: &Record, directories: &[Directory], is_vouched: bool) -> Op
         if is_vouched {
             return None;
         }
+
         let doubt = if directory.content.entries == 0 {
             "is empty"
         } else if record.outdated.contains(&directory.content.changed) {

@@ -150,6 +150,7 @@ impl AppPair<'_> {
         if record.is_started && self.status(Side::New).await?.state.count == 0 {
             return Ok(print::line(&format!("{}: moved to tepui, and stopped there since", self.id))?);
         }
+
         loop {
             let handover = Handover {
                 to: Side::New,
@@ -213,10 +214,12 @@ impl AppPair<'_> {
             !old.is_deploying || old.state.count == 0 || options.pace.is_forced,
             "a deployment on the old cluster is changing it; wait for that, or cancel it with --force"
         );
+
         let record = new_record(&old, options)?;
         if !record.volumes.is_empty() {
             Box::pin(data::require_permission(&options.masters.leader().await?)).await?;
         }
+
         if new.is_none() {
             set_count(&mut definition, 0);
             definition.set_label(RECORD_LABEL, &json!(record).to_string());
@@ -315,18 +318,21 @@ impl AppPair<'_> {
         let mut deadline = Instant::now() + pace.timeout;
         let mut had_source = false;
         let mut plan_outage = Patience::default();
+
         loop {
             let observed = Box::pin(self.observe(handover.to, planner)).await;
             let Some(Observation { source, target, silent_route }) = outage.tolerate(observed)? else {
                 sleep(POLL_INTERVAL).await;
                 continue;
             };
+
             had_source |= source.state.count > 0 || target.state.count == 0;
             let watch = watch.get_or_insert_with(|| Watch::new(&target));
             watch.update(&target);
             if let Some(why) = watch.news_of(silent_route.as_deref()) {
                 print::note(visible(&format!("{}: {why}; waiting", self.id)));
             }
+
             let has_settled =
                 !had_source || watch.ready_since.is_some_and(|since| since.elapsed() >= pace.settle);
             let is_late = Instant::now() >= deadline;
@@ -347,6 +353,7 @@ impl AppPair<'_> {
                             bail!(objection);
                         }
                     }
+
                     let definition = if side == handover.to { target.definition } else { source.definition };
                     // The old cluster is forced only on request, because its deployments may be other people's.
                     self.scale(side, definition, count, side == Side::New || pace.is_forced).await?;
@@ -391,6 +398,7 @@ fn new_record(old: &Status, options: Options<'_>) -> anyhow::Result<Record> {
     let is_resident = has_persistent_volumes(&old.definition);
     let stop_first = options.pace.stop_first || must_stop_first(&old.definition);
     let mut volumes = if options.starts_empty { Vec::new() } else { old.volumes.clone() };
+
     if is_resident && !options.starts_empty {
         let mut kinds =
             old.definition.volumes().iter().filter_map(|volume| volume.persistent.get()?.unknown.as_ref());
@@ -404,6 +412,7 @@ fn new_record(old: &Status, options: Options<'_>) -> anyhow::Result<Record> {
             "the old Marathon lists volumes for only {listed_count} of its {instances} instances; scale it down there, or give \
              --empty"
         );
+
         // The surplus volume sets belong to instances that were scaled down, and could be started in place of the current ones.
         if instances > 0 {
             for id in volumes.split_off(instances as usize).into_iter().flat_map(|set| set.ids) {
@@ -413,6 +422,7 @@ fn new_record(old: &Status, options: Options<'_>) -> anyhow::Result<Record> {
             }
         }
     }
+
     let mut record = Record { instances, stop_first, volumes, ..Record::default() };
     if instances > 0 && !options.starts_empty && !options.is_copied {
         record.imports = Mounts::of(&old.definition).named_volumes;

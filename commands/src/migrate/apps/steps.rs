@@ -113,6 +113,7 @@ impl Handover {
             State { may_run: true, .. } => Some(Step::AwaitStop(from)),
             _ => None,
         };
+
         // If someone has started it on both clusters, the target must work before the source stops.
         if source.count > 0 && target.count > 0 && !target.is_ready {
             return Step::AwaitReady;
@@ -122,6 +123,7 @@ impl Handover {
         {
             return step;
         }
+
         // Only a stopped target gets the data. One that someone has started by hand keeps the data that it has.
         if target.count == 0 {
             match self.data {

@@ -225,12 +225,14 @@ impl JobSides<'_> {
         let mut has_waited = false;
         let mut is_rechecked = false;
         let mut plan_outage = Patience::default();
+
         loop {
             let observed = async { anyhow::Ok((target.observe().await?, source.observe().await?)) };
             let Some((targets, sources)) = outage.tolerate(observed.await)? else {
                 sleep(POLL_INTERVAL).await;
                 continue;
             };
+
             let jobs = moving_jobs(family, &sources, &targets, to)?;
             let pairs: Vec<Pair> = jobs.iter().map(MovingJob::states).collect();
             let is_held = pairs.iter().any(|pair| pair.source.is_marked && !pair.source.is_enabled);

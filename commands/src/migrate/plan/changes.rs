@@ -27,10 +27,12 @@ pub(super) async fn compare(
     if let Some(record) = new.label(RECORD_LABEL) {
         moved.set_label(RECORD_LABEL, record);
     }
+
     let mut verdict = Verdict::new(moved);
     inspector.dry_run(&mut verdict, 0, &[]).await?;
     let mut fields = verdict.changed_fields;
     fields.retain(|field| field.split(['.', '/', '[']).next().is_none_or(|top| !OWN_FIELDS.contains(&top)));
+
     let next_runs = old.job().and_then(next_run).zip(new.job().and_then(next_run));
     let has_other_runs = next_runs
         .is_some_and(|(old_run, new_run)| old_run != new_run || repetitions(old) != repetitions(new));

@@ -61,6 +61,7 @@ pub(super) fn choose_agents(entry: &mut Entry, located: &[Located<'_>], room: &R
     if located.is_empty() {
         return;
     }
+
     let mounts = Mounts::of(&entry.verdict.definition);
     let paths = required_paths(&mounts);
     let mut chosen = best_agents(&entry.verdict, &paths, located, room);
@@ -87,6 +88,7 @@ pub(super) fn choose_agents(entry: &mut Entry, located: &[Located<'_>], room: &R
             chosen = located.iter().collect();
         }
     }
+
     for path in paths {
         let with_state =
             |state| Vec::from_iter(chosen.iter().copied().filter(|found| found.at(path) == state));
@@ -94,6 +96,7 @@ pub(super) fn choose_agents(entry: &mut Entry, located: &[Located<'_>], room: &R
         if !empty.is_empty() {
             entry.verdict.differences.push(format!("{path} is empty on {}", host_names(&empty).join(", ")));
         }
+
         let lacking = with_state(HostPath::Missing);
         if lacking.is_empty() {
             continue;
@@ -103,6 +106,7 @@ pub(super) fn choose_agents(entry: &mut Entry, located: &[Located<'_>], room: &R
             entry.verdict.differences.push(format!("{path} starts as an empty directory on {hosts}"));
             continue;
         }
+
         entry.lacks_host_paths = true;
         let failure =
             lacking.iter().find_map(|found| Some((&found.agent.hostname, found.paths.as_ref().err()?)));

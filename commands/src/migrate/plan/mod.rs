@@ -52,12 +52,14 @@ impl<'a> Planner<'a> {
                 self.waiting.push(new.clone());
             }
         }
+
         let mut definitions: Vec<Definition> =
             selection.apps.iter().map(|id| workloads[id].definition.clone()).collect();
         if self.to == Side::Old {
             definitions.reverse();
         }
         definitions.extend(selection.families.iter().flatten().filter_map(|name| self.inventory.job(name)));
+
         let deploying = self.fetch_deploying(selection).await?;
         let cycles = self.inventory.cycles();
         let mut entries = Vec::new();
@@ -67,6 +69,7 @@ impl<'a> Planner<'a> {
             let is_in_cycle = old.job().is_none() && cycles.contains(&old.path());
             entries.push(Entry { is_deploying, is_in_cycle, ..Entry::new(old, new) });
         }
+
         if self.to == Side::Old && !self.consent.is_forced {
             require_no_children(existing.values(), selection)?;
         }
@@ -166,6 +169,7 @@ impl<'a> Planner<'a> {
                 room.fill(&demand, count, &agents);
             }
         }
+
         let verdicts = inspector.inspect(entries.iter().map(|entry| self.subject(entry)).collect()).await?;
         for (entry, verdict) in entries.into_iter().zip(verdicts) {
             entry.verdict = verdict;
@@ -184,6 +188,7 @@ impl<'a> Planner<'a> {
             if !self.consent.ignores_routes {
                 routes::check(master, self.inventory, &mut entry.verdict).await?;
             }
+
             let located = host_paths::locate(master, &inspector.agents, &entry.verdict).await;
             host_paths::choose_agents(entry, &located, &room, self.consent);
             if entry.verdict.is_blocked() && !self.consent.is_forced {

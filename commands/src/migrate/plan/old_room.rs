@@ -21,6 +21,7 @@ pub(super) async fn place(old: &OldCluster, mut entries: Vec<&mut Entry>) -> any
     entries.retain(|entry| entry.record().is_some_and(|record| record.instances > 0));
     let Some(marathon) = old.marathon.as_ref().and_then(Source::server) else { return Ok(()) };
     let Some(first) = entries.first_mut() else { return Ok(()) };
+
     let config = marathon.get::<Info>("/v2/info").await?.marathon_config;
     let agents = if let Some(master) = old.master.as_ref().and_then(Source::server) {
         fetch_agents(master).await.context("--old_master")?
@@ -38,6 +39,7 @@ pub(super) async fn place(old: &OldCluster, mut entries: Vec<&mut Entry>) -> any
             }
         }
     };
+
     let mut room = Room::new(&agents, &RoleQuotas::default());
     for entry in entries {
         let Some(record) = entry.record() else { continue };
@@ -45,6 +47,7 @@ pub(super) async fn place(old: &OldCluster, mut entries: Vec<&mut Entry>) -> any
         if entry.is_deploying {
             verdict.block("a deployment on the old cluster is changing it".to_owned());
         }
+
         // Resident instances have kept their reservations.
         if has_persistent_volumes(&entry.old) {
             for set in
@@ -57,6 +60,7 @@ pub(super) async fn place(old: &OldCluster, mut entries: Vec<&mut Entry>) -> any
             }
             continue;
         }
+
         set_count(&mut verdict.definition, record.instances);
         if let Some(role) = &config.mesos_role {
             verdict.role.clone_from(role);

@@ -39,6 +39,7 @@ pub(super) async fn check(
         }
         return Ok(());
     };
+
     // Like `apply`, a move must not close a working route. Marathon's warning about it is replaced.
     for problem in routes_of(&verdict.definition).into_iter().flat_map(|task| task.problems) {
         if let Some(index) = verdict.differences.iter().position(|warning| warning.contains(&problem)) {
@@ -46,6 +47,7 @@ pub(super) async fn check(
             verdict.block(format!("the ingress would close a route: {problem}; {ALTERNATIVE}"));
         }
     }
+
     for CheckedRoute { name, state } in routes {
         match state {
             RouteState::Answering | RouteState::Silent { .. } => {}
