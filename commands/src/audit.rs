@@ -32,6 +32,7 @@ pub fn describe(command: Command) -> Command {
     let switch = |name: &'static str, help: &'static str| {
         Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
     };
+
     let arguments = [
         Arg::new("words")
             .value_name("WORD")
@@ -49,6 +50,7 @@ pub fn describe(command: Command) -> Command {
         switch("refused", "Only requests that were not allowed"),
         switch("all", "Include the schedulers' own calls, such as launches and kills"),
     ];
+
     FLAGS.add_to(command.about("Search the audit logs of all servers and agents").args(arguments)).after_help(
         "Prints the newest entries first. An admin of a team sees the entries about the team's paths. Hosts whose logs \
          were not searched completely are named in warnings, and in `missing` with --json.",
@@ -123,6 +125,7 @@ fn table(entries: &[AuditMatch]) -> TextTable {
         };
         let repeated = entry.repeated.map(|count| format!(" (the last of {count} refused requests)"));
         let action = hit.description() + &repeated.unwrap_or_default();
+
         table.row([
             time,
             entry.who.clone().unwrap_or_else(|| "-".to_owned()),

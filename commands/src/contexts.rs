@@ -90,6 +90,7 @@ fn read_all(store: &ContextStore) -> Result<Vec<ClusterContext>, ContextError> {
 fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let store = ContextStore::open().map_err(failed)?;
     let current = store.current().map_err(failed)?;
+
     let mut table = TextTable::new(&["CURRENT", "NAME", "USER", "EXPIRES", "SERVERS"]);
     let mark = |is_current| if is_current { "*" } else { "" }.to_owned();
     let mut rows = Vec::new();
@@ -106,6 +107,7 @@ fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
         let servers: Vec<String> = external.iter().map(ToString::to_string).chain(servers).collect();
         table.row([mark(is_current), name, user.clone(), utc(*until), servers.join(",")]);
     }
+
     rows.push(json!({ "name": LOCAL, "current": current.is_none() }));
     table.row([
         mark(current.is_none()),
@@ -114,6 +116,7 @@ fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
         "-".to_owned(),
         "127.0.0.1".to_owned(),
     ]);
+
     if flags.json()? { print::json(&Value::Array(rows)) } else { table.print() }.map_err(failed)?;
     Ok(ExitCode::SUCCESS)
 }
@@ -238,6 +241,7 @@ pub fn add(
         Some(context) => repeat_login(context.clone(), new.gateways)?,
         None => create(&store, &contexts, new, login)?,
     };
+
     store.set_current(Some(&context.name)).map_err(failed)?;
     warn_of_bypass(flags);
     let ClusterContext { name, profile, .. } = &context;
@@ -278,17 +282,20 @@ fn create(
         let remedy = format!("give another --context, or run `tepui context delete {name}`");
         return Err(failed(anyhow!("the context '{name}' belongs to another cluster; {remedy}")));
     }
+
     let taken_names = store.names().map_err(failed)?;
     let ca_file = store.staged_ca_file().map_err(failed)?;
     let login = block_on(async { login(&ca_file).await.map_err(failed) });
     let Login { name: user, jwt, until, view } =
         login.inspect_err(|_| drop(std::fs::remove_file(&ca_file)))?;
+
     // Without --context, only the same user's credentials for the same cluster are replaced.
     let same_login = known
         .iter()
         .find(|context| is_same_cluster(&context.profile.view, &view) && context.profile.user == user);
     let name = wanted.or_else(|| same_login.map(|context| context.name.clone()));
     let name = name.unwrap_or_else(|| free_name(&taken_names, view.addresses().first().copied()));
+
     let external = view.external_addresses(&gateways, view.settings.ports.gateway);
     let profile =
         Profile { user, until, token_id: token_id.unwrap_or_default(), view, preferred: None, external };

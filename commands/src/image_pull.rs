@@ -24,6 +24,7 @@ pub async fn follow(
     let mut last_note = String::new();
     // When all remaining agents were last reachable; none before the first response.
     let mut last_reachable: Option<Instant> = None;
+
     loop {
         let sent = send(masters, &request).await;
         // Only a pull that has begun waits for a failover.
@@ -32,6 +33,7 @@ pub async fn follow(
             None => Some(sent?),
         };
         outage.get_or_insert_default();
+
         if let Some(response) = response {
             let may_reconnect = last_reachable.is_some_and(|at| at.elapsed() < RECONNECT_TIMEOUT);
             let is_pending = |pull: &AgentPull| {
@@ -41,6 +43,7 @@ pub async fn follow(
             if pulling.iter().all(|pull| pull.state == PullState::Pulling) {
                 last_reachable = Some(Instant::now());
             }
+
             if !is_quiet {
                 finished.iter().try_for_each(|pull| print::line(&visible(&describe(pull))))?;
             }
@@ -48,12 +51,14 @@ pub async fn follow(
             if pulling.is_empty() {
                 return Ok(results);
             }
+
             let summary = PullSummary::new(&request.image, pulling.len() + results.len(), pulling.iter());
             let note = summary.rounded().to_string();
             if !is_quiet && note != last_note && pulling.iter().any(|pull| pull.bytes > 0) {
                 print::note(visible(&note));
                 last_note = note;
             }
+
             // The next request asks only the agents that have no result yet.
             request.agents = pulling.into_iter().map(|pull| pull.id).collect();
         }

@@ -106,6 +106,7 @@ fn change(
 ) -> Result<KeyInfo, CommandError> {
     let (KeyRequest::Rotate { key, .. } | KeyRequest::Finish { key }) = request;
     let api = ClusterApi::connect(flags)?;
+
     let work = Box::pin(async {
         let started = Instant::now();
         let mut keys: Vec<KeyInfo> = api.post(KEYS_PATH, &request).await?;
@@ -124,6 +125,7 @@ fn change(
             tokio::time::sleep(POLL_INTERVAL).await;
             keys = api.get(KEYS_PATH).await.context("failed to follow the rotation, which continues")?;
         };
+
         if let Some(mut context) = flags.context.clone() {
             context.refresh(None).await?;
         }
@@ -136,6 +138,7 @@ fn rotate(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let key = key_of(matches)?;
     let overlap = flags.typed::<RotateFlags>().overlap.get()?;
     let as_json = flags.json()?;
+
     let request = KeyRequest::Rotate { key, overlap_seconds: overlap.as_secs().max(MIN_OVERLAP) };
     let info = change(flags, request, |info| {
         info.waiting_for.is_empty()
@@ -149,6 +152,7 @@ fn rotate(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             "replace all CI tokens, unused join tokens and your own copies of ca.pem, and take a new backup"
         }
     });
+
     // The command times a short overlap itself, so that it never locks out its own context.
     if overlap.as_secs() < MIN_OVERLAP {
         let end = info.rotation.as_ref().map_or(0, |rotation| rotation.since) + overlap.as_secs();

@@ -84,15 +84,18 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         }
         (None, None) => {}
     }
+
     if let Some(context) = command_line::context::select_stored(&flags)? {
         // The context may hold another user's credentials, which must not be replaced.
         return log_in_with_sso(&flags, &context.profile.gateways(), &context.ca_file(), None);
     }
+
     // Without a context, signs in at `--master` and writes the token to a file.
     let default_file = || Some(std::env::home_dir()?.join(".config/tepui/token"));
     let file = login_flags.token_file.get()?.or_else(default_file);
     let file = file.ok_or_else(|| usage("there is no home directory; give --token_file"))?;
     let file = std::path::absolute(file).map_err(failed)?;
+
     let masters = Connection::new(&flags).anonymous_masters()?;
     let signed_in = block_on(async {
         let master = masters.leader().await.map_err(failed)?;
@@ -104,8 +107,10 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             _ => failed(error),
         })
     })?;
+
     let written = write_token(&file, &signed_in.token);
     written.with_context(|| format!("can't write the token to {}", file.display())).map_err(failed)?;
+
     let teams = if signed_in.groups.is_empty() {
         String::new()
     } else {
@@ -142,15 +147,18 @@ fn log_in_with_sso(
     let tls = ClientTls::for_any_server(settings).map_err(failed)?;
     let ca = authority::files::read(ca_file).map_err(failed)?;
     let fingerprint = first_fingerprint(ca_file)?;
+
     let http = HttpClient::secured(Some(tls), None).via_gateways(gateways.to_vec());
     let client = SignInClient::new(&http.with_prefix(MASTER_PREFIX), gateways[0].clone());
     let new = NewContext { wanted, fingerprint, token_id: None, gateways: gateways.to_vec() };
+
     contexts::add(flags, new, async |staged_ca_file| {
         atomic_file::write(staged_ca_file, ca)
             .with_context(|| format!("failed to write {}", staged_ca_file.display()))?;
         let signed_in = sign_in(&client).await;
         let signed_in =
             signed_in.context("single sign-on failed (to log in without it, give --join=TOKEN)")?;
+
         let until = authority::now().saturating_add(signed_in.expires_in);
         let request = HttpRequest::get("/cluster/view").header(AUTHORIZATION, &signed_in.header());
         let response = http.send_request(&gateways[0], &request).await?;

@@ -69,6 +69,7 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let target = matches.get_one::<String>("server").map_or("", |text| text.trim());
     let as_json = flags.json()?;
     let api = ClusterApi::connect(flags)?;
+
     run_async(async {
         let ClusterView { mut servers, .. } = api.get("/cluster/view").await?;
         servers.retain(|server| {
@@ -84,6 +85,7 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 bail!("several servers have the name '{target}'; give the address from `tepui servers list`")
             }
         };
+
         // An older server keeps no images.
         let missing: Vec<String> = api.get(MISSING_PATH).await.unwrap_or_default();
         if let Some(image) = missing.first()
@@ -94,6 +96,7 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                  push them again, or give --force"
             );
         }
+
         let host: HostInfo = api.delete(&format!("/cluster/hosts/{address}?kind=server")).await?;
         let text = format!(
             "{address}: removed; the cluster's keys and any volumes are still on its disk. With a new token it can join again"

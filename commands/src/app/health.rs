@@ -68,6 +68,7 @@ impl HealthChange {
             }
             None => {}
         }
+
         change.check.interval = seconds(&flags.health_interval, 1)?.into();
         change.check.timeout = seconds(&flags.health_timeout, 1)?.into();
         change.check.grace_period = seconds(&flags.health_start_period, 0)?.into();
@@ -84,6 +85,7 @@ impl HealthChange {
             let why = "the app has no port in its overlay network; give --health_port as well";
             return Err(invalid_flag("health_path", self.check.path.as_str(), why));
         }
+
         let checks = definition.health_checks.edit_from(&current.health_checks);
         if self.removes_all {
             checks.clear();
@@ -101,6 +103,7 @@ impl HealthChange {
                 }
             }
         }
+
         match checks.first_mut() {
             Some(check) => check.overwrite(&self.check),
             // Only `--health_cmd=none` was given.

@@ -29,11 +29,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let marathon = Connection::new(flags).marathon()?;
     let id = app_or_service(flags, matches)?;
     let as_json = flags.json()?;
+
     run_async(async {
         let app = marathon.app(&id).await?;
         let history: VersionHistory =
             marathon.get(&format!("{}/versions?embed=changes", app_path(&id))).await?;
         let row = marathon.details(&id).await.apps.pop().unwrap_or_default();
+
         let mut table =
             TextTable::new(&["VERSION", "AUTHOR", "COMMIT", "RESULT", "CHANGE"]).with_whole_last_column();
         let mut versions = Vec::new();
@@ -44,12 +46,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 "version": revision.version, "author": author, "commit": revision.author.commit,
                 "result": result, "failure": revision.failure, "changes": changes(revision, status::change),
             }));
+
             let failure = revision.failure.iter().map(|failure| format!("({failure})"));
             let text =
                 changes(revision, short_change).into_iter().chain(failure).collect::<Vec<_>>().join(", ");
             let commit = short_commit(&revision.author.commit);
             table.row([revision.version.clone(), author.to_owned(), commit, result.to_owned(), text]);
         }
+
         Ok(if as_json { print::json(&json!({ "versions": versions })) } else { table.print() }?)
     })
 }

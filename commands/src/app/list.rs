@@ -25,6 +25,7 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let marathon = Connection::new(flags).marathon()?;
     let as_json = flags.json()?;
+
     run_async(async {
         let answer: WithJson<AppList> = marathon.get("/v2/apps").await?;
         let mut troubled = BTreeMap::new();
@@ -38,11 +39,13 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
                 break;
             }
         }
+
         if as_json {
             print::json(&answer.json)?;
         } else {
             table(&answer, &troubled).print()?;
         }
+
         for row in troubled.values().filter(|row| row.state == UNKNOWN_STATE).take(MAX_NOTES) {
             print::note(visible(&format!("{}: {}", row.id, row.headline)));
         }

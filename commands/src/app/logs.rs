@@ -50,10 +50,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (marathon, id) = (Connection::new(flags).marathon()?, app_or_service(flags, matches)?);
     let (master, options) = (Connection::new(flags).optional_masters()?, LogOptions::read(flags)?);
     let follows = options.follows;
+
     run_async(async {
         if options.is_search() {
             return Box::pin(search(&marathon, master, &id, &options)).await;
         }
+
         let app = marathon.app(&id).await?;
         let logs = TaskLogs::new(marathon.registration(master).await?, options);
         let running: Vec<TaskLocation> = app.tasks.iter().flat_map(started).collect();
@@ -66,6 +68,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         {
             print::note(visible(&describe_end(&ended, !running.is_empty())));
         }
+
         if follows {
             return follow(&logs, &marathon, &id, &app, past).await;
         }
@@ -88,6 +91,7 @@ async fn search(
     let query = LogQuery { app: Some(id.to_string()), ..LogQuery::default() };
     let found = stored::find(&registration.master, query, options, &|_| true).await?;
     let options = stored::print_service(&registration.master, &found, options, options.follows).await?;
+
     match app {
         None if found.tasks.is_empty() => Err(client::Error::NoApp(id.clone()).into()),
         Some(app) if options.follows => {
@@ -199,6 +203,7 @@ async fn follow(
         let label = label(&task.task);
         report(logs.clone().print(task, Some(label), ended).await)?;
     }
+
     let (mut copies, mut logs) = (JoinSet::new(), logs.clone());
     let mut tick = tokio::time::interval(POLL_INTERVAL);
     let mut outage = Outage::default();
@@ -210,9 +215,11 @@ async fn follow(
                 continue;
             }
         }
+
         // The outer `None` is a tolerated outage of Marathon; the inner one means that the app is gone.
         let Some(listing) = outage.tolerate(instances(marathon, id).await)? else { continue };
         let Some(instances) = listing else { break };
+
         for (task, ended) in &seen {
             let is_running = instances.iter().any(|(instance, runs)| instance.task == *task && *runs);
             // Notifies the reader only when the task goes from running to stopped.
@@ -226,12 +233,14 @@ async fn follow(
                 copies.spawn(logs.clone().print(instance, Some(label), ended));
             }
         }
+
         // The output of instances that start later is shown from its beginning.
         logs = logs.whole();
         if logs.is_over() {
             break;
         }
     }
+
     for ended in seen.values() {
         ended.send_replace(true);
     }

@@ -43,6 +43,7 @@ impl Ports {
             docker.network.clear();
             docker.port_mappings.clear();
         }
+
         match self {
             Ports::Host(ports) => {
                 definition.port_definitions = ports

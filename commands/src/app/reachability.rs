@@ -123,17 +123,20 @@ impl Reachability {
                     requests.push(Box::pin(fetch_listeners(master, port)));
                 }
             }
+
             for (task, answer) in join_all(requests).await {
                 self.listeners.remove(&task);
                 if let Some(answer) = answer.transpose() {
                     self.listeners.insert(task, answer);
                 }
             }
+
             ports.retain(|port| self.why_closed(port).is_some());
             let left = deadline.saturating_duration_since(Instant::now());
             if ports.is_empty() || left.is_zero() {
                 return;
             }
+
             tokio::time::sleep(pause.min(left)).await;
             pause = (pause * 2).min(MAX_PAUSE);
         }

@@ -29,11 +29,13 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (marathon, id) = (Connection::new(flags).marathon()?, app_or_service(flags, matches)?);
     let as_json = flags.json()?;
+
     run_async(async {
         let app = marathon.app(&id).await?;
         if as_json {
             return Ok(print::json(&app.json)?);
         }
+
         let versions = marathon.versions(&id).await?;
         let addresses = marathon.addresses(id.as_str()).await;
         let Details { mut apps, volumes, digests, .. } = marathon.details(&id).await;
@@ -41,6 +43,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             Some(problem) => problem,
             None => super::reported::by_hosts(flags, &id).await.join(". "),
         };
+
         about(&app, &apps.pop().unwrap_or_default(), problem, &addresses, &digests).print()?;
         if !app.tasks.is_empty() {
             print::line("")?;

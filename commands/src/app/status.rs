@@ -90,6 +90,7 @@ pub fn address(app: &App, task: &Instance) -> String {
         None => port.to_string(),
     };
     let ports: Vec<String> = task.ports.iter().enumerate().map(show).collect();
+
     let has_overlay_network = app.networks.iter().any(|network| !network.name.is_empty());
     if ports.is_empty()
         && has_overlay_network
@@ -97,6 +98,7 @@ pub fn address(app: &App, task: &Instance) -> String {
     {
         return address.ip_address.clone();
     }
+
     let host = &task.host;
     let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
     if ports.is_empty() { host } else { format!("{host}:{}", ports.join(",")) }
@@ -174,6 +176,7 @@ pub fn outcome(app: Option<&App>, version: &str) -> Result<String, String> {
             app.failure_since(version).map(|failure| format!(", because new instances failed: {failure}"));
         return Err(format!("the change was rolled back{}", why.unwrap_or_default()));
     }
+
     let App { instances: desired, tasks_running: running, .. } = *app;
     if app.progress.failed > 0 {
         return Err(format!("it has failed, and isn't restarted: {}", app.progress.exit_message));
@@ -190,6 +193,7 @@ pub fn outcome(app: Option<&App>, version: &str) -> Result<String, String> {
     if desired == 0 {
         return Ok("suspended, no instance runs".to_owned());
     }
+
     let running = app.tasks.iter().filter(|task| task.is_running());
     let addresses: Vec<String> = running.map(|task| address(app, task)).collect();
     let shown = addresses[..addresses.len().min(MAX_ADDRESSES)].join(", ");

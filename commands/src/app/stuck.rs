@@ -85,6 +85,7 @@ impl StuckApps {
         if limits.iter().any(|label| app.labels.contains_key(*label)) {
             return Ok(());
         }
+
         let old_count = app.old_count();
         let serving =
             app.new_instances().filter(|task| task.is_running() && task.is_healthy() != Some(false)).count();
@@ -92,6 +93,7 @@ impl StuckApps {
         let new_progress = || AppProgress::new(old_count, serving, now);
         let progress = self.apps.entry(id.clone()).or_insert_with(new_progress);
         progress.update(old_count, serving, now);
+
         if let Some(failure) = app.failure_since(version) {
             if app.is_current(&failure.version) {
                 progress.failures.insert(failure.timestamp.clone());
@@ -103,6 +105,7 @@ impl StuckApps {
                 bail!("{}{}", visible(&why), self.describe_rollback(id, old_count));
             }
         }
+
         // A new app may wait for agents that have yet to register.
         if old_count > 0 && app.lacks_instances() && self.last_dry_run.elapsed() > DRY_RUN_INTERVAL {
             self.last_dry_run = Instant::now();

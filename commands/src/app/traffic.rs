@@ -44,6 +44,7 @@ pub(super) fn describe(app: &App, traffic: Option<&AppTraffic>) -> Vec<String> {
             _ => Vec::new(),
         };
     };
+
     let classes = [
         (latest.successes, "succeeded"),
         (latest.client_errors, "got 4xx or were cancelled early by the client"),
@@ -52,6 +53,7 @@ pub(super) fn describe(app: &App, traffic: Option<&AppTraffic>) -> Vec<String> {
     ];
     let classes = classes.into_iter().filter(|(count, _)| *count > 0);
     let classes: Vec<String> = classes.map(|(count, result)| format!("{count} {result}")).collect();
+
     let mut lines = Vec::new();
     if !classes.is_empty() {
         lines.push(format!("Requests in {}: {}.", latest.period(), classes.join(", ")));

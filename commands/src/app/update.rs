@@ -81,6 +81,7 @@ pub(super) fn execute(flags: &Flags, id: &PathId, update: Update, pull: bool, co
     let marathon = Connection::new(flags).marathon()?;
     let options = ChangeOptions::read(flags)?;
     let is_dry_run = update_flags.dry_run.get()?;
+
     run_async(async {
         // PUT would create a missing app.
         let current = marathon.app(id).await?;
@@ -93,17 +94,20 @@ pub(super) fn execute(flags: &Flags, id: &PathId, update: Update, pull: bool, co
                 query.push_str(&format!("&commit={commit}"));
             }
         }
+
         let preview = request.preview(&marathon, id).await?;
         if is_dry_run {
             return print_preview(preview, options);
         }
         changes(&preview.unwrap_or_default().typed)
             .for_each(|change| print::note(format_args!("{id}: {change}")));
+
         let undoes_creation = matches!(request, ChangeRequest::Undo(_));
         let change = Change::of(request.send(&marathon, id).await?);
         if !change.finish(&marathon, options).await? {
             return Ok(());
         }
+
         if undoes_creation && marathon.find_app(id).await?.is_none() {
             let text = format!("{id}: deleted, because it was new");
             return Ok(print::result(options.json, &json!({ "apps": [] }), &text)?);
@@ -153,6 +157,7 @@ fn read(
     let rollback = update_flags.rollback.get()?;
     let version = update_flags.to_version.text().map(str::trim);
     let changes_nothing = changes.is_empty() && !update_flags.pull.get()?;
+
     match (file, version) {
         (None, None) if rollback && changes_nothing => Ok(Update::Rollback),
         _ if rollback => Err(usage("--rollback can't be combined with FILE and other changes")),
@@ -168,11 +173,13 @@ fn read(
             if !file.is_object() {
                 return Err(usage("FILE must be a JSON object with fields of an app, such as {\"cpus\": 2}"));
             }
+
             let app = Box::new(AppDefinition::from_json(&file));
             let id_in_file = app.id.get().map(|id| PathId::new(id));
             if let Some(file_id) = id_in_file.filter(|id_in_file| id_in_file != id) {
                 return Err(usage(format!("FILE defines the app {file_id}, not {id}")));
             }
+
             if !is_pod {
                 return Ok(Update::Fields { given: app, changes, replace: update_flags.replace.get()? });
             }
@@ -206,6 +213,7 @@ impl Update {
     ) -> anyhow::Result<ChangeRequest> {
         let force = if options.query().is_empty() { "" } else { "&force=true" };
         let deployed = Box::new(AppDefinition::from_json(&current.json));
+
         let (app, replace) = match self {
             Update::Fields { given: mut app, changes, replace } => {
                 let base = if replace { Box::default() } else { deployed };
@@ -259,6 +267,7 @@ impl Update {
                     }
                     None => {}
                 }
+
                 let mut app = match &versions.rollback_version {
                     // Other Marathons, and those of older versions, leave the choice to the client.
                     None => definition_before(marathon, id, &current.version, &versions).await?,
@@ -269,6 +278,7 @@ impl Update {
                 (app, true)
             }
         };
+
         let partial = if replace { "&partialUpdate=false" } else { "" };
         Ok(ChangeRequest::Put(app.to_json(), format!("{partial}{force}")))
     }

@@ -90,6 +90,7 @@ impl Archive {
         let Some(([format, length @ ..], _)) = header.split_first_chunk::<9>() else {
             return Err(ArchiveError::Truncated(file.len()));
         };
+
         let format = *format;
         let length = usize::try_from(u64::from_be_bytes(*length)).ok();
         let length = length.filter(|length| (OVERHEAD..=OVERHEAD + MAX_CONTENT).contains(length));
@@ -97,10 +98,12 @@ impl Archive {
             return Err(ArchiveError::NewerFormat(format));
         }
         let length = length.ok_or(ArchiveError::Damaged)?;
+
         source.take((length - file.len()) as u64).read_to_end(&mut file)?;
         if file.len() < length {
             return Err(ArchiveError::Truncated(file.len()));
         }
+
         let checksum = file.split_off(length - SHA256_OUTPUT_LEN);
         if digest(&SHA256, &file).as_ref() == checksum {
             Ok(Archive(file))

@@ -77,10 +77,12 @@ pub fn run_with(invocation: &Invocation, matches: &ArgMatches, read_stopped: Rea
     let as_json = flags.json()?;
     let path = file_of(matches);
     check_target(path, backup_flags.force.get()?).map_err(failed)?;
+
     let api = ClusterApi::connect(&flags)?;
     command_line::process::forbid_core_files();
     let passphrase = Passphrase::obtain(&backup_flags.passphrase, Purpose::Encrypt)?;
     let offline_snapshot = read_stopped(&flags)?;
+
     run_async(async {
         let is_running = offline_snapshot.is_none();
         let json = match offline_snapshot {
@@ -89,6 +91,7 @@ pub fn run_with(invocation: &Invocation, matches: &ArgMatches, read_stopped: Rea
         };
         let summary = Summary::of_snapshot(&json)?;
         archive::write(path, &json, &passphrase)?;
+
         if is_running && let Err(error) = api.post::<authority::Backup>(RECORD_PATH, &()).await {
             print::note(format_args!("warning: `tepui status` will not show this backup: {error:#}"));
         }

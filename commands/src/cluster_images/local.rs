@@ -142,6 +142,7 @@ impl Files {
                 Blob { file: path.to_owned(), offset: entry.raw_file_position(), size: entry.size() },
             );
         }
+
         // Docker stores a repeated layer as a link to `../ID/layer.tar`.
         for (name, target) in links {
             if let Some(blob) = members.get(&target).cloned() {

@@ -209,6 +209,7 @@ fn tags(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 fn list(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let path = normalize(text(matches, "path"));
     let as_json = flags.json()?;
+
     with_registry(flags, async |registry| {
         let mut list = registry.list().await?;
         list.images.retain(|image| Path::new(&normalize(&image.name)).starts_with(&path));
@@ -217,6 +218,7 @@ fn list(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if as_json {
             return Ok(print::json(&json!(list))?);
         }
+
         let mut table =
             TextTable::new(&["NAME", "TAGS", "SIZE", "PUSHED", "BACKUP", "DIGEST"]).with_whole_last_column();
         for image in list.images {
@@ -230,6 +232,7 @@ fn list(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             ]);
         }
         table.print()?;
+
         for name in registry.missing().await? {
             print::note(format_args!(
                 "warning: the server has no copy of {name}; if this lasts, push it again with `tepui apply`"
@@ -262,10 +265,12 @@ fn prune(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             "give the path of a team or a stack, as in `tepui image prune --cluster /shop`, or / for all",
         ));
     }
+
     let PruneScope { all, dry_run } = flags.typed();
     let path = normalize(path);
     let request = Prune { path, all: all.get()?, dry_run: dry_run.get()? };
     let as_json = flags.json()?;
+
     with_registry(flags, async |registry| {
         let pruned = registry.prune(&request).await?;
         let verb = if request.dry_run { "would remove" } else { "removed" };

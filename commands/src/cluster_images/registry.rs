@@ -101,10 +101,12 @@ impl Registry {
             throttled += 1;
             tokio::time::sleep(RETRY_PAUSE).await;
         };
+
         let status = response.status;
         if status.is_success() {
             return Ok(response);
         }
+
         let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         let error = &body["errors"][0];
         let message = match error["message"].as_str().or(body["message"].as_str()) {
@@ -201,6 +203,7 @@ impl Registry {
             missing
                 .extend(batch.iter().zip(stored).filter(|(_, is_stored)| !is_stored).map(|(blob, _)| *blob));
         }
+
         let mut progress = Progress::new(repository, missing.iter().map(|(_, blob)| blob.size).sum());
         let mut link = Link::default();
         for (digest, blob) in missing {
@@ -208,6 +211,7 @@ impl Registry {
             sent.blobs += 1;
             sent.bytes += blob.size;
         }
+
         let children = image.children.iter().map(|child| (child, child.digest.as_str()));
         for (document, target) in children.chain([(&image.root, target)]) {
             let put = request(Method::PUT, format!("/v2/{repository}/manifests/{target}"));
@@ -232,6 +236,7 @@ impl Registry {
         let started = self.send(&request(Method::POST, start_path)).await?;
         let location = started.headers.get(LOCATION).context("the server has named no upload")?.to_str()?;
         let mut chunks = Chunks::new(blob, &started.headers).context("failed to read the image")?;
+
         loop {
             let chunk = chunks.next_chunk(link).await.context("failed to read the image")?;
             let mut chunk_request = if chunks.is_finished() {
@@ -242,6 +247,7 @@ impl Registry {
             if chunk.is_compressed {
                 chunk_request = chunk_request.header(CONTENT_ENCODING, CHUNK_ENCODING);
             }
+
             let body_bytes = chunk.body.len() as u64;
             let began = Instant::now();
             self.send(&HttpRequest { body: chunk.body.into(), timeout: CHUNK_TIMEOUT, ..chunk_request })

@@ -40,6 +40,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
             "`-` for a tar archive is not supported; `tepui cp` streams the content of one file",
         ));
     }
+
     let (service, path, local, is_upload) =
         match (endpoint(text("from"), false)?, endpoint(text("to"), false)?) {
             (Endpoint::InTask { task, path }, Endpoint::Local(to)) => (task, path, to, false),
@@ -47,6 +48,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
             _ => return Err(usage("exactly one of the source and the destination must be SERVICE:PATH")),
         };
     let scope = Scope::select(vec![service.clone()], options)?;
+
     with_master(flags, async |master| {
         scope.check_origin(&master).await?;
         let tasks = master.tasks().await?;
@@ -57,6 +59,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
                  --no-deps --entrypoint cat {service} {path}`"
             )));
         }
+
         if !is_upload {
             return download(&master, &select_one(&scope, &tasks, &service, matches)?.id, path, local).await;
         }

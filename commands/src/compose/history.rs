@@ -49,6 +49,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         let apps = clients.marathon.get::<StackApps>(StackApps::PATH).await?.of_stack(name);
         Ok((history(&record, &apps), record.releases))
     })?;
+
     let stored =
         |result: &StackResult| releases.iter().find(|release| Some(release.number) == result.release);
     if is_json(matches) {
@@ -62,6 +63,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         });
         return finish(print::json(&objects.collect()));
     }
+
     let mut table = TextTable::new(&["TIME", "AUTHOR", "COMMIT", "RESULT", "RELEASE"]);
     for result in &results {
         let release = stored(result).map(rollback::label).unwrap_or_default();

@@ -85,6 +85,7 @@ async fn signal_all(master: &Master, scope: &Scope, tasks: &[Task], signal: u32)
     if named_replicas.is_empty() {
         print::note(format_args!("{}: nothing to kill", scope.stack));
     }
+
     let send = async |task: &Task| send_signal(&find_launched(master, &task.id).await?, signal).await;
     let mut failures = 0;
     for batch in named_replicas.chunks(MAX_PARALLEL) {

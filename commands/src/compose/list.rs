@@ -45,6 +45,7 @@ async fn rows(clients: &Clients) -> anyhow::Result<Vec<[String; 4]>> {
     for job in all_jobs(clients).await? {
         *stacks.entry(name_of(&job)).or_default().entry("jobs").or_default() += 1;
     }
+
     let records = clients.master.stacks().await?;
     let now = jiff::Timestamp::now().as_duration().as_secs_f64();
     let rows = stacks.into_iter().map(|(name, states)| {

@@ -64,6 +64,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         ..StackLogs::default()
     };
     let marathon = Connection::new(flags).marathon();
+
     with_master(flags, async |master| {
         logs.scope.check_origin(&master).await?;
         if logs.options.is_search() {
@@ -73,6 +74,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
             Box::pin(check_scope(flags, &master, &logs.scope, &found.tasks)).await?;
             return Box::pin(logs.print_stored(&master, &found)).await;
         }
+
         Box::pin(check_scope(flags, &master, &logs.scope, &[])).await?;
         // `--tail` applies to each instance, so earlier instances are included only without it.
         if !logs.options.has_tail()
@@ -98,11 +100,13 @@ async fn check_scope(
     if started.is_empty() {
         Box::pin(require_role(master, &scope.stack)).await?;
     }
+
     // With files, the names were checked when the project was loaded.
     if scope.has_files() || (!started.is_empty() && scope.selected.iter().all(|name| started.contains(name)))
     {
         return Ok(());
     }
+
     // Logs stay readable while a scheduler is down.
     let Some(known) = Box::pin(known_services(flags, master, scope, &tasks)).await else { return Ok(()) };
     if known.is_empty() {
@@ -210,6 +214,7 @@ impl StackLogs {
                 running.insert(&task.id, index + 1);
             }
         }
+
         let numbers = replica_numbers(&found.tasks, &running);
         let name = |task: &StoredTask| {
             let number = numbers.get(&task.id).copied().unwrap_or(1);
@@ -219,6 +224,7 @@ impl StackLogs {
         let prefix = |task: &StoredTask| {
             if self.has_prefix { format!("{:width$} | ", name(task)) } else { String::new() }
         };
+
         if found.tasks.is_empty() && running.is_empty() {
             print::note(format_args!(
                 "{}: no stored instance was found; see `tepui compose ps -a`",
@@ -229,6 +235,7 @@ impl StackLogs {
         if !options.follows {
             return Ok(());
         }
+
         let rest = StackLogs {
             scope: self.scope.clone(),
             options,
@@ -251,12 +258,14 @@ impl StackLogs {
                     .await,
             )?;
         }
+
         if self.options.follows {
             return self.follow(master, async || None).await;
         }
         if sources.is_empty() {
             print::note(format_args!("{}: nothing has started; see `tepui compose ps -a`", self.scope.stack));
         }
+
         let mut unreadable_count = 0;
         for Source { task, prefix, .. } in sources.into_iter().filter(|source| source.is_current) {
             let (_end, ended) = watch::channel(true);
@@ -275,6 +284,7 @@ impl StackLogs {
         let mut tick = tokio::time::interval(POLL_INTERVAL);
         let mut outage = Outage::default();
         let mut is_first_poll = true;
+
         let result = loop {
             tokio::select! {
                 _ = tick.tick() => {}
@@ -283,6 +293,7 @@ impl StackLogs {
                     continue;
                 }
             }
+
             let result = result().await;
             let Some(tasks) = outage.tolerate(master.tasks().await)? else { continue };
             let sources = self.sources(&tasks);
@@ -291,6 +302,7 @@ impl StackLogs {
                 // Notifies the reader only when the task goes from running to stopped.
                 end.send_if_modified(|ended| !std::mem::replace(ended, !runs) && !runs);
             }
+
             for Source { task, prefix, is_current } in sources {
                 seen.entry(task.id.clone()).or_insert_with(|| {
                     let (end, ended) = watch::channel(task.is_terminal());
@@ -303,11 +315,13 @@ impl StackLogs {
                     end
                 });
             }
+
             is_first_poll = false;
             if let Some(result) = result {
                 break result;
             }
         };
+
         for end in seen.values() {
             end.send_replace(true);
         }

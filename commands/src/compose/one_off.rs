@@ -23,6 +23,7 @@ pub(super) fn as_job(service: &Object) -> JobDefinition {
     let Some(app) = service.definition.app().cloned() else {
         return service.definition.job().cloned().unwrap_or_default();
     };
+
     let docker = app.docker().cloned().unwrap_or_default();
     let mut secrets = Vec::new();
     let mut volumes = Vec::new();
@@ -39,6 +40,7 @@ pub(super) fn as_job(service: &Object) -> JobDefinition {
     if let Some(config) = docker.pull_config.get() {
         secrets.push(job_secret(&app, config.secret.as_str()));
     }
+
     let mut container = Container {
         image: docker.image,
         parameters: docker.parameters,
@@ -53,6 +55,7 @@ pub(super) fn as_job(service: &Object) -> JobDefinition {
     };
     let names: Vec<_> = networks.iter().filter_map(|network| network.name.get()).collect();
     container.set_job_networks(mode, &names);
+
     let mut job = JobDefinition {
         arguments: app.args,
         labels: app.labels,
@@ -104,6 +107,7 @@ pub(super) fn task(job: &JobDefinition, definition: &Definition) -> anyhow::Resu
     // Network aliases are dropped: the service's names must resolve to the service, not to this container.
     let (options, parameters) =
         model::docker::split(pairs.filter(|(key, _)| !["network-alias", "tty"].contains(key)));
+
     let resolved = definition.app().and_then(|app| app.resolved_image(job.image())).unwrap_or_default();
     let mut base = CommandTask {
         command: Command::Arguments(job.arguments.items().to_vec()),
@@ -118,6 +122,7 @@ pub(super) fn task(job: &JobDefinition, definition: &Definition) -> anyhow::Resu
             base.resources.add_one(&Resource::scalar(name, amount));
         }
     }
+
     Ok(TaskDescription {
         base,
         options,
@@ -193,6 +198,7 @@ fn container_info(
             (None, None) => volume(path, mount.host_path.get().cloned(), is_writable),
         });
     }
+
     let network = Network::from_str_name(container.network.as_str()).map(i32::from);
     let names = container.network_infos.items().iter().map(|network| network.name.get().cloned());
     Ok(ContainerInfo {

@@ -35,10 +35,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     let service = &scope.selected[0];
     let container_port = *matches.get_one::<u16>("private_port").expect("clap asks for the port");
     let protocol = matches.get_one::<String>("protocol").expect("it has a default");
+
     let address = with_clients(flags, async |clients| {
         scope.check_origin(&clients.master).await?;
         let tasks = clients.master.tasks().await?;
         let task = select_one(&scope, &tasks, service, matches)?;
+
         let apps = Services::fetch(clients, &scope).await?.apps;
         let mut ports = apps
             .iter()

@@ -65,6 +65,7 @@ impl Scope {
                 "no service '{unknown}'; the project has: {known}"
             )))));
         }
+
         let mut scope = Scope { selected, ..Scope::of_stack(&project.name) };
         scope.add(known());
         scope.origin = Some(origin::of_project(project));
@@ -74,6 +75,7 @@ impl Scope {
             scope
                 .counts
                 .insert(name.clone(), if is_global { json!("all") } else { json!(count.unwrap_or(1)) });
+
             scope
                 .dependencies
                 .insert(name.clone(), node.map("depends_on").map(|(name, _)| name.to_owned()).collect());

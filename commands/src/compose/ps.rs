@@ -133,6 +133,7 @@ pub(super) fn app_rows(scope: &Scope, app: &WithJson<App>) -> Vec<Row> {
     let base = Row { last_exit, ..Row::new(scope, &app.id, app.image()) };
     let mut rows: Vec<Row> =
         replicas(app).into_iter().map(|instance| base.clone().with_instance(app, instance)).collect();
+
     let progress = &app.progress;
     if rows.len() as u64 + progress.finished < app.instances {
         rows.push(match last_exit {
@@ -147,6 +148,7 @@ pub(super) fn app_rows(scope: &Scope, app: &WithJson<App>) -> Vec<Row> {
         let status = if stopped_count(app).is_some() { "Stopped" } else { "Scaled to 0" };
         rows.push(Row { state: "exited", status: status.to_owned(), ..base });
     }
+
     for (number, row) in (1..).zip(&mut rows) {
         row.name = replica_name(&row.service, number);
         if progress.rolled_back.is_some() {

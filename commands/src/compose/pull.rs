@@ -70,10 +70,12 @@ async fn pull(
     let eligible = Box::pin(pull_agents::by_service(&clients.master, project, scope, &deployed)).await;
     let images = services_by_image(project, scope, matches.get_flag("ignore_buildable"));
     let lookups = image_lookups(images, scope, &deployed, &eligible, secret);
+
     let apps = kept_images::fetch_apps(clients, &scope.stack).await?;
     let mut pinned_images =
         stack_record.as_ref().map(|record| record.settings.images.clone()).unwrap_or_default();
     pinned_images.extend(kept_images::running(&clients.master, &scope.stack, &apps, secret).await);
+
     let mut pulled = BTreeSet::new();
     let mut failures = 0;
     for (lookup, resolution) in lookups.iter().zip(resolve_all(&clients.master, &lookups).await) {
@@ -84,6 +86,7 @@ async fn pull(
             failures += 1;
             continue;
         }
+
         if !is_quiet {
             print::line(&format!("pulling {}", visible(image)))?;
         }
@@ -97,6 +100,7 @@ async fn pull(
             }
             continue;
         }
+
         pulled.insert(image.clone());
         if !is_quiet
             && is_tag(image)
@@ -106,6 +110,7 @@ async fn pull(
             print::line(&visible(&describe_pulled_tag(image, &resolved.digest, &results, &pinned_images)))?;
         }
     }
+
     let stack_exists = stack_record.is_some() || !deployed.names(scope).is_empty();
     if !pulled.is_empty() && stack_exists {
         record::mark_pulled(&clients.master, &scope.stack, pulled).await?;
@@ -151,6 +156,7 @@ fn image_lookups(
         if agents.is_empty() {
             agents.insert(ALL_AGENTS.to_owned());
         }
+
         lookups.push(PullRequest {
             image: image.to_owned(),
             force: true,

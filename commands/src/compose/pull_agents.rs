@@ -25,6 +25,7 @@ pub(super) async fn by_service(
     for record in copies {
         holders.entry(record.path.clone()).or_default().insert(record.agent_id.clone());
     }
+
     let stack = translate::draft(project, &translate::Options::default());
     let mut result = BTreeMap::new();
     for name in project.services.keys() {

@@ -80,6 +80,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     let (service, command) = service_and_command(matches);
     let entrypoint = read_entrypoint(matches)?;
     let variables = environment(&all_values(matches, "env"))?;
+
     // The standard output belongs to the command.
     let prepared =
         print::as_notes(|| prepare(flags, options.clone(), &service, matches.get_flag("no_deps")))?;
@@ -87,6 +88,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         Ok(prepared) => prepared,
         Err(interrupted) => return Ok(interrupted),
     };
+
     let mut job = one_off::as_job(&object);
     set_command(&mut job, node.list("command").len(), entrypoint, command);
     if node.get("hostname").is_none() {
@@ -98,6 +100,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
             set_parameter(&mut job, key, value);
         }
     }
+
     let [path, name] = ids(object.definition.label(LABEL).unwrap_or_default(), &service);
     let mut task = one_off::task(&job, &object.definition).map_err(failed)?;
     task.base.name = matches.get_one::<String>("name").cloned().unwrap_or_else(|| format!("{name}-run"));
@@ -107,6 +110,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     task.base.environment.extend(variables);
     task.labels.push((PATH_LABEL.to_owned(), format!("{path}{ONE_OFF_SUFFIX}")));
     task.labels.push((ONE_OFF_LABEL.0.to_owned(), ONE_OFF_LABEL.1.to_owned()));
+
     let options = RunOptions {
         secrets: one_off::secrets(&job),
         hostname: object.definition.pinned_host().map(str::to_owned),

@@ -165,6 +165,7 @@ pub(super) async fn change(
         lease.acquire(force_unlock).await?;
         // The command that held the lease may have created the stack.
         scope.check_origin(&clients.master).await?;
+
         let definitions = match kind {
             Change::Restart(files) if scope.has_files() => {
                 Box::pin(edited_files::store(clients, files, &scope.selected)).await?
@@ -173,6 +174,7 @@ pub(super) async fn change(
         };
         let release = Box::pin(RestartRelease::prepare(clients, &lease, &scope.stack, &definitions)).await;
         let edited = Box::pin(send_files(clients, definitions)).await?;
+
         let services = Services::fetch(clients, scope).await?;
         if services.names(scope).is_empty() {
             check_access(clients, &scope.stack).await?;
@@ -187,6 +189,7 @@ pub(super) async fn change(
             }
             Change::Restart(_) => start(clients, scope, &services, Some(&edited)).await?,
         }
+
         match release {
             Some(release) => Ok(Box::pin(release.record(clients, &lease)).await),
             None => Ok(StackChange::Release),
@@ -312,6 +315,7 @@ async fn launch_in_order(
         (id.to_owned(), Target::new(version, services.has_dependencies(id)))
     };
     let mut errors = Vec::new();
+
     while let Some(step) = order.next_step() {
         match step {
             Step::Start(apps) => {
@@ -326,6 +330,7 @@ async fn launch_in_order(
                     versions.insert(app.id.clone(), accepted.version.clone());
                     targets.extend([target(&app.id, Some(accepted.version))]);
                 }
+
                 let started: Vec<String> = targets.keys().cloned().collect();
                 Box::pin(watch::apps(marathon, &scope.stack, targets, Wait::Replaced)).await?;
                 for id in started {
@@ -339,6 +344,7 @@ async fn launch_in_order(
                     order.on_healthy(&id);
                     continue;
                 };
+
                 errors.push(format!("{error:#}"));
                 for dependent in order.on_unhealthy(&id) {
                     if launches.contains_key(dependent.id.as_str()) {
@@ -351,6 +357,7 @@ async fn launch_in_order(
             }
         }
     }
+
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
     Ok(versions)
 }
@@ -377,6 +384,7 @@ async fn check_outcome(
             .get(&app.id)
             .is_some_and(|version| has_crashed(app, version, services.has_dependencies(&app.id)))
     };
+
     let deadline = Instant::now() + CRASH_WATCH;
     let mut feed = Feed::new(&clients.marathon, &scope.stack);
     let mut apps = feed.next().await?.apps;
@@ -387,6 +395,7 @@ async fn check_outcome(
     {
         apps = status?.apps;
     }
+
     apps.retain(|app| services.apps.iter().any(|selected| selected.id == app.id));
     let mut errors = Vec::new();
     for app in &apps {
@@ -397,6 +406,7 @@ async fn check_outcome(
             print::note(text);
         }
     }
+
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
     Box::pin(require_responsive(&clients.master, &apps, &[])).await
 }
@@ -421,6 +431,7 @@ async fn start(
     for app in services.apps.iter().filter(|app| restarts && app.instances > 0) {
         Box::pin(crate::stack::capacity::check_restart(clients, app)).await?;
     }
+
     let mut launches = BTreeMap::new();
     let mut order = StartOrder::default();
     for app in tiers(&services.apps).concat() {
@@ -431,11 +442,13 @@ async fn start(
         }
         order.add(&app.typed, awaited);
     }
+
     // Otherwise a service whose agent is lost would wait for a minute, and then blame its constraints.
     let apps: Vec<App> = services.apps.iter().map(|app| app.typed.clone()).collect();
     let launched = services.apps.iter().filter(|app| launches.contains_key(app.id.as_str()));
     let starting: Vec<Definition> = launched.map(|app| Definition::of_app(&app.json)).collect();
     Box::pin(require_responsive(&clients.master, &apps, &starting)).await?;
+
     let versions = Box::pin(launch_in_order(marathon, scope, services, order, launches)).await?;
     Box::pin(check_outcome(clients, scope, services, &versions)).await?;
     if !scope.selected.is_empty() {

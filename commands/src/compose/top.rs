@@ -35,6 +35,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     with_master(flags, async |master| {
         scope.check_origin(&master).await?;
         let tasks = master.tasks().await?;
+
         let mut code = ExitCode::SUCCESS;
         for (service, service_tasks) in scope.tasks(&tasks) {
             for (number, task) in

@@ -54,6 +54,7 @@ pub(super) fn describe(command: Command) -> Command {
         switch("abort_on_container_exit", "Stop all services when one exits, and exit with its code"),
         exit_code_from.help("Stop all services when this one exits, and exit with its code"),
     ];
+
     with_pull_policy(command)
         .about("Create, update and start services, as `tepui apply` does")
         .after_help(
@@ -102,6 +103,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     if matches.get_flag("detach") || matches.get_flag("wait") || flags.typed::<UpFlags>().dry_run.get()? {
         return apply::execute(flags, options.clone(), request);
     }
+
     let logs = StackLogs {
         scope: Scope::read(matches, options)?,
         options: LogOptions::following().merged(),
@@ -113,6 +115,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         Some(service) => Some(Scope::select(vec![service.clone()], options)?),
         None => matches.get_flag("abort_on_container_exit").then(|| logs.scope.clone()),
     };
+
     let code = apply::execute(flags, options.clone(), request)?;
     if code != ExitCode::SUCCESS {
         return Ok(code);

@@ -59,6 +59,7 @@ pub async fn attach(
     };
     // The guard keeps the local terminal in raw mode until this function returns.
     let _raw = (is_terminal && matches!(input, Input::Typed { .. })).then(RawMode::enter);
+
     let printing = async {
         while let Some(part) = output.next().await? {
             print::output(part.data.into(), part.is_error).await?;
@@ -71,6 +72,7 @@ pub async fn attach(
             _ => client.send_input(id, &mut stdin_parts, is_terminal).await,
         }
     };
+
     tokio::pin!(printing, feeding);
     let mut is_fed = false;
     loop {

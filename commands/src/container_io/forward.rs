@@ -68,6 +68,7 @@ impl Forward {
     pub async fn relay(self, mut client: TcpStream) -> anyhow::Result<()> {
         let Forward { to_server, mut from_server } = self;
         let (mut from_client, mut to_client) = client.split();
+
         let upload = async move {
             loop {
                 let mut data = Vec::with_capacity(BUFFER_SIZE);
@@ -81,6 +82,7 @@ impl Forward {
             // Never finishes, so that the `select!` below keeps downloading.
             std::future::pending::<()>().await;
         };
+
         let download = async {
             while let Some(part) = from_server.next().await? {
                 if part.data.is_empty() {
@@ -96,6 +98,7 @@ impl Forward {
             }
             anyhow::Ok(())
         };
+
         tokio::select! {
             () = upload => Ok(()),
             downloaded = download => downloaded,

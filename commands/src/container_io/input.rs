@@ -56,6 +56,7 @@ pub fn read_stdin(detaches: bool) -> mpsc::Receiver<StdinPart> {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return drop(sender.blocking_send(StdinPart::Failed(error))),
             };
+
             let (bytes, is_detached) = match &mut keys {
                 Some(keys) => keys.pass(read),
                 None => (read.to_vec(), false),
@@ -86,6 +87,7 @@ impl ContainerClient {
         let request = HttpRequest::post("/api/v1", media::RECORDIO, Bytes::new())
             .header(MESSAGE_CONTENT_TYPE, media::PROTOBUF)
             .header(ACCEPT, media::PROTOBUF);
+
         let answer = async {
             let response = self.agent.upload(&request, body).await;
             let response = response.context("the connection for the standard input is lost")?;
@@ -103,6 +105,7 @@ impl ContainerClient {
                 _ => bail!("agent {}: {}", self.agent, response.message()),
             }
         };
+
         tokio::pin!(answer);
         let written = tokio::select! {
             answered = &mut answer => return answered.map(|()| InputOutcome::Done),
@@ -174,12 +177,14 @@ async fn write(
 ) -> anyhow::Result<InputOutcome> {
     let mut resized = signal(SignalKind::window_change())?;
     let mut ticks = interval_at(Instant::now() + HEARTBEAT, HEARTBEAT);
+
     let kind = Some(attach_container_input::Type::ContainerId.into());
     let first = AttachContainerInput { r#type: kind, container_id: Some(id.clone()), process_io: None };
     let (mut is_connected, mut is_stdin_open) = (records.send(first).await, true);
     if is_terminal {
         is_connected = is_connected && records.size().await;
     }
+
     while is_connected {
         is_connected = tokio::select! {
             next = stdin_parts.recv(), if is_stdin_open => match next {

@@ -110,6 +110,7 @@ impl ContainerClient {
             docker,
             ..Default::default()
         });
+
         let launch = call::LaunchNestedContainerSession {
             container_id: id.clone(),
             command: Some(command),

@@ -92,6 +92,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if is_list {
         chronos = Chronos(chronos.0.without_warnings());
     }
+
     let mut created = Vec::new();
     let mut refused = Vec::new();
     let work = async {
@@ -101,6 +102,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if is_list {
             jobs = Box::pin(import_jobs::prepare(&chronos, jobs, adds_defaults)).await?;
         }
+
         for job in &jobs {
             match create(&chronos, job, as_json).await {
                 Ok(history) => created.extend(history),
@@ -117,6 +119,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         anyhow::ensure!(refused.is_empty(), "{} of {} jobs were refused", refused.len(), jobs.len());
         Ok(())
     };
+
     // A failure is returned only after the JSON is printed, which lists the jobs that were created before it.
     let outcome = block_on(async { work.await.map_err(failed) });
     if as_json && !is_dry_run {
@@ -175,6 +178,7 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Value, CommandError> {
     if let Some(definition) = &definition {
         refuse_unknown(definition, &JOB)?;
     }
+
     let has_file = definition.is_some();
     let changes = changes(flags, matches)?;
     let create_flags: CreateFlags = flags.typed();
@@ -186,6 +190,7 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Value, CommandError> {
         Some(registration.master)
     })?;
     let mounts = Mount::parse_all(&mounts, &named_paths)?;
+
     let has_flags = changes != JobDefinition::default() || networks.is_some() || !mounts.is_empty();
     let mut job = match definition {
         None => JobDefinition::default(),
@@ -198,6 +203,7 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Value, CommandError> {
         Some(other) => return Ok(other),
     };
     job.overwrite(&changes);
+
     let is_docker = job
         .container
         .get()
@@ -206,6 +212,7 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Value, CommandError> {
         // DOCKER is the default, and only the explicit type passes the program to the image's entrypoint.
         job.container.edit().kind.clear();
     }
+
     if !has_file {
         check_required_flags(&job)?;
     }
@@ -246,6 +253,7 @@ fn changes(flags: &Flags, matches: &ArgMatches) -> Result<JobDefinition, Command
         mem: amount(&create_flags.mem)?.into(),
         ..JobDefinition::default()
     };
+
     let secrets = uses::read(matches)?;
     secrets.iter().for_each(|secret| job.secrets.edit().push(JobSecret::new(secret)));
     if let Some(image) = create_flags.image.text() {
@@ -255,6 +263,7 @@ fn changes(flags: &Flags, matches: &ArgMatches) -> Result<JobDefinition, Command
     if !env.is_empty() {
         job.set_env(env);
     }
+
     match (create_flags.command.text(), all_values(matches, "argv").split_first()) {
         (Some(_), Some(_)) => return Err(usage("give --command or `-- program arguments`, not both")),
         (Some(line), None) => {

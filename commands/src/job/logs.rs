@@ -45,6 +45,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (master, mut options) = (Connection::new(flags).optional_masters()?, LogOptions::read(flags)?);
     let follows = options.follows;
     let task_id = logs_flags.task.text().map(str::trim);
+
     run_async(async {
         let history = match chronos.history(&job).await {
             Ok(history) => history,
@@ -53,6 +54,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 return Box::pin(service.print_logs(master, options, task_id)).await;
             }
         };
+
         let registration = chronos.registration(master).await?;
         let last_run = find(&history, task_id);
         if options.is_search() && task_id.is_none() {
@@ -64,6 +66,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 return Ok(());
             }
         }
+
         let Some((location, is_running)) = last_run else {
             match task_id {
                 Some(task) => {
@@ -72,6 +75,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 None => bail!("no run of {job} has started yet; `tepui job history {job}` says why"),
             }
         };
+
         let logs = TaskLogs::new(registration, options);
         let is_over = !follows || !is_running;
         let (end, ended) = watch::channel(is_over);

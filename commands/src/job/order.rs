@@ -17,6 +17,7 @@ impl JobOrder {
         for (position, (name, _)) in jobs.iter().enumerate() {
             positions.entry(name).or_default().push(position);
         }
+
         let mut children = vec![Vec::new(); jobs.len()];
         let mut unsorted_parents = vec![0_usize; jobs.len()];
         for (child, (_, parents)) in jobs.iter().enumerate() {
@@ -25,6 +26,7 @@ impl JobOrder {
                 unsorted_parents[child] += 1;
             }
         }
+
         let mut sorted = Vec::new();
         let mut level: Vec<usize> = (0..jobs.len()).filter(|&job| unsorted_parents[job] == 0).collect();
         while !level.is_empty() {
@@ -38,6 +40,7 @@ impl JobOrder {
             next_level.sort_unstable();
             sorted.extend(std::mem::replace(&mut level, next_level));
         }
+
         JobOrder { sorted, cyclic: (0..jobs.len()).filter(|&job| unsorted_parents[job] > 0).collect() }
     }
 }

@@ -50,6 +50,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         arguments.iter().map(|argument| format!("argument={}", escape(argument))).collect();
     let (waits, as_json) = (run_flags.wait.get()?, flags.json()?);
     let limit = run_flags.timeout.get()?;
+
     run_async(async {
         let path = format!("/job/{}", escape(job.as_str()));
         let previous_due = match chronos.history(&job).await {
@@ -63,6 +64,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 return Box::pin(run_service(&service, &job, waits, limit, as_json)).await;
             }
         };
+
         chronos.send(Method::PUT, &format!("{path}?{}", arguments.join("&")), None).await?;
         if !waits {
             let printed = if as_json {
@@ -72,6 +74,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             };
             return Ok(printed?);
         }
+
         let end = wait_for_end(&chronos, &job, &previous_due);
         let run = match limit {
             None => end.await?,
@@ -158,6 +161,7 @@ async fn wait_for_end(
             last_state = state;
         }
     };
+
     let find_finished = |history: &History| {
         let Some(run) = requested(history).rfind(|run| run.due.as_str() > previous_due) else {
             note_change(wait_reason(history).unwrap_or_else(|| "is queued".to_owned()));
@@ -176,6 +180,7 @@ async fn wait_for_end(
             _ => Some(run.clone()),
         }
     };
+
     Ok(chronos.follow(job, find_finished).await?)
 }
 

@@ -75,6 +75,7 @@ impl OneShotService {
         if options.is_search() && task_id.is_none() {
             return crate::task::logs::print(&master, options, id.as_str()).await;
         }
+
         let tasks = master.tasks().await?;
         let mut service_tasks = tasks
             .iter()

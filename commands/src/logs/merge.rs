@@ -79,6 +79,7 @@ impl Merge {
                     return None;
                 }
             }
+
             if self.marks.len() == 1 {
                 // Output without a mark: the disk was full, or the task removed the marks.
                 return self.take_from_other_file(file, Some(millis));
@@ -86,6 +87,7 @@ impl Merge {
             self.marks.pop_front();
             self.known = self.known.saturating_sub(1);
         }
+
         // There are no marks, so all of standard output comes before standard error.
         if self.files[STDOUT].data.is_empty() {
             return self.take_from_other_file(STDOUT, None);

@@ -134,6 +134,7 @@ impl LogOptions {
         let stderr = log_flags.stderr.get()?;
         // A single stream with its flag set excludes the other one.
         let shown = [stdout.unwrap_or(stderr != Some(true)), stderr.unwrap_or(stdout != Some(true))];
+
         let tail = match log_flags.tail.text().map(str::trim) {
             // kubectl: -1 means all lines.
             None | Some("all" | "-1") => None,
@@ -144,6 +145,7 @@ impl LogOptions {
                 Some(lines?)
             }
         };
+
         let now = now_millis();
         let [since, until] = [&log_flags.since, &log_flags.until].map(|flag| {
             let expected = "expected a duration such as 10m or 1h30m, or a time such as 2026-01-31T08:00:00Z";
@@ -153,6 +155,7 @@ impl LogOptions {
         });
         let since = since?;
         let until = until?;
+
         if since.zip(until).is_some_and(|(since, until)| until < since) {
             return Err(usage(
                 "--until is before --since; a duration counts back from now, as in --since=2h --until=1h",
@@ -163,6 +166,7 @@ impl LogOptions {
                 "--since and --until are the same time, so the period is empty; a date alone means 00:00 UTC",
             ));
         }
+
         let pattern = log_flags
             .grep
             .text()

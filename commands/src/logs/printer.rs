@@ -59,6 +59,7 @@ impl LogPrinter {
                 sandbox.agent
             );
         }
+
         let needs_times = options.since.is_some() || options.until.is_some() || options.has_times;
         // The times also give the order in which both files, or several tasks, have written.
         let reads_times = needs_times || options.shown == [true; 2] || writer.is_merged();
@@ -72,6 +73,7 @@ impl LogPrinter {
                 sandbox.agent
             );
         }
+
         let mut printer = LogPrinter {
             sandbox,
             merge: Merge::default(),
@@ -101,6 +103,7 @@ impl LogPrinter {
             self.move_to(offsets);
             return self.read_times_of_offsets(options, sizes, times_size).await;
         }
+
         self.find_period(options, sizes, times_size).await?;
         let mut sizes = [0, 1].map(|file| sizes[file].min(self.ends[file]));
         if options.follows && (options.pattern.is_some() || self.writer.is_merged()) {
@@ -110,12 +113,14 @@ impl LogPrinter {
             // Otherwise tasks that keep writing could take turns forever.
             self.ends = sizes;
         }
+
         if let Some(pattern) = &options.pattern {
             let ranges = [0, 1].map(|file| self.merge.files[file].offset..sizes[file]);
             if options.follows && !self.writer.is_merged() {
                 self.move_to(sizes);
                 self.read_times_of_offsets(options, sizes, times_size).await?;
             }
+
             // Small searches don't count for a team member's rate limit, which the runs of a job could use up.
             let is_small = sizes[0].max(sizes[1]).max(times_size) < SMALL_SCAN / 2;
             let bytes = if is_small { SMALL_SCAN } else { MAX_SCANNED };
@@ -123,6 +128,7 @@ impl LogPrinter {
             let search = OutputSearch { pattern, context: options.context, ranges, tail, bytes };
             return Box::pin(self.print_matches(&search)).await;
         }
+
         let Some(tail) = options.tail else { return Ok(()) };
         let mut lines = 0;
         for (file, size) in sizes.iter().enumerate().filter(|(file, _)| options.shown[*file]) {
@@ -131,6 +137,7 @@ impl LogPrinter {
             self.merge.files[file].offset = offset;
             lines += count;
         }
+
         self.read_times_of_offsets(options, sizes, times_size).await?;
         // Without times it is unknown which file has the newest lines, so the last ones of both are shown.
         if !self.merge.marks.is_empty() {
@@ -158,6 +165,7 @@ impl LogPrinter {
         let reaches_back = |marks: &[Mark]| marks.iter().any(|mark| mark.millis <= earliest);
         self.read_times_back(times_size, reaches_back).await?;
         let has_earlier_output = reaches_back(self.merge.marks.make_contiguous());
+
         for (file, size) in sizes.into_iter().enumerate() {
             let marks = &self.merge.marks;
             let first_after = |time: i64| {
@@ -176,6 +184,7 @@ impl LogPrinter {
             }
             self.ends[file] = options.until.and_then(first_after).unwrap_or(u64::MAX);
         }
+
         if since.is_none() {
             // The marks of the output before `--until` are yet to be read.
             self.merge.marks.clear();
@@ -238,6 +247,7 @@ impl LogPrinter {
             let mut part = read_range(&self.sandbox, model::sandbox::OUTPUT_TIMES, begin..end).await?;
             part.extend(text);
             text = part;
+
             // The text before the first line end may be a partial line.
             let first_line_start = if begin == 0 {
                 0
@@ -246,6 +256,7 @@ impl LogPrinter {
             };
             marks = parse(&text[first_line_start..]);
         }
+
         self.times = Some(TimesReader { offset: size, rest: Vec::new() });
         self.merge.marks = marks.into();
         Ok(())
@@ -305,6 +316,7 @@ async fn last_lines(
     if limit == 0 || range.is_empty() {
         return Ok((range.end, 0));
     }
+
     while begin > range.start {
         let end = begin;
         begin = end.saturating_sub(CHUNK).max(range.start);
@@ -320,6 +332,7 @@ async fn last_lines(
                 }
             }
         }
+
         // Log rotation has removed everything before this chunk.
         if first_kept > begin {
             break;
@@ -345,6 +358,7 @@ impl OutputCopy for LogPrinter {
                 buffer.is_at_end = true;
                 continue;
             };
+
             let mut chunk = self.sandbox.read(FILES[file], buffer.offset).await?;
             chunk.data.truncate(usize::try_from(wanted_bytes).unwrap_or(usize::MAX));
             if chunk.removed > 0 {
@@ -353,11 +367,13 @@ impl OutputCopy for LogPrinter {
                 has_new_data = true;
                 break;
             }
+
             let is_truncated = chunk.size.is_some_and(|size| size < buffer.offset);
             if is_truncated {
                 // The file was truncated or replaced.
                 (buffer.offset, self.covered[file]) = (0, 0);
             }
+
             let end = buffer.offset + chunk.data.len() as u64;
             let size = chunk.size.map(|size| size.min(self.ends[file]));
             buffer.is_at_end = !is_truncated && size.map_or(chunk.data.is_empty(), |size| end >= size);
@@ -370,6 +386,7 @@ impl OutputCopy for LogPrinter {
                 break;
             }
         }
+
         if needs_times {
             self.read_times().await?;
             self.covered = self.sizes;

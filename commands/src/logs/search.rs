@@ -47,6 +47,7 @@ impl OutputSearch<'_> {
             if range.is_empty() {
                 continue;
             }
+
             let search = LogSearch {
                 pattern: self.pattern.clone(),
                 range: range.clone(),
@@ -56,6 +57,7 @@ impl OutputSearch<'_> {
                 ..LogSearch::default()
             };
             let matches = sandbox.search(FILES[file], &search).await?;
+
             if let Some(limit) = reached_limit(&matches, self.tail) {
                 print::note(format_args!(
                     "{label}the search of {} stopped at its limit of {limit}, so older lines may be missing; \
@@ -66,10 +68,12 @@ impl OutputSearch<'_> {
             if matches.removed > 0 && self.tail.is_none_or(|tail| matches.match_count() < tail) {
                 note_removed(label, FILES[file], matches.removed);
             }
+
             lacks_context |= !self.context.is_empty() && !matches.has_context && !matches.lines.is_empty();
             let chunks = matches.lines.chunk_by(|_, line| line.is_adjacent);
             groups.extend(chunks.map(|lines| Group { file, lines: lines.to_vec() }));
         }
+
         if lacks_context {
             print::note(format_args!(
                 "{label}agent {} is older than this command, and finds matches without their context; upgrade it",

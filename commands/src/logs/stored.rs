@@ -69,6 +69,7 @@ pub async fn print(
     let start = |found: &TaskOnAgent| Reader::start(master, found, options, label(&found.task));
     let mut readers = Readers::new(&start, &logs.tasks);
     let mut terminal = Terminal::default();
+
     if let Some(tail) = options.tail {
         let entries =
             Box::pin(readers.last_entries(&logs.tasks, usize::try_from(tail).unwrap_or(usize::MAX))).await?;
@@ -82,6 +83,7 @@ pub async fn print(
         }
     }
     terminal.flush().await?;
+
     let unreadable_count = readers.failed_count + logs.unreachable_count;
     // For an earlier instance the note is enough: its files may just have been deleted.
     let lacks_running = readers.failed_running_count + logs.unreachable_count > 0;
@@ -227,6 +229,7 @@ impl<'a> Readers<'a> {
         for found in tasks {
             services.entry(found.task.service()).or_default().push_back(found);
         }
+
         let mut all_entries = Vec::new();
         for service_tasks in services.into_values() {
             self.queued = service_tasks;
@@ -239,6 +242,7 @@ impl<'a> Readers<'a> {
                     entries.push(entry);
                 }
                 self.finish(reader).await?;
+
                 entries.sort_by_key(|entry| entry.millis);
                 if let Some(first) = start_of_last(&entries, tail, |entry| entry.count) {
                     // A reader sends only the last `tail` lines of its task.
@@ -248,6 +252,7 @@ impl<'a> Readers<'a> {
             }
             all_entries.append(&mut entries);
         }
+
         all_entries.sort_by_key(|entry| entry.millis);
         Ok(all_entries)
     }

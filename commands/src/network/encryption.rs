@@ -49,6 +49,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let timeout = flags.typed::<EncryptionFlags>().timeout.get()?;
     let as_json = flags.json()?;
     let api = ClusterApi::connect(flags)?;
+
     run_async(async {
         let status: EncryptionStatus = match switch {
             Some(switch) => tokio::select! {
@@ -59,6 +60,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             },
             None => api.get(ENCRYPTION_PATH).await?,
         };
+
         if as_json {
             print::json(&json!(status))?;
         } else {
@@ -104,6 +106,7 @@ async fn carry_out(api: &ClusterApi, switch: Switch, timeout: Duration) -> anyho
             status.behind_nat.join(", ")
         )));
     }
+
     let mut polls_with_problems = 0;
     let mut absent = Absent::default();
     loop {
@@ -111,6 +114,7 @@ async fn carry_out(api: &ClusterApi, switch: Switch, timeout: Duration) -> anyho
         polls_with_problems = if status.problems.is_empty() { 0 } else { polls_with_problems + 1 };
         let is_stuck = is_late || polls_with_problems > POLLS_AFTER_PROBLEM;
         let details = findings(&status).join("\n");
+
         match (switch, status.stage) {
             (Switch::On, Stage::On) if status.unconfirmed.is_empty() => return Ok(status),
             (Switch::On, Stage::Preparing) if is_stuck => {
@@ -135,6 +139,7 @@ async fn carry_out(api: &ClusterApi, switch: Switch, timeout: Duration) -> anyho
             }
             _ => bail!("another command has changed the switch: {}", headline(&status)),
         }
+
         sleep(POLL_INTERVAL).await;
         match api.get(ENCRYPTION_PATH).await {
             Ok(current) => status = current,

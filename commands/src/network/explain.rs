@@ -59,6 +59,7 @@ async fn fetch(master: &Master, target: &str, server: Option<&str>) -> anyhow::R
         }
         None => HttpRequest::get(format!("/network?container_id={container}")),
     };
+
     let reply = agent.send(&request).await?;
     if reply.status == StatusCode::NOT_FOUND && reply.body.is_empty() {
         bail!("agent {agent} is older than this command, and can't test networks; upgrade the agent");
@@ -71,6 +72,7 @@ async fn fetch(master: &Master, target: &str, server: Option<&str>) -> anyhow::R
             reply.message()
         );
     }
+
     let answer = serde_json::from_slice(&reply.body);
     let mut answer: Value = answer.with_context(|| format!("the answer of agent {agent} is not JSON"))?;
     if separation::networks_of(&task.description).is_some()

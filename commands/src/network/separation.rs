@@ -42,6 +42,7 @@ pub(super) fn explain(tests: &mut [NetworkTest], client: &Task, tasks: &[Task]) 
             }
             continue;
         }
+
         let servers = tasks.iter().filter(|task| !task.is_terminal() && is_named(task, stack, &test.target));
         let peers: Vec<Option<StackNetworks>> = servers.map(networks_of).collect();
         let is_apart = |peer: &Option<StackNetworks>| {

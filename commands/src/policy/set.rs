@@ -42,12 +42,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let path = path_of(matches)?;
     let changes = RuleChanges::parse(matches)?;
     let as_json = flags.json()?;
+
     if matches.get_flag("unrestricted") {
         let exemption = AccessChange::Unrestricted { path: path.clone() };
         with_master(flags, async |master| change(&master, &exemption, false).await)?;
         let text = visible(&format!("{path}: unrestricted; whoever may edit it is root on the agents"));
         return finish(print::result(as_json, &json!({"unrestricted": path}), &text));
     }
+
     let policy = with_master(flags, async |master| {
         let old_grants = fetch_grants(&master).await?;
         let revives_workloads = old_grants.was_team_deleted(&path)
@@ -57,6 +59,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 "warning: with a policy, any apps and jobs that a deleted team has left at {path} can run again"
             )));
         }
+
         let mut policy = old_grants
             .restrictions_at(&path)
             .map(|restrictions| restrictions.policy.clone())
@@ -69,11 +72,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if let Some(role) = matches.get_one::<String>("role").map(|role| role.trim()) {
             policy.role = (!role.is_empty()).then(|| role.to_owned());
         }
+
         let set = AccessChange::Policy { path: path.clone(), policy: Some(policy.clone()) };
         let grants = change(&master, &set, false).await?;
         Workloads::fetch(&master).await?.warn_about_violations(&grants, &path);
         Ok(policy)
     })?;
+
     let text = format!(
         "{path}: {}; networks {}; role {}",
         rules::summary(&policy),

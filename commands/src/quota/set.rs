@@ -100,6 +100,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             "nothing to set: give --guarantee, --limit or --weight, such as --limit=cpus:4,mem:8GiB",
         ));
     }
+
     let row = with_master(flags, async |master| {
         let (mut row, capacity) = fetch_one(&master, &role).await?;
         if has_quota {
@@ -137,6 +138,7 @@ fn parse_change(flag: &str, item: &str) -> Result<Change, BadFlag> {
     let Some((name, value)) = item.split_once([':', '=']) else {
         return Err(invalid_flag(flag, item, "expected amounts such as cpus:4,mem:8GiB"));
     };
+
     let name = match name.trim().to_ascii_lowercase().as_str() {
         "cpu" | "cpus" => "cpus",
         "mem" | "memory" => "mem",
@@ -144,10 +146,12 @@ fn parse_change(flag: &str, item: &str) -> Result<Change, BadFlag> {
         "gpu" | "gpus" => "gpus",
         _ => name.trim(),
     };
+
     let value = value.trim();
     if value.eq_ignore_ascii_case("none") || value.eq_ignore_ascii_case("unlimited") {
         return Ok(Change::Remove(name.to_owned()));
     }
+
     let (amount, expected) = match name {
         "mem" | "disk" => (megabytes(value), "expected MiB, or a size such as 512MiB or 1.5GiB"),
         _ => (value.parse::<f64>().ok(), "expected a number, such as 0.5"),

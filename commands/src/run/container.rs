@@ -73,6 +73,7 @@ pub fn read(
         let why = "expected a size such as 512MB";
         task.options.add("shm-size", text).map_err(|_| flags.shm_size.invalid(why))?;
     }
+
     if let Some(text) = flags.volumes.text() {
         let list: Result<Vec<serde_json::Value>, _> = serde_json::from_str(text);
         for entry in list.map_err(|_| flags.volumes.invalid("expected a JSON list"))? {
@@ -80,11 +81,13 @@ pub fn read(
             task.container_mut().volumes.push(volume);
         }
     }
+
     join_networks(task, flags.networks.text().unwrap_or_default())?;
     choose_addresses(task, addresses)?;
     if let Some(text) = flags.rlimits.text() {
         task.container_mut().rlimit_info = Some(message("rlimits", text)?);
     }
+
     let effective = capabilities(&flags.effective_capabilities)?;
     let bounding = capabilities(&flags.bounding_capabilities)?;
     if effective.is_some() || bounding.is_some() {
@@ -92,6 +95,7 @@ pub fn read(
         linux.effective_capabilities = effective;
         linux.bounding_capabilities = bounding;
     }
+
     let is_interactive = flags.interactive.get()?;
     if flags.tty.get()? {
         task.container_mut().tty_info = Some(TtyInfo { window_size: terminal::size() });

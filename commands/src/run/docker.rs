@@ -104,10 +104,12 @@ pub fn read(flags: &DockerFlags, matches: &ArgMatches) -> Result<TaskDescription
              create an app: `tepui app create --id=web --image=IMAGE`"
         )));
     }
+
     let mut task = TaskDescription::default();
     if flags.privileged.get()? {
         task.container_mut().docker.get_or_insert_default().privileged = Some(true);
     }
+
     let workdir = flags.workdir.text().map(|text| ("workdir", text));
     let texts = |name: &'static str| {
         matches.get_many::<String>(name).into_iter().flatten().map(move |text| (name, text.as_str()))
@@ -118,12 +120,14 @@ pub fn read(flags: &DockerFlags, matches: &ArgMatches) -> Result<TaskDescription
         let added = task.options.add(&name.replace('_', "-"), text);
         added.map_err(|why| usage(format!("--{name}: {why}")))?;
     }
+
     for (name, text) in texts("device") {
         DeviceOption::parse(text)
             .ok_or_else(|| invalid_flag(name, text, &format!("expected {}", DeviceOption::EXPECTED)))?;
         let parameter = Parameter { key: name.to_owned(), value: text.to_owned() };
         task.container_mut().docker.get_or_insert_default().parameters.push(parameter);
     }
+
     let mut options: Vec<(&str, &str)> =
         ["add_host", "cap_drop", "dns", "group_add", "security_opt", "stop_signal", "sysctl"]
             .into_iter()
@@ -141,6 +145,7 @@ pub fn read(flags: &DockerFlags, matches: &ArgMatches) -> Result<TaskDescription
         Parameters::default().add(&parameter.key, text).map_err(|why| usage(format!("--{name}: {why}")))?;
         task.container_mut().docker.get_or_insert_default().parameters.push(parameter);
     }
+
     let label = |text: &str| {
         let (key, value) = text.split_once('=').unwrap_or((text, ""));
         (key.to_owned(), value.to_owned())

@@ -109,6 +109,7 @@ pub fn explain_withheld_quota(
             && requested.iter().any(|want| row.quota.limit.scalar(&want.name).is_some())
     };
     let limited = quotas.roles.iter().find(is_limited)?;
+
     let has_room = |agent: &Agent| {
         let free = |name: &str| agent.resources.amount(name) - agent.used_resources.amount(name);
         requested.iter().all(|want| free(&want.name) >= requested.scalar(&want.name).as_f64())
@@ -116,6 +117,7 @@ pub fn explain_withheld_quota(
     if !agents.iter().any(has_room) {
         return None;
     }
+
     let more = if recovered.len() > 1 { " and other hosts" } else { "" };
     Some(format!(
         "the quota of the role {} may be in use on {}{more}, whose agent is not back since the master's restart; \

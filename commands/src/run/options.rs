@@ -187,6 +187,7 @@ impl RunOptions {
         let environment = variables(matches)?;
         let mut task = docker::read(&run_flags.docker, matches)?;
         let seed = getrandom::u64().map_err(|error| failed(anyhow::anyhow!("no random bytes: {error}")))?;
+
         let image = run_flags.image.text().or(positionals.image.as_deref());
         let image = image.map(|image| image.strip_prefix("docker://").unwrap_or(image).to_owned());
         let hint = program_hint(&positionals);
@@ -194,6 +195,7 @@ impl RunOptions {
         let has_size =
             run_flags.mem.is_given() || run_flags.resources.text() != run_flags.resources.default_text();
         let default_limits = if positionals.image.is_some() && !has_size { IMAGE_LIMITS } else { "" };
+
         // `tepui run IMAGE [ARGUMENTS]` behaves like `docker run`.
         let as_docker = positionals.are_arguments;
         let positionals = positionals.with_entrypoint(run_flags.docker.entrypoint.text(), image.is_some())?;
@@ -201,6 +203,7 @@ impl RunOptions {
         // As in Docker, the task is named after the image even if --entrypoint names a program.
         let name_source = if as_docker { &Command::Image } else { &command };
         let name = run_flags.name.text().map_or_else(|| name(name_source, image.as_deref()), str::to_owned);
+
         if run_flags.pull.given() == Some("never") {
             return Err(usage("--pull=never: agents always pull an image that they lack; leave --pull out"));
         }
@@ -211,6 +214,7 @@ impl RunOptions {
         let default_timeout = if detach { DETACHED_FAILOVER_TIMEOUT } else { FAILOVER_TIMEOUT };
         let failover_timeout = run_flags.failover_timeout.get()?.unwrap_or(default_timeout);
         let reconnect_timeout = if detach { FAILOVER_TIMEOUT } else { failover_timeout };
+
         let ports = all_values(matches, "publish");
         let ports = ports.iter().map(|text| PublishedPort::read(text)).collect::<Result<Vec<_>, _>>()?;
         let mut resources = requested_resources(&run_flags)?;
@@ -219,6 +223,7 @@ impl RunOptions {
         if container::has_no_ports(&task) && !ports.is_empty() {
             return Err(usage("--publish needs a network of its own for the task: leave --network out"));
         }
+
         let secrets = read_secrets(matches, &mut task, image.as_deref())?;
         let volumes = super::volumes::read(&mut task, &all_values(matches, "volume"))?;
         super::volumes::read_images(&mut task, &all_values(matches, "image_volume"), run_flags.pull.get()?)?;
@@ -229,6 +234,7 @@ impl RunOptions {
             container::add_label(&mut task, (api::labels::PIPED_OUTPUT_LABEL, "true"));
         }
         task.uris = all_values(matches, "uri").into_iter().map(uri).collect();
+
         let mut options = RunOptions {
             master: Connection::new(flags).master_locator()?,
             http: Connection::new(flags).http()?,
@@ -353,6 +359,7 @@ fn requested_resources(run_flags: &RunFlags) -> Result<Resources, CommandError> 
     let text = run_flags.resources.text();
     let parsed = resources::parse(text, &Role::star());
     let mut requested = parsed.map_err(|error| invalid_flag("resources", text, &error.to_string()))?;
+
     for flag in [&run_flags.cpus, &run_flags.mem] {
         let Some(text) = flag.text() else { continue };
         let name = flag.name();
@@ -361,12 +368,14 @@ fn requested_resources(run_flags: &RunFlags) -> Result<Resources, CommandError> 
         requested = requested.filter(|r| &*r.name != name);
         requested.add_one(&Resource::scalar(name, amount));
     }
+
     if let Some(text) = run_flags.gpus.text() {
         let why = "expected a number such as 1; the agent chooses the devices";
         let count: u16 = text.trim().parse().map_err(|_| run_flags.gpus.invalid(why))?;
         requested = requested.filter(|r| &*r.name != "gpus");
         requested.add_one(&Resource::scalar("gpus", Milli::from_millis(i64::from(count) * 1000)));
     }
+
     if requested.iter().any(|r| !r.kind.reservations.is_empty() || matches!(r.amount, Amount::Set(_))) {
         let why =
             "expected amounts only, such as cpus:1;mem:64;ports:[80-80]; for reserved resources use --role";
@@ -402,6 +411,7 @@ pub fn environment(texts: &[String]) -> Result<Vec<(String, String)>, CommandErr
         let file_content =
             file_content.map_err(|error| invalid_flag("env", text, &format!("can't be read: {error}")))?;
         let text = file_content.as_deref().map_or(text.as_str(), clean);
+
         if let Ok(serde_json::Value::Object(object)) = serde_json::from_str(text) {
             // Mesos: --env='{"NAME":"value"}'.
             for (name, value) in object {
@@ -410,6 +420,7 @@ pub fn environment(texts: &[String]) -> Result<Vec<(String, String)>, CommandErr
             }
             continue;
         }
+
         match text.split_once('=') {
             Some((name, value)) if !name.is_empty() => variables.push((name.to_owned(), value.to_owned())),
             // Docker: a name alone copies the caller's own variable, if it is set.

@@ -94,6 +94,7 @@ fn signal(text: &str) -> Option<i32> {
         ("Stopped", 20),
         ("Urgent I/O condition", 23),
     ];
+
     if let Some(number) =
         text.strip_prefix("Real-time signal ").or_else(|| text.strip_prefix("Unknown signal "))
     {

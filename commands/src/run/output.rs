@@ -45,6 +45,7 @@ pub async fn copy_to_end<C: OutputCopy>(mut copy: C, mut ended: watch::Receiver<
     let (mut last_data, mut failing_since) = (Instant::now(), None);
     let mut was_allowed = false;
     let mut refused_since: Option<Instant> = None;
+
     loop {
         let has_task_ended = *ended.borrow_and_update() || copy.is_over();
         let read_began = Instant::now();
@@ -53,6 +54,7 @@ pub async fn copy_to_end<C: OutputCopy>(mut copy: C, mut ended: watch::Receiver<
         // A refusal means lost access only if an earlier read has succeeded.
         let is_refused = C::REPORTS_LOST_ACCESS && was_allowed && read.as_ref().is_err_and(is_refusal);
         refused_since = is_refused.then_some(refused_since.unwrap_or(read_began));
+
         match read {
             Err(error) if refused_since.is_some_and(|since| since.elapsed() > REFUSAL_TIMEOUT) => {
                 tracing::debug!(error = %format!("{error:#}"), "output is refused");
@@ -77,6 +79,7 @@ pub async fn copy_to_end<C: OutputCopy>(mut copy: C, mut ended: watch::Receiver<
             }
             Err(error) => tracing::debug!(error = %format!("{error:#}"), "output can't be read now"),
         }
+
         let pause = if has_task_ended || is_refused { MIN_PAUSE } else { pause_after(last_data.elapsed()) };
         // Waits for the pause or the task's end. If the sender is dropped, `ended` doesn't change any more.
         let _ = tokio::time::timeout(pause, wait(&mut ended, has_task_ended)).await;

@@ -35,6 +35,7 @@ impl RunOptions {
         } else if !std::io::stdout().is_terminal() {
             add_label(&mut task, (api::labels::PIPED_OUTPUT_LABEL, "true"));
         }
+
         let connection = Connection::new(flags);
         let mut options = RunOptions {
             master: connection.master_locator()?,

@@ -39,6 +39,7 @@ pub(super) async fn apply_policy(
     if let Ok(Some(path)) = tokio::time::timeout(POLICY_TIMEOUT, path_of_volumes(options, detector)).await {
         options.task.labels.push((PATH_LABEL.to_owned(), path.to_string()));
     }
+
     let teams = tokio::time::timeout(POLICY_TIMEOUT, find_teams(options, detector)).await;
     let mut teams = teams.ok().flatten().unwrap_or_default();
     if !teams.is_empty()
@@ -63,6 +64,7 @@ pub(super) async fn apply_policy(
             }
         }
     }
+
     match teams.as_slice() {
         [] => {}
         [team] => join(options, team)?,
@@ -133,12 +135,14 @@ async fn find_teams(options: &RunOptions, detector: &dyn LeaderDetector) -> Opti
     let has_explicit_role = labeled.is_none() && options.is_role_given;
     let is_labeled = labeled.is_some();
     let path = labeled.unwrap_or_else(|| Path::of_role(options.role.as_str(), options.principal.as_deref()));
+
     let Permissions { roles, default_paths, policy, .. } = ask(&master, &path).await?;
     let editable: Vec<Path> =
         roles?.into_iter().filter(|(role, _)| *role >= Role::Edit).map(|(_, path)| path).collect();
     if has_explicit_role || editable.iter().any(|editable_path| editable_path.covers(&path)) {
         return Some(policy.map(|policy| Team { path, policy }).into_iter().collect());
     }
+
     let candidates = if is_labeled { editable } else { default_paths.unwrap_or(editable) };
     let mut teams: Vec<Team> = Vec::new();
     // The roles are in the order of their paths, so a path comes before those below it.
@@ -170,6 +174,7 @@ fn join(options: &mut RunOptions, team: &Team) -> anyhow::Result<()> {
     if let Some(network) = restrictions.policy.networks.first() {
         join_by_default(&mut options.task, network);
     }
+
     restrictions.check_role(options.role.as_str())?;
     if options.has_image_limits && !restrictions.allows(Rule::BeyondQuota) {
         let task = &mut options.task.base;
@@ -177,6 +182,7 @@ fn join(options: &mut RunOptions, team: &Team) -> anyhow::Result<()> {
         task.resources = task.resources.filter(|resource| &*resource.name != "mem");
         task.resources.add_one(&Resource::scalar("mem", IMAGE_MEMORY));
     }
+
     // The policy checks a complete task, so this copy gets placeholder ports and an empty agent id.
     let mut example = options.task.clone();
     publish::apply(&vec![PortMapping::default(); options.ports.len()], &mut example);

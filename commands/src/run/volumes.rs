@@ -24,6 +24,7 @@ pub fn read(task: &mut TaskDescription, texts: &[String]) -> Result<Vec<HostVolu
             [source, container, "ro"] if !container.is_empty() => (source, container, Mode::Ro),
             _ => return Err(refuse("expected /host/path:/container/path, name:/container/path or …:ro")),
         };
+
         // Docker: such paths are relative to the caller's directory, and other words are names of volumes.
         let host = if matches!(source.split('/').next(), Some("." | "..")) {
             let absolute =

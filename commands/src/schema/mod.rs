@@ -69,6 +69,7 @@ fn schema(name: &str) -> Option<Value> {
         }
         definitions.insert(object.title.to_owned(), schema);
     }
+
     let definition_schema = match roots.as_slice() {
         [] => return None,
         [root] => reference(root),

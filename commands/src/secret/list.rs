@@ -29,18 +29,21 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let answer = send(flags, &HttpRequest::get(PATH))?;
     let mut list: WithJson<SecretList> =
         parse(&answer.body).context("unexpected response").map_err(failed)?;
+
     let users = users::find(flags);
     let rows = list.json.get_mut("secrets").and_then(Value::as_array_mut).into_iter().flatten();
     for row in rows {
         let path = row["path"].as_str().unwrap_or_default().to_owned();
         users.add_json(&path, row);
     }
+
     if as_json { print::json(&list.json) } else { table(&list, &users).print() }.map_err(failed)?;
     users::print_caveat(&users);
     for secret in list.secrets.iter().filter(|secret| secret.locked) {
         let why = secret.problem.as_deref().unwrap_or_default();
         print::note(visible(&format!("warning: {} is locked: {why}", secret.path)));
     }
+
     let unreadable = list
         .secrets
         .iter()

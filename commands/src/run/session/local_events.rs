@@ -47,6 +47,7 @@ impl Run {
         if self.outage.is_some() {
             return self.wait_for_master();
         }
+
         match &self.phase {
             Phase::WaitingForOffer(since) if since.elapsed() > Duration::from_secs(2) => {
                 return self.check_capacity().await;
@@ -101,6 +102,7 @@ impl Run {
         let Ok(AgentList { slaves: mut agents, recovered_slaves, .. }) = master.get("/slaves").await else {
             return Ok(None);
         };
+
         let placement = match self.placement() {
             Ok(placement) => placement,
             Err(why @ (Obstacle::Unlisted { .. } | Obstacle::Unscanned { .. }))
@@ -111,6 +113,7 @@ impl Run {
             }
             Err(why) => return Err(why.into()),
         };
+
         agents.retain(|agent| placement.allows(&agent.id));
         let only = placement.only.as_ref().map(|_| format!("; the task's named volumes are on {placement}"));
         let only = only.unwrap_or_default();
@@ -125,6 +128,7 @@ impl Run {
         });
         let roles: RoleQuotas = master.get("/roles").await.unwrap_or_default();
         let quota = offers::explain_quota(&roles, &self.options.task.base.resources, &self.options.role);
+
         match why {
             Some(why) if since.elapsed() >= self.options.wait => return Err(anyhow!("{why}")),
             Some(why) => {

@@ -46,6 +46,7 @@ pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
         applied = team::apply_policy(&mut options, &*detector) => applied.map_err(failed)?,
         exit_code = signals.next() => return Ok(exit_code),
     }
+
     let first_user = if let Some(name) = &options.task.base.user {
         name.clone()
     } else if !options.is_service
@@ -55,10 +56,12 @@ pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
     } else {
         user::of_apps(&options.http).await
     };
+
     let mut run = Run::start(options.clone(), detector.clone(), first_user);
     run.may_change_user =
         options.task.base.user.is_none() && options.task.base.image.is_some() && !options.is_service;
     let mut outcome = run.follow(&mut signals).await.map_err(failed)?;
+
     // The first user was refused, so a new framework tries once more as another one.
     if let Some(user) = run.next_user.take() {
         run.leave().await;
@@ -68,6 +71,7 @@ pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
         run = Run { tries, ..Run::start(options, detector, user) };
         outcome = run.follow(&mut signals).await.context(cause).map_err(failed)?;
     }
+
     if run.is_detached {
         return run.print_detached().await;
     }
@@ -128,6 +132,7 @@ impl Run {
         session.backoff = Duration::from_millis(300);
         session.max_backoff = Duration::from_secs(2);
         let scheduler = Scheduler::start(&*detector, client, session);
+
         let (output_errors, broken_output) = mpsc::channel(4);
         let now = Instant::now();
         Run {

@@ -83,9 +83,11 @@ impl Container {
                     }
                 }
             }
+
             // The agent is restarting, or the task has exited and its status will arrive soon.
             let _ = tokio::time::timeout(RECONNECT_PAUSE, wait_until_ended(&mut ended)).await;
         }
+
         output::follow(sandbox, "stdout", offset, ended).await
     }
 }

@@ -138,6 +138,7 @@ impl Run {
         for secret in &options.secrets {
             secret.add_to(&mut task);
         }
+
         let address = address(offer);
         let shows_pull = options.task.base.image.is_some() && !options.quiet;
         let pull = if shows_pull && let Some(address) = address.clone() {
@@ -151,6 +152,7 @@ impl Run {
         } else {
             None
         };
+
         self.scheduler.call(launch::accept(offer, vec![task])).await;
         self.scheduler.call(launch::call_of_type(call::Type::Suppress)).await;
         self.last_reconcile = Instant::now();
@@ -172,6 +174,7 @@ impl Run {
         if status.task_id.value != self.options.task.base.id {
             return Ok(None);
         }
+
         let state = TaskState::from(status.state());
         let Phase::Launched(launched) = &mut self.phase else { return Ok(None) };
         let never_seen = !launched.seen;
@@ -180,6 +183,7 @@ impl Run {
         if state.is_terminal() || state == TaskState::Running {
             launched.pull = None;
         }
+
         if state.is_terminal() {
             let may_retry = never_seen && self.killing.is_none() && self.tries < MAX_TRIES;
             if may_retry && is_lost_launch(state, &status) {
@@ -191,17 +195,20 @@ impl Run {
                 self.wait_for_another_offer().await;
                 return Ok(None);
             }
+
             // Only the agent's own update has the exit status, so wait for that.
             if state == TaskState::Failed && is_answer(&status) {
                 launched.answer.get_or_insert_with(|| Box::new((status, Instant::now())));
                 return Ok(None);
             }
+
             if self.may_change_user && self.killing.is_none() && user::is_refused(&status) {
                 self.next_user =
                     Some(user::of_apps(&self.options.http).await).filter(|user| *user != self.user);
             }
             return Ok(Some(self.ended(&status)));
         }
+
         if matches!(state, TaskState::Running) {
             if launched.running_since.is_none() {
                 self.note_ports();
@@ -244,11 +251,13 @@ impl Run {
         if launched.output.is_some() {
             return;
         }
+
         let (http, leader) = (self.options.http.clone(), self.detector.leader());
         let agent = AgentClient::new(http, leader, &launched.agent.value, address.clone());
         let id = &self.options.task.base.id;
         // Mesos: a command task's executor has the task's id.
         let sandbox = Sandbox::of_task(agent.clone(), framework, id, id);
+
         let (ended, is_ended) = watch::channel(false);
         let (is_interactive, is_terminal) = (self.options.is_interactive, self.options.has_terminal);
         let container = match container {
@@ -257,6 +266,7 @@ impl Run {
             }
             _ => None,
         };
+
         let spawn_copy = |work| background::spawn(report(work, self.output_errors.clone()));
         let follow = |file: &'static str| -> StreamCopy {
             Box::pin(output::follow(sandbox.clone(), file, 0, is_ended.clone()))
@@ -268,6 +278,7 @@ impl Run {
             _ => follow("stdout"),
         };
         let mut copies = vec![spawn_copy(stdout_copy), spawn_copy(follow("stderr"))];
+
         let has_keyboard = |container: &Container| container.is_terminal && container.is_interactive;
         let raw = if container.as_ref().is_some_and(has_keyboard) { RawMode::enter() } else { None };
         copies.extend(
