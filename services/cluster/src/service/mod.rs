@@ -71,6 +71,7 @@ impl Service {
     pub fn start(config: ServiceConfig) -> Result<Service, ClusterError> {
         let settings = http_settings(&config)?;
         let handle = Handle(Arc::new(handle::Shared::new(config.membership)?));
+
         let router = host_api::routes()
             .merge(admin_api::routes())
             .merge(download::routes())
@@ -80,11 +81,13 @@ impl Service {
             .layer(Extension(audit_search::GatewayLog(config.gateway_audit)))
             .with_state(handle.clone());
         let router = router.merge(config.routes).layer(Extension(handle.clone()));
+
         let grants = handle.0.grants.clone();
         let stored_policy = AccessPolicy { acls: None, grants: handle.stored_grants().unwrap_or_default() };
         let policy = move || grants.current_access_policy().unwrap_or_else(|_| stored_policy.clone());
         let http = HttpServer::start_with_policy(settings, router, policy)
             .map_err(|error| ClusterError::Server(error.into()))?;
+
         let mut upkeep = JoinSet::new();
         upkeep.spawn(upkeep::follow_peers(handle.clone()));
         upkeep.spawn(former_servers::watch(handle.clone()));
@@ -94,10 +97,12 @@ impl Service {
         upkeep.spawn(keys::record_retirements(handle.clone()));
         upkeep.spawn(token_uses::keep_saving(handle.clone()));
         upkeep.spawn(upkeep::keep_certificate(handle.clone(), config.names));
+
         let reload_files = handle.client().follow_files();
         let grants = handle.0.grants.clone().follow(handle.client().clone(), handle.0.master.leader());
         // Following the grants never returns, so the empty match fits the task's result type.
         upkeep.spawn(async { match tokio::join!(reload_files, grants).1 {} });
+
         Ok(Service { handle, http, upkeep, backend: JoinSet::new(), stop_backend: watch::Sender::new(false) })
     }
 

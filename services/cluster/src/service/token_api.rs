@@ -141,8 +141,10 @@ async fn create(
     let user = request.user.as_ref().map(|user| format!(" for {user}")).unwrap_or_default();
     audit::add_paths([path.clone()]);
     audit::set_summary(format!("create {} token{user}", request.kind));
+
     require_admin(&handle, &caller, path.clone()).await?;
     let maker = maker(&handle, &caller, &guard, &headers).await?;
+
     // Root on a server can also create invitations while there is no master.
     if let Some(user) = &request.user
         && let Ok(policy) = handle.policy().await
@@ -156,6 +158,7 @@ async fn create(
             check_grant(&handle, &grant).await?;
         }
     }
+
     let token = handle.create_token_of(maker, request).await?;
     audit::set_target([format!("{} token {}{user}", token.kind, token.id())]);
     tracing::info!(id = token.id(), kind = %token.kind, by = caller.name, "created a join token");

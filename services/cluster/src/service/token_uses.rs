@@ -82,6 +82,7 @@ pub(super) async fn list(
     if subject.is_server() && uri.query() == Some(LOCAL) {
         return Ok(Json(uses));
     }
+
     let mut requests = JoinSet::new();
     for peer in handle.peers() {
         let client = handle.client().clone();
@@ -92,10 +93,12 @@ pub(super) async fn list(
             serde_json::from_slice::<Uses>(&client.send_request(&endpoint, &request).await.ok()?.body).ok()
         });
     }
+
     for (id, peer_use) in requests.join_all().await.into_iter().flatten().flatten() {
         let last = uses.entry(id).or_insert(peer_use);
         *last = peer_use.max(*last);
     }
+
     let policy = handle.policy().await?;
     let caller_token = guard.authenticator().token_id(&headers);
     uses.retain(|id, _| {

@@ -31,11 +31,13 @@ pub(super) async fn follow_peers(handle: Handle) -> ClusterError {
         let leader = answers.iter().find(|(_, announcement)| announcement.is_leader).map(|(peer, _)| *peer);
         handle.0.other_leader.send_if_modified(|current| std::mem::replace(current, leader) != leader);
         silent_polls = if answers.is_empty() && !handle.peers().is_empty() { silent_polls + 1 } else { 0 };
+
         for (_, announcement) in answers {
             if let Err(error) = handle.0.view.accept(announcement.view).await {
                 return error;
             }
         }
+
         // The others refuse the certificate of a removed server, so it can't learn of its removal from a view.
         if silent_polls % POLLS_PER_CHECK == 1
             && let Err(error) = check_in(&handle.0.member, peer_endpoints(&handle)).await
@@ -47,6 +49,7 @@ pub(super) async fn follow_peers(handle: Handle) -> ClusterError {
                 tracing::warn!("lost contact with the other servers: {}", error_chain(&error));
             }
         }
+
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -108,6 +111,7 @@ pub(super) async fn keep_certificate(handle: Handle, names: Vec<String>) -> Clus
     let Some(number) = handle.0.member.view.server(handle.address()).map(|server| server.number) else {
         return removed();
     };
+
     let mut reported_until = None;
     loop {
         if authority::is_due(&dir)
@@ -115,9 +119,11 @@ pub(super) async fn keep_certificate(handle: Handle, names: Vec<String>) -> Clus
         {
             tracing::error!("failed to renew the certificate of this server: {}", error_chain(&error));
         }
+
         let ca = authority::files::read(&handle.layout().key(KeyFile::CaCertificate)).ok();
         let ca = ca.and_then(|pem| authority::validity(&pem));
         serving::problems::set("expiry of the CA", ca.and_then(|ca| expiring_ca(ca.until, authority::now())));
+
         let until = authority::current_validity(&dir).map(|validity| validity.until);
         if until != reported_until
             && let Some(certificate_until) = until
@@ -129,6 +135,7 @@ pub(super) async fn keep_certificate(handle: Handle, names: Vec<String>) -> Clus
                 Err(_) => {}
             }
         }
+
         tokio::time::sleep(if reported_until.is_some() { CERTIFICATE_CHECK_INTERVAL } else { POLL_INTERVAL })
             .await;
     }

@@ -58,6 +58,7 @@ impl Server {
     /// Creates the authority if there is none, writes the certificate of this host, and listens.
     pub fn start(config: Config) -> Result<Server, ClusterError> {
         let address = HostPort { host: config.names.first().to_owned(), port: config.port };
+
         // Check the port first: a server that can't listen must not change the address in tokens or this
         // host's certificate.
         let refused =
@@ -66,9 +67,11 @@ impl Server {
             serving::server::listen(config.ip, config.port)
                 .map_err(|error| ClusterError::Server(refused(error).into()))?,
         );
+
         let authority = Authority::open_or_create(&config.work_dir, &address)?;
         let service = Arc::new(Service { authority, config });
         service.write_own_certificate()?;
+
         let router = Router::new()
             .route(STANDALONE_CA_PATH, get(certificate))
             .route(REVOKED_PATH, get(revoked))
@@ -81,6 +84,7 @@ impl Server {
         tracing::info!(
             "the certificate authority listens at {address}; servers of this host need --ssl_dir={dir}"
         );
+
         let mut renewal = JoinSet::new();
         renewal.spawn(keep_own_renewed(service));
         Ok(Server { http, _renewal: renewal })
