@@ -120,6 +120,7 @@ impl Frame {
             request.chronos()?.get_within::<Jobs>(path, COUNTS_TIMEOUT).await
         };
         let (apps, jobs, roles) = tokio::join!(apps, jobs, Roles::load(request));
+
         let apps = apps.unwrap_or_default();
         let jobs = jobs.unwrap_or_default();
         let problems = [("Apps", apps.problem), ("Jobs", jobs.problem)].into_iter();

@@ -169,11 +169,13 @@ impl Ticks {
             (unhealthy, "unhealthy", "bad", "h-bad"),
             (missing, "missing", "wait", "h-wait"),
         ];
+
         let total = healthy + starting + unhealthy + missing;
         let non_empty = groups.iter().filter(|(number, ..)| *number > 0);
         let counts: Vec<String> =
             non_empty.map(|(number, word, ..)| format!("{} {word}", count(*number))).collect();
         let label = counts.join(", ");
+
         let is_bar = total > MAX_TICKS;
         let mut ticks = Vec::new();
         let mut bars = Vec::new();
@@ -202,11 +204,13 @@ impl Ticks {
         ];
         let class =
             |run: &String| KINDS.iter().find(|(name, _)| name == run).map_or("off", |(_, class)| *class);
+
         let counts = KINDS.iter().filter_map(|(name, _)| {
             let number = runs.iter().filter(|run| run == name).count();
             (number > 0).then(|| format!("{number} {name}"))
         });
         let counts = counts.collect::<Vec<_>>().join(", ");
+
         Ticks {
             is_bar: false,
             label: if runs.is_empty() {

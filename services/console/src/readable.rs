@@ -130,6 +130,7 @@ pub fn changes(fields: &[FieldChange]) -> Vec<Change> {
     for field in fields {
         let old = leaves(&field.field, &field.old);
         let new = leaves(&field.field, &field.new);
+
         // The defaults of a first health check, for example, would crowd out the other changes.
         if old.is_empty() != new.is_empty() && (field.old.is_array() || field.new.is_array()) {
             let name = name_of(&field.field);
@@ -138,6 +139,7 @@ pub fn changes(fields: &[FieldChange]) -> Vec<Change> {
             changes.push(Change { name, old, new, is_internal: false });
             continue;
         }
+
         let mut paths: BTreeSet<&String> =
             old.keys().chain(new.keys()).filter(|path| old.get(*path) != new.get(*path)).collect();
         // Masked values look alike, but have changed.
@@ -151,6 +153,7 @@ pub fn changes(fields: &[FieldChange]) -> Vec<Change> {
             is_internal: path.strip_prefix("labels.").is_some_and(is_internal),
         }));
     }
+
     changes.into_iter().map(|change| edited_file(&change).unwrap_or(change)).collect()
 }
 

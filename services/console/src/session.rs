@@ -99,6 +99,7 @@ impl FromRequestParts<Arc<Console>> for UncheckedRequest {
         let guard = parts.extensions.get::<Arc<RequestGuard>>().cloned().ok_or_else(unguarded)?;
         let headers = parts.headers.clone();
         let uri = parts.uri.clone();
+
         let logins = match headers.get(AUTHORIZATION).and_then(|header| header.to_str().ok()) {
             Some(header) => {
                 // A gateway has its own sessions, and names their user.
@@ -111,6 +112,7 @@ impl FromRequestParts<Arc<Console>> for UncheckedRequest {
                 login.and_then(|login| serde_json::from_slice(&login).ok()).unwrap_or_default()
             }
         };
+
         let query = Query::parse(uri.query().unwrap_or_default());
         let console = console.clone();
         let client = security::client_address(&parts.extensions, connection.peer().ip());

@@ -64,6 +64,7 @@ impl WebSocketRequest {
             let why = "Too many WebSockets are open";
             return ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, why).into_response();
         };
+
         background::spawn(async move {
             let _permit = permit;
             match self.upgrade.await {
@@ -79,6 +80,7 @@ impl WebSocketRequest {
                 Err(error) => tracing::debug!(%error, "a WebSocket could not be opened"),
             }
         });
+
         let headers = [
             (CONNECTION, HeaderValue::from_static("upgrade")),
             (UPGRADE, HeaderValue::from_static("websocket")),

@@ -82,6 +82,7 @@ pub fn write(mut job: JobDefinition, typed: &Typed<'_>, errors: &mut Vec<String>
     if job.name.text().is_empty() {
         errors.push("Name: give the job a name".to_owned());
     }
+
     // Chronos: a job has either a schedule or parents, and a dependent job has no time zone.
     if let Some(names) = typed.changed("starts").and_then(|starts| starts.strip_prefix("after ")) {
         job.parents =
@@ -92,11 +93,13 @@ pub fn write(mut job: JobDefinition, typed: &Typed<'_>, errors: &mut Vec<String>
         job.parents.clear();
         job.schedule = definition::Field::non_empty(schedule);
     }
+
     if let Some(image) = typed.changed("image") {
         job.container.edit().image = definition::Field::non_empty(image);
     }
     errors.extend(volumes::write(&mut job.container, typed).err());
     errors.extend(secrets::write_job(&mut job, typed).err().map(|why| format!("Secrets: {why}")));
+
     if let Some(text) = typed.changed("env") {
         let old = variables(&job).map(|(name, value)| (name.to_owned(), value.clone())).collect();
         match values::read_env(text, old) {
@@ -104,6 +107,7 @@ pub fn write(mut job: JobDefinition, typed: &Typed<'_>, errors: &mut Vec<String>
             Err(why) => errors.push(format!("Variables: {why}")),
         }
     }
+
     // Only containers of type MESOS need no image.
     if let Some(container) = job.container.get_mut().filter(|container| container.image.text().is_empty()) {
         container.kind = "MESOS".into();

@@ -42,6 +42,7 @@ impl<'a> Versions<'a> {
         if is_same(opened, current) {
             return edited.clone();
         }
+
         let merged = match (edited, current) {
             (Value::Object(edited), Value::Object(current)) => {
                 let added = edited.keys().filter(|key| !current.contains_key(*key));
@@ -54,6 +55,7 @@ impl<'a> Versions<'a> {
             (Value::Array(_), Value::Array(_)) => self.merge_list(field, conflicts),
             _ => None,
         };
+
         merged.unwrap_or_else(|| {
             conflicts.push(Conflict {
                 field: field.to_owned(),

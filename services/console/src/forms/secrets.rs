@@ -50,6 +50,7 @@ fn changed(typed: &Typed<'_>) -> Result<Option<Vec<SecretUse>>, String> {
     if !has_new_kind && !may_conflict && !typed.is_changed("secrets", ["source", "target"]) {
         return Ok(None);
     }
+
     let mut targets = BTreeSet::new();
     let uses = items.iter().map(|item| {
         let chosen = typed.text(&format!("secrets.{}.kind", item.at));
@@ -57,12 +58,14 @@ fn changed(typed: &Typed<'_>) -> Result<Option<Vec<SecretUse>>, String> {
         let source = item.texts[0];
         // Registry credentials have no target; the placeholder passes the check below and names them in its error.
         let target = if kind == PULL_CONFIG { "the image" } else { item.texts[1] };
+
         if source.is_empty() || target.is_empty() {
             return Err("each needs its path, and the name of a variable or the path of a file".to_owned());
         }
         if !targets.insert((kind, target)) {
             return Err(format!("{target} is set twice"));
         }
+
         let target = match kind {
             FILE => SecretTarget::File(target.to_owned()),
             PULL_CONFIG => SecretTarget::PullConfig,
@@ -98,6 +101,7 @@ pub fn read_app(app: &AppDefinition, values: &mut Values) {
 pub fn write_app(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String> {
     let Some(uses) = changed(typed)? else { return Ok(()) };
     let old_references = references(app);
+
     // Remove the old references. A file that is still used keeps its volume entry.
     for (name, previous) in &old_references {
         app.secrets.edit().remove(name);
@@ -110,6 +114,7 @@ pub fn write_app(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), Strin
             SecretTarget::PullConfig => app.container.edit().docker.edit().pull_config.clear(),
         }
     }
+
     // Add the new references. Each reuses the name of an old entry with the same source, preferably with the same target.
     for secret in &uses {
         let same_source = old_references.iter().filter(|(_, previous)| previous.source == secret.source);
@@ -123,6 +128,7 @@ pub fn write_app(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), Strin
         let name = previous
             .or_else(|| (0..usize::MAX).map(|n| format!("secret{n}")).find(is_free))
             .unwrap_or_default();
+
         secrets.insert(name.clone(), SecretSource::new(&secret.source));
         add_reference(app, &secret.target, &name)?;
     }

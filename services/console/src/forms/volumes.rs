@@ -129,10 +129,12 @@ impl Entries<'_> {
         if !typed.is_changed("persistent", NAMES) {
             return Ok(());
         }
+
         // Clear the section's entries, then restore those whose rows were submitted.
         for (volume, mount) in positions {
             mount.iter().chain([volume]).for_each(|at| self.new[*at] = None);
         }
+
         for item in typed.items("persistent", NAMES) {
             let [name, inside, size] = item.texts;
             if name.is_empty() {
@@ -140,6 +142,7 @@ impl Entries<'_> {
             }
             let size: u32 =
                 size.parse().map_err(|_| format!("the size of {name} must be a whole number of MiB"))?;
+
             let existing = positions.get(item.at);
             let volume = self.keep(existing.map(|(volume, _)| *volume));
             volume.container_path = name.into();

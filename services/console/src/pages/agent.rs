@@ -59,6 +59,7 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
     let containers = format!("/agent/{}/containers", encode(&id));
     let reservations_path = link(RESERVATIONS, &[("agent_id", &id)]);
     let volumes = format!("/agent/{}/volumes", encode(&id));
+
     let (reserved, agent, tasks, containers, volumes, names) = tokio::join!(
         master.get::<Reservations>(&reservations_path),
         master.get::<Agents>(&agent_path),
@@ -67,11 +68,13 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
         master.get_within::<NamedVolumes>(&volumes, STATISTICS_TIMEOUT),
         Box::pin(InstanceNames::fetch_all(&request)),
     );
+
     let found = agent.and_then(|found| found.agents.into_iter().next().ok_or_else(unknown));
     match found.and_then(|agent| Ok((agent, tasks?))) {
         Ok((agent, tasks)) => {
             let frame =
                 Frame::load(&request, NavItem::Agents, &agent.hostname, format!("GET {agent_path}")).await;
+
             // Older masters and agents have no such lists.
             let volumes = volumes.unwrap_or_default().volumes;
             let reserved = reserved.unwrap_or_default();
@@ -80,12 +83,14 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
                 volumes,
                 ..AgentPage::new(frame, agent, &tasks, containers, time::now())
             };
+
             let names = names.unwrap_or_default();
             for row in &mut agent_page.tasks {
                 if let Some(name) = names.get(&row.id) {
                     row.name = name;
                 }
             }
+
             if agent_page.maintenance == "moving" {
                 let path = format!("/v2/agents/{}/moves", encode(&id));
                 match async { request.marathon()?.get::<AgentMoves>(&path).await }.await {
@@ -95,6 +100,7 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
                     }
                 }
             }
+
             page(StatusCode::OK, &agent_page)
         }
         Err(why) => error_page(&request, NavItem::Agents, "agent", &why),
@@ -141,6 +147,7 @@ impl AgentPage {
             ));
             Vec::new()
         });
+
         let usage_by_task: BTreeMap<&str, &ExecutorUsage> =
             containers.iter().map(|container| (container.source.as_str(), container)).collect();
         let rows = tasks.tasks.iter().map(|task| {
@@ -153,6 +160,7 @@ impl AgentPage {
                 None => row,
             }
         });
+
         AgentPage {
             frame,
             status: agents::status(&agent, now),

@@ -100,6 +100,7 @@ impl<'a> AgentsPage<'a> {
             ("disconnected", "Away", disconnected),
             ("unreachable", "Lost", unreachable),
         ];
+
         let mut summary = format!("{} active, {} away.", count(active), count(disconnected));
         if recovered > 0 {
             summary +=
@@ -108,6 +109,7 @@ impl<'a> AgentsPage<'a> {
         if unreachable > 0 {
             summary += &format!(" {} unreachable.", counted(unreachable, "is", "are"));
         }
+
         AgentsPage {
             frame,
             summary,
@@ -174,6 +176,7 @@ pub fn status(agent: &Agent, now: f64) -> Status {
         (None, Some((look, state))) => return Status::new(look, state),
         (None, None) => {}
     }
+
     match agent.disconnected {
         Some(since) => Status::new(Look::Bad, format!("Away, {}", time::words(now - since))),
         None if agent.state == "active" => match agent.maintenance_start {

@@ -111,6 +111,7 @@ pub async fn show(request: PageRequest, Path(path): Path<String>) -> Response {
             if data.overview.apps.iter().any(|row| (row.running as u64) < data.app.tasks_running) {
                 Box::pin(mark_unreachable(&request, &mut data.app.typed)).await;
             }
+
             let as_data = match data.app.pod {
                 Some(_) => format!("GET {}::status", pod_path(&id)),
                 None => format!("GET {}?embed=app.tasks", api_path(&id)),
@@ -124,6 +125,7 @@ pub async fn show(request: PageRequest, Path(path): Path<String>) -> Response {
                 Box::pin(app_traffic::read(&request, &data.app.id)),
                 Box::pin(app_problems::read(&request)),
             );
+
             reported.mark(&mut data.overview.apps);
             let problems = reported.describe(&data.app.id, &frame.roles);
             page(
@@ -163,6 +165,7 @@ impl AppPage {
     pub fn new(frame: Frame, mut data: AppData, now: f64) -> AppPage {
         let is_masked = !frame.roles.may_see_passwords(&data.app.id);
         let passwords = is_masked.then(|| mask_versions(&data.app.json, &mut data.versions));
+
         let Apps { framework_id, apps, problem, details, .. } = data.overview;
         let details = details.unwrap_or_default();
         // The app may have been deleted since the other response.
@@ -170,6 +173,7 @@ impl AppPage {
         let needs_reason =
             row.waiting > 0 || row.unhealthy > 0 || !row.headline.is_empty() || problem.is_some();
         let config_version = data.app.version_info.last_config_change_at.as_ref();
+
         AppPage {
             frame,
             digests: config_version

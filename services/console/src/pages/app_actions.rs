@@ -20,6 +20,7 @@ fn api_request(id: &str, form: &Query) -> Result<(Method, String, Option<Value>)
     let input = |name| form.get(name).map(str::trim).filter(|text| !text.is_empty());
     let path = api_path(id);
     let forced_path = format!("{path}?force=true");
+
     Ok(match input("action") {
         Some("scale") => {
             let instances = input("instances").and_then(|text| text.parse::<u32>().ok());

@@ -167,6 +167,7 @@ impl MergedLog {
                 bytes(MAX_SCANNED as f64)
             ));
         }
+
         let cursor = Cursor::parse(request.parameter("before").unwrap_or_default());
         // The offsets at which the next page ends. They stay the same for files that fail or aren't searched.
         let mut ends: Vec<u64> = sources
@@ -174,6 +175,7 @@ impl MergedLog {
             .map(|source| cursor.get(&source.task.id, source.file, source.latest_output))
             .collect();
         let unfinished: Vec<usize> = (0..sources.len()).filter(|index| ends[*index] > 0).collect();
+
         let began = Instant::now();
         let mut first_unsearched = None;
         // The results, and the index of each one's source.
@@ -191,11 +193,13 @@ impl MergedLog {
                 first_unsearched = Some(next);
                 break;
             }
+
             let mut searches = Vec::new();
             for &index in batch {
                 let search = LogSearch { range: 0..ends[index], ..search.clone() };
                 searches.push(sources[index].search(request, search, is_stored));
             }
+
             for (&index, result) in batch.iter().zip(join_all(searches).await) {
                 match result {
                     Ok(matches) => {
@@ -209,10 +213,12 @@ impl MergedLog {
                 }
             }
         }
+
         let page = LogPage::new(&files, log.grep.is_empty());
         for (index, offset) in indexes.iter().zip(&page.older) {
             ends[*index] = *offset;
         }
+
         // An offset above 0 means that the file has earlier output.
         if first_unsearched.is_some() || page.older.iter().any(|offset| *offset > 0) {
             let mut older = Cursor::default();
@@ -225,6 +231,7 @@ impl MergedLog {
             }
             log.link_older(request, &older);
         }
+
         for PageLine { file, millis, line, starts_group } in page.lines {
             if starts_group && !log.lines.is_empty() {
                 log.lines.push((String::new(), Reader::default().line("--")));
@@ -262,6 +269,7 @@ impl Source<'_> {
         if search.range.is_empty() {
             return Ok(Matches::default());
         }
+
         // `Ok(None)` means that the agent is too old to search the stored log.
         let searching = async {
             match files::search(request, task, file, &search).await {
@@ -277,6 +285,7 @@ impl Source<'_> {
                 found => found.map(Some),
             }
         };
+
         let timeout = if is_stored { RESPONSE_TIMEOUT } else { TIMEOUT };
         match tokio::time::timeout(timeout, Box::pin(searching)).await {
             Ok(Ok(Some(matches)))
@@ -359,6 +368,7 @@ pub async fn read_stored(
         Ok(search) => LogQuery { until: search.until, ..workloads },
         Err(note) => return MergedLog { notes: vec![note], ..empty_log },
     };
+
     let found = match Box::pin(stored_logs::find(&request.master(), &query, &|_| true)).await {
         Ok(found) => found,
         Err(why) => {
@@ -366,6 +376,7 @@ pub async fn read_stored(
             return MergedLog { notes: vec![note], ..empty_log };
         }
     };
+
     let tasks: Vec<(String, Task)> =
         found.tasks.iter().map(|found| (label(&found.task), locate_stored(found))).collect();
     let mut sources = Vec::new();
@@ -377,6 +388,7 @@ pub async fn read_stored(
             latest_output: found.task.latest_output(),
         }));
     }
+
     let mut log = Box::pin(MergedLog::read(request, &sources)).await;
     for gap in &found.gaps {
         log.note(format!("Incomplete: {}.", gap.to_string().trim_end_matches('.')));

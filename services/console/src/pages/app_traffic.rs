@@ -93,6 +93,7 @@ impl Charts {
         let AppTraffic { recent, hour, points, last_failure } = traffic;
         let peak = points.iter().map(|point| point.requests).max().unwrap_or(0);
         let peak_latency = points.iter().filter_map(|point| point.p95_ms).max();
+
         let series = SERIES.into_iter().zip(classes(hour)).zip(bars(points, peak));
         let series = series.map(|(((name, class), total), bars)| Series {
             name,
@@ -100,6 +101,7 @@ impl Charts {
             total: number(total as f64),
             bars,
         });
+
         let in_words = |latency: Option<u32>| latency.map_or_else(|| "none".to_owned(), format_latency);
         Charts {
             period: hour.period(),

@@ -62,12 +62,14 @@ pub async fn read(request: &PageRequest, framework: &str, app: &App) -> Usage {
     // Executor IDs begin with the app's ID with underscores for slashes, and for pods with `instance-` before that.
     let flat_id = app.id.trim_start_matches('/').replace('/', "_");
     let prefix = format!("{}{flat_id}.", if app.pod.is_some() { "instance-" } else { "" });
+
     let mut agents = agents(request, framework, app, &flat_id).await;
     let mut notes = Vec::new();
     if agents.len() > MAX_AGENTS {
         notes.push(format!("The charts cover {MAX_AGENTS} of {}.", counted(agents.len(), "agent", "agents")));
         agents.truncate(MAX_AGENTS);
     }
+
     let master = request.master();
     let filter = [("framework_id", framework), ("executor_prefix", &prefix)];
     let path = |agent: &String| link(&format!("/agent/{}/monitor/history", encode(agent)), &filter);
@@ -75,6 +77,7 @@ pub async fn read(request: &PageRequest, framework: &str, app: &App) -> Usage {
     let requests: Vec<_> =
         paths.iter().map(|path| master.get_within::<UsageHistory>(path, TIMEOUT)).collect();
     let answers = join_all(requests).await;
+
     let failed: Vec<_> = answers.iter().filter_map(|answer| answer.as_ref().err()).collect();
     if let Some(why) = failed.first() {
         notes.push(format!(
@@ -83,6 +86,7 @@ pub async fn read(request: &PageRequest, framework: &str, app: &App) -> Usage {
             super::task::agent_failure(why)
         ));
     }
+
     let executors = answers.iter().flatten().flat_map(|history| &history.executors);
     // The prefix of `/web` also matches the executors of `/web.v2`.
     let app_executors = executors.filter(|executor| {
@@ -123,6 +127,7 @@ impl Chart {
         let scale_max = peak.max(requested).max(f64::MIN_POSITIVE);
         let y = |value: f64| format!("{:.1}", HEIGHT * (1.0 - FILL * value / scale_max));
         let x = |step: usize| WIDTH * step as f64 / values.len() as f64;
+
         let mut line = String::new();
         let mut area = String::new();
         let mut first_step = 0;
@@ -141,6 +146,7 @@ impl Chart {
             }
             first_step += run.len();
         }
+
         Chart {
             name,
             current: values.last().copied().flatten().map_or_else(|| "none".to_owned(), format),

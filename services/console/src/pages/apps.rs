@@ -54,6 +54,7 @@ impl<'a> AppsPage<'a> {
             let group = app.id.rsplit_once('/').map_or("", |(group, _)| group);
             groups.entry(format!("{group}/")).or_default().push(app);
         }
+
         let counts = &apps.counts;
         frame.failing_apps = counts.attention;
         let in_state = |state: &str| link("/ui/apps", &[("q", search), ("state", state)]);
@@ -63,6 +64,7 @@ impl<'a> AppsPage<'a> {
             ("deploying", "Deploying", counts.deploying),
             ("suspended", "Suspended", counts.suspended),
         ];
+
         AppsPage {
             frame,
             summary: format!(

@@ -94,6 +94,7 @@ impl AuditPage {
                 .notes
                 .push(format!("Entries of {more} more hosts are missing; `tepui audit --json` lists them."));
         }
+
         let value = |name: &str| query.get(name).unwrap_or_default().trim();
         let values =
             |names: &[&'static str]| names.iter().map(|name| (*name, value(name).to_owned())).collect();
@@ -102,6 +103,7 @@ impl AuditPage {
             let kept = ["agent", "q", "user", "path", "since", "until"].map(|name| (name, value(name)));
             link("/ui/audit", &[&kept[..], &[("state", state), ("offset", &offset)]].concat())
         };
+
         let state = value("state");
         let chip = |(chip_state, text): (&str, &str)| Chip {
             text: text.to_owned(),
@@ -114,6 +116,7 @@ impl AuditPage {
             hint,
             value: value(name).to_owned(),
         };
+
         let is_last = offset + ROWS >= MAX_LIMIT;
         let pager_text =
             if results.has_more && is_last { "A filter finds older entries" } else { "Newest first" };

@@ -126,6 +126,7 @@ impl Target {
                 let path = api_path(id);
                 let mut current = marathon.get::<Value>(&path).await?["app"].take();
                 let is_pod = current["pod"].is_object();
+
                 match version {
                     Some(version) => {
                         let past = format!("{path}/versions/{}?embed=resolvedImages", encode(version));
@@ -140,6 +141,7 @@ impl Target {
                 }
             }
         };
+
         Ok(self.subject.without_status(definition))
     }
 
@@ -175,6 +177,7 @@ impl Target {
                 "{field}: {name} can't be renamed; create a new one and delete this one."
             ));
         }
+
         let answer = match self.subject {
             Subject::App => {
                 let (method, path) = match &self.name {
@@ -195,6 +198,7 @@ impl Target {
                 chronos.change(Method::POST, job::save_path(definition), Some(definition)).await?
             }
         };
+
         let page = self.page_of(entered_name);
         Ok(match warning_of(&answer) {
             Some(text) => warning(request, self.nav_item(), text, page),
@@ -252,10 +256,12 @@ impl Target {
             (Subject::Job, _) => format!("POST {}", job::save_path(base)),
         };
         let frame = Frame::load(request, self.nav_item(), title, api_call).await;
+
         let is_typed = refusal.is_some();
         let Refusal { errors, sign_in } = refusal.unwrap_or_default();
         let status = if errors.is_empty() { StatusCode::OK } else { StatusCode::UNPROCESSABLE_ENTITY };
         let stack = if self.name.is_some() { base["labels"][STACK_LABEL].as_str() } else { None };
+
         let template = EditPage {
             // The page must not refresh while a user types.
             frame: Frame { is_live: false, ..frame },
@@ -326,12 +332,14 @@ async fn open(request: &PageRequest, mut target: Target) -> Response {
             return error_page(request, target.nav_item(), noun, &why);
         }
     };
+
     if target.name.is_none() && !Roles::load(request).await.may_edit_some() {
         return error_page(request, target.nav_item(), "form", &super::short_form::needs_role("edit"));
     }
     if target.is_read_only(request, &target.opened).await {
         return target.show_masked(request, base).await;
     }
+
     let refusal = match &target.name {
         // Restores an earlier version.
         Some(id) if request.parameter("review").is_some() => {
@@ -354,16 +362,19 @@ async fn send(request: &PageRequest, mut target: Target, body: &[u8]) -> Respons
     let base: Value = base.unwrap_or_else(|_| target.subject.new_definition());
     let opened = serde_json::from_str(typed.get("opened").unwrap_or_default());
     target.opened = opened.unwrap_or_else(|_| base.clone());
+
     let is_new = target.name.is_none();
     let subject = target.subject;
     let as_typed = || match json {
         Some(text) => Tab::Json(text.to_owned()),
         None => Tab::Form(subject.inputs(&base, Some(&typed), is_new)),
     };
+
     let action = typed.get("do").unwrap_or("save");
     if json.is_none() && action == "form" {
         return target.show(request, &base, as_typed(), Some(Refusal::default())).await;
     }
+
     let definition = match json {
         Some(text) => read_json(text).map_err(|why| vec![why]),
         None => target.subject.write(&base, &typed),
@@ -374,9 +385,11 @@ async fn send(request: &PageRequest, mut target: Target, body: &[u8]) -> Respons
             return target.show(request, &base, as_typed(), Some(Refusal { errors, sign_in: None })).await;
         }
     };
+
     if json.is_none() && definition["networks"] != base["networks"] {
         use_team_network(request, &mut definition).await;
     }
+
     if action == "form" && is_pod(&definition) {
         let errors = vec!["A pod has no form. Change its JSON.".to_owned()];
         return target.show(request, &base, as_typed(), Some(Refusal { errors, sign_in: None })).await;
@@ -385,10 +398,12 @@ async fn send(request: &PageRequest, mut target: Target, body: &[u8]) -> Respons
         let tab = target.tab(&definition, action == "json");
         return target.show(request, &definition, tab, Some(Refusal::default())).await;
     }
+
     let (merged, conflicts) = match target.merge(request, definition).await {
         Ok(merged) => merged,
         Err(why) => return target.show(request, &base, as_typed(), Some(Refusal::new(subject, &why))).await,
     };
+
     let refusal = if conflicts.is_empty() {
         match target.review_or_save(request, &merged, action).await {
             Ok(response) => return response,
@@ -397,6 +412,7 @@ async fn send(request: &PageRequest, mut target: Target, body: &[u8]) -> Respons
     } else {
         Refusal::of_conflicts(&conflicts)
     };
+
     if is_new {
         return target.show(request, &base, as_typed(), Some(refusal)).await;
     }

@@ -141,6 +141,7 @@ async fn read(
     let path = sandbox_path(task, "read", file);
     // Without an offset, the response has only the size.
     let size = master.get::<Chunk>(&path).await?.offset;
+
     let offset = match offset {
         Some(offset) if offset <= size => offset,
         // The log was rotated, so this is a new file.
@@ -151,6 +152,7 @@ async fn read(
     if length == 0 {
         return Ok((Chunk { offset, data: String::new() }, offset));
     }
+
     let path = format!("{path}&offset={offset}&length={length}&skip_removed=true");
     let chunk: Chunk = master.get(&path).await?;
     let end = end_in_file(&chunk, length.min(size.saturating_sub(chunk.offset)));
@@ -254,6 +256,7 @@ pub async fn log(request: PageRequest, Path((framework, task_id)): Path<(String,
             },
             _ => task::find(&request, &framework, &task_id).await?,
         };
+
         let file = request.parameter("file").unwrap_or("stdout");
         let (mut chunk, end) = read(&request, &task, file, Some(offset)).await?;
         if chunk.offset > offset {
@@ -261,6 +264,7 @@ pub async fn log(request: PageRequest, Path((framework, task_id)): Path<(String,
         }
         Ok::<_, RequestError>((chunk, end))
     };
+
     match chunk.await {
         Ok((chunk, end)) => {
             let resume_codes = request.query.get("codes").unwrap_or_default();

@@ -54,6 +54,7 @@ async fn show_framework(request: &PageRequest, id: &str) -> Response {
     let state = request.parameter("state").unwrap_or_default();
     let offset = request.parameter("offset").unwrap_or_default();
     let path = link("/overview/tasks", &[("framework_id", id), ("state", state), ("offset", offset)]);
+
     match request.master().get::<Tasks>(&path).await {
         Ok(tasks) => {
             let now = time::now();
@@ -61,6 +62,7 @@ async fn show_framework(request: &PageRequest, id: &str) -> Response {
             let name = if name.is_empty() { id } else { name }.to_owned();
             let data = format!("GET {path}");
             let frame = Frame::load(request, NavItem::Frameworks, name.clone(), data).await;
+
             let here = |state| link("/ui/frameworks", &[("id", id), ("state", state)]);
             let template = FrameworkPage {
                 frame,

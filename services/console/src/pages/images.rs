@@ -24,6 +24,7 @@ pub async fn show(request: PageRequest) -> Response {
         Ok(lists) => lists,
         Err(why) => return error_page(&request, NavItem::Images, "list of images", &why),
     };
+
     let warning = |name: &String| {
         format!(
             "The server has no copy of {}. If this lasts, push it again with `tepui apply`.",
@@ -33,6 +34,7 @@ pub async fn show(request: PageRequest) -> Response {
     let remark = |(path, quota): (&String, &QuotaUse)| {
         format!("{path} uses {} of {}.", bytes(quota.used as f64), bytes(quota.limit as f64))
     };
+
     let list = List {
         nav_item: NavItem::Images,
         title: "Images",

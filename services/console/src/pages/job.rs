@@ -80,6 +80,7 @@ pub async fn show(request: PageRequest, Path(name): Path<String>) -> Response {
 pub async fn act(request: PageRequest, Path(name): Path<String>, body: Bytes) -> Response {
     let form = Query::parse(&String::from_utf8_lossy(&body));
     let action = form.get("action").unwrap_or_default();
+
     let done = async {
         let chronos = request.chronos()?;
         let path = api_path(&name);
@@ -98,6 +99,7 @@ pub async fn act(request: PageRequest, Path(name): Path<String>, body: Bytes) ->
             _ => Err(super::unknown_action()),
         }
     };
+
     match done.await {
         Ok(_) if action == "delete" => go_to("/ui/jobs"),
         Ok(_) => go_to(&job_link(&name)),

@@ -61,6 +61,7 @@ impl<'a> JobsPage<'a> {
     pub fn new(mut frame: Frame, jobs: &'a Jobs, search: &str, selected_state: &str, now: f64) -> Self {
         let counts = &jobs.counts;
         frame.failing_jobs = counts.attention;
+
         let in_state = |state: &str| link("/ui/jobs", &[("q", search), ("state", state)]);
         let states = [
             ("", "All", counts.all),
@@ -68,6 +69,7 @@ impl<'a> JobsPage<'a> {
             ("running", "Running", counts.running),
             ("disabled", "Switched off", counts.disabled),
         ];
+
         let (begin, end) = jobs.chain.iter().fold((f64::MAX, 0.0_f64), |(begin, end), job| {
             (begin.min(job.starts), end.max(job.starts + job.takes))
         });
@@ -75,6 +77,7 @@ impl<'a> JobsPage<'a> {
         let length = (end - begin).max(60.0);
         // Characters of `HH:MM:SS` to show. In a short chain, times without seconds would be equal.
         let clock_length = if length < 300.0 { 8 } else { 5 };
+
         JobsPage {
             frame,
             summary: format!(

@@ -91,6 +91,7 @@ impl LogPage {
                 0 => file.stop.map_or(0, |stop| stop.offset),
                 _ => file.lines.get(first_shown).map_or(file.end, |first| first.offset),
             });
+
             let mut reader = Reader::default();
             let mut sort_key = (None, None);
             for (position, Match { text, is_cut, millis, order, is_adjacent, .. }) in
@@ -100,6 +101,7 @@ impl LogPage {
                     reader = Reader::default();
                 }
                 let line = reader.line(text);
+
                 // Earlier lines are only read for their style.
                 if position >= first_shown {
                     let is_first = !is_adjacent || position == first_shown;
@@ -111,6 +113,7 @@ impl LogPage {
                 }
             }
         }
+
         lines.sort_by_key(|(sort_key, _)| *sort_key);
         LogPage { lines: lines.into_iter().map(|(_, line)| line).collect(), older }
     }

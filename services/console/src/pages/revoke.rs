@@ -24,6 +24,7 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
         Ok(token) => token,
         Err(why) => return error_page(&request, NavItem::Tokens, "token", &why),
     };
+
     let summary = if token.is_current {
         "You are signed in with it. Without another login, you will need a new invitation."
     } else if token.is_join_token() {
@@ -38,6 +39,7 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
         _ => "join token",
     };
     let holder = token.user.map(|user| format!(" of {}", user.name)).unwrap_or_default();
+
     let form = ShortForm {
         nav_item: NavItem::Tokens,
         title: format!("Revoke the {noun} {id}{holder}?"),

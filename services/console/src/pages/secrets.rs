@@ -41,6 +41,7 @@ pub async fn show(request: PageRequest) -> Response {
         Err(why) => return error_page(&request, NavItem::Secrets, "list of secrets", &why),
     };
     let users = Box::pin(fetch_users(&request)).await;
+
     let row = |secret: &SecretRow| {
         vec![
             Cell::text(&secret.path),
@@ -54,6 +55,7 @@ pub async fn show(request: PageRequest) -> Response {
         let state = if secret.locked { "is locked" } else { "can't be read" };
         Some(format!("{} {state}: {}", secret.path, secret.problem.as_ref()?))
     };
+
     let list = List {
         nav_item: NavItem::Secrets,
         title: "Secrets",

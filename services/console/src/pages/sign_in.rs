@@ -84,17 +84,21 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
     let refused = |error: &str| form(&request, &inputs, StatusCode::FORBIDDEN, error.to_owned());
     let name = inputs.get("name").unwrap_or_default().trim();
     let secret = inputs.get("secret").unwrap_or_default();
+
     if let Some(logins) = request.logins_of_token(secret.trim()) {
         return begin_session(&request, &logins, inputs.get("next"));
     }
+
     audit::set_sign_in(Some(name), false);
     let Ok(login) = Credential::new(name, secret).map(|login| login.basic()) else {
         return refused("A name without a colon and a secret are needed, or a valid token.").await;
     };
+
     let settings = &request.console.settings;
     let mut logins = SessionCredentials { name: name.to_owned(), ..request.logins.clone() };
     let requested_scheduler = scheduler(&request, &inputs);
     let is_for_master = requested_scheduler.is_empty();
+
     // Whether the requested server accepts the credentials.
     let mut is_known = false;
     if is_for_master || !request.is_known_by(&request.logins) {
@@ -109,6 +113,7 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
             Ok(false) | Err(_) => {}
         }
     }
+
     // Usually all servers have the same users. A server that is unreachable now is checked when it is needed.
     let schedulers = [
         ("marathon", &settings.marathon, "/v2/info", &mut logins.marathon),
@@ -123,6 +128,7 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
             is_known |= name == requested_scheduler;
         }
     }
+
     if !is_known || !request.is_known_by(&logins) {
         return refused("Incorrect name or secret.").await;
     }

@@ -20,6 +20,7 @@ async fn change_apps(request: &PageRequest, stack: &str, action: &str) -> Result
         let why = format!("{user} is changing this stack. Try again when that command has finished.");
         return Err(RequestError::Refused(http::StatusCode::CONFLICT, why));
     }
+
     for app in stack_details::apps(request, stack).await? {
         let change = match action {
             "restart" if app.tasks.is_empty() => continue,
@@ -37,6 +38,7 @@ async fn change_apps(request: &PageRequest, stack: &str, action: &str) -> Result
             "start" => start_change(&app),
             _ => return Err(super::unknown_action()),
         };
+
         if let Some(change) = change {
             let path = if app.pod.is_some() { pod_path(&app.id) } else { api_path(&app.id) };
             let change =

@@ -87,6 +87,7 @@ impl Details {
                 ports.push(PortRow { app: app.id.clone(), port, hosts });
             }
         }
+
         Details {
             ports,
             urls: Vec::new(),
@@ -138,6 +139,7 @@ pub async fn log(
         };
         return app_log::read_stored(request, query, &label).await;
     }
+
     let is_fine = |app: &App| rows.apps.iter().all(|row| row.id != app.id || row.headline.is_empty());
     let mut apps: Vec<&App> = apps.iter().map(|app| &app.typed).collect();
     apps.sort_by_cached_key(|app| is_fine(app));
@@ -151,6 +153,7 @@ pub async fn log(
             includes_ended,
         ));
     }
+
     let mut shown_jobs: Vec<_> = jobs.jobs.iter().collect();
     shown_jobs.sort_by_key(|job| job.failures == 0);
     shown_jobs.truncate(MAX_TASKS);
@@ -158,10 +161,12 @@ pub async fn log(
     let chronos_id = jobs.framework_id.as_deref().unwrap_or_default();
     let job_requests: Vec<_> =
         shown_jobs.iter().map(|job| last_run(request, chronos_id, &job.name)).collect();
+
     let (tasks_by_app, last_runs) = tokio::join!(join_all(app_requests), join_all(job_requests));
     let mut services: Vec<Vec<(String, Task)>> = last_runs.into_iter().map(Vec::from_iter).collect();
     // The order is: failing jobs, apps, other jobs.
     services.splice(failed_count..failed_count, tasks_by_app);
+
     // One task of each service, before the second of any.
     let mut tasks: Vec<_> = services.into_iter().flat_map(|tasks| tasks.into_iter().enumerate()).collect();
     tasks.sort_by_key(|(rank, _)| *rank);

@@ -157,9 +157,11 @@ async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestErr
     );
     let (mut frame, mut members) = members?;
     problems.mark(&mut members.apps.apps);
+
     let networks = networks.inspect_err(|why| frame.add_missing("The networks can't be shown", why));
     let mut networks = networks.unwrap_or_default().networks;
     networks.retain(|network| network.labels.get(STACK_LABEL).is_some_and(|stack| stack == name));
+
     let summary = members.summaries().remove(name);
     // The record outlasts the apps and jobs, and so do their logs.
     let record = Box::pin(stack_details::record(request, name)).await;
@@ -167,6 +169,7 @@ async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestErr
         let why = format!("No stack that you may see is named {name}.");
         return Err(RequestError::Refused(StatusCode::NOT_FOUND, why));
     }
+
     let summary = summary.unwrap_or_default();
     let apps = stack_details::apps(request, name).await?;
     let mut details = Details::new(&apps, &record.unwrap_or_default());
@@ -174,6 +177,7 @@ async fn read(request: &PageRequest, name: &str) -> Result<StackPage, RequestErr
         Ok(urls) => details.urls = urls,
         Err(why) => frame.add_missing("The URLs can't be shown", &why),
     }
+
     let log = Box::pin(stack_details::log(request, name, &apps, &members.apps, &members.jobs)).await;
     Ok(StackPage { frame, summary, members, networks, details, log, now: time::now() })
 }

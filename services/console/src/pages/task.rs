@@ -127,6 +127,7 @@ pub async fn show(request: PageRequest, Path((framework, id)): Path<(String, Str
         Ok(task) => task,
         Err(why) => return error_page(&request, NavItem::Other, "task", &why),
     };
+
     let directory = request.parameter("folder").unwrap_or_default().to_owned();
     let file = request.parameter("file").unwrap_or_default().to_owned();
     let read_logs = async {
@@ -143,12 +144,14 @@ pub async fn show(request: PageRequest, Path((framework, id)): Path<(String, Str
         container(&request, &task),
         Box::pin(InstanceNames::fetch_name(&request, &task.id)),
     );
+
     if task.state == "TASK_RUNNING"
         && files.is_err()
         && super::agents::silent(&request).await.contains(&task.agent_id)
     {
         "TASK_UNREACHABLE".clone_into(&mut task.state);
     }
+
     let name = name.unwrap_or_else(|| task_name(&task));
     let title = format!("{name} on {}", task.hostname.as_deref().unwrap_or_default());
     let data = link("/overview/task", &[("task_id", &id), ("framework_id", &framework)]);
@@ -195,6 +198,7 @@ impl TaskPage {
         let dir_up = (!agent_data.directory.is_empty()).then(|| link(&here, &[("folder", dir_up)]));
         let container = agent_data.container.as_ref();
         let terminal = if may_edit(&frame, &task) { terminal(&task) } else { String::new() };
+
         let crumbs;
         (frame.nav_item, crumbs) = breadcrumbs(&frame.schedulers, &task);
         TaskPage {

@@ -65,6 +65,7 @@ pub async fn list(request: PageRequest) -> Response {
         Ok(teams) => teams,
         Err(why) => return error_page(&request, NavItem::Teams, "list of teams", &why),
     };
+
     let row = |team: &Team| {
         vec![
             Cell::link(&team.name, format!("/ui/team/{}", encode(&team.name))),
@@ -76,6 +77,7 @@ pub async fn list(request: PageRequest) -> Response {
             Cell::text(policy(team)),
         ]
     };
+
     let list = List {
         nav_item: NavItem::Teams,
         title: "Teams",
@@ -100,6 +102,7 @@ pub async fn show(request: PageRequest, Path(name): Path<String>) -> Response {
         Ok(team) => team,
         Err(why) => return error_page(&request, NavItem::Teams, "team", &why),
     };
+
     let path = team.path.to_string();
     let images = async {
         let list = request.cluster()?.get::<ImageList>(&format!("{LIST_PATH}?path={path}")).await;
@@ -113,6 +116,7 @@ pub async fn show(request: PageRequest, Path(name): Path<String>) -> Response {
         Some(format!("{}{}", bytes(share.used as f64), limit.unwrap_or_default()))
     };
     let (images, backups) = tokio::join!(images, backups);
+
     let facts = vec![
         ("Id", joined(&team.id)),
         ("Path", path),
@@ -128,6 +132,7 @@ pub async fn show(request: PageRequest, Path(name): Path<String>) -> Response {
         ("Subnet", joined(&team.subnet)),
         ("Policy", policy(&team)),
     ];
+
     let mut frame = Frame::load(
         &request,
         NavItem::Teams,
@@ -135,6 +140,7 @@ pub async fn show(request: PageRequest, Path(name): Path<String>) -> Response {
         format!("tepui team show {}", model::text::shell_word(&name)),
     )
     .await;
+
     if !team.has_grant && !team.members.is_empty() {
         frame.notes.push(format!("Membership gives no role at {}.", team.path));
     }
@@ -142,5 +148,6 @@ pub async fn show(request: PageRequest, Path(name): Path<String>) -> Response {
     if let Some(uncounted) = agents.as_ref().and_then(client::teams::describe_uncounted) {
         frame.notes.push(format!("Not counted: {uncounted}."));
     }
+
     page(StatusCode::OK, &TeamPage { frame, facts })
 }

@@ -146,6 +146,7 @@ impl Purpose {
         let cluster = request.cluster();
         let record = master.get::<AccessRecord>("/access").await;
         let warning = record.as_ref().ok().and_then(|record| holder_warning(record, &user, true));
+
         let (noun, created) = match self {
             Purpose::Invitation => {
                 let cluster = cluster.ok_or_else(|| invalid("only `tepui server` has invitations"))?;
@@ -154,6 +155,7 @@ impl Purpose {
                         "{warning}. Choose another name, or keep that user's roles, with a path that covers them."
                     )));
                 }
+
                 let tokens = super::tokens::fetch(request).await?.tokens;
                 if let Some(warning) = second_invitation_warning(&tokens, &user) {
                     return Err(invalid(format!("{warning}. Revoke the first one, or choose another name.")));
@@ -168,6 +170,7 @@ impl Purpose {
                 ("CI token", order.create_for_ci(role, &master, cluster.as_ref()).await?)
             }
         };
+
         let title = format!("{noun} for {}", user.name);
         let mut frame = Frame::load(request, self.form().nav_item, title, String::new()).await;
         frame.is_live = false;

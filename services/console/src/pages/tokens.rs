@@ -20,6 +20,7 @@ pub async fn tokens(request: PageRequest) -> Response {
         Ok(list) => list.tokens,
         Err(why) => return error_page(&request, NavItem::Tokens, "list of tokens", &why),
     };
+
     let list = List {
         nav_item: NavItem::Tokens,
         title: "Tokens",
@@ -80,10 +81,12 @@ pub async fn users(request: PageRequest) -> Response {
         Ok(users) => users,
         Err(why) => return error_page(&request, NavItem::Users, "list of users", &why),
     };
+
     let mut remarks = Vec::new();
     if users.iter().any(|user| user.counts_text().iter().any(|count| count == "?")) {
         remarks.push("A ? stands for tokens that you may not see.".to_owned());
     }
+
     let list = List {
         nav_item: NavItem::Users,
         title: "Users",

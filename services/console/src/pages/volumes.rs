@@ -48,6 +48,7 @@ pub async fn show(request: PageRequest) -> Response {
         Ok(list) => list,
         Err(why) => return error_page(&request, NavItem::Volumes, "list of volumes", &why),
     };
+
     let mut reserved = Reservations::default();
     // Fetch the reservations page by page, until a request fails or `MAX_RESERVATIONS` is reached.
     let is_complete = loop {
@@ -59,13 +60,16 @@ pub async fn show(request: PageRequest) -> Response {
             break batch.found <= MAX_RESERVATIONS;
         }
     };
+
     // The page also works without Marathon.
     let marathon_volumes =
         async { request.marathon()?.get::<Volumes>("/v2/volumes").await }.await.unwrap_or_default();
+
     let mut rows = rows_of(&list, &reserved, &marathon_volumes, time::now());
     let is_partial = !is_complete || rows.len() > MAX_ROWS;
     rows.truncate(MAX_ROWS);
     let target = list.backups.and_then(|backups| backups.target).unwrap_or_default();
+
     let frame = Frame::load(&request, NavItem::Volumes, "Volumes", "GET /volumes".to_owned()).await;
     page(
         StatusCode::OK,
@@ -98,6 +102,7 @@ fn rows_of(list: &VolumeList, reserved: &Reservations, marathon_volumes: &Volume
         },
         ..Row::default()
     });
+
     let mut app_volumes = BTreeMap::new();
     for app in &marathon_volumes.apps {
         for volume in &app.volumes {
@@ -109,6 +114,7 @@ fn rows_of(list: &VolumeList, reserved: &Reservations, marathon_volumes: &Volume
             app_volumes.insert(volume.persistence_id.as_str(), (volume, users));
         }
     }
+
     let persistent_rows = reserved.reservations.iter().filter_map(|reservation| {
         let size = reservation.amounts.strip_prefix("disk:").and_then(|size| size.parse::<f64>().ok());
         Some(Row {
@@ -124,10 +130,12 @@ fn rows_of(list: &VolumeList, reserved: &Reservations, marathon_volumes: &Volume
             ..Row::default()
         })
     });
+
     let statuses = list.backups.iter().flat_map(|backups| &backups.statuses);
     let mut histories: BTreeMap<(String, String), &History> =
         statuses.map(|status| ((status.volume.name.clone(), status.copy.clone()), &status.history)).collect();
     let mut rows: Vec<Row> = named_rows.chain(persistent_rows).collect();
+
     // The master doesn't know the reservations of a lost agent.
     let lost = app_volumes.into_values().filter(|(volume, _)| list.down.contains(&volume.agent_id));
     rows.extend(lost.map(|(volume, users)| Row {
@@ -139,6 +147,7 @@ fn rows_of(list: &VolumeList, reserved: &Reservations, marathon_volumes: &Volume
         problem: outage(&volume.agent_id),
         ..Row::default()
     }));
+
     for row in &mut rows {
         let history = histories.remove(&(row.name.clone(), row.copy.clone())).cloned().unwrap_or_default();
         let ago = |at: u64| format!("{} ago", time::words((now - at as f64).max(0.0)));
@@ -147,6 +156,7 @@ fn rows_of(list: &VolumeList, reserved: &Reservations, marathon_volumes: &Volume
             row.problem = history.error.unwrap_or_default();
         }
     }
+
     rows.sort_by_key(|row| row.problem.is_empty());
     rows
 }

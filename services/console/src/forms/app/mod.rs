@@ -99,6 +99,7 @@ pub fn read(app: &AppDefinition) -> Values {
     values.set("mem", app.mem.text());
     values.set("image", app.docker().map_or("", |docker| docker.image.as_str()));
     values.set("networks", app.networks.names().join(", "));
+
     for (row, port) in ports_of(app).iter().enumerate() {
         let blank_if_zero = |text: String| if text == "0" { String::new() } else { text };
         // Without `requirePorts`, a port in the definition is only a service port for load balancers.
@@ -111,9 +112,11 @@ pub fn read(app: &AppDefinition) -> Values {
             if is_fixed { blank_if_zero(host.text()) } else { String::new() },
         );
     }
+
     values.set("hosts", app.labels.get().and_then(|labels| labels.get(HOSTS_LABEL)?.as_str()).unwrap_or(""));
     volumes::read(app.container.volumes(), &mut values);
     secrets::read_app(app, &mut values);
+
     if let Some(check) = app.health_checks.items().first() {
         let protocol = check.protocol.as_str();
         let target = match check.command.get() {
@@ -126,6 +129,7 @@ pub fn read(app: &AppDefinition) -> Values {
         values.set("interval", check.interval.text());
         values.set("grace", check.grace_period.text());
     }
+
     let env = app.env.get().into_iter().flatten();
     values.set("env", env_text(env.map(|(name, value)| (name.as_str(), value))));
     values
@@ -153,6 +157,7 @@ pub fn write(mut app: AppDefinition, typed: &Typed<'_>, errors: &mut Vec<String>
     }
     errors.extend(typed.write_number("cpus", &mut app.cpus, SECTIONS).err());
     errors.extend(typed.write_number("mem", &mut app.mem, SECTIONS).err());
+
     if app.id.text().is_empty() {
         errors.push("Path: give the app a path such as /shop/web".to_owned());
     }
@@ -160,11 +165,13 @@ pub fn write(mut app: AppDefinition, typed: &Typed<'_>, errors: &mut Vec<String>
         // Marathon: an app has either `cmd` or `args`.
         app.args.clear();
     }
+
     match typed.changed("image") {
         None => {}
         Some("") => app.container.edit().docker.clear(),
         Some(image) => app.container.edit().docker.edit().image = image.into(),
     }
+
     write_networks(&mut app, typed);
     errors.extend(write_ports(&mut app, typed).err().map(|why| format!("Ports: {why}")));
     match typed.changed("hosts") {
@@ -175,8 +182,10 @@ pub fn write(mut app: AppDefinition, typed: &Typed<'_>, errors: &mut Vec<String>
             app.labels.edit().entry(GROUP_LABEL.to_owned()).or_insert_with(|| "external".into());
         }
     }
+
     errors.extend(volumes::write(&mut app.container, typed).err());
     errors.extend(write_check(&mut app, typed).err().map(|why| format!("Health check: {why}")));
+
     if let Some(text) = typed.changed("env") {
         match values::read_env(text, app.env.edit().clone().into_iter().collect()) {
             Ok(env) => app.env = env.into_iter().collect(),
@@ -184,6 +193,7 @@ pub fn write(mut app: AppDefinition, typed: &Typed<'_>, errors: &mut Vec<String>
         }
     }
     errors.extend(secrets::write_app(&mut app, typed).err().map(|why| format!("Secrets: {why}")));
+
     // Only containers of type MESOS need no image.
     if let Some(container) = app.container.get_mut().filter(|container| !container.docker.is_set()) {
         container.kind = "MESOS".into();
@@ -214,16 +224,19 @@ fn write_ports(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String>
     if !typed.is_changed("ports", NAMES) {
         return Ok(());
     }
+
     let items = typed.items("ports", NAMES);
     let has_container_port = items.iter().map(|item| item.texts).any(|[_, inside, _]| !inside.is_empty());
     let has_host_port = items.iter().map(|item| item.texts).any(|[_, _, host]| !host.is_empty());
     let is_mapped = !is_on_host(app) || has_container_port;
+
     let ports = items.iter().map(|item| {
         let [name, container_port, host_port] = item.texts;
         let container_port = port(container_port)?;
         let host_port = port(host_port)?;
         let mut entry = ports_of(app).get(item.at).cloned().unwrap_or_default();
         entry.name = definition::Field::non_empty(name);
+
         if is_mapped {
             entry.port.clear();
             entry.container_port = container_port.into();
@@ -237,11 +250,13 @@ fn write_ports(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String>
         Ok(entry)
     });
     let ports = ports.collect::<Result<_, String>>()?;
+
     if !is_mapped {
         app.port_definitions = ports;
         app.require_ports = has_host_port.into();
         return Ok(());
     }
+
     app.container.edit().port_mappings = ports;
     if is_on_host(app) {
         app.set_networks(vec![Network::bridge()]);
@@ -255,6 +270,7 @@ fn write_check(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String>
     if ["check", "target", "interval", "grace"].iter().all(|name| typed.changed(name).is_none()) {
         return Ok(());
     }
+
     let checks = app.health_checks.edit();
     // The check is taken out here and put back at the end, so the early return for "no protocol" deletes it.
     let mut check = if checks.is_empty() { HealthCheck::default() } else { checks.remove(0) };
@@ -263,6 +279,7 @@ fn write_check(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String>
         check.command.clear();
         check.port_index.clear();
     }
+
     let protocol = typed.text("check");
     check.protocol = protocol.into();
     match protocol {
@@ -276,6 +293,7 @@ fn write_check(app: &mut AppDefinition, typed: &Typed<'_>) -> Result<(), String>
         _ if protocol.ends_with("TCP") => {}
         _ => check.path = definition::Field::non_empty(typed.text("target")),
     }
+
     if protocol != "COMMAND" && !check.port.is_set() && !check.port_index.is_set() {
         check.port_index = 0.into();
     }

@@ -100,11 +100,13 @@ pub async fn show(request: PageRequest) -> Response {
         Some(Ok(apps)) => apps.problem.clone(),
         _ => None,
     };
+
     // If Marathon can't reach the master, it will probably not answer here either.
     let timeout = if problem.is_none() { REQUEST_TIMEOUT } else { SHORT_TIMEOUT };
     let master = request.master();
     let (cluster, problems) =
         tokio::join!(master.get_within::<Cluster>("/overview", timeout), problems::load(&request, timeout));
+
     match cluster {
         Ok(cluster) => {
             let frame = Frame::new(&request, NavItem::Cluster, "");
@@ -157,6 +159,7 @@ impl<'a> ClusterPage<'a> {
             Some(Err(why)) => frame.notes.push(missing_list("Chronos", "Jobs", &why)),
             None => {}
         }
+
         let tasks: usize = cluster.tasks.values().sum();
         frame.title = match problem_count {
             0 => "Everything runs as it should".to_owned(),
@@ -164,6 +167,7 @@ impl<'a> ClusterPage<'a> {
             _ => format!("{} things need attention", count(problem_count)),
         };
         frame.cluster = cluster.cluster.clone().unwrap_or_default();
+
         let agents = cluster.fill.agents.as_deref().unwrap_or_default();
         ClusterPage {
             summary: format!(
