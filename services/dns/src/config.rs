@@ -71,12 +71,14 @@ impl Config {
             let why = "nothing is left to serve, because --dns_on is also false";
             return Err(flags.http_on.invalid_value("false", why));
         }
+
         let domain = domain(flags)?;
         let masters = masters(flags)?;
         let master = master(flags, &masters)?;
         let listener = SocketAddr::new(flags.listener.get()?, flags.port.get()?);
         let refresh = flags.refresh_seconds.get()?.max(1);
         let authority = authority(flags, &domain)?;
+
         let config = Config {
             master,
             client,
@@ -164,6 +166,7 @@ fn authority(flags: &Flags, domain: &str) -> Result<Authority, BadFlag> {
         }
         Ok(seconds)
     };
+
     Ok(Authority {
         domain: Name::from_ascii(format!("{domain}."))
             .map_err(|_| flags.domain.invalid_value(domain, "expected a domain"))?,
@@ -237,6 +240,7 @@ fn shown(config: &Config, flags: &Flags) -> Value {
         .zones
         .iter()
         .map(|(zone, servers)| (zone.to_ascii().trim_end_matches('.').to_owned(), json!(texts(servers))));
+
     let authority = &config.authority;
     json!({
         "RefreshSeconds": config.refresh.as_secs(),

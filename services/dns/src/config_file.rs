@@ -87,6 +87,7 @@ fn authentication_flags(entries: &Map<String, Value>) -> Result<Vec<(&'static st
     };
     let credentials = value("mesoscredentials");
     let method = value("mesosauthentication").and_then(Value::as_str).unwrap_or_default();
+
     if method.is_empty() {
         if credentials.is_some() {
             tracing::warn!("'mesosCredentials' are not used: 'mesosAuthentication' isn't \"basic\"");
@@ -96,6 +97,7 @@ fn authentication_flags(entries: &Map<String, Value>) -> Result<Vec<(&'static st
     if method != "basic" {
         return Err(format!("'mesosAuthentication' is '{method}'; only \"basic\" is supported"));
     }
+
     let credentials = credentials
         .and_then(Value::as_object)
         .ok_or("'mesosAuthentication' needs 'mesosCredentials', too")?;

@@ -44,10 +44,12 @@ impl EventLoop {
                     needs_lookup = true;
                 }
             }
+
             needs_lookup |= batch.iter().any(may_name_host);
             if !batch.is_empty() && self.apply(clock::now(), std::mem::take(&mut batch)).await.is_err() {
                 return;
             }
+
             if needs_lookup {
                 hosts.look_up(self.state.hosts());
             }

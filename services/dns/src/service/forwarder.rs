@@ -151,6 +151,7 @@ async fn first_answer(
     let mut exchanges = JoinSet::new();
     let mut untried = servers.iter();
     let mut rejection = None;
+
     loop {
         let next_server = untried.next();
         if let Some(server) = next_server {
@@ -161,6 +162,7 @@ async fn first_answer(
                 answer.unwrap_or_else(|late| Err(late.into())).map_err(|error| (server, error))
             });
         }
+
         // After the last server, only the timeout remains.
         let pause =
             if next_server.is_some() { NEXT_SERVER_DELAY.min(server_timeout) } else { server_timeout };
@@ -181,6 +183,7 @@ async fn exchange(server: SocketAddr, query: &[u8], by_tcp: bool) -> io::Result<
     // A random id and port protect against forged responses.
     let client_id = [query[0], query[1]];
     getrandom::fill(&mut query[..2]).map_err(io::Error::other)?;
+
     let mut answer = if by_tcp {
         let mut stream = TcpStream::connect(server).await?;
         write(&mut stream, &query).await?;
@@ -192,6 +195,7 @@ async fn exchange(server: SocketAddr, query: &[u8], by_tcp: bool) -> io::Result<
         let socket = UdpSocket::bind((unspecified, 0)).await?;
         socket.connect(server).await?;
         socket.send(&query).await?;
+
         let mut answer = vec![0; MAX_MESSAGE];
         loop {
             let length = socket.recv(&mut answer).await?;
@@ -201,6 +205,7 @@ async fn exchange(server: SocketAddr, query: &[u8], by_tcp: bool) -> io::Result<
             }
         }
     };
+
     answer[..2].copy_from_slice(&client_id);
     Ok(answer)
 }

@@ -75,6 +75,7 @@ impl NameServer {
             sockets::open(address, &local_addresses).map_err(|source| DnsError::Listen { address, source })
         };
         let sockets = config.listener.map(bind).transpose()?;
+
         let mut rules = config.rules.clone();
         rules.own_addresses = match config.listener {
             Some(listener) if !listener.ip().is_unspecified() => vec![listener.ip()],
@@ -83,12 +84,14 @@ impl NameServer {
             }
             _ => local_addresses,
         };
+
         let state = State::new(rules);
         let (publisher, directory) = watch::channel(state.directory().clone());
         let (sender, events) = mpsc::channel(EVENT_QUEUE_SIZE);
         let counters = Arc::new(Counters::new());
         let grants = GrantsCopy::default();
         let (leader, known_leader) = watch::channel(None);
+
         let api = Api::new(&config, directory.clone(), counters.clone(), grants.clone());
         let http =
             config.http.clone().map(|settings| HttpServer::start(settings, api.router())).transpose()?;
@@ -102,6 +105,7 @@ impl NameServer {
             state_file::load(&file).into_iter().for_each(|event| _ = sender.try_send(event));
             parts.spawn(state_file::keep_saved(file, directory.clone(), Directory::tables));
         }
+
         let address = sockets.as_ref().map(|sockets| sockets.address);
         if let Some(sockets) = sockets {
             tracing::info!(address = %sockets.address, domain = config.rules.domain, "answering queries");
@@ -115,6 +119,7 @@ impl NameServer {
                 responder.list_zones(forwarded, config.resolvers.others.is_some());
                 parts.spawn(forwarder.clone().report_problems());
             }
+
             let query_server = QueryServer {
                 is_internal: config.is_internal,
                 responder: Arc::new(responder),
@@ -127,6 +132,7 @@ impl NameServer {
             }
             parts.spawn(query_server.serve_tcp(sockets.tcp));
         }
+
         parts.spawn(EventLoop { state, events, directory: publisher, refresh: config.refresh }.run());
         let mut watched_files = JoinSet::new();
         watched_files.spawn(config.client.follow_files());
@@ -134,6 +140,7 @@ impl NameServer {
             let following = grants.follow(config.client.clone(), known_leader);
             parts.spawn(async { match following.await {} });
         }
+
         let link = MasterLink {
             masters,
             client: config.client,

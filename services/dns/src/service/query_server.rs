@@ -79,6 +79,7 @@ impl QueryServer {
                 plain_count += 1;
                 continue;
             }
+
             let reply = match self.responder.respond_to_any(&directory, query, false, random) {
                 Outcome::Reply(reply) => {
                     self.counters.authoritative.count(Some(&reply));
@@ -92,6 +93,7 @@ impl QueryServer {
                 reply.is_some()
             });
         }
+
         self.counters.authoritative.add_successes(plain_count);
     }
 

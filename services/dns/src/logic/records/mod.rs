@@ -101,6 +101,7 @@ pub(super) fn of_masters(
     for protocol in ["tcp", "udp"] {
         collector.service(&format!("_leader._{protocol}"), &target, leader.port());
     }
+
     let mut number = 0;
     let mut seen = Vec::new();
     for mut addresses in masters.chain([vec![leader.ip()]]) {
@@ -110,6 +111,7 @@ pub(super) fn of_masters(
         if is_resolved && addresses.is_empty() {
             continue;
         }
+
         for ip in &addresses {
             collector.address("master", *ip);
             collector.address(&format!("master{number}"), *ip);
@@ -144,11 +146,13 @@ pub(super) fn of_task(
     let framework = rules.labels.labels(framework);
     let suffix = format!("-{}-{}", short_hash(id), tail(&task.agent));
     let addresses = addresses(rules, task, agent_ip);
+
     if let (Some(path), Some(aliases)) = (task.labels.get(PATH_LABEL), task.labels.get(ALIASES_LABEL)) {
         for name in alias_names(path, aliases) {
             addresses.iter().for_each(|address| collector.address(&format!("{name}.{framework}"), *address));
         }
     }
+
     let discovery_name = task.discovery.as_ref().map(|discovery| discovery.name.as_str());
     for name in rules.labels.task_names(&task.name, discovery_name) {
         // The name that all instances share, and the one of this task alone, to which SRV records point.
@@ -157,6 +161,7 @@ pub(super) fn of_task(
             addresses.iter().for_each(|address| collector.address(host, *address));
             collector.address(&format!("{host}.slave"), agent_ip);
         }
+
         let in_container = collector.name(&hosts[1]);
         let on_agent = collector.name(&format!("{}.slave", hosts[1]));
         let service = |protocol: &str| format!("_{name}._{protocol}.{framework}");
@@ -168,6 +173,7 @@ pub(super) fn of_task(
                 }
             }
         }
+
         for port in task.discovery.iter().flat_map(|discovery| &discovery.ports) {
             // A host port points to the agent. Mesos-DNS names the container's address even if nothing listens there.
             let is_elsewhere = port.is_on_host && !addresses.contains(&agent_ip);

@@ -58,12 +58,14 @@ impl Responder {
         if !directory.is_known() {
             return false;
         }
+
         // A record takes 12 bytes besides its address of 4 or 16.
         let (records, record_size) = match self.plain_node(directory, query.name) {
             Some(node) if query.kind == A => (node.a(), 16),
             Some(node) => (node.aaaa(), 28),
             None => return false,
         };
+
         let max_payload = query.edns.as_ref().map_or(PLAIN_UDP_SIZE, |edns| edns.max_payload);
         let limit = if by_tcp { u16::MAX } else { max_payload.clamp(PLAIN_UDP_SIZE, MAX_UDP_SIZE) };
         let size = usize::from(HEADER_SIZE) + query.question.len() + records.len() * record_size;
@@ -80,9 +82,11 @@ impl Responder {
         // The counts of questions, answers, authorities and additional records.
         reply.extend_from_slice(&[0, 1, count_high, count_low, 0, 0, 0, query.edns.is_some().into()]);
         reply.extend_from_slice(query.question);
+
         let start = reply.len();
         records.iter().for_each(|(data, _)| self.write_address(data, reply));
         shuffle(&mut reply[start..], record_size, random);
+
         if let Some(edns) = query.edns {
             // An OPT record with this server's payload size. It echoes the DO flag (0x80).
             let [high, low] = MAX_UDP_SIZE.to_be_bytes();
@@ -157,11 +161,13 @@ fn read_name<'a>(mut packet: &'a [u8], text: &'a mut [u8; MAX_NAME]) -> Option<(
         if *size >= 64 {
             return None;
         }
+
         let (label, rest) = rest.split_at_checked((*size).into())?;
         let is_plain = |byte: &u8| byte.is_ascii_graphic() && *byte != b'.';
         if label == b"*" || !label.iter().all(is_plain) {
             return None;
         }
+
         let slot = text.get_mut(length..=length + label.len())?;
         let (dot, copy) = slot.split_last_mut()?;
         copy.copy_from_slice(label);

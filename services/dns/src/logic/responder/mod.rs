@@ -136,6 +136,7 @@ impl Responder {
         if request.metadata.message_type == MessageType::Response {
             return Outcome::Ignore;
         }
+
         let mut response = Message::response(request.metadata.id, request.metadata.op_code);
         response.metadata.recursion_desired = request.metadata.recursion_desired;
         response.metadata.checking_disabled = request.metadata.checking_disabled;
@@ -146,6 +147,7 @@ impl Responder {
             edns.set_max_payload(MAX_UDP_SIZE).set_dnssec_ok(request_edns.flags().dnssec_ok);
             edns
         });
+
         let limit = if by_tcp { u16::MAX } else { request.max_payload().clamp(PLAIN_UDP_SIZE, MAX_UDP_SIZE) };
         response.metadata.response_code = match &request.queries[..] {
             _ if request.version() > 0 => ResponseCode::BADVERS,
@@ -165,6 +167,7 @@ impl Responder {
             },
             _ => ResponseCode::FormErr,
         };
+
         let sets_truncated = self.authority.sets_truncated && !by_tcp;
         encode(response, limit, sets_truncated).map_or(Outcome::Ignore, Outcome::Reply)
     }
@@ -189,6 +192,7 @@ impl Responder {
         if matches!(kind, RecordType::AXFR | RecordType::IXFR) {
             return ResponseCode::Refused;
         }
+
         response.metadata.authoritative = true;
         let node = text(name).and_then(|text| {
             if *zone == self.authority.domain {
@@ -197,6 +201,7 @@ impl Responder {
                 dcos_names::node(directory, &text)
             }
         });
+
         let is_wanted = |record_type: RecordType| kind == record_type || kind == RecordType::ANY;
         // One more than fits, so that a cut response is detected.
         let max_records = usize::from(limit / MIN_RECORD_SIZE) + 1;
@@ -210,6 +215,7 @@ impl Responder {
                 response.additionals.extend(self.hosts(directory, &chosen));
             }
         }
+
         let is_domain = name == zone;
         if is_domain && is_wanted(RecordType::SOA) {
             response.answers.push(self.soa(directory, zone));
@@ -218,10 +224,12 @@ impl Responder {
             let server = RData::NS(NS(self.authority.mname.clone()));
             response.answers.push(Record::from_rdata(name.clone(), self.authority.ttl, server));
         }
+
         // Mesos-DNS: an SRV query without an answer has no SOA record, so resolvers don't remember that the service isn't there.
         if response.answers.is_empty() && kind != RecordType::SRV {
             response.authorities.push(self.soa(directory, zone));
         }
+
         // Mesos-DNS: queries of these four types never get NXDOMAIN, which would deny the name for all types.
         let suppresses_nxdomain =
             matches!(kind, RecordType::SRV | RecordType::AAAA | RecordType::SOA | RecordType::NS);
