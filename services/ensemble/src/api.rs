@@ -128,6 +128,7 @@ impl Api {
         let (member, servers) = (self.member(), self.answers().await);
         let mut metrics = Snapshot::default();
         add_process(&mut metrics, Some(&self.data_dir));
+
         metrics.gauge_count("ensemble/serving", usize::from(member.mode.is_some()));
         metrics.gauge_count("ensemble/leading", usize::from(member.mode.is_some_and(Mode::leads)));
         metrics.gauge_count("ensemble/servers", servers.len());
@@ -136,6 +137,7 @@ impl Api {
             servers.iter().filter(|server| server.mode().is_some()).count(),
         );
         metrics.counter("ensemble/restarts", member.restarts);
+
         let Some(local) = servers.iter().find(|reply| reply.server.id == member.id) else { return metrics };
         if let Some(statistics) = local.answer.as_ref().and_then(Answer::statistics) {
             let mut count = |key: &str, count: u64| {

@@ -60,10 +60,12 @@ impl Config {
             quorum: port(&flags.quorum_port)?,
             election: port(&flags.election_port)?,
         };
+
         let list = flags.servers.text();
         let members = Membership::parse_list(list, ports).map_err(|why| flags.servers.invalid(why))?;
         let local_server = own_server(flags, &members)?;
         let (ip, listens_everywhere) = listen_addresses(flags, &members, local_server)?;
+
         Ok(Config {
             id: local_server.id,
             ports,
@@ -137,6 +139,7 @@ fn listen_addresses(
     let resolved_ip = addresses(&local_server.host).first().copied();
     let is_local = local_server.host == "localhost"
         || local_server.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+
     // Debian gives a host's own name the address 127.0.1.1.
     if let Some(ip) = resolved_ip.filter(|ip| ip.is_loopback() && !is_local && members.servers.len() > 1) {
         if local_server.client_host.is_some() {
@@ -154,6 +157,7 @@ fn listen_addresses(
         }
         listens_everywhere = true;
     }
+
     let ip = match flags.client_address.non_empty() {
         Some(address) if local_server.client_host.is_some() => {
             let why = "--servers has a client port for this server, which also sets the address; use only one of them";

@@ -49,6 +49,7 @@ impl DataCopy {
         if !has_data(data_dir) {
             return Err(DataCopyError::NoData(data_dir.to_owned()));
         }
+
         let original = DataDir::open(data_dir)?;
         let copy = DataDir::open(&scratch.join("data"))?;
         fs::create_dir(copy.path().join(DATA))?;
@@ -56,9 +57,11 @@ impl DataCopy {
             let entry = entry?;
             fs::copy(entry.path(), copy.path().join(DATA).join(entry.file_name()))?;
         }
+
         // Picks a free port. The listener is closed again at once, so that ZooKeeper can bind it.
         let client = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
         let tls = EnsembleTls::issue(&scratch.join("tls"), ca_key, client.ip())?;
+
         let settings = Settings {
             tick: Duration::from_secs(2),
             snapshots: 3,
@@ -72,6 +75,7 @@ impl DataCopy {
             &configuration,
             settings.text(MemberSettings { data_dir: &directory, client: Some(client), members: None }),
         )?;
+
         let command = java::command(
             &installation.java,
             &installation.class_path,
@@ -80,6 +84,7 @@ impl DataCopy {
         );
         // ZooKeeper also logs errors that it survives. The one that makes it exit is returned below.
         let mut process = JavaProcess::start(command, None).await?;
+
         let server = HostPort { host: client.ip().to_string(), port: client.port() };
         let probe = Probe { tls: Some(tls.clone()) };
         while !matches!(probe.status(&server).await, Some(Answer::Serving(_))) {
@@ -87,6 +92,7 @@ impl DataCopy {
                 return Err(DataCopyError::Exited(exit.description));
             }
         }
+
         Ok(DataCopy { _process: process, tunnel: Tunnel::open(tls, move || Some(server.clone()))? })
     }
 

@@ -167,6 +167,7 @@ fn describe_problem(members: &Membership, servers: &[ServerStatus]) -> String {
             _ => format!("the state of {address} is unknown: {why}"),
         };
     }
+
     let down: Vec<&str> = servers
         .iter()
         .filter(|server| server.state == "down")

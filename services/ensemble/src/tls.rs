@@ -62,6 +62,7 @@ impl EnsembleTls {
         {
             atomic_file::write(&directory.join(name), text).map_err(failed)?;
         }
+
         let settings = TlsSettings {
             cert: Some(directory.join(CERT_FILE)),
             key: Some(directory.join(KEY_FILE)),

@@ -48,6 +48,7 @@ fn record(log: &mut impl Read) -> io::Result<Option<(u64, u64)>> {
     if !fill(log, &mut head)? {
         return Ok(None);
     }
+
     let (checksum, length) = head.split_at(8);
     let checksum = checksum.try_into().map_or(0, u64::from_be_bytes);
     let length = length.try_into().map_or(0, u32::from_be_bytes) as usize;
@@ -58,10 +59,12 @@ fn record(log: &mut impl Read) -> io::Result<Option<(u64, u64)>> {
     if length > MAX_RECORD {
         return Err(io::Error::other("a record is damaged"));
     }
+
     let mut content = vec![0; length + 1];
     if !fill(log, &mut content)? || content.pop() != Some(END_OF_RECORD) {
         return Ok(None);
     }
+
     let zxid = content.get(ZXID).and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes);
     match zxid {
         Some(zxid) if u64::from(adler2::adler32_slice(&content)) == checksum => {

@@ -54,10 +54,12 @@ pub(super) fn restore_into(data_dir: &Path, file: &Path, force: bool) -> Result<
     if has_data(directory.path()) && !force {
         return Err(RestoreError::HasData(directory.path().to_owned()));
     }
+
     let failed = |source| RestoreError::Write { directory: directory.path().to_owned(), source };
     let unfinished = directory.path().join(format!("{DATA}.part"));
     remove(&unfinished).map_err(failed)?;
     DirBuilder::new().mode(0o700).create(&unfinished).map_err(failed)?;
+
     let unpacked = unpack(&opened, &unfinished).and_then(|()| last_transaction(&unfinished));
     let zxid = match unpacked {
         Ok(zxid) => zxid,
@@ -66,10 +68,12 @@ pub(super) fn restore_into(data_dir: &Path, file: &Path, force: bool) -> Result<
             return Err(RestoreError::Damaged { file: file.to_owned(), reason: error.to_string() });
         }
     };
+
     // The upper 32 bits of a transaction id are its leader's epoch.
     let epoch = (zxid >> 32) + SKIPPED_TERMS;
     fs::write(unfinished.join(EPOCH), epoch.to_string()).map_err(failed)?;
     put_in_place(directory.path(), &unfinished).map_err(failed)?;
+
     let bytes = opened.metadata().map_or(0, |metadata| metadata.len());
     Ok(BackupSummary { file: file.to_owned(), bytes, zxid: format!("{zxid:#x}") })
 }

@@ -95,11 +95,13 @@ fn reason(start_state: StartState, others: &[(&str, Peer)]) -> String {
             "{disagreeing} was started with other --servers; give all servers the same list, in the same order"
         );
     }
+
     let (count, silent) = (others.len() + 1, names(|peer| peer == Peer::Silent));
     // A silent server may still have its data.
     let with_data = others.iter().filter(|(_, peer)| matches!(peer, Peer::Silent | Peer::Alone)).count();
     let ensemble_has_run = start_state == StartState::Lost
         || others.iter().any(|(_, peer)| matches!(peer, Peer::Alone | Peer::Waiting(StartState::Lost)));
+
     if ensemble_has_run && with_data < count / 2 + 1 {
         return format!(
             "{} of {count} servers have lost their data, so the others can't tell whether theirs is complete; restore a \

@@ -59,6 +59,7 @@ pub fn parse_others(text: &str) -> Result<BTreeMap<String, String>, String> {
         else {
             return Err(format!("'{setting}' is not a valid setting; expected name=value;name=value"));
         };
+
         if name == "dataLogDir" {
             return Err("dataLogDir is not supported: the loss of only one of two disks could go unnoticed"
                 .to_owned());
@@ -69,6 +70,7 @@ pub fn parse_others(text: &str) -> Result<BTreeMap<String, String>, String> {
         if OWN.iter().any(is_reserved) {
             return Err(format!("{name} is set by tepui; see the other flags of tepui ensemble"));
         }
+
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         if name.is_empty() || !name.chars().all(is_allowed) {
             return Err(format!("'{name}' is not a valid setting name"));
@@ -87,12 +89,14 @@ impl Settings {
         // ZooKeeper's admin server would take port 8080.
         entries.insert("admin.enableServer", "false".to_owned());
         entries.insert("autopurge.purgeInterval", "1".to_owned());
+
         // The operator's settings override the defaults above, but not the entries below.
         entries.extend(self.others.iter().map(|(name, value)| (name.as_str(), value.clone())));
         entries.insert("tickTime", self.tick.as_millis().to_string());
         entries.insert("autopurge.snapRetainCount", self.snapshots.to_string());
         entries.insert("dataDir", member.data_dir.to_owned());
         entries.insert(WHITELIST, self.commands());
+
         if let Some(client) = member.client {
             let [port, address] = if self.is_secure {
                 ["secureClientPort", "secureClientPortAddress"]
@@ -108,6 +112,7 @@ impl Settings {
             entries.insert("standaloneEnabled", "false".to_owned());
             entries.insert("quorumListenOnAllIPs", self.listens_everywhere.to_string());
         }
+
         entries.iter().map(|(name, value)| format!("{name}={}\n", escaped(value))).collect()
     }
 

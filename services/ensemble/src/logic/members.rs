@@ -209,16 +209,19 @@ fn parse_entry(position: u8, entry: &str, default_ports: Ports) -> Option<Server
         Some((id, address)) => (id.parse().ok().filter(|id| *id > 0)?, address),
         None => (position, entry),
     };
+
     let is_ipv6 = address.parse::<IpAddr>().is_ok_and(|ip| ip.is_ipv6());
     let (host, ports) = match address.strip_prefix('[').map(|rest| rest.split_once(']')) {
         Some(split) => split?,
         None if is_ipv6 => (address, ""),
         None => address.split_at(address.find(':').unwrap_or(address.len())),
     };
+
     let is_name = !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
     if !is_name && host.parse::<IpAddr>().is_err() {
         return None;
     }
+
     let port = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
     // `ports` is empty or begins with a colon, so its first part is always empty.
     Some(match ports.split(':').skip(1).collect::<Vec<_>>()[..] {
@@ -257,6 +260,7 @@ impl ThisHost<'_> {
         if let [server] = name_matches[..] {
             return Ok(server);
         }
+
         let local_servers: Vec<&Server> =
             members.servers.iter().filter(|server| (self.has_address)(&server.host)).collect();
         match local_servers[..] {

@@ -148,6 +148,7 @@ impl LogReport {
             if !log.by_ref().take(MAX_LINE).read_until(b'\n', &mut line).is_ok_and(|length| length > 0) {
                 return report;
             }
+
             let text = String::from_utf8_lossy(&line);
             let text = text.trim_end();
             // A line without a severity, such as a stack frame, keeps that of the line before.
@@ -159,6 +160,7 @@ impl LogReport {
                 None => text,
             };
             report.read(text, message, severity);
+
             if message.is_empty() || log_line::is_own_request(message) {
                 continue;
             }

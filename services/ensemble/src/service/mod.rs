@@ -78,6 +78,7 @@ impl Ensemble {
         if !config.is_managed {
             Installation::find(config.java.as_deref(), config.zookeeper.as_deref())?;
         }
+
         let directory = Arc::new(DataDir::open(&config.data_dir)?);
         let starting = MemberState {
             id: config.id,
@@ -87,6 +88,7 @@ impl Ensemble {
             restarts: 0,
         };
         let (publisher, state) = watch::channel(starting);
+
         let api = Api::new(&config, state.clone());
         let http = match config.http.clone().map(|settings| HttpServer::start(settings, api.router())) {
             None => None,
@@ -101,10 +103,12 @@ impl Ensemble {
             }
             Some(Err(error)) => return Err(error.into()),
         };
+
         let mut backups = JoinSet::new();
         if let Some((target, count)) = config.backups.clone() {
             backups.spawn(backup::make_daily(directory.path().to_owned(), target, count));
         }
+
         let (client, (stop, stopped)) = (config.client, oneshot::channel());
         let probe = Probe { tls: config.tls.clone() };
         let data_dir = directory.path().to_owned();

@@ -78,6 +78,7 @@ impl Supervisor {
                 _ = &mut stop => return,
                 started = self.start() => started,
             };
+
             // Run the server until it fails; the result is the delay before the restart.
             let pause = match started {
                 Ok(mut process) => {
@@ -85,6 +86,7 @@ impl Supervisor {
                         _ = &mut stop => None,
                         end = self.watch(&mut process) => Some(end),
                     };
+
                     let uptime = process.uptime();
                     process.stop().await;
                     let Some(end) = end else { return };
@@ -96,6 +98,7 @@ impl Supervisor {
                     delay.after(Duration::ZERO)
                 }
             };
+
             tokio::select! {
                 _ = &mut stop => return,
                 () = self.explain_failure(pause) => {}
@@ -122,8 +125,10 @@ impl Supervisor {
     async fn start(&self) -> io::Result<JavaProcess> {
         let installation = Installation::find(self.config.java.as_deref(), self.config.zookeeper.as_deref());
         let Installation { java, class_path } = installation.map_err(io::Error::other)?;
+
         let (id, members) = self.admit().await?;
         self.state.send_modify(|state| (state.id, state.members) = (id, members.clone()));
+
         let (directory, settings, client) =
             (self.directory.clone(), self.config.settings.clone(), self.config.client);
         let is_single = members.servers.len() == 1;
@@ -132,6 +137,7 @@ impl Supervisor {
             Ok((configuration, administrator::read_or_create(directory.path())?))
         })
         .await?;
+
         let mut options: Vec<String> = OPTIONS.iter().map(|option| (*option).to_owned()).collect();
         if !is_single {
             // A server without data doesn't vote, see `logic/admission.rs`.
@@ -140,6 +146,7 @@ impl Supervisor {
             options.push(format!("-Dzookeeper.DigestAuthenticationProvider.superDigest={hash}"));
         }
         options.extend(self.config.java_options.iter().cloned());
+
         let command = java::command(&java, &class_path, &options, &configuration);
         tracing::info!(id, address = %client, configuration = %configuration.display(), "starting ZooKeeper");
         JavaProcess::start(command, Some(self.config.log_level)).await
@@ -154,6 +161,7 @@ impl Supervisor {
     async fn admit(&self) -> io::Result<(u8, Membership)> {
         let contents = self.contents().await?;
         let listed = &self.config.members;
+
         if contents.has_data {
             let id = contents.id.unwrap_or(self.config.id);
             match &contents.members {
@@ -182,6 +190,7 @@ impl Supervisor {
         } else if listed.servers.len() == 1 && !contents.was_member {
             return Ok((self.config.id, listed.clone()));
         }
+
         let start_state = match (contents.was_member, contents.is_ready) {
             (true, _) => StartState::Lost,
             (false, true) => StartState::Ready,
@@ -200,6 +209,7 @@ impl Supervisor {
         let first_answer = answer_text(start_state, "it is querying the other servers");
         let listener =
             WaitingListener::open(self.config.client, self.config.tls.clone(), first_answer).await?;
+
         let admitted = loop {
             let reason = match admission::decide(
                 start_state,
@@ -217,10 +227,12 @@ impl Supervisor {
                 }
                 Admission::Wait(reason) => reason,
             };
+
             listener.publish(answer_text(start_state, &reason));
             self.report(None, Some(reason));
             sleep(START_INTERVAL).await;
         };
+
         listener.close().await;
         Ok(admitted)
     }
@@ -236,6 +248,7 @@ impl Supervisor {
         let listed = &self.config.members;
         // A server that joins must no longer be able to bootstrap.
         self.mark_ready(false).await.map_err(|error| error.to_string())?;
+
         let agreed = waiting::agreed_members(&self.probe, own_id, listed).await;
         if self.config.is_managed {
             let members = agreed.filter(|members| members.server(own_id).is_some());
@@ -244,6 +257,7 @@ impl Supervisor {
         let Some(members) = agreed else {
             return Ok((own_id, listed.clone()));
         };
+
         let host = listed.server(own_id).map(|server| (server.host.clone(), server.ports.election));
         let (host, port) = host.unwrap_or_default();
         let is_same =
@@ -252,6 +266,7 @@ impl Supervisor {
         if let Some(id) = member_id {
             return Ok((id, members));
         }
+
         // No member has the host and port from `--servers`, so search by this host's names and addresses.
         let copy = members.clone();
         let found_id = blocking(move || Ok(find_this_host(&copy).ok().map(|server| server.id))).await;
@@ -298,6 +313,7 @@ impl Supervisor {
             Some(Answer::Refused) => self.state.borrow().mode,
             other => other.as_ref().and_then(Answer::statistics).map(|statistics| statistics.mode),
         };
+
         let (directory, ports) = (self.directory.clone(), self.config.ports);
         let disk = blocking(move || Ok((directory.free_bytes(), directory.contents(ports).members))).await;
         let (free_bytes, members) = disk.unwrap_or_default();
@@ -310,6 +326,7 @@ impl Supervisor {
                 is_newer
             });
         }
+
         let mut observation = Observation {
             answers: answer.is_some(),
             is_refusing,
@@ -325,6 +342,7 @@ impl Supervisor {
         } else {
             observation.has_majority = mode.is_some_and(Mode::leads);
         }
+
         Observation { uptime: started.elapsed(), ..observation }
     }
 
@@ -370,6 +388,7 @@ impl Supervisor {
             }
             End::Exited(exit) => exit,
         };
+
         tracing::error!("ZooKeeper has exited ({}); starting it again", exit.description);
         let is_disk_error =
             ["No space left", "Permission denied"].iter().any(|why| exit.description.contains(*why));
@@ -377,6 +396,7 @@ impl Supervisor {
             self.report(None, Some(format!("ZooKeeper has exited: {}", exit.description)));
             return;
         }
+
         let (own_id, members) = {
             let state = self.state.borrow();
             (state.id, state.members.clone())
@@ -388,6 +408,7 @@ impl Supervisor {
             self.report(None, Some(why.to_owned()));
             return;
         }
+
         let directory = self.directory.clone();
         match blocking(move || directory.move_data_aside()).await {
             Ok(aside) => tracing::warn!(
