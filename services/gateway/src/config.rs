@@ -121,11 +121,13 @@ impl Config {
             firewall_rules: None,
             realms: &[],
         })?;
+
         // Without a credentials file the masters verify users, and clients on other hosts must still
         // authenticate.
         let is_open = ip.is_loopback()
             || flags.insecure.get()?
             || tls.as_ref().is_some_and(TlsSettings::is_client_cert_required);
+
         let server = |flag, default| server(flag, tls.is_some(), default);
         Ok(Config {
             master: master(flags)?,

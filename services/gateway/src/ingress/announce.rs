@@ -50,15 +50,18 @@ impl Listeners {
             let isolates =
                 record.policies.values().any(|policy| !policy.allow.contains(&Rule::ClusterAccess));
             let ingress = if isolates { self.describe() } else { None };
+
             let request = async {
                 let (Some(master), Some(ingress)) = (&master, ingress) else {
                     return std::future::pending().await;
                 };
+
                 let body = serde_json::json!(ingress).to_string();
                 let request = HttpRequest {
                     timeout: REQUEST_TIMEOUT,
                     ..HttpRequest::post(INGRESS_PATH, wire::media::JSON, body.into())
                 };
+
                 match client.send_request(master, &request).await {
                     Ok(answer)
                         if answer.status.is_client_error()
@@ -74,6 +77,7 @@ impl Listeners {
                     _ => sleep(RETRY_PAUSE).await,
                 }
             };
+
             let current = record.clone();
             tokio::select! {
                 () = request => {}

@@ -68,6 +68,7 @@ impl Compressor {
         if response.status().is_informational() {
             return;
         }
+
         add_vary(response.headers_mut());
         if let Some(encoding) = encoding
             && is_suitable(options, response)
@@ -78,6 +79,7 @@ impl Compressor {
             headers.insert(CONTENT_ENCODING, HeaderValue::from_static(encoding.name()));
             headers.remove(CONTENT_LENGTH);
             headers.remove(ACCEPT_RANGES);
+
             let source = std::mem::replace(response.body_mut(), Body::from(Bytes::new()));
             *response.body_mut() = Body::new(CompressedBody {
                 source,
@@ -197,17 +199,20 @@ impl http_body::Body for CompressedBody {
         let frame = |output: io::Result<Vec<u8>>| {
             output.map(|bytes| Frame::data(Bytes::from(bytes))).map_err(BodyError::from)
         };
+
         while let Some(encoder) = &mut body.encoder {
             if body.bytes_since_yield >= SLICE {
                 body.bytes_since_yield = 0;
                 cx.waker().wake_by_ref();
                 return Poll::Pending;
             }
+
             if !body.input.is_empty() {
                 let slice = body.input.split_to(body.input.len().min(SLICE));
                 body.bytes_since_yield += slice.len();
                 return Poll::Ready(Some(frame(encoder.encode(&slice))));
             }
+
             match ready!(Pin::new(&mut body.source).poll_frame(cx)).map(|next| next.map(Frame::into_data)) {
                 Some(Ok(Ok(data))) => body.input = data,
                 Some(Ok(Err(trailers))) => {
@@ -222,6 +227,7 @@ impl http_body::Body for CompressedBody {
                 None => break,
             }
         }
+
         Poll::Ready(match body.encoder.take() {
             Some(encoder) => Some(frame(encoder.finish())),
             None => body.trailers.take().map(|trailers| Ok(Frame::trailers(trailers))),

@@ -68,9 +68,11 @@ impl Handler {
         if let Some(log) = &self.access_log {
             recording.log_to(log, &request, client.address);
         }
+
         if let Some(response) = self.challenges.response(request.uri().path()) {
             return text(StatusCode::OK, &response);
         }
+
         paths::resolve(request.uri_mut());
         let matched = self.find_route(&request, connection, &client, app_port).transpose();
         let is_routed_by_path = matched.is_some() && app_port.is_none();
@@ -85,6 +87,7 @@ impl Handler {
             Ok(route) => recording.route.insert(route),
             Err(refusal) => return *refusal,
         };
+
         let options = &route.options;
         if let Some(label) = &options.closed_by {
             let why = format!(
@@ -92,6 +95,7 @@ impl Handler {
             );
             return with_cause(text(StatusCode::SERVICE_UNAVAILABLE, &why), Cause::RouteClosed);
         }
+
         for position in 0..=options.middlewares.len() {
             if let Some(refusal) = self.check_client(options, position, &request, &client) {
                 return refusal;
@@ -103,6 +107,7 @@ impl Handler {
                 return response;
             }
         }
+
         if options.is_noop {
             // Traefik: `noop@internal` has this status.
             return text(
@@ -115,12 +120,14 @@ impl Handler {
         {
             return redirect(request.method(), target);
         }
+
         let stripped = paths::strip_prefix(request.uri_mut(), &options.stripped);
         if is_routed_by_path && self.may_leave_route(route, stripped, &request, &client) {
             let why = "This path is ambiguous: the app may interpret it as a different route. Write it \
                        without encoded or doubled slashes, backslashes and semicolons";
             return text(StatusCode::BAD_REQUEST, why);
         }
+
         let encoding = options.compression.as_ref().and_then(|compression| negotiate(compression, &request));
         let mut response = self.forward(route, request, connection, &client, &mut recording.instance).await;
         if let Some(compression) = &options.compression {
@@ -166,6 +173,7 @@ impl Handler {
         if path == "/" || (stripped.is_none() && !paths::is_ambiguous(path)) {
             return false;
         }
+
         let table = self.routes.borrow().clone();
         let host = host(request).unwrap_or_default();
         let may_ascend = paths::may_ascend(path);
@@ -192,6 +200,7 @@ impl Handler {
         let Some(host) = host(request) else {
             return Err(text(StatusCode::BAD_REQUEST, "The request needs exactly one Host header").into());
         };
+
         // `OPTIONS *` is about the whole host.
         let path = paths::normalized(if request.uri().path() == "*" { "/" } else { request.uri().path() });
         let table = self.routes.borrow();
@@ -199,6 +208,7 @@ impl Handler {
             Some(port) => table.tcp.get(&port).filter(|route| !route.options.is_tcp),
             None => find_by_path(&table, client, host, &path),
         };
+
         // The default router learns sooner than the table and the stopped hosts that an app was deleted.
         let falls_through = || {
             let is_tls = ClientInfo::from(connection).is_encrypted;
@@ -211,6 +221,7 @@ impl Handler {
             }
             return Ok(Some(route.clone()));
         }
+
         if !table.is_known {
             self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
             return Err(unavailable("The gateway has just started; try again in a few seconds").into());
@@ -239,6 +250,7 @@ impl Handler {
             Some(_) => Fallback::Refused,
             None => self.default_router.find(is_tls, host).await,
         };
+
         match fallback {
             // The app expects TLS. HTTP/2 clients reuse a connection for all names of its certificate, and 421 makes
             // them open a new one, which is passed through.
@@ -276,12 +288,14 @@ impl Handler {
     ) -> Response<Body> {
         cookies::remove_sessions(request.headers_mut());
         edit_request(request.headers_mut(), &route.options.request_headers);
+
         let is_sticky = route.options.is_sticky;
         let sticky_cookies =
             if is_sticky { sticky::instances(&route.app, request.headers()) } else { Vec::new() };
         let pinned = self.proxy.pinned(request.headers(), connection, client);
         let pinned = pinned.into_iter().filter_map(|address| route.instances.cookie_at(address));
         let instances = route.instances.choose(pinned.chain(sticky_cookies.iter().map(String::as_str)));
+
         if instances.is_empty() {
             self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
             let cause = if route.has_tasks { Cause::NoHealthyInstance } else { Cause::NoRunningInstance };
@@ -290,6 +304,7 @@ impl Handler {
                 cause,
             );
         }
+
         let upstreams = instances.iter().map(|instance| Upstream {
             address: instance.address,
             tls: route.options.is_app_encrypted.then(|| instance.address.ip().to_string()),
@@ -297,11 +312,13 @@ impl Handler {
             options: route.options.upstream,
         });
         let upstreams: Vec<Upstream> = upstreams.collect();
+
         *used_instance = upstreams.first().map(|upstream| upstream.address);
         let mut response = self.proxy.forward(request, &upstreams, connection, client).await;
         // Without the extension, the first upstream has answered.
         let used = response.extensions().get::<UsedUpstream>().map_or(0, |used| used.0);
         *used_instance = upstreams.get(used).map(|upstream| upstream.address);
+
         edit_headers(response.headers_mut(), &route.options.response_headers);
         cookies::protect_sessions(response.headers_mut());
         if is_sticky

@@ -51,17 +51,20 @@ impl BasicAuthChecker {
             queue.run(origin, move || verify(&password, &decoy)).await;
             return None;
         };
+
         let key = digest(&hash, &[]);
         let proof = digest(&hash, &password);
         if lock(&self.accepted).get(&key) == Some(&proof) {
             return Some(user);
         }
+
         let accepted = self.accepted.clone();
         let check = move || {
             // A browser's parallel requests wait behind the first, and find its result.
             if lock(&accepted).get(&key) == Some(&proof) {
                 return true;
             }
+
             let is_right = verify(&password, &hash);
             if is_right {
                 let mut accepted = lock(&accepted);

@@ -49,6 +49,7 @@ impl Middlewares {
     ) -> Option<Response<Body>> {
         let origin =
             Origin { app: &route.app, route: Arc::as_ptr(&route.options).addr(), client: client.address };
+
         match middleware {
             Middleware::Login(login) => {
                 let headers = request.headers();

@@ -185,10 +185,12 @@ impl Ingress {
         let http = settings.http_port.map(|port| open("ingress_http_port", settings.ip, port)).transpose()?;
         let https =
             settings.https_port.map(|port| open("ingress_https_port", settings.ip, port)).transpose()?;
+
         let (tables, routes) = watch::channel(Arc::new(RoutingTable::default()));
         let mut parts = JoinSet::new();
         let tls = https.is_some().then(|| start_tls(&settings, relay, &routes, &mut parts)).transpose()?;
         let console_certificates = tls.as_ref().map(|tls| tls.console.clone());
+
         let mut builder = TableBuilder::new(settings.group.clone());
         let outcomes = builder.outcomes.clone();
         parts.spawn(problems::report_failing_apps(routes.clone(), Monitor::new(outcomes.clone())));
@@ -196,6 +198,7 @@ impl Ingress {
         if let Some(log) = &access_log {
             parts.spawn(log.clone().run());
         }
+
         builder.allowed_ports = settings.tcp_ports.clone();
         let local_addresses = serving::address::own_addresses();
         let ports = settings.http_port.into_iter().chain(settings.https_port);
@@ -203,6 +206,7 @@ impl Ingress {
             .flat_map(|port| local_addresses.iter().map(move |ip| SocketAddr::from((*ip, port))))
             .collect();
         parts.spawn(follow_directory(directory, builder, tables));
+
         let addresses = [&http, &https].map(|port| port.as_ref().map(|(_, address)| *address));
         let counters = Arc::new(Counters::default());
         let stopped_hosts = StoppedHosts::default();
@@ -219,6 +223,7 @@ impl Ingress {
             counters: counters.clone(),
             access_log: access_log.clone(),
         });
+
         let trusted = proxy.settings().trusted_proxies.clone();
         let proxy_protocol = if settings.has_proxy_protocol {
             ProxyProtocol::required_from(move |peer| trusted.contains(peer))
@@ -228,6 +233,7 @@ impl Ingress {
         let drain_timeout = settings.drain_timeout;
         let (generation, current) = watch::channel(Generation::default());
         let shared = Servers { handler, proxy_protocol, drain_timeout, generation: current, is_restart };
+
         let mut servers = JoinSet::new();
         let (stop, stopped) = watch::channel(());
         let tcp = TcpPorts::new(settings.ip, shared.clone());
@@ -242,6 +248,7 @@ impl Ingress {
             open_ports: tcp.open_ports(),
         };
         servers.spawn(tcp.run(stopped.clone()));
+
         // Containers can't reach a loopback address, so HTTP and the apps' ports are also opened at a second one.
         let mut second_http = None;
         if let Some(ip) = settings.second_ip {
@@ -252,10 +259,12 @@ impl Ingress {
             listeners = Listeners { ip, fixed, app_ports: tcp.open_ports() };
             servers.spawn(tcp.run(stopped.clone()));
         }
+
         let ports = [(http, None), (second_http, None), (https, tls.map(|tls| tls.server))];
         for (listener, tls) in ports.into_iter().filter_map(|(port, tls)| Some((port?.0, tls))) {
             servers.spawn(shared.clone().serve(Arc::new(listener), tls, None, stopped.clone()));
         }
+
         let metrics = IngressMetrics { routes, counters, outcomes, access_log };
         Ok(Ingress {
             addresses,
@@ -342,18 +351,21 @@ fn start_tls(
             .map_err(|source| IngressError::AcmeDir { dir, source })
     };
     let acme = settings.acme.as_ref().map(open).transpose()?;
+
     let configured = settings.certificates.iter().map(|dir| ("certificates", dir.clone()));
     let ordered = acme.iter().map(|acme| ("acme_dir", acme.certificates()));
     let store = CertificateStore::load(configured.chain(ordered).collect())?;
     let challenges = acme.as_ref().map(|acme| acme.challenges.clone()).unwrap_or_default();
     let issuer = settings.ca_key.as_deref().map(|key| Issuer::load(key, routes.clone())).transpose()?;
     let server = ServerTls::with_config(server_config(store.clone(), challenges.clone(), issuer)?);
+
     parts.spawn(store.clone().watch_files());
     let names = settings.console_names.clone();
     parts.spawn(problems::report_expiring_certificates(store.clone(), routes.clone(), names.clone()));
     if let Some(acme) = settings.acme.clone() {
         parts.spawn(problems::report_uncovered_wildcards(store.clone(), routes.clone(), acme));
     }
+
     let console = Arc::new(ConsoleCertificates { store: store.clone(), names: names.clone() });
     if let Some(acme) = acme {
         if let Some(shared) = acme.shared.clone() {
@@ -368,6 +380,7 @@ fn start_tls(
     } else if let Some(cluster) = settings.cluster_store.clone() {
         parts.spawn(cluster.report_missing_flag());
     }
+
     Ok(Tls { server, challenges, console })
 }
 
@@ -388,13 +401,16 @@ async fn follow_directory(
             };
             let Ok((returned_builder, table)) = background::spawn_blocking(build).await else { return };
             builder = returned_builder;
+
             if let Some(table) = table {
                 serving::problems::set("ingress routes", builder.problems.clone());
                 tables.send_replace(Arc::new(table));
             }
+
             // Pause in proportion to the build time, which limits the share of a CPU that rebuilding takes.
             tokio::time::sleep(started.elapsed() * (BUILD_SHARE - 1)).await;
         }
+
         tokio::select! {
             changed = directory.changed() => {
                 if changed.is_err() {

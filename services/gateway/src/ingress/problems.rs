@@ -91,6 +91,7 @@ fn unreachable_remedy(app: &Workload, instance: SocketAddr, error: ErrorKind) ->
             instance.ip()
         );
     }
+
     // Connecting a UDP socket selects the source address, and sends nothing.
     let local_address = std::net::UdpSocket::bind("0.0.0.0:0")
         .and_then(|socket| socket.connect(instance).and_then(|()| socket.local_addr()));

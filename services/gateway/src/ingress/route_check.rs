@@ -42,6 +42,7 @@ impl RouteChecker {
         if !table.is_known {
             return None;
         }
+
         let upstreams = table.upstreams.iter().filter(|(app, _)| app.path.as_ref() == Some(&request.app));
         let mut probes = JoinSet::new();
         for instance in upstreams.flat_map(|(_, instances)| instances).take(MAX_PROBES) {
@@ -53,6 +54,7 @@ impl RouteChecker {
             exposures: labels::read(&request.labels, &self.group),
             failures: probes.join_all().await.into_iter().flatten().collect(),
         };
+
         let requested = labels::read(&request.labels, "*");
         let mut routes = self.check_hosts(&app, &requested);
         for port in &requested.tcp {

@@ -50,6 +50,7 @@ impl Servers {
             let routes_known = async { _ = routes.wait_for(|table| table.is_known).await };
             let _ = tokio::time::timeout(ROUTES_TIMEOUT, routes_known).await;
         }
+
         let mut generations = JoinSet::new();
         loop {
             let generation = self.generation.borrow_and_update().clone();
@@ -58,12 +59,14 @@ impl Servers {
                 serving.await;
                 drop(generation);
             });
+
             tokio::select! {
                 _ = stop.changed() => break,
                 Some(Err(_)) = generations.join_next() => break,
                 Ok(()) = self.generation.changed() => {}
             }
         }
+
         drop(socket);
         while generations.join_next().await.is_some() {}
     }
@@ -83,9 +86,11 @@ impl Servers {
             clients: Clients::Public,
             ..ServerLimits::default()
         };
+
         let router = handler.default_router.clone();
         let diversion = Diversion::new(move |stream| router.clone().divert(stream));
         let workers = handler.proxy.settings().workers.clone();
+
         // Boxed: otherwise idle connections would reserve memory for the future of a request.
         let answer = move |request: Request<RequestBody>, connection: ConnectionHandle| {
             let handler = handler.clone();
@@ -99,6 +104,7 @@ impl Servers {
                 recording.finish(finish(response))
             })
         };
+
         let stopped = async move {
             tokio::select! {
                 _ = stop.changed() => {}

@@ -64,6 +64,7 @@ impl IngressSettings {
             cluster_store: None,
             console_names: Vec::new(),
         };
+
         if settings.has_proxy_protocol && !has_trusted_proxies {
             let why = "needs --trusted_proxies, the networks of the load balancers";
             return Err(flags.ingress_proxy_protocol.invalid_value("true", why));
@@ -73,6 +74,7 @@ impl IngressSettings {
             flags.certificates.refuse(why)?;
             flags.acme_directory.refuse(why)?;
         }
+
         let has_ports =
             settings.http_port.is_some() || settings.https_port.is_some() || !settings.tcp_ports.is_empty();
         Ok(has_ports.then_some(settings))
@@ -109,6 +111,7 @@ fn acme(flags: &IngressFlags) -> Result<Option<AcmeSettings>, BadFlag> {
         flags.acme_dns_hook.refuse(why)?;
         return Ok(None);
     };
+
     if !directory.starts_with("https://") || directory.parse::<http::Uri>().is_err() {
         let why = "expected the URL of a directory, such as https://acme-v02.api.letsencrypt.org/directory";
         return Err(flags.acme_directory.invalid(why));
@@ -117,6 +120,7 @@ fn acme(flags: &IngressFlags) -> Result<Option<AcmeSettings>, BadFlag> {
     if email.is_some_and(|email| !email.contains('@') || email.contains(char::is_whitespace)) {
         return Err(flags.acme_email.invalid("expected a mail address such as ops@shop.example"));
     }
+
     Ok(Some(AcmeSettings {
         directory: directory.to_owned(),
         email: email.map(str::to_owned),

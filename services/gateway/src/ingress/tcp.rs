@@ -76,6 +76,7 @@ impl TcpPorts {
         let mut retries = tokio::time::interval(RETRY_INTERVAL);
         retries.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         routes.mark_changed();
+
         loop {
             tokio::select! {
                 _ = stop.changed() => break,
@@ -99,10 +100,12 @@ impl TcpPorts {
                 Some(_) = connections.join_next() => continue,
                 Some(_) = self.listeners.join_next() => continue,
             }
+
             // Reached only after a change of the routes, or for a retry of the refused ports.
             let table = routes.borrow_and_update().clone();
             self.update(&table, &sender);
             problems::set(&format!("ingress ports on {}", self.ip), self.refused.values().cloned());
+
             if table.is_known {
                 // Inherited sockets that are still unused belong to apps that were removed during the restart.
                 sockets::close_inherited(|_| true);
@@ -111,6 +114,7 @@ impl TcpPorts {
                 self.numbers.send_replace(self.open.keys().copied().collect());
             }
         }
+
         self.open.clear();
         drop(accepted);
         while self.listeners.join_next().await.is_some() {}
@@ -128,6 +132,7 @@ impl TcpPorts {
             }
         }
         self.refused.retain(|port, _| table.tcp.contains_key(port));
+
         for (&port, route) in &table.tcp {
             let Entry::Vacant(entry) = self.open.entry(port) else { continue };
             let listener = match sockets::open(self.ip, port) {
@@ -140,10 +145,12 @@ impl TcpPorts {
                     continue;
                 }
             };
+
             tracing::info!(port, app = route.app, "opened a port for an app");
             self.refused.remove(&port);
             let (stop, mut stopped) = watch::channel(());
             entry.insert(OpenPort { is_tcp: route.options.is_tcp, socket: listener.clone(), stop });
+
             if route.options.is_tcp {
                 let accepting = accept(port, listener, accepted.clone());
                 self.listeners.spawn(async move {

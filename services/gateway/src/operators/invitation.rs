@@ -82,6 +82,7 @@ pub(super) async fn accept(
         Err(failure) => return failure_page(&failure),
     };
     audit::set_sign_in(Some(&login.name), true);
+
     let name = escape(&login.name);
     let jwt = escape(&login.jwt);
     let content = format!(
@@ -93,6 +94,7 @@ pub(super) async fn accept(
 </div>
 <script src="/ui/invitation.js"></script>"#
     );
+
     let mut response = html_page(StatusCode::OK, "Signed in", &content);
     // The invitation is used up, so the page must show the token even without a session.
     let valid_seconds = login.until.saturating_sub(authority::now());
@@ -117,6 +119,7 @@ async fn redeem(
         let cause = "only the gateway of `tepui server` accepts invitations".to_owned();
         return Err(Failure { status: StatusCode::NOT_FOUND, cause });
     };
+
     let attempt = match attempt.filter(|attempt| !attempt.is_empty()) {
         Some(attempt) => attempt.to_owned(),
         None => random_secret().map_err(|error| failed(&error))?,
@@ -125,6 +128,7 @@ async fn redeem(
     let request = HttpRequest::post(LOGIN_PATH, JSON, body.into())
         .header(HeaderName::from_static("x-forwarded-for"), &client.to_string());
     let response = logins.client.send_request(service, &request).await.map_err(|error| failed(&error))?;
+
     if response.status.is_success() {
         return serde_json::from_slice(&response.body).map_err(|error| failed(&error));
     }

@@ -108,12 +108,14 @@ impl Logins {
             None => self.session(headers, client),
         };
         let login = token.and_then(|token| self.open(token, client));
+
         let has_used_header = header.is_some();
         let user = |subject: Subject, login: &str| {
             let mut login = HeaderValue::try_from(login).ok()?;
             login.set_sensitive(true);
             Some(User { subject, has_own_login: true, login: Some(login), has_used_header })
         };
+
         // The credentials inside the gateway's own token, or else the header itself. A JWT of the cluster is tried first.
         let presented = login.as_ref().map(|login| login.header.as_str()).or(header);
         if let Some(bearer) = presented.and_then(token_in).map(|token| format!("Bearer {token}"))
@@ -121,6 +123,7 @@ impl Logins {
         {
             return user(subject, &bearer);
         }
+
         if self.has_file() {
             // Removing a user from the file also invalidates their tokens.
             let subject = Subject::named(&self.guard.authenticator().login(presented?)?);
@@ -130,6 +133,7 @@ impl Logins {
             let login = self.gateway_login.as_ref().map(AuthHeader::header);
             return Some(User { subject, has_own_login: false, login, has_used_header });
         }
+
         match &login {
             Some(login) => user(Subject::named(&login.name), &login.header),
             // Masters and schedulers verify other credentials themselves.

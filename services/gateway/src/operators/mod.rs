@@ -122,6 +122,7 @@ impl Operators {
         let is_encrypted = config.tls.is_some();
         let (sender, services) = watch::channel(Arc::default());
         background::spawn(services::publish(parts.directory.clone(), sender));
+
         let server = |address: Option<_>| address.map(Server::new);
         Operators {
             audit: parts.audit,
@@ -173,6 +174,7 @@ impl Operators {
         paths::resolve(request.uri_mut());
         let client = self.logins.client_address(connection, request.headers());
         request.extensions_mut().insert(security::ForwardedClient(client));
+
         let path = request.uri().path();
         let is_private = cookies::has_session(request.headers())
             && !path.starts_with(isolation::PREFIX)
@@ -181,12 +183,14 @@ impl Operators {
         if is_registry {
             registry::use_password_as_token(request.headers_mut());
         }
+
         let to_response = error_format(request.headers());
         let respond = |request| async {
             serving::audit::set_is_change(false);
             self.respond(request, connection).await.unwrap_or_else(to_response)
         };
         let mut response = self.audit.record(request, connection.peer().ip(), respond).await;
+
         if is_registry && response.status() == StatusCode::UNAUTHORIZED {
             response = registry::challenge();
         }
@@ -212,6 +216,7 @@ impl Operators {
         if ticket.is_some() && !self.leads_to_service(route) {
             return Err(isolation::refusal(&request));
         }
+
         // HTTP/2 has no Host header, with which the check below compares the origin.
         if let Some(host) = uri.authority().and_then(|host| http::HeaderValue::from_str(host.as_str()).ok()) {
             request.headers_mut().entry(http::header::HOST).or_insert(host);
@@ -220,6 +225,7 @@ impl Operators {
         if route != Route::ConsoleFile {
             self.logins.guard.check_site(&request, self.logins.is_required, |_| false)?;
         }
+
         let is_browser = sign_in::is_browser(request.method(), request.headers());
         let check = route.check(request.method());
         let user = match check {
@@ -229,6 +235,7 @@ impl Operators {
                     && self.grants.access_policy().await.is_ok_and(|policy| policy.is_open());
                 self.logins.verify_basic(request.headers()).await?;
                 let user = self.logins.identify(request.headers(), client, is_unrestricted);
+
                 // Masters and schedulers check the credentials that are passed on to them.
                 if let Some(user) = &user
                     && (!check.before_handler().is_empty() || self.leads_to_service(route))
@@ -244,14 +251,17 @@ impl Operators {
                 })?
             }
         };
+
         let mut credentials = http::HeaderMap::new();
         user.sign(&mut credentials);
         serving::token_uses::record(&self.logins.guard, &credentials, client);
+
         let mut exchange = Exchange { uri: &uri, user, request, connection, client, is_browser, ticket };
         if !check.before_handler().is_empty() {
             let policy = self.grants.access_policy().await;
             self.admit(policy, check, &exchange)?;
         }
+
         let to_response = error_format(exchange.request.headers());
         let revocation = self.revocation(route, &exchange);
         exchange.request.extensions_mut().insert(revocation.clone());
@@ -309,6 +319,7 @@ impl Operators {
             ServerName::Dns => Some((&self.dns, "")),
             ServerName::Ensemble => Some((&self.ensemble, "")),
         };
+
         let upstreams: Arc<[Upstream]> = match (self.cluster_upstream(server).await?, configured) {
             (Some(upstream), _) => [upstream].into(),
             (None, None) if server == ServerName::Cluster => {
@@ -334,6 +345,7 @@ impl Operators {
                 return self.pass_to_service(Some(prefix), &format!("{name}{path}"), exchange).await;
             }
         };
+
         let Exchange { uri, user, mut request, connection, is_browser, .. } = exchange;
         let sends_credentials = !matches!(server, ServerName::Dns | ServerName::Ensemble);
         if sends_credentials {
@@ -341,6 +353,7 @@ impl Operators {
         } else {
             user.hide_from_apps(request.headers_mut());
         }
+
         let is_summary = server == ServerName::Master && named_cluster::is_summary(path);
         if is_summary {
             request.headers_mut().remove(ACCEPT_ENCODING);
@@ -349,11 +362,13 @@ impl Operators {
         if let Some(failover) = self.failover(server, request.uri().path()) {
             request.extensions_mut().insert(failover);
         }
+
         let mut client = self.server_proxy.client(connection, request.headers());
         // Servers take the last address in `X-Forwarded-For` for the client's, so it must not be a load balancer's.
         client.proxy = client.proxy.and(Some(client.address));
         let response = self.server_proxy.forward(request, &upstreams, connection, &client).await;
         let mut response = without_failure(response)?;
+
         if response.status() == StatusCode::UNAUTHORIZED && sends_credentials {
             if self.logins.has_file() {
                 let why = if user.has_own_login {
@@ -365,6 +380,7 @@ impl Operators {
             }
             return Err(sign_in::unauthorized(is_browser, uri));
         }
+
         if root.is_empty() {
             let prefix = Prefix { outside: prefix, inside: "", hosts: None };
             location::rewrite(response.headers_mut(), &prefix);
@@ -384,6 +400,7 @@ impl Operators {
         let leader = self.directory.borrow().leader();
         let (service, name) = services.find(path).ok_or_else(|| self.no_service())?;
         self.admit_to(service, &exchange)?;
+
         let rest = &path[name.len()..];
         if rest.is_empty() {
             return Ok(add_slash(exchange.uri));
@@ -391,11 +408,13 @@ impl Operators {
         if (service.keeps_prefix || !service.base.is_empty()) && paths::may_ascend(rest) {
             return Err(responses::bad_request("This path could escape the service's prefix; remove '..'"));
         }
+
         let outside = outside.map_or_else(|| format!("/service/{name}"), str::to_owned);
         let is_trusted = |path| self.trusted_services.iter().any(|trusted| trusted.covers(path));
         let session = self.logins.session(exchange.request.headers(), exchange.client).map(str::to_owned);
         let is_sandboxed = (service.paths.is_empty() || !service.paths.iter().all(is_trusted))
             && (session.is_some() || !self.is_unprotected().await);
+
         // The ticket's scope includes the apps' paths, since the service's name may pass to another team.
         let scope = service.paths.iter().fold(outside.clone(), |scope, path| format!("{scope}\n{path}"));
         let headers = exchange.request.headers();
@@ -414,6 +433,7 @@ impl Operators {
             }
             _ => {}
         }
+
         let ticket = exchange.ticket.take();
         let is_page = ticket.is_some() && links::prepare(exchange.request.headers_mut());
         let mut response = match ticket.as_ref().and_then(|_| isolation::preflight(&exchange.request)) {
@@ -429,6 +449,7 @@ impl Operators {
                 self.forward_to_service(service, &upstreams, &outside, exchange).await?
             }
         };
+
         cookies::protect_sessions(response.headers_mut());
         if is_sandboxed {
             isolation::sandbox(response.headers_mut());

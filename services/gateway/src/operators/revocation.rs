@@ -110,12 +110,14 @@ impl Operators {
         if check == Check::Open {
             return Revocation::default();
         }
+
         let paths = self.service_paths(route);
         let user = Arc::new(exchange.user.clone());
         let headers = exchange.request.headers().clone();
         let client = exchange.client;
         let logins = self.logins.clone();
         let grants = self.grants.clone();
+
         Revocation::new(move || {
             let is_only_passed_on = check == Check::PassedOn && paths.is_empty();
             if !is_only_passed_on || logins.basic_for_master(&headers).is_some() {
@@ -123,6 +125,7 @@ impl Operators {
                 let user = user.clone();
                 background::spawn(async move { logins.ask_master(&user).await });
             }
+
             let is_same_user = logins
                 .identify(&headers, client, false)
                 .is_some_and(|current| current.subject == user.subject);

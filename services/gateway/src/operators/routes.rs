@@ -135,11 +135,13 @@ pub(super) fn find(path: &str) -> Route<'_> {
     if let Some((_, route)) = PATHS.iter().find(|(exact, _)| *exact == path) {
         return *route;
     }
+
     if let Some(file) = path.strip_prefix("/ui/") {
         let is_file =
             !file.contains('/') && [".css", ".js", ".svg"].iter().any(|extension| file.ends_with(extension));
         return if is_file { Route::ConsoleFile } else { Route::Console };
     }
+
     if let Some((server, rest)) =
         SERVERS.iter().find_map(|(prefix, server)| Some((*server, below(path, prefix)?)))
     {
@@ -149,6 +151,7 @@ pub(super) fn find(path: &str) -> Route<'_> {
             path => Route::Server(ServerRoute { server, prefix, root: "", path }),
         };
     }
+
     if let Some(id) = path.strip_prefix("/agent/").or_else(|| path.strip_prefix("/slave/")) {
         // The master serves both under `/agent/`; `/slave/` is the older name.
         if !id.contains('/') {
@@ -157,6 +160,7 @@ pub(super) fn find(path: &str) -> Route<'_> {
         let prefix = &path[..path.len() - id.len()];
         return Route::Server(ServerRoute { server: ServerName::Master, prefix, root: "/agent/", path: id });
     }
+
     if let Some(path) = below(path, CLUSTER) {
         return Route::Server(ServerRoute {
             server: ServerName::Cluster,
@@ -173,6 +177,7 @@ pub(super) fn find(path: &str) -> Route<'_> {
             path: &path[1..],
         });
     }
+
     if let Some(service) = path.strip_prefix("/service/").filter(|service| !service.is_empty()) {
         return Route::Service(service);
     }

@@ -79,11 +79,13 @@ impl Services {
         if serving_status(current_status.into_iter().chain([status])) != Some(status) {
             return;
         }
+
         let label = |name: &str| task.labels.get(name).map(|text| text.trim());
         let index = label("DCOS_SERVICE_PORT_INDEX").and_then(|index| index.parse().ok()).unwrap_or_default();
         let Some(address) = directory.address(task, index) else {
             return;
         };
+
         let load = self
             .loads
             .entry(address)
@@ -91,6 +93,7 @@ impl Services {
         let is_encrypted = label("DCOS_SERVICE_SCHEME") == Some("https");
         let tls = is_encrypted.then(|| address.ip().to_string());
         let upstream = Upstream { address, tls, load: Some(load.clone()), options: Default::default() };
+
         let service = self.by_name.entry(name.to_owned()).or_default();
         if service.status != Some(status) {
             *service = Service { status: Some(status), ..Service::default() };

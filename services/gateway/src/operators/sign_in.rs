@@ -166,6 +166,7 @@ pub(super) async fn sign_in_page(
         let query = Query::parse(request.uri().query().unwrap_or_default());
         return Ok(page_with_provider(logins, StatusCode::OK, &query, "").await);
     }
+
     let client = logins.client_address(connection, request.headers());
     let inputs = Query::parse(&String::from_utf8_lossy(&read(request).await?));
     let name = inputs.get("uid").unwrap_or_default();
@@ -173,6 +174,7 @@ pub(super) async fn sign_in_page(
     if let Some(token) = invitation::parse(password) {
         return Ok(invitation::accept(logins, token, None, client).await);
     }
+
     match logins.log_in(name.trim(), password, client).await {
         Ok([_, cookie]) => {
             let mut response = go_to(own_path(inputs.get("redirect")));
@@ -216,6 +218,7 @@ pub(super) async fn single_sign_on(
             }
         }
     };
+
     match step.await {
         Ok((location, cookie)) => {
             let mut response = go_to(&location);
@@ -241,6 +244,7 @@ pub(super) async fn log_in(
             "Expecting POST with uid and password",
         ));
     }
+
     let client = logins.client_address(connection, request.headers());
     let call: LoginCall = serde_json::from_slice(&read(request).await?)
         .map_err(|_| bad_request(r#"Expecting {"uid": "…", "password": "…"}"#))?;
@@ -248,6 +252,7 @@ pub(super) async fn log_in(
     let (name, password) = credentials.ok_or_else(|| {
         bad_request("Expecting uid and password; other authentication methods are not supported")
     })?;
+
     let [token, cookie] = logins.log_in(&name, &password, client).await?;
     let json = json!({ "token": token, "uid": name }).to_string();
     let mut response = with_type(StatusCode::OK, JSON, json.into());

@@ -120,6 +120,7 @@ impl ReverseProxy {
         let mut untried: Option<Vec<usize>> = None;
         // Giving up on a lost host only helps if another server can take the request.
         let watches_host = upstreams.len() > 1 && delivery.repeatable.is_some();
+
         loop {
             let upstream = &upstreams[index];
             let mut failure = {
@@ -129,6 +130,7 @@ impl ReverseProxy {
                     Err(failure) => failure,
                 }
             };
+
             attempts.record(failure.outcome);
             let others =
                 untried.get_or_insert_with(|| (0..upstreams.len()).filter(|other| *other != index).collect());
@@ -140,12 +142,14 @@ impl ReverseProxy {
                 has_untried_server: !others.is_empty(),
                 elapsed: started.elapsed(),
             });
+
             if matches!(failure.outcome, Outcome::Unreachable | Outcome::Unprocessed)
                 && matches!(decision, Decision::NextServer | Decision::Exhausted)
                 && let Some(load) = &upstream.load
             {
                 load.connection_failed();
             }
+
             let spare = || delivery.repeatable.map(|repeatable| Box::new(repeatable.request()));
             let Some(again) = failure.request.take().or_else(spare) else { return Err(failure) };
             match decision {
@@ -209,6 +213,7 @@ impl ReverseProxy {
                 }
             },
         };
+
         let was_reused = link.was_reused();
         let progress = request.body().progress();
         let limit = self.response_timeout(upstream);

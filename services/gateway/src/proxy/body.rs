@@ -178,6 +178,7 @@ impl Body for OutgoingBody {
             }
             self.held = None;
         }
+
         let frame = match self.returned.take() {
             Some(returned) => {
                 let ReturnedFrame { frame, next } = *returned;
@@ -186,6 +187,7 @@ impl Body for OutgoingBody {
             }
             None => Pin::new(&mut self.body).poll_frame(cx),
         };
+
         if let Some(progress) = &self.progress {
             progress.is_held.store(false, Ordering::Relaxed);
             progress.waits_for_client.store(frame.is_pending(), Ordering::Relaxed);
@@ -256,6 +258,7 @@ impl Body for UpstreamBody {
             }
             None => Pin::new(&mut this.incoming).poll_frame(cx),
         };
+
         let is_last = match &frame {
             Poll::Ready(Some(Ok(_))) => this.incoming.is_end_stream(),
             Poll::Ready(_) => true,

@@ -47,6 +47,7 @@ impl TrustedProxies {
         if !self.contains(peer.address) {
             return peer;
         }
+
         // Each proxy appends its own peer, so entries before the last untrusted one may be forged.
         let lists = headers.get_all(FORWARDED_FOR).iter();
         let entries = lists.flat_map(|list| list.as_bytes().split(|byte| *byte == b','));
@@ -58,6 +59,7 @@ impl TrustedProxies {
                 break;
             }
         }
+
         let protocols = headers.get(FORWARDED_PROTO).and_then(|list| list.to_str().ok());
         let protocol = protocols.and_then(|list| list.split(',').next()).map(str::trim);
         let is_secure =

@@ -111,6 +111,7 @@ impl Connection {
         // `Content-Type`, as Caddy and Traefik write it: some apps compare header names case-sensitively.
         builder.max_buf_size(MAX_HEAD).max_headers(MAX_HEADERS).title_case_headers(true);
         let (sender, driver) = builder.handshake(TokioIo::new(stream)).await?;
+
         let task = Arc::new(CurrentTask::default());
         Ok(Box::new(Connection {
             address: upstream.address,
@@ -141,6 +142,7 @@ impl Connection {
         let mut response = pin!(unconstrained(self.sender.try_send_request(request)));
         let quiet = Waker::noop();
         self.timer.as_mut().reset(Instant::now() + limit);
+
         let answered = poll_fn(|cx| {
             let has_ended = self.poll_driver(cx).is_ready();
             if let Poll::Ready(answer) = response.as_mut().poll(&mut Context::from_waker(quiet)) {
@@ -151,6 +153,7 @@ impl Connection {
                 self.upload_timeout = may_read_on.then_some(limit);
                 return Poll::Ready(Some(answer));
             }
+
             if has_ended {
                 // Dropping the driver hands back the request if it was not sent yet.
                 self.driver = None;
@@ -158,6 +161,7 @@ impl Connection {
             }
             poll_timeout(self.timer.as_mut(), cx, limit, self.progress.as_ref()).map(|()| None)
         });
+
         match answered.await {
             Some(Ok(response)) => {
                 Ok(response.map(|incoming| Received::Http1 { incoming, connection: self, open }))

@@ -58,17 +58,20 @@ impl ReverseProxy {
         let deadline = Instant::now() + RETRY_TIMEOUT;
         let repeatable = Repeatable::copy_if(&request, request.method().is_safe());
         let delivery = Delivery { repeatable: repeatable.as_ref(), ..Delivery::default() };
+
         loop {
             if let Some(host) = host_of(failover.leader.borrow().as_ref()) {
                 upstream.address.set_ip(host);
                 upstream.tls = upstream.tls.map(|_| host.to_string());
             }
             headers::set_host(request.headers_mut(), &upstream);
+
             // A lost host never answers on a connection that is already open.
             let sent = tokio::select! {
                 sent = self.send_to_any(request, slice::from_ref(&upstream), delivery) => Some(sent),
                 () = failover.moved_from(upstream.address.ip()), if repeatable.is_some() => None,
             };
+
             let has_time = Instant::now() < deadline;
             // `sent` is `None` if another host has become the leader meanwhile.
             request = match (sent, &repeatable) {

@@ -67,6 +67,7 @@ pub(super) fn prepare_request(head: &mut Parts, body: &impl Body, client: &Clien
         head.uri = Uri::from(path.unwrap_or_else(|| PathAndQuery::from_static("/")));
         join_cookies(&mut head.headers);
     }
+
     head.version = Version::HTTP_11;
     let headers = &mut head.headers;
     remove_per_connection(headers);
@@ -79,6 +80,7 @@ pub(super) fn prepare_request(head: &mut Parts, body: &impl Body, client: &Clien
         headers.remove(CONTENT_LENGTH);
         headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     }
+
     add_client(headers, client);
     if let Some(UserHeaders(user)) = head.extensions.remove::<UserHeaders>() {
         headers.extend(user);
@@ -143,6 +145,7 @@ fn add_client(headers: &mut HeaderMap, client: &ClientInfo) {
             headers.remove(name);
         }
     }
+
     let (scheme, default_port) = if client.is_encrypted { ("https", "443") } else { ("http", "80") };
     headers.insert(FORWARDED_PROTO, HeaderValue::from_static(scheme));
     let host = headers.get(HOST).cloned();
@@ -151,6 +154,7 @@ fn add_client(headers: &mut HeaderMap, client: &ClientInfo) {
     if let Some(host) = host {
         headers.entry(FORWARDED_HOST).or_insert(host);
     }
+
     let address = address_value(client.proxy.unwrap_or(client.address));
     match headers.entry(FORWARDED_FOR) {
         Entry::Vacant(entry) => {

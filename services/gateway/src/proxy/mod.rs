@@ -172,10 +172,12 @@ impl ReverseProxy {
             return Err(ProxyError::Connect);
         }
         let first = upstreams.first().ok_or(ProxyError::NoUpstream)?;
+
         let upgrade = upgrade::take(&mut request);
         let (mut head, body) = request.into_parts();
         let is_http2 = first.options.is_http2 && upgrade.is_none();
         let expects_continue = headers::take_expect(&mut head, &body) && !is_http2;
+
         headers::prepare_request(&mut head, &body, client);
         // HTTP/1.0 needs no host.
         if !self.settings.keeps_host || !head.headers.contains_key(HOST) {
@@ -184,6 +186,7 @@ impl ReverseProxy {
         if let Some(upgrade) = &upgrade {
             upgrade.announce(&mut head.headers);
         }
+
         let mut request = Request::new(OutgoingBody::new(body));
         (*request.method_mut(), *request.uri_mut(), *request.headers_mut()) =
             (head.method, head.uri, head.headers);
@@ -197,6 +200,7 @@ impl ReverseProxy {
             request.headers_mut().insert(EXPECT, HeaderValue::from_static("100-continue"));
             body::hold_until_continue(&mut request);
         }
+
         let mut answer = match head.extensions.remove::<Failover>() {
             Some(failover) => Box::pin(self.send_to_leader(request, first.clone(), failover)).await?,
             None => {
@@ -205,10 +209,12 @@ impl ReverseProxy {
                 self.send_to_any(request, upstreams, delivery).await.map_err(|failure| failure.error)?
             }
         };
+
         headers::prepare_response(&mut answer.response);
         if upstreams.len() > 1 {
             answer.response.extensions_mut().insert(UsedUpstream(answer.upstream));
         }
+
         match upgrade {
             Some(upgrade) if upgrade::is_accepted(&answer.response) => upgrade.connect(answer, &self.pool),
             _ if answer.is_early_error() => Box::pin(answer.into_whole_response()).await,

@@ -54,11 +54,13 @@ impl Upgrade {
         let (head, received) = answer.response.into_parts();
         // Requests for an upgrade are always sent by HTTP/1.1.
         let Received::Http1 { connection, open, .. } = received else { return Err(ProxyError::NoUpstream) };
+
         background::spawn(async move {
             let _counted = (permit, open);
             let Some((mut upstream, received)) = connection.into_stream().await else { return };
             let Ok(client) = self.connection.await else { return };
             let mut client = TokioIo::new(client);
+
             let exchange = async {
                 client.write_all(&received).await?;
                 copy_bidirectional(&mut client, &mut upstream).await
@@ -72,6 +74,7 @@ impl Upgrade {
                 () = self.revocation.revoked() => {}
             }
         });
+
         Ok(Response::from_parts(head, Body::from(Bytes::new())))
     }
 }

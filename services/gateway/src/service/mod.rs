@@ -79,6 +79,7 @@ impl Gateway {
             Some(path) => TokenKey::of_file("token_key", path)?,
             None => TokenKey::random()?,
         };
+
         let refused = |source| ServerError::Listen { address: (config.ip, config.port).into(), source };
         let listener = listen_for_browsers(config.ip, config.port).map_err(refused)?;
         let address = listener.local_addr().map_err(refused)?;
@@ -91,6 +92,7 @@ impl Gateway {
             }
             None => Masters::detected(&config.master),
         };
+
         let grants = GrantsCopy::default();
         let grants_copy = grants.clone();
         let stored = config.cluster_server.as_ref().and_then(|server| server.stored_grants.clone());
@@ -98,18 +100,21 @@ impl Gateway {
             grants_copy.current_access_policy().ok().map(|policy| policy.grants).or_else(|| stored.clone())
         };
         guard.authenticator().follow_record(access_record);
+
         let mut relay = None;
         if let Masters::Detected { leader, .. } = &masters {
             relay = Some(ChallengeRelay { client: config.client.clone(), leader: leader.clone() });
             let following = grants.clone().follow(config.client.clone(), leader.clone());
             watched_files.spawn(async { match following.await {} });
         }
+
         let directory = Arc::new(DirectoryWatch::start(
             masters,
             config.client.clone(),
             REFRESH_INTERVAL,
             config.state_file.clone(),
         ));
+
         let [servers, services, apps] = start_proxies(&config, &workers, client_tls)?;
         let mut proxies = vec![("servers", servers.clone()), ("services", services.clone())];
         let mut ingress = None;
@@ -128,6 +133,7 @@ impl Gateway {
             ingress = Some(started);
         }
         watched_files.spawn(report_traffic(&config, address, ingress.as_ref(), relay));
+
         let metrics = Metrics {
             started: Instant::now(),
             directory: directory.clone(),
@@ -147,6 +153,7 @@ impl Gateway {
             address: advertised_ip(address.ip()).to_string(),
         };
         let operators = Arc::new(Operators::new(config, parts));
+
         // Boxed: otherwise idle connections would reserve memory for the future of a request.
         let handler = move |request: Request<RequestBody>, connection: ConnectionHandle| {
             let operators = operators.clone();
@@ -158,6 +165,7 @@ impl Gateway {
             clients: Clients::Browsers,
             ..ServerLimits::default()
         };
+
         let (end, ended) = oneshot::channel::<()>();
         let mut server = JoinSet::new();
         server.spawn(serve_on(workers, listener, tls, limits, handler, async { _ = ended.await }));

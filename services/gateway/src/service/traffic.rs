@@ -32,15 +32,18 @@ pub(super) async fn report(
     for number in 0.. {
         sleep(REPORT_INTERVAL).await;
         let report = TrafficReport { gateway, number, apps: baseline.advance(outcomes.totals()) };
+
         // While ZooKeeper is unreachable, keep using the last known leader.
         master = leader.borrow().as_ref().map(|leader| leader.address.clone()).or(master);
         let Some(master) = &master else { continue };
+
         let body = serde_json::json!(report).to_string();
         let request = HttpRequest {
             timeout: REQUEST_TIMEOUT,
             ..HttpRequest::post(TRAFFIC_PATH, wire::media::JSON, body.into())
         };
         let Ok(answer) = client.send_request(master, &request).await else { continue };
+
         if answer.status.is_success() {
             pause = REPORT_INTERVAL;
         } else if [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN].contains(&answer.status) {
@@ -96,6 +99,7 @@ fn difference(before: &Counts, after: &Counts) -> AppReport {
     let added = |before: u64, after: u64| u32::try_from(after.saturating_sub(before)).unwrap_or(u32::MAX);
     let [informational, ok, redirects, client_errors, server_errors]: [u32; 5] =
         std::array::from_fn(|class| added(before.by_class[class], after.by_class[class]));
+
     let failures = after.failures.iter().map(|(cause, count)| Failure {
         cause: cause.name().to_owned(),
         status: status(*cause),
@@ -103,6 +107,7 @@ fn difference(before: &Counts, after: &Counts) -> AppReport {
         requests: added(before.failures.get(cause).copied().unwrap_or(0), *count),
     });
     let failures: Vec<Failure> = failures.filter(|failure| failure.requests > 0).collect();
+
     // Each failure is also in a status class: 4xx if the client has left, and else 5xx.
     let (abandoned, failed): (Vec<&Failure>, Vec<&Failure>) =
         failures.iter().partition(|failure| failure.status == Some(CLIENT_CLOSED));
@@ -111,6 +116,7 @@ fn difference(before: &Counts, after: &Counts) -> AppReport {
     };
     let client_errors = without(client_errors, &abandoned);
     let app_errors = without(server_errors, &failed);
+
     AppReport {
         successes: informational.saturating_add(ok).saturating_add(redirects),
         client_errors,

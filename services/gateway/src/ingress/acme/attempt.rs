@@ -94,8 +94,10 @@ impl Orderer {
         let name = wanted.name.as_str();
         let loaded_until = SystemTime::now() - LOAD_TIME;
         let hook = self.settings.hook_for(name);
+
         let file_lock = self.storage.try_lock_name(name).map_err(|error| self.settings.unwritable(&error))?;
         let _file_lock = file_lock.ok_or(OrderError::Locked)?;
+
         // A gateway without the hook keeps the lock of a name that it can't validate, which must not stop those with it.
         let name_lock = if hook.is_some() { format!("dns-01 {name}") } else { name.to_owned() };
         // A wildcard and its domain have one TXT name, and a hook may replace or remove all of its values.
@@ -111,11 +113,13 @@ impl Orderer {
                 return Err(OrderError::Locked);
             }
         }
+
         let result = if self.storage.is_newer(name, loaded_until) {
             Ok(())
         } else {
             self.order(wanted, effects).await
         };
+
         // The lock of a refused name is kept, or the other gateways would use up the server's limit of failures.
         let is_refused =
             matches!(result, Err(OrderError::Rejected(_) | OrderError::Refused(_) | OrderError::Limited(_)));
@@ -124,6 +128,7 @@ impl Orderer {
         {
             shared.unlock(&name_lock).await;
         }
+
         if let Some(hook) = hook {
             let has_hung = matches!(result, Err(OrderError::Hook(HookError::TimedOut { .. })));
             let limit = if has_hung { SHORT_CLEANUP_TIMEOUT } else { HOOK_TIMEOUT };
@@ -180,6 +185,7 @@ impl Orderer {
                     .collect()
             }
         };
+
         let mut refusals = Vec::new();
         for prover in provers {
             tracing::info!(
@@ -193,6 +199,7 @@ impl Orderer {
                 effects.orders += 1;
             }
             let order = placed?;
+
             let limit = if matches!(prover, Prover::Dns { .. }) {
                 ORDER_TIMEOUT + HOOK_TIMEOUT
             } else {
@@ -206,6 +213,7 @@ impl Orderer {
                 Err(_) => return Err(OrderError::Failed("it timed out".to_owned())),
             }
         }
+
         Err(OrderError::Refused(refusals.join("; ")))
     }
 

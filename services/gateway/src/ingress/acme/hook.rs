@@ -122,15 +122,18 @@ impl DnsHook {
         if !self.domains.contains(&record.domain) {
             return Err(io::Error::other("the name is not in --acme_dns_domains").into());
         }
+
         let mut command = Command::new(self.check()?);
         command.arg(action).arg(record_name(&record.domain)).arg(&record.value);
         command.env_clear().envs(VARIABLES.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
         command.current_dir("/").process_group(0);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+
         let mut group = ProcessGroup(command.spawn()?);
         let mut output = Vec::new();
         let mut errors = Vec::new();
         let status = group.wait(limit, &mut output, &mut errors).await;
+
         let summary = summarize(&errors).or_else(|| summarize(&output));
         let summary = summary.unwrap_or_else(|| "it printed nothing".to_owned());
         let error = match status.transpose()? {
@@ -138,6 +141,7 @@ impl DnsHook {
             Some(status) => HookError::Failed { status, summary },
             None => HookError::TimedOut { limit, summary },
         };
+
         let stdout = String::from_utf8_lossy(&output);
         let stderr = String::from_utf8_lossy(&errors);
         tracing::warn!(?stdout, ?stderr, "--acme_dns_hook {action} {} failed", record_name(&record.domain));

@@ -152,6 +152,7 @@ impl AcmeClient {
         if let Some(hook) = self.orderer.settings.dns_hook.clone() {
             hook_tasks.spawn(hook.report_unusable());
         }
+
         let mut tasks = JoinSet::<Finished>::new();
         loop {
             let table = routes.borrow_and_update().clone();
@@ -208,14 +209,17 @@ impl AcmeClient {
             wildcard: wildcard_of(name).and_then(|wildcard| self.held(store, &wildcard)),
         });
         let hosts = self.schedule.uncovered(now(), hosts.collect());
+
         let validities: BTreeMap<&str, Option<Validity>> =
             hosts.iter().map(|host| (host.name, host.validity())).collect();
         self.failures.retain(|name, failure| validities.get(name.as_str()) == Some(&failure.validity));
         self.retry_restarted(table);
+
         let problems = self.failures.iter().filter_map(|(name, Failure { cause, remedy, .. })| {
             table.certificate_problem(ProblemKind::CertificateOrderFailed, name, cause, remedy)
         });
         serving::problems::set("ACME orders", problems);
+
         match self.schedule.next(now(), &hosts) {
             Step::Wait(pause) if !self.failures.is_empty() => Step::Wait(pause.min(RECHECK_INTERVAL)),
             step => step,

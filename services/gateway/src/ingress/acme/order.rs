@@ -199,6 +199,7 @@ async fn answer_challenges(
             AuthorizationStatus::Valid => continue,
             status => return Err(OrderError::Refused(format!("its authorization is {status:?}"))),
         }
+
         let missing = || OrderError::Refused("it doesn't offer this challenge".to_owned());
         let mut challenge = authorization.challenge(prover.kind()).ok_or_else(missing)?;
         match prover {
@@ -221,6 +222,7 @@ async fn answer_challenges(
                 hook.present(&record).await?;
             }
         }
+
         challenge.set_ready().await?;
     }
     Ok(answers)

@@ -38,6 +38,7 @@ impl ChallengeRelay {
     pub(super) async fn share(&self, challenge: &Challenge) {
         let body = serde_json::json!(challenge).to_string();
         let request = HttpRequest::post(CHALLENGES_PATH, wire::media::JSON, body.into());
+
         // Only a conflict is retried: another gateway is validating the same name.
         let mut cause = String::new();
         for _ in 0..MAX_ATTEMPTS {
@@ -56,6 +57,7 @@ impl ChallengeRelay {
             }
             sleep(RETRY_PAUSE).await;
         }
+
         tracing::warn!(
             name = challenge.name,
             cause,

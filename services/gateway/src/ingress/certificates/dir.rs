@@ -92,6 +92,7 @@ fn read_dir(files: &[&PathBuf], certificates: &mut Vec<Certificate>, problems: &
             problems.push(format!("{}: {why}", file.display()));
             PemFile::default()
         });
+
         for key in pem.keys {
             match provider.key_provider.load_private_key(key) {
                 Ok(key) => _ = public_key(&*key).map(|public| keys.insert(public, key.clone())),
@@ -105,6 +106,7 @@ fn read_dir(files: &[&PathBuf], certificates: &mut Vec<Certificate>, problems: &
             chains.push((*file, pem.chain));
         }
     }
+
     // certbot: `cert.pem` has the same certificate as `fullchain.pem`, without the ones that clients need to verify it.
     chains.sort_by_key(|(_, chain)| std::cmp::Reverse(chain.len()));
     let mut seen = BTreeSet::new();
@@ -153,21 +155,25 @@ impl PemFile {
         if !metadata.is_file() || metadata.len() > MAX_SIZE {
             return Ok(PemFile::default());
         }
+
         let bytes = fs::read(path).map_err(failed)?;
         let chain: Result<Vec<_>, pem::Error> = CertificateDer::pem_slice_iter(&bytes).collect();
         let keys: Result<Vec<_>, pem::Error> = PrivateKeyDer::pem_slice_iter(&bytes).collect();
+
         let has = |text: &[u8]| bytes.windows(text.len()).any(|part| part == text);
         if keys.as_ref().map_or(true, Vec::is_empty) && has(b"ENCRYPTED") {
             return Err("the key is encrypted; store it without a password, for root only".to_owned());
         }
         let chain = chain.map_err(damage)?;
         let keys = keys.map_err(damage)?;
+
         let has_pem_extension = path
             .extension()
             .is_some_and(|extension| ["pem", "crt", "cer", "key"].iter().any(|known| extension == *known));
         if has_pem_extension && !has(b"-----BEGIN ") {
             return Err("this file is not in PEM".to_owned());
         }
+
         if !keys.is_empty()
             && let Some(warning) = security::readable_secret("certificates", path, &metadata)
         {

@@ -129,6 +129,7 @@ impl CertificateStore {
 fn read_dir(flag: &'static str, dir: &Path) -> Result<Vec<Certificate>, DirError> {
     let failed = |source| DirError { flag, dir: dir.to_owned(), source };
     let (certificates, problems) = dir::read(&dir::files(dir).map_err(failed)?);
+
     let problems = problems.iter().map(|why| {
         let cause = format!("--{flag}: {why}");
         Problem::warning(
@@ -139,6 +140,7 @@ fn read_dir(flag: &'static str, dir: &Path) -> Result<Vec<Certificate>, DirError
         )
     });
     serving::problems::set(flag, problems);
+
     for certificate in &certificates {
         if certificate.names.is_empty() {
             tracing::warn!(
@@ -148,6 +150,7 @@ fn read_dir(flag: &'static str, dir: &Path) -> Result<Vec<Certificate>, DirError
         }
         warn_of_expiry(certificate);
     }
+
     tracing::info!("--{flag}={}: {} certificates", dir.display(), certificates.len());
     Ok(certificates)
 }

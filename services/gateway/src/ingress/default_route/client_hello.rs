@@ -36,6 +36,7 @@ pub(super) async fn peek_destination(stream: &TcpStream) -> io::Result<Destinati
 async fn peek_until_complete(stream: &TcpStream) -> io::Result<Destination> {
     // A silent client costs no buffer.
     stream.readable().await?;
+
     let mut buffer = vec![0; FIRST_SIZE];
     let mut pause = FIRST_PAUSE;
     let mut parsed_length = 0;
@@ -44,12 +45,14 @@ async fn peek_until_complete(stream: &TcpStream) -> io::Result<Destination> {
         if length == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
+
         if length > parsed_length
             && let Some(destination) = parse(&buffer[..length])
         {
             return Ok(destination);
         }
         parsed_length = length;
+
         if length == MAX_SIZE {
             return Ok(Destination::Unreadable);
         }

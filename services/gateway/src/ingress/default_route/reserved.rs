@@ -104,6 +104,7 @@ impl NameSources {
         if routes.wait_for(|table| table.is_known).await.is_err() {
             return;
         }
+
         let mut wanted_since = Instant::now();
         loop {
             let route = routes.borrow().defaults.values().next().cloned();
@@ -117,6 +118,7 @@ impl NameSources {
                 wanted_since = Instant::now();
                 continue;
             };
+
             let mut pause = POLL_INTERVAL;
             let mut problem = None;
             let requested = Instant::now();
@@ -138,6 +140,7 @@ impl NameSources {
                     problem = Some(route.workload.problem(ProblemKind::RouteClosed, cause, remedy));
                 }
             }
+
             problems::set("ingress default route", problem.or_else(|| router.conflict()));
             sleep(pause).await;
         }

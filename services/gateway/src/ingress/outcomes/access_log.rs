@@ -121,6 +121,7 @@ impl AccessLog {
                         writing.await.and(Err(io::Error::other(TOO_SLOW)))
                     }
                 };
+
                 if let Err(error) = result {
                     self.report(Some(&error));
                     failed_at = Some(Instant::now());
@@ -128,6 +129,7 @@ impl AccessLog {
                     self.report(None);
                 }
             }
+
             sleep(WRITE_INTERVAL).await;
             is_due = failed_at.is_some() || !lock(&self.queue).lines.is_empty();
         }

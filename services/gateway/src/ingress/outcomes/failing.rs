@@ -102,12 +102,14 @@ impl Tracker {
             *self = Tracker { was_unreachable: sample.is_unreachable, ..Tracker::default() };
             return None;
         }
+
         let hangs = self.observe_silence(now, &sample);
         if sample.successes > 0 {
             self.successes.push_back(Timed { at: now, value: sample.successes });
             self.served_clients.push_back(Timed { at: now, value: sample.served_client });
             self.last_success = Some(now);
         }
+
         let was_starting = self.failures.iter().any(|burst| !self.started.contains(&burst.value.instance));
         self.failures.extend(sample.failures.into_iter().map(|value| Timed { at: now, value }));
         self.failures.retain(|burst| sample.instances.contains(&burst.value.instance.as_str()));
@@ -118,6 +120,7 @@ impl Tracker {
             }
             self.started = sample.instances.iter().map(|instance| (*instance).to_owned()).collect();
         }
+
         self.expire(now);
         self.verdict = self.next_verdict(now);
         match self.verdict {

@@ -25,6 +25,7 @@ pub(crate) fn add_apps(apps: &[AppTotals], metrics: &mut Snapshot) {
                 &[("app", app), ("status", class)],
             );
         }
+
         for (cause, count) in &counts.failures {
             metrics.labelled(
                 format!("{prefix}/failures/{}", cause.name()),
@@ -33,6 +34,7 @@ pub(crate) fn add_apps(apps: &[AppTotals], metrics: &mut Snapshot) {
                 &[("app", app), ("cause", cause.name())],
             );
         }
+
         metrics.histogram(
             format!("{prefix}/response_seconds_sum"),
             Histogram { bounds: &LATENCY_BOUNDS, counts: &counts.latency_buckets, sum: counts.latency_sum },

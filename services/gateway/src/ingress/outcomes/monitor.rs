@@ -67,6 +67,7 @@ impl Monitor {
                 abandoned: take_abandoned(&app.instances),
                 is_unreachable: app.instances.iter().any(|instance| is_unreachable(instance.address)),
             };
+
             if let Some(cause) = state.tracker.observe(now, sample) {
                 problems.push(failing_requests(app.workload, cause));
             }
@@ -75,6 +76,7 @@ impl Monitor {
             }
             self.apps.insert(name, state);
         }
+
         let usage = Usage::count("apps whose requests the ingress records", self.apps.len(), MAX_APPS);
         let remedy =
             "further apps are served without metrics; divide them among gateways with --ingress_group";

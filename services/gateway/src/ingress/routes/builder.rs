@@ -70,6 +70,7 @@ impl Version {
             let cause = format!("a route is closed: {problem}");
             problems.push(workload.problem(ProblemKind::RouteClosed, cause, "correct the label"));
         }
+
         let standing = Standing::read(&task.labels);
         let mut owned = TaskClaims::at_gateway(&task.labels).into_all();
         owned.retain(|name| standing.owns(name));
@@ -78,6 +79,7 @@ impl Version {
             let cause = format!("it doesn't own the name {name}");
             problems.push(workload.problem(ProblemKind::RouteClosed, cause, "see `tepui claim list`"));
         }
+
         let DefaultRoutes { indexes: mut defaults, problem } = DefaultRoutes::read(&task.labels);
         if let Some(problem) = problem {
             let cause = format!("a label has no effect: {problem}");
@@ -86,6 +88,7 @@ impl Version {
         if !standing.allows_default_route() {
             defaults.clear();
         }
+
         Version { labels: task.labels.clone(), exposures, defaults, owned, problems }
     }
 }
@@ -145,6 +148,7 @@ impl TableBuilder {
         oldest_first.sort_by_cached_key(|&(_, tasks)| {
             tasks.iter().map(|(_, task)| task.labels.get(CREATED_LABEL)).min()
         });
+
         let mut new_hosts = BTreeMap::new();
         let catch_all = Name::catch_all();
         let mut has_new_default_route = false;
@@ -154,6 +158,7 @@ impl TableBuilder {
                 && tasks.iter().any(|(_, task)| default_route::is_requested(&task.labels));
             new_hosts.extend(gained.into_iter().map(|host| (host, &id.team)));
         }
+
         // An absent app must not block some paths of a host name that has passed to another team. Nor may its routes for
         // all hosts come before a new default route.
         self.apps.retain(|id, app| {
@@ -171,9 +176,11 @@ impl TableBuilder {
         let former = std::mem::take(&mut self.instances);
         let mut claims = Claims::default();
         let mut instances = InstanceTable { former, present: BTreeMap::new() };
+
         let mut apps: Vec<(&AppId, &App)> = self.apps.iter().collect();
         // Apps with tasks come first, then older apps.
         apps.sort_by_key(|(id, app)| (!tasks.contains_key(*id), app.number));
+
         let mut problems = Vec::new();
         let mut upstreams = Vec::new();
         let mut used_routes = BTreeMap::<&str, usize>::new();
@@ -190,15 +197,18 @@ impl TableBuilder {
                 }
                 *used_routes += routes;
             }
+
             let app_claims = app.claims(tasks, directory, &self.own_listeners, &mut instances, &mut problems);
             claims.add(&app.workload, app.number, app_claims);
             let app_instances = std::mem::take(&mut instances.present);
             upstreams.push((app.workload.clone(), app_instances.values().cloned().collect()));
             self.instances.extend(app_instances);
         }
+
         for instance in instances.former.values() {
             instance.failures.set_removed();
         }
+
         for (team, routes) in used_routes {
             problems.extend(
                 Usage::count("ingress routes", routes, MAX_TEAM_ROUTES).problem_at(team, "remove some"),
@@ -206,6 +216,7 @@ impl TableBuilder {
         }
         problems.append(&mut claims.conflicts);
         self.problems = ProblemList::from_iter(problems).problems;
+
         self.outcomes.remove_expired();
         RoutingTable { upstreams, ..claims.into_table(&self.outcomes) }
     }
@@ -230,11 +241,13 @@ impl TableBuilder {
                 workload,
             }
         });
+
         app.versions.retain(|version| tasks.iter().any(|(_, task)| task.labels == version.labels));
         for (_, task) in tasks {
             if app.versions.iter().any(|version| version.labels == task.labels) {
                 continue;
             }
+
             let new = Version::read(task, &self.group, &self.allowed_ports, &app.workload);
             let is_gained = |name: &&Name| {
                 name.kind() == Kind::Host && !app.versions.iter().any(|version| version.owned.contains(name))
@@ -339,6 +352,7 @@ impl App {
             if !version_tasks.is_empty() {
                 problems.extend_from_slice(&version.problems);
             }
+
             let mut instances_of = |port: &PortChoice| -> Vec<Arc<Instance>> {
                 let mut found = Vec::new();
                 for (key, task) in &version_tasks {
@@ -358,6 +372,7 @@ impl App {
                 }
                 found
             };
+
             let has_tasks = version_tasks
                 .iter()
                 .any(|(_, task)| directory.endpoint(task).status != EndpointStatus::Draining);
@@ -369,6 +384,7 @@ impl App {
                 absent_since: self.absent_since,
                 instances,
             };
+
             for exposure in &version.exposures.http {
                 // During a rolling update, instances of a closed route would get the requests of the newer,
                 // open one, perhaps on another port.
@@ -381,10 +397,12 @@ impl App {
                 let claim = claim(&exposure.options, exposure.weight, instances);
                 add_paths(&mut claims, version_index, exposure, &version.owned, claim);
             }
+
             for exposure in &version.exposures.tcp {
                 let claim = claim(&exposure.options, exposure.is_named.into(), instances_of(&exposure.port));
                 claims.add(Place::Port(exposure.listen), version_index, &claim);
             }
+
             for (port, index) in &version.defaults {
                 let mut instances = instances_of(&PortChoice::Index(*index));
                 instances.retain(|instance| !own_listeners.contains(&instance.address));

@@ -103,9 +103,11 @@ impl Claims {
                 if rank(&owner) > rank(current) {
                     std::mem::swap(&mut owner, current);
                 }
+
                 // After the swap, `owner` is the loser. The place has been unused only since both apps are absent.
                 let absences = current.claim.absent_since.zip(owner.claim.absent_since);
                 current.claim.absent_since = absences.map(|(winner, loser)| winner.max(loser));
+
                 if owner.claim.has_tasks {
                     let cause = format!(
                         "{place} belongs to app '{}', which is older or has a larger weight, so app '{}' gets no \

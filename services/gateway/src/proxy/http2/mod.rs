@@ -66,6 +66,7 @@ impl Lease {
         let (head, body) = request.into_parts();
         let progress = body.progress();
         let is_complete = body.is_end_stream();
+
         let started = sender.send_request(Request::from_parts(head.clone(), ()), is_complete);
         let refused = |body: Option<OutgoingBody>, error: h2::Error| {
             let request = body.map(|body| Box::new(Request::from_parts(head, body)));
@@ -75,6 +76,7 @@ impl Lease {
             Ok(started) => started,
             Err(error) => return Err(refused(Some(body), error)),
         };
+
         let mut upload = Upload::new(body, stream, is_complete);
         let mut timer = pin!(sleep(limit));
         let answered = poll_fn(|cx| {
@@ -86,6 +88,7 @@ impl Lease {
             }
         })
         .await;
+
         match answered {
             Some(Ok(response)) => {
                 let open_stream = Arc::new(OpenStream { _slot: slot, _request: open });
@@ -117,6 +120,7 @@ fn receive(
         upload_sender = Some(sender);
         background::spawn(upload.finish(receiver, limit, open_stream.clone()));
     }
+
     let is_success = response.status().is_success();
     let length = response.headers().get(CONTENT_LENGTH);
     let remaining = length.and_then(|length| length.to_str().ok()?.parse::<u64>().ok());

@@ -256,6 +256,7 @@ async fn open(
     let mut settings = settings.clone();
     settings.tls = settings.tls.as_ref().map(ClientTls::for_http2);
     let stream = connect(upstream, &settings).await?;
+
     let mut builder = Builder::new();
     builder
         .initial_window_size(STREAM_WINDOW_SIZE)
@@ -264,6 +265,7 @@ async fn open(
         .initial_max_send_streams(0)
         .enable_push(false);
     let (sender, mut driver) = builder.handshake::<_, Bytes>(stream).await?;
+
     let allowed = poll_fn(|cx| match Pin::new(&mut driver).poll(cx) {
         Poll::Ready(Ok(())) => {
             Poll::Ready(Err(UpstreamError::Broken(Arc::new(io::Error::from(ErrorKind::UnexpectedEof)))))
@@ -273,6 +275,7 @@ async fn open(
         Poll::Pending => Poll::Pending,
     });
     timeout(limit, allowed).await.unwrap_or(Err(UpstreamError::Late(limit)))?;
+
     // The driver's errors surface in the responses.
     background::spawn(driver);
     Ok(sender)

@@ -163,6 +163,7 @@ impl Upload {
             () = poll_fn(|cx| self.poll_send(cx)) => false,
             accepted = accepted => accepted.is_ok(),
         };
+
         if continues {
             let progress = self.body.progress();
             let mut timer = pin!(sleep(limit));
@@ -175,6 +176,7 @@ impl Upload {
         if self.is_complete() {
             return;
         }
+
         let Upload { body, stream, .. } = self;
         // h2 resets an unfinished stream when its last handle is dropped.
         drop(stream);

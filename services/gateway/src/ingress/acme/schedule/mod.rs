@@ -242,6 +242,7 @@ impl Schedule {
     pub(super) fn next(&mut self, now: u64, names: &[HostName<'_>]) -> Step {
         self.forget(now, names);
         let openings = Lane::ALL.map(|lane| self.opening(lane));
+
         let mut wake_at = now + MAX_WAIT;
         let mut ready = Vec::new();
         for host in names.iter().filter(|host| !self.running.contains_key(validated_name(host.name))) {
@@ -254,6 +255,7 @@ impl Schedule {
                 (_, Some(_)) => Lane::RenewalRetry,
                 (_, None) => Lane::Retry,
             };
+
             let time = self.due_at(host).max(pause.until).max(openings[lane as usize]);
             if time <= now {
                 // The order of the fields is the priority.
@@ -261,6 +263,7 @@ impl Schedule {
             }
             wake_at = wake_at.min(time);
         }
+
         if let Some((lane, .., name)) = ready.into_iter().min() {
             self.orders.push_back(CountedOrder { time: now, name: name.to_owned(), lane });
             self.running.insert(validated_name(name).to_owned(), lane);
@@ -375,6 +378,7 @@ impl Schedule {
         let Report { outcome, retry_at, .. } = report;
         let lane = self.running.remove(validated_name(name)).unwrap_or(Lane::New);
         self.count_orders(now, name, report);
+
         let pause = self.pauses.entry(name.to_owned()).or_default();
         match outcome {
             // The name isn't due again before its new certificate is loaded.
@@ -388,11 +392,13 @@ impl Schedule {
             }
             Outcome::ServerFailed => {}
         }
+
         match outcome {
             Outcome::Issued => self.unclear_failures.clear(),
             Outcome::Limited | Outcome::Unclear if !lane.is_retry() => self.unclear_failures.push(now),
             _ => {}
         }
+
         match outcome {
             Outcome::AccountBlocked | Outcome::ServerFailed => self.pause_server(now, retry_at),
             // A name that always gets 503 pauses the others only once, and briefly.
@@ -402,6 +408,7 @@ impl Schedule {
             // An order from before the pause doesn't end it.
             _ => {}
         }
+
         self.pause_of(name).until.max(self.server_pause.until)
     }
 
