@@ -44,17 +44,20 @@ async fn list(
             "this server has not caught up with the images of the others".to_owned(),
         ));
     }
+
     let catalog = registry.catalog();
     let gaps = registry.gaps().await;
     let mut list = ImageList::default();
     let mut paths: BTreeSet<String> = catalog.quotas.keys().cloned().collect();
     let query = Query::parse(uri.query().unwrap_or_default());
     paths.extend(query.get("path").map(|path| Path::of(path).top_level().to_string()));
+
     for repository in catalog.repositories.keys() {
         let directory = repository.directory();
         if registry.require(&caller, Action::ViewApp, &directory, "list images").await.is_err() {
             continue;
         }
+
         paths.insert(repository.top_level());
         let records = registry.visible(&catalog, repository);
         list.images.extend(records.live().map(|(digest, entry)| StoredImage {
@@ -68,6 +71,7 @@ async fn list(
         }));
     }
     list.images.sort_by(|a, b| (&a.name, a.pushed).cmp(&(&b.name, b.pushed)));
+
     for path in paths {
         if registry.require(&caller, Action::ViewApp, &path, "list images").await.is_ok() {
             list.quotas.insert(path.clone(), registry.blocking(move |registry| registry.quota(&path)).await?);

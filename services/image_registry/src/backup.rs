@@ -85,6 +85,7 @@ impl Registry {
         let mut current: Option<Backups> = None;
         loop {
             tokio::time::sleep(INTERVAL).await;
+
             let published = targets.borrow().clone();
             let wanted = published.as_ref().map(|published| (&published.target, &published.line));
             if wanted != current.as_ref().map(|backups| (&backups.target, &backups.line)) {
@@ -104,11 +105,13 @@ impl Registry {
                     has_failed: false,
                 });
             }
+
             let Some(backups) = current.as_mut().filter(|backups| backups.is_due()) else {
                 continue;
             };
             let failure = Box::pin(backups.advance()).await.err();
             backups.has_failed = failure.is_some();
+
             let has_images = self.has_images();
             if failure.is_some() || has_images {
                 backups.paused_until = Instant::now() + if has_images { PAUSE } else { 20 * PAUSE };
@@ -269,9 +272,11 @@ impl Backups {
         let lost = self.lost_blobs().await;
         let paths: Vec<&str> = lost.keys().map(String::as_str).collect();
         let staging = self.registry.dir.join("restoring");
+
         for batch in paths.chunks(BATCH) {
             let bytes = batch.iter().map(|path| lost[*path].size).sum();
             self.registry.blobs.require_room(bytes).map_err(io::Error::other)?;
+
             let mut remaining: BTreeSet<&str> = batch.iter().copied().collect();
             let mut snapshots = vec!["latest".to_owned()];
             while !remaining.is_empty()
@@ -280,6 +285,7 @@ impl Backups {
                 let mut arguments = vec!["restore", &snapshot, &self.host, "--no-lock", "--target=restoring"];
                 arguments.extend(remaining.iter().flat_map(|path| ["--include", *path]));
                 let restored = self.run(&arguments).await;
+
                 for path in remaining.clone() {
                     if self.adopt(staging.join(&path[1..]), &lost[path]).await.is_ok() {
                         remaining.remove(path);
@@ -287,12 +293,14 @@ impl Backups {
                 }
                 // Only empty directories are left, if any.
                 let _ = fs::remove_dir_all(&staging);
+
                 if snapshot == "latest" && !remaining.is_empty() {
                     snapshots = self.find(&remaining).await?;
                 } else {
                     restored?;
                 }
             }
+
             self.searched.extend(remaining.into_iter().map(|path| (path.to_owned(), Instant::now())));
         }
         Ok(())

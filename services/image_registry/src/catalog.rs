@@ -180,6 +180,7 @@ impl Catalog {
         if self.is_paused(now) {
             return change;
         }
+
         for (repository, records) in &self.repositories {
             let mut removed = Records::default();
             let mut tagged = BTreeSet::new();
@@ -190,6 +191,7 @@ impl Catalog {
                     tagged.insert(&tag.value);
                 }
             }
+
             let roots = records.live().filter(|&(digest, entry)| {
                 // Both clocks must agree: the wall clock may have jumped, and earlier releases record no uptime.
                 let is_young = now - entry.stamp < WEEK || self.uptime - entry.value.uptime < WEEK;
@@ -202,6 +204,7 @@ impl Catalog {
                     .images
                     .insert(digest.clone(), Entry { value: Image::default(), ..entry.removal(now) });
             }
+
             if removed != Records::default() {
                 change.repositories.insert(repository.clone(), removed);
             }

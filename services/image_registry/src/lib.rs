@@ -107,12 +107,14 @@ impl Registry {
         let blobs = Blobs::open(dir.join("blobs"))?;
         let intact = read_intact_catalog(dir)?;
         let has_caught_up = intact.is_some() && !catch_up::is_marked_new(dir)?;
+
         // The next merge overwrites a damaged catalog, so a restart needs the mark.
         if intact.is_none()
             && let Err(error) = mark_new(dir)
         {
             tracing::warn!("failed to record that the image catalog is incomplete: {error}");
         }
+
         let catalog = intact.unwrap_or_else(restored_catalog);
         let digest = Digest::of(Algorithm::Sha256, &serde_json::to_vec(&catalog)?);
         Ok(Arc::new(Registry {

@@ -44,6 +44,7 @@ fn parse(bytes: &[u8], content_type: &str, records: &Records) -> Result<Image> {
     let document: Document =
         serde_json::from_slice(bytes).map_err(|why| Error::BadManifest(why.to_string()))?;
     let media_type = document.media_type.unwrap_or_else(|| content_type.to_owned());
+
     let mut blobs = BTreeMap::new();
     match (document.config, document.manifests) {
         (Some(config), None) if MANIFESTS.contains(&media_type.as_str()) => {
@@ -63,6 +64,7 @@ fn parse(bytes: &[u8], content_type: &str, records: &Records) -> Result<Image> {
             ));
         }
     }
+
     if blobs.len() > MAX_BLOBS {
         return Err(Error::BadManifest(format!("it has more than {MAX_BLOBS} blobs")));
     }
@@ -114,10 +116,12 @@ impl Registry {
                 return Err(Error::WrongDigest { expected, actual: digest });
             }
         }
+
         self.refresh().await?;
         let catalog = self.catalog();
         let visible = self.visible(&catalog, repository);
         let mut image = parse(&bytes, content_type, &visible)?;
+
         // An unchanged image can be pushed again with a full quota.
         let path = repository.top_level();
         if visible.find(target).is_none_or(|(existing, _)| *existing != digest)
@@ -126,6 +130,7 @@ impl Registry {
             Box::pin(self.make_room(&path, Room { bytes: 0, images: 1 })).await?;
             check_counts(self, &self.catalog(), &path)?;
         }
+
         let size = bytes.len() as u64;
         self.claim_all(repository.clone(), image.blobs.clone()).await?;
         // The manifest is stored as a blob too, unless it is there already.
@@ -135,8 +140,10 @@ impl Registry {
             self.finish_upload(partial, digest.clone()).await?;
         }
         image.blobs.insert(digest.clone(), size);
+
         self.replicate(repository, &image).await?;
         Box::pin(self.add_entry(repository, &digest, &image)).await?;
+
         if is_valid_tag(target) {
             let tag =
                 Entry::after(self.catalog().records(repository).tags.get(target), digest.clone(), now());
@@ -156,6 +163,7 @@ impl Registry {
         let catalog = self.catalog();
         let mut change = Records::default();
         let uptime = self.uptime();
+
         // The manifests of an index are renewed with it, so that a concurrent garbage collection can't remove them.
         for (part, entry) in self.visible(&catalog, repository).live() {
             if image.blobs.contains_key(part) {
@@ -163,10 +171,12 @@ impl Registry {
                 change.images.insert(part.clone(), Entry::after(Some(entry), renewed, now()));
             }
         }
+
         let previous = catalog.records(repository).images.get(digest);
         let entry = Entry::after(previous, Image { uptime, ..image.clone() }, now());
         let is_new = change.images.insert(digest.clone(), entry.clone()).is_none();
         self.commit(Catalog { uptime, ..Catalog::of(repository, change) }).await?;
+
         let checked = self.check_entry(repository, image, is_new).await;
         if checked.is_err() && is_new {
             let change =

@@ -136,6 +136,7 @@ async fn call(
     let host = &peer.host;
     let response = Box::pin(registry.cluster.client().send_request(&peer, &request)).await;
     let response = response.map_err(|_| format!("{host} doesn't answer"))?;
+
     if !response.status.is_success() {
         let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         return Err(match body["message"].as_str() {
@@ -146,6 +147,7 @@ async fn call(
             None => format!("{host} responds with {}", response.status),
         });
     }
+
     if request.path.starts_with(CATALOG_PATH) {
         let catalog: Option<Catalog> =
             serde_json::from_slice(&response.body).map_err(|why| format!("{host}: {why}"))?;
@@ -153,6 +155,7 @@ async fn call(
             registry.merge(catalog).await.map_err(|error| error.to_string())?;
         }
     }
+
     let is_catching_up = response.headers.contains_key(CATCHING_UP_HEADER);
     Ok(if is_catching_up { Answer::CatchingUp(host.clone()) } else { Answer::Counts })
 }
@@ -169,6 +172,7 @@ impl Registry {
         for peer in self.cluster.peers() {
             calls.spawn(call(self.clone(), peer, request.clone()));
         }
+
         let mut caught_up = usize::from(self.has_caught_up());
         let mut silent = calls.len();
         let mut failures = Vec::new();
@@ -195,6 +199,7 @@ impl Registry {
                 }
             }
         }
+
         calls.detach_all();
         Ok(())
     }

@@ -29,6 +29,7 @@ fn unused(
         let signed = tag.trim_end_matches(".sig").replacen('-', ":", 1).parse::<Digest>();
         signed.is_ok_and(|signed| is_used(&signed))
     };
+
     let newest = records.live().map(|(_, entry)| entry.push_order()).max();
     let roots = records.live().filter(|&(digest, entry)| {
         let tags = records.tags_of(digest);
@@ -38,6 +39,7 @@ fn unused(
             || if includes_tagged { tags.iter().any(signs_used) } else { is_pending || !tags.is_empty() }
     });
     let kept: BTreeSet<&Digest> = roots.flat_map(|(_, entry)| entry.value.blobs.keys()).collect();
+
     let images = records.live().filter(|&(digest, _)| !kept.contains(digest));
     let tags = records.tags.iter().filter(|(_, tag)| tag.is_live() && !kept.contains(&tag.value));
     Records {
@@ -83,6 +85,7 @@ impl Registry {
         let catalog = self.catalog();
         let visible = self.visible(&catalog, repository);
         let (digest, entry) = visible.find(target).ok_or_else(|| Error::NoManifest(name.clone()))?;
+
         let mut change = Records::default();
         let tags = visible.tags_of(digest);
         for tag in &tags {
@@ -90,20 +93,24 @@ impl Registry {
                 change.tags.insert(tag.clone(), visible.tags[tag].removal(now()));
             }
         }
+
         let is_in_index =
             visible.live().any(|(other, index)| other != digest && index.value.blobs.contains_key(digest));
         if is_in_index && !is_valid_tag(target) {
             return Err(invalid(format!("{name} is a part of an index; delete that first")));
         }
+
         let mut targets: Vec<String> = change.tags.keys().cloned().collect();
         if change.tags.len() == tags.len() && !is_in_index {
             change.images.insert(digest.clone(), entry.removal(now()));
             targets.push(digest.to_string());
         }
+
         let uses = self.active_uses().await?;
         if let Some(user) = targets.iter().find_map(|target| uses.user(repository, target)) {
             return Err(Error::InUse { image: name, user: user.to_owned() });
         }
+
         self.commit(Catalog::of(repository, change)).await?;
         self.discard(None).await
     }

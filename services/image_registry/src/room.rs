@@ -65,6 +65,7 @@ impl Registry {
     pub(crate) async fn make_room(self: &Arc<Self>, path: &str, needed: Room) -> Result<bool> {
         let _evicting = self.evicting.lock().await;
         self.refresh().await?;
+
         // The images are read before their uses, so those that are pushed and deployed meanwhile are no candidates.
         let inventory = self.inventory(&self.catalog(), path);
         let image_count = inventory.count();
@@ -77,6 +78,7 @@ impl Registry {
         if shortage == Room::default() {
             return Ok(true);
         }
+
         let plan_eviction = |uses: &Uses| {
             inventory.evict(uses, shortage, |repository, blob| self.blobs.is_awaited(repository, blob), now())
         };
@@ -84,12 +86,14 @@ impl Registry {
         if plan_eviction(&Uses::default()).is_none() {
             return Ok(false);
         }
+
         let Some(uses) = self.stored_uses().await else {
             return Err(Error::Unavailable(format!(
                 "{path} has no room for more images, and none is evicted while it is unknown which are in use"
             )));
         };
         let Some(change) = plan_eviction(&uses) else { return Ok(false) };
+
         for (repository, records) in &change.repositories {
             for digest in records.images.keys() {
                 tracing::info!("evicting the image {repository}@{digest} to make room");

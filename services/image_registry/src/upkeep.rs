@@ -40,11 +40,13 @@ impl Registry {
     pub async fn keep(self: Arc<Self>) {
         let mut catching_up = JoinSet::new();
         catching_up.spawn(self.clone().catch_up());
+
         let mut next_collection = Instant::now();
         let mut pause = None;
         let mut quotas = QuotaWatch::default();
         let mut remaining_gaps = Vec::new();
         let mut is_current = false;
+
         let mut rounds = tokio::time::interval(INTERVAL);
         rounds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         for round in 0_u64.. {
@@ -54,9 +56,11 @@ impl Registry {
             }
             problems::set("image disk", self.check_disk().await);
             self.expire_uploads(Instant::now());
+
             if is_current && self.catalog().repositories.is_empty() && !round.is_multiple_of(IDLE_ROUNDS) {
                 continue;
             }
+
             is_current = self.refresh().await.is_ok();
             if round.is_multiple_of(RETRY_ROUNDS) || self.gaps().await != remaining_gaps {
                 let failure = self.repair().await;
@@ -68,12 +72,14 @@ impl Registry {
                     failure.map(|why| describe(&missing, &why)).unwrap_or_default(),
                 );
             }
+
             if is_current && Instant::now() >= next_collection && self.collect(now()).await {
                 next_collection = Instant::now() + COLLECTION_INTERVAL;
             }
             if is_current && let Err(error) = self.sweep(now(), None).await {
                 tracing::warn!("failed to delete unused blobs: {error}");
             }
+
             quotas.update(&self, round).await;
             problems::set("image quotas", quotas.problems.values().cloned());
         }
@@ -165,6 +171,7 @@ impl Registry {
             // Block catalog writes: the blobs of an image listed during the sweep would look unlisted and not awaited.
             let _writing = lock(&registry.writing);
             let catalog = registry.catalog();
+
             // For each blob's file, the latest removal of an image that had it.
             let mut removals: BTreeMap<PathBuf, Option<i64>> = BTreeMap::new();
             for (repository, records) in &catalog.repositories {
@@ -175,6 +182,7 @@ impl Registry {
                     }
                 }
             }
+
             let is_expired = |file: &Path, BlobState { modified, is_awaited }| {
                 if pruned.as_ref().is_some_and(|path| Blobs::is_below(file, path)) {
                     return modified <= now;

@@ -40,6 +40,7 @@ fn quota_problem(path: &str, inventory: &Inventory, limit: u64, uses: Option<&Us
     let kept = uses.map_or_else(|| inventory.total(), |uses| inventory.kept(uses));
     let tags = inventory.repositories.values().flat_map(|records| records.tags.values());
     let count = tags.filter(|tag| tag.is_live()).count().max(kept.images);
+
     let subject = if inventory.is_paused {
         "its images, which all stay for a week after a restore,"
     } else {
@@ -57,6 +58,7 @@ fn quota_problem(path: &str, inventory: &Inventory, limit: u64, uses: Option<&Us
     } else {
         return None;
     };
+
     Some(
         Problem::warning(ProblemKind::ImageQuotaLow, Subject::new("path", path), cause, remedy)
             .owned_by(path),
@@ -77,6 +79,7 @@ impl QuotaWatch {
         if round < self.next_round && Arc::ptr_eq(&catalog, &self.checked) {
             return;
         }
+
         let paths: BTreeSet<String> = catalog.repositories.keys().map(Repository::top_level).collect();
         let mut nearly_full = BTreeMap::new();
         for path in paths {
@@ -86,6 +89,7 @@ impl QuotaWatch {
             }
         }
         self.problems.retain(|path, _| nearly_full.contains_key(path));
+
         let uses = if nearly_full.is_empty() { None } else { registry.stored_uses().await };
         let mut is_undecided = false;
         for (path, inventory) in nearly_full {
@@ -99,6 +103,7 @@ impl QuotaWatch {
                 None => self.problems.remove(&path),
             };
         }
+
         let rounds = if is_undecided {
             ROUNDS_UNDECIDED
         } else if self.problems.is_empty() {

@@ -66,6 +66,7 @@ impl Inventory {
             .map(|(_, entry)| entry.push_order())
             .max();
         let is_applying = uses.is_applying(&repository.directory());
+
         let mut ranks = BTreeMap::new();
         for (digest, entry) in records.live() {
             let order = entry.push_order();
@@ -80,6 +81,7 @@ impl Inventory {
             } else {
                 Rank::Unused
             };
+
             for part in entry.value.blobs.keys() {
                 let highest = ranks.entry(part).or_insert((rank, order));
                 *highest = (rank, order).max(*highest);
@@ -146,6 +148,7 @@ impl Inventory {
         let mut missing = shortage;
         let mut change = Catalog::default();
         let mut candidates = self.candidates(uses).into_iter();
+
         while missing != Room::default() {
             let Candidate { repository, digest, entry } = candidates.next()?;
             let mut freed = Image::default();
@@ -157,6 +160,7 @@ impl Inventory {
                     missing.bytes = missing.bytes.saturating_sub(*size);
                 }
             }
+
             missing.images = missing.images.saturating_sub(1);
             let records = change.repositories.entry(repository.clone()).or_default();
             records.images.insert(digest.clone(), Entry { value: freed, ..entry.removal(now) });
