@@ -39,6 +39,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let mut host = FreshHost::boot(network.host(1), "bench");
     let address = host.network.socket(PORT);
     let tepui = format!("'{}'", tepui_binary()?.display());
+
     let server = host.start(&format!("{tepui} server --agent"));
     wait_until("the login", || {
         let printed = server.stdout();
@@ -46,6 +47,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         token.is_some_and(|token| user.try_run(&format!("{tepui} login {token}")).code == 0)
     })?;
     wait_until("the agent", || user.try_run(&format!("{tepui} run -- true")).code == 0)?;
+
     user.run("mkdir app && cp /bin/busybox app");
     fs::write(user.path("app/Dockerfile"), DOCKERFILE)?;
     fs::write(
@@ -73,6 +75,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         ensure!(applied.code == 0, "apply has failed: {}", applied.stderr);
         answered?;
     }
+
     let [alone, whole] = [alone, whole].map(|times| percentile(&times[1..], 50));
     figures.note(
         "from an edit to the new answer",

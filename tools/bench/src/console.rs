@@ -43,17 +43,20 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let flags = ["--registry=in_memory", &format!("--marathon=127.0.0.1:{marathon_port}")];
     let (_master, port) = start_master(dir.path(), &flags)?;
     let marathon = Marathon::start_at(dir.path(), port, marathon_port)?;
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let tasks = (0..TASKS_PER_AGENT).map(task).collect();
         let agents = Agents::reregister(port, AGENTS, tasks).await?;
         marathon.client.wait_until_subscribed().await?;
         create_apps(&marathon, &agents, 0..APPS).await?;
+
         let to: HostPort = format!("127.0.0.1:{port}").parse()?;
         let (http, mut largest) = (HttpClient::new(), 0);
         for (name, path) in PAGES {
             largest = read(figures, (&http, &to), name, path).await?.max(largest);
         }
+
         // This app fits on no agent, so from now on all agents' resources are offered again and again.
         let large = json!({"id": "/large", "cmd": "true", "mem": 1_000_000});
         marathon.client.send("POST", "/v2/apps", Some(large)).await?;

@@ -42,12 +42,14 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     oci_bundle(&plain, &root, &[])?;
     oci_bundle(&with_optional, &root, &OPTIONAL_NAMESPACES)?;
     let runtime = warm_runtime(dir.path())?;
+
     let mut samples: [Vec<Duration>; 7] = Default::default();
     for round in 0..ROUNDS + WARM_UP {
         let name = |kind: &str| format!("tepui-bench-{kind}-{round}");
         let mut with_users = spec(name("users"), &root)?;
         with_users.user_namespace = Some(IDS);
         with_users.isolation.network = Network::None;
+
         let times = [
             run_container(&runtime, &spec(name("warm"), &root)?)?,
             crun(&plain, &name("crun"))?,
@@ -62,6 +64,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         }
     }
     runtime.host().layout.remove_root(CGROUPS_ROOT)?;
+
     let [ours, crun, runc, cold, floor, our_users, crun_users] = samples.map(|all| percentile(&all, 50));
     for (what, time) in [
         ("container, start to exit", ours),
@@ -74,6 +77,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     ] {
         figures.note(what, &millis(time));
     }
+
     let ratio = |ours: Duration, peer: Duration| ours.as_secs_f64() / peer.as_secs_f64();
     figures.at_most("container: ratio to crun run", ratio(ours, crun), Limits { aim: 0.4, bound: 0.6 });
     figures.at_most("container: ratio to runc run", ratio(ours, runc), Limits { aim: 0.36, bound: 0.55 });

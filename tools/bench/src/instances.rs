@@ -47,6 +47,7 @@ fn compare(figures: &mut Figures, dir: &Path) -> Result<()> {
     let ours = measure(submit.arg("--command=exec /bin/sleep 86400"))?;
     dev.stop()?;
     ours.print(figures, "tepui");
+
     let Some(program) = Nomad::find() else {
         figures.note("100 instances: Nomad", "skipped; install nomad, or micromamba for deps.sh");
         return Ok(());
@@ -55,9 +56,11 @@ fn compare(figures: &mut Figures, dir: &Path) -> Result<()> {
         figures.note("100 instances: Nomad", "skipped; it needs a host with 15 GiB of free memory");
         return Ok(());
     }
+
     let nomad = Nomad::start(program, &dir.join("nomad"))?;
     let theirs = measure(&mut nomad.submit(INSTANCES)?)?;
     theirs.print(figures, "Nomad");
+
     figures.at_most(
         "start of 100 instances: ratio to Nomad",
         ours.start / theirs.start,

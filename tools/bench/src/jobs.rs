@@ -49,12 +49,14 @@ pub fn run(figures: &mut Figures) -> Result<()> {
 async fn measure(figures: &mut Figures, master: u16, chronos: &Chronos) -> Result<()> {
     let (agents, client) = (Agents::register(master, AGENTS).await?, &chronos.client);
     client.wait_until_subscribed().await?;
+
     let (idle, began) = (JOBS - ROUNDS * JOBS_PER_ROUND, Instant::now());
     client.create_all(0..idle, FAR_FUTURE).await?;
     figures.note(
         "Chronos: 9,500 jobs, each created by a request",
         &format!("{:.2} s", began.elapsed().as_secs_f64()),
     );
+
     let mut waits = Vec::new();
     for round in 0..ROUNDS {
         let (first, due) =
@@ -65,6 +67,7 @@ async fn measure(figures: &mut Figures, master: u16, chronos: &Chronos) -> Resul
         agents.wait_for_tasks((round + 1) * JOBS_PER_ROUND).await?;
         waits.push(clock()?.saturating_sub(due));
     }
+
     figures.time(
         "Chronos: 100 of 10,000 jobs are due, until all run",
         percentile(&waits, 50),

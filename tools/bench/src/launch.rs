@@ -24,9 +24,11 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/var/tmp")?;
     let image = busybox_layout(dir.path())?;
     let cluster = Cluster::start(dir.path())?;
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let outcome = runtime.block_on(measure(&cluster, &image));
     let (times, keeper) = outcome.with_context(|| tail_logs(dir.path()))?;
+
     figures.time(
         "ACCEPT to TASK_RUNNING, cached image: p50",
         percentile(&times, 50),
@@ -34,6 +36,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     );
     figures.note("ACCEPT to TASK_RUNNING, cached image: p99", &millis(percentile(&times, 99)));
     figures.size("private memory of a keeper", keeper, " MB", 0.7);
+
     wait_until("the last keeper to end", || cluster.keepers().is_empty())?;
     for (name, process, bound) in [("agent", &cluster.agent, 13.0), ("master", &cluster.master, 7.0)] {
         figures.size(

@@ -131,6 +131,7 @@ fn run_workers<'a>(names: impl Iterator<Item = &'a str>) -> ExitCode {
             }
         }
     }
+
     for line in summary {
         eprintln!("{line}");
     }

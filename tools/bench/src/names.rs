@@ -54,11 +54,13 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let names = addresses(&zone).filter(|(name, _)| name.ends_with(".marathon.mesos."));
     let queries = names.map(|(name, _)| query(name)).collect::<Result<Vec<_>>>()?;
     ensure!(queries.len() >= APPS, "there are only {} names", queries.len());
+
     let (mut owns, mut peers) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         owns.push(rate(port, &queries).context("tepui dns")?);
         peers.push(rate(peer, &queries).context("unbound")?);
     }
+
     let (own_rate, peer_rate) = (median(owns), median(peers));
     let text = format!("{own_rate:.0} (unbound: {peer_rate:.0})");
     figures.note("DNS: queries per second, with 10,000 apps", &text);
@@ -144,6 +146,7 @@ fn rate(port: u16, queries: &[Vec<u8>]) -> Result<f64> {
         Ok(socket)
     };
     let clients = (0..CLIENTS).map(|_| client()).collect::<Result<Vec<_>>>()?;
+
     let mut queries = queries.iter().cycle();
     let mut send_query = |client: &UdpSocket| match queries.next() {
         Some(query) => client.send(query).context("sending a query"),
@@ -154,6 +157,7 @@ fn rate(port: u16, queries: &[Vec<u8>]) -> Result<f64> {
             send_query(client)?;
         }
     }
+
     let (began, mut answered, mut answer) = (Instant::now(), 0_u32, [0; 512]);
     while began.elapsed() < ROUND_TIME {
         for client in &clients {

@@ -53,12 +53,14 @@ fn compare(figures: &mut Figures, what: &str, image: &str, dir: &Path) -> Result
         let podman = Podman::create(&store("podman"))?;
         let mut ours = tepui()?;
         ours.args(["image", "pull", image]).arg(format!("--store={}", store("tepui").display()));
+
         for (times, mut pull) in samples.iter_mut().zip([ours, containerd.pull(image), podman.pull(image)]) {
             // No pull pays for writing back the files of the one before.
             rustix::fs::sync();
             times.push(timed(&mut pull)?);
         }
     }
+
     let [ours, containerd, podman] = samples.map(|all| percentile(&all, 50));
     for (engine, time) in [("tepui", ours), ("containerd", containerd), ("podman", podman)] {
         figures.note(&format!("pull of {what}: {engine}"), &millis(time));

@@ -87,6 +87,7 @@ fn deploy(program: &Path, link: &Link, storage: &Path) -> Result<Duration> {
     let mut host = FreshHost::boot(network.host(usize::from(link.rate.is_some())), "bench");
     laptop.install(program);
     host.install(program);
+
     let server = host.start("tepui server --agent");
     wait_until("the login", || {
         let printed = server.stdout();
@@ -102,11 +103,13 @@ fn deploy(program: &Path, link: &Link, storage: &Path) -> Result<Duration> {
     if let Some(rate) = link.rate {
         laptop.network.shell(&format!("tc qdisc add dev eth0 root tbf rate {rate} burst 32kb latency 100ms"));
     }
+
     // No round pays for writing back the files of the one before.
     rustix::fs::sync();
     let began = Instant::now();
     let applied = laptop.spawn("tepui apply -f app --builder=buildah").wait_within(DEPLOY_TIMEOUT);
     let time = began.elapsed();
+
     ensure!(applied.code == 0, "apply has failed: {}", applied.stderr);
     ensure!(laptop.run("tepui exec /app/web /bin/cat /answer") == answer, "the service runs another image");
     Ok(time)

@@ -35,6 +35,7 @@ pub async fn read_state(figures: &mut Figures, port: u16, since: Instant) -> Res
         // Waits for two minutes at most.
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
+
     let get_state = |media: wire::media::ContentType, content_type: &'static str| {
         let call =
             v1::master::Call { r#type: Some(v1::master::call::Type::GetState.into()), ..Default::default() };
@@ -46,6 +47,7 @@ pub async fn read_state(figures: &mut Figures, port: u16, since: Instant) -> Res
         ("GET_STATE in JSON", get_state(wire::media::ContentType::Json, "application/json")),
         ("GET_STATE in protobuf", get_state(wire::media::ContentType::Protobuf, "application/x-protobuf")),
     ];
+
     let (stalls, mut longest) = (StallMonitor::start(), Turn::default());
     for (name, request) in forms {
         let request = HttpRequest { limit: 1 << 30, timeout: Duration::from_secs(120), ..request };
@@ -57,11 +59,13 @@ pub async fn read_state(figures: &mut Figures, port: u16, since: Instant) -> Res
             times.push(started.elapsed());
             size = reply.body.len();
         }
+
         let text = format!("{} ({} MB)", millis(percentile(&times, 50)), size >> 20);
         figures.note(&format!("{name} of 10,000 agents and 100,000 tasks"), &text);
         let turn = longest_turn(&http, &to).await?;
         longest = if turn.took > longest.took { turn } else { longest };
     }
+
     figures.peak(
         "longest hold-up of the master's loop meanwhile",
         Duration::try_from_secs_f64(longest.took / 1e3)?,

@@ -28,6 +28,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let content: Vec<u8> = (0..IMAGE_BYTES / 8).flat_map(|_| random.next_u64().to_le_bytes()).collect();
     let pushed = registry.push("rollout", &Image::of(Layer::new().file("data", content)));
     let blob_bytes = std::fs::metadata(registry.blob(&pushed.layers[0]))?.len();
+
     let proxy = Proxy::to(registry.address());
     proxy.slow_down(BYTES_PER_SECOND);
     let throttled = format!("{}/rollout", proxy.address());
@@ -39,6 +40,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let gets_before = manifest_gets();
     let last = pull(AGENTS, "all", &throttled)?;
     let sent = (proxy.passed() - bytes_before) as f64 / blob_bytes as f64;
+
     figures.note("rollout of 50 MB at 100 Mbit/s: one agent alone", &millis(alone));
     figures.note("rollout of 50 MB at 100 Mbit/s: the last of eight agents", &millis(last));
     figures.at_most(
@@ -55,6 +57,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         with.push(pull(1, "all", &pushed.name)?);
         without.push(pull(1, "none", &pushed.name)?);
     }
+
     let with = percentile(&with, 50);
     let without = percentile(&without, 50);
     figures.note("single pull of 50 MB, unthrottled: with sharing", &millis(with));
@@ -72,6 +75,7 @@ fn pull(agents: usize, sharing: &str, image: &str) -> Result<Duration> {
     let stores = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/dev/shm")?;
     let mut master = Cluster::empty(Options::default().master(&format!("--image_sharing={sharing}")));
     master.start_master();
+
     let start_agent = |number: usize| {
         let store = format!("--docker_store_dir={}/{number}", stores.path().display());
         let options = Options { leader_address: Some(master.master()), ..Options::default() };
@@ -83,6 +87,7 @@ fn pull(agents: usize, sharing: &str, image: &str) -> Result<Duration> {
     wait_until("the agents are registered", || {
         master.state("/slaves")["slaves"].as_array().is_some_and(|all| all.len() == agents)
     })?;
+
     let start = Instant::now();
     let mut waiting = vec![ALL_AGENTS.to_owned()];
     while !waiting.is_empty() {
@@ -90,6 +95,7 @@ fn pull(agents: usize, sharing: &str, image: &str) -> Result<Duration> {
         let request = json!({"image": image, "path": "/", "agents": waiting});
         let response: PullResponse =
             serde_json::from_value(post(master.master(), ROUTE, &request).expect(200).json())?;
+
         waiting.clear();
         for agent in response.agents.into_iter().filter(|agent| agent.state != PullState::Present) {
             ensure!(agent.state == PullState::Pulling, "{}: {}", agent.hostname, agent.message);

@@ -55,6 +55,7 @@ fn later_tasks(figures: &mut Figures, dir: &Path, image: &str) -> Result<()> {
     let podman = Podman::create(&dir.join("podman"))?;
     run_command(&mut containerd.pull(image))?;
     run_command(&mut podman.pull(image))?;
+
     let mut samples: [Vec<Duration>; 3] = Default::default();
     for round in 0..WARM_UP + ROUNDS {
         let times = [
@@ -66,6 +67,7 @@ fn later_tasks(figures: &mut Figures, dir: &Path, image: &str) -> Result<()> {
             samples.iter_mut().zip(times).for_each(|(all, time)| all.push(time));
         }
     }
+
     let [ours, containerd, podman] = samples.map(|all| percentile(&all, 50));
     figures.note("run of a stored image: tepui run", &millis(ours));
     for (peer, time, limits) in [

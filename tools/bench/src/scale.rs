@@ -66,18 +66,21 @@ fn tasks_and_reads(figures: &mut Figures, dir: &Path, per_agent: f64) -> Result<
     let (master, port) = start_master(dir, &["--registry=in_memory"])?;
     master.wait_until_idle()?;
     let idle = master.resident_mb()?;
+
     let tasks = (0..TASKS_PER_AGENT).map(task).collect();
     let started = Instant::now();
     let simulated = runtime.block_on(SimulatedAgents::connect(port, AGENTS, tasks, true))?;
     let simulated = runtime.block_on(simulated.register())?;
     figures.note("10,000 agents with 100,000 tasks come back within", &millis(started.elapsed()));
     let registered_at = Instant::now();
+
     let all = master.resident_mb()?;
     let tasks_kb = (all - idle) * 1024.0 - per_agent * AGENTS as f64;
     figures.note(
         "memory of a task in the master, at 100,000",
         &format!("{:.2} KB", tasks_kb / (AGENTS * TASKS_PER_AGENT) as f64),
     );
+
     simulated.busy.store(true, Ordering::Relaxed);
     runtime.block_on(reads::read_state(figures, port, registered_at))?;
     let sent = simulated.updates.load(Ordering::Relaxed);
@@ -160,6 +163,7 @@ impl SimulatedAgents {
             busy: busy.clone(),
             updates: updates.clone(),
         };
+
         for number in 0..count {
             let shared = shared.clone();
             tokio::spawn(async move {
@@ -169,6 +173,7 @@ impl SimulatedAgents {
             });
         }
         drop(shared);
+
         all_of(count, &mut linked).await.context("linking the agents")?;
         Ok(SimulatedAgents { count, may_register, admitted, busy, updates })
     }
@@ -197,6 +202,7 @@ async fn agent(number: usize, shared: Shared) -> Result<()> {
     let to = format!("http://127.0.0.1:{}", shared.port);
     let channel = Endpoint::from_shared(to)?.connect().await?;
     drop(permit);
+
     let (sender, outgoing) = mpsc::channel(8);
     let mut client = AgentLinkClient::new(channel);
     // The master answers the call only after the agent's first message.
@@ -211,6 +217,7 @@ async fn agent(number: usize, shared: Shared) -> Result<()> {
     };
     let (attached, permit) = tokio::join!(attached, first_sent);
     let (mut incoming, mut permit) = (attached?.into_inner(), Some(permit?));
+
     while let Some(message) = incoming.message().await? {
         match message.body {
             Some(from_master::Body::Registered(_)) => {
@@ -287,6 +294,7 @@ pub fn first_message(number: usize, tasks: &[v1::Task]) -> from_agent::Body {
     let address = format!("10.{}.{}.{}:5051", number >> 16, (number >> 8) & 255, number & 255);
     let capabilities = vec!["MULTI_ROLE".to_owned(), "HIERARCHICAL_ROLE".to_owned()];
     let (version, incarnation) = ("1.11.0".to_owned(), format!("{number}"));
+
     if tasks.is_empty() {
         let register = Register {
             version,
@@ -302,6 +310,7 @@ pub fn first_message(number: usize, tasks: &[v1::Task]) -> from_agent::Body {
         };
         return from_agent::Body::Register(register);
     }
+
     let agent = v1::AgentInfo { id: Some(id.clone()), ..agent };
     let agent_tasks = tasks.iter().enumerate().map(|(i, task)| v1::Task {
         task_id: task_id(number, i),

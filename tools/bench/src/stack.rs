@@ -69,12 +69,14 @@ fn compare(figures: &mut Figures) -> Result<()> {
     let project = dir.join("tiers");
     write_tiers(&project, &registry.push(&busybox_layout(dir)?, "busybox")?)?;
     let docker = Docker::start(&host.network, &[]);
+
     let binary = tepui_binary()?;
     let tepui = |name: &str| {
         let mut command = Command::new(&binary);
         command.arg(name).env("HOME", dir).env_remove("XDG_CONFIG_HOME").env_remove("TEPUI_CONTEXT");
         command
     };
+
     let flags = format!("--agent --ip={} '--resources=cpus:8;mem:8192'", host.network.ip);
     let server = host.start(&format!("'{}' server {flags}", binary.display()));
     wait_until("the login", || {
@@ -94,6 +96,7 @@ fn compare(figures: &mut Figures) -> Result<()> {
             }
         }
     }
+
     for (step, times) in STEPS.iter().zip(times) {
         let [ours, theirs] = times.map(|times| percentile(&times[1..], 50));
         let what = format!("{COMPARED_SERVICES} services, {}", step.name);
@@ -128,6 +131,7 @@ fn plan_large_project(figures: &mut Figures) -> Result<()> {
     let network = Network::with_hosts(1);
     let registry = Registry::start(dir.path())?;
     write_project(&project, &registry.push(&busybox_layout(dir.path())?, "busybox")?)?;
+
     let binary = tepui_binary()?;
     let tepui = || network.host(0).command(&binary);
     let mut dev = tepui();
@@ -137,6 +141,7 @@ fn plan_large_project(figures: &mut Figures) -> Result<()> {
     let _dev = Process::start(&mut dev, &log)?;
     wait_until("the first apply", || run_command(tepui().arg("apply").current_dir(&project)).is_ok())
         .with_context(|| fs::read_to_string(&log).unwrap_or_default())?;
+
     let mut times = Vec::new();
     for _ in 0..ROUNDS {
         let began = Instant::now();

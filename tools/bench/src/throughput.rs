@@ -44,6 +44,7 @@ fn launches(dir: &std::path::Path) -> Result<Duration> {
     root_file_system(&root)?;
     let runtime = warm_runtime(dir)?;
     run_container(&runtime, &spec("warm-up".to_owned(), &root)?)?;
+
     let next = AtomicUsize::new(0);
     let work = || -> Result<()> {
         loop {
@@ -54,6 +55,7 @@ fn launches(dir: &std::path::Path) -> Result<Duration> {
             run_container(&runtime, &spec(format!("bench-{number}"), &root)?)?;
         }
     };
+
     let since = Instant::now();
     std::thread::scope(|scope| {
         let threads: Vec<_> = (0..MAX_RUNNING).map(|_| scope.spawn(work)).collect();
@@ -61,6 +63,7 @@ fn launches(dir: &std::path::Path) -> Result<Duration> {
         threads.into_iter().try_for_each(|thread| thread.join().map_err(panicked)?)
     })?;
     let took = since.elapsed();
+
     runtime.host().layout.remove_root(CGROUPS_ROOT)?;
     Ok(took)
 }

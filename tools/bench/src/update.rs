@@ -18,6 +18,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let proxy = Proxy::to(registry.address());
     let cluster = Cluster::start();
     let marathon = Marathon::start(&cluster, &["--ready_delay=0secs".to_owned()]);
+
     // Returns the id of the new task.
     let deploy = |version: u8, pulls_first: bool| {
         let layer = Layer::new().packed(Packing::Plain).file("data", vec![version; LAYER_BYTES]);
@@ -32,10 +33,12 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         marathon.send("PUT", "/v2/apps/web", &app);
         marathon.wait_running("web", 1)[0]["id"].clone()
     };
+
     let first = deploy(1, true);
     proxy.slow_down(BYTES_PER_SECOND);
     let second = deploy(2, false);
     let third = deploy(3, true);
+
     let tasks = cluster.state("/tasks");
     let gap = |old: &Value, new: &Value| -> Result<f64> {
         Ok(time_of(&tasks, new, "TASK_RUNNING")? - time_of(&tasks, old, "TASK_KILLED")?)

@@ -39,6 +39,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let dir = scratch.path();
     let image = busybox_layout(dir)?;
     let cluster = Cluster::start(dir)?;
+
     let binary = tepui_binary()?;
     let tepui = |verb: &str, words: &str| {
         let mut command = Command::new(&binary);
@@ -54,6 +55,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
             .current_dir(dir);
         command
     };
+
     fs::write(dir.join("pass"), "passphrase of the benchmark")?;
     run_command(&mut restic("init"))?;
     let data = dir.join("agent/volumes/named/data/data");
@@ -87,6 +89,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         backups.push(timed(&mut tepui("volume backup", "data --max_pause=1mins"))?);
         plain.push(timed(restic("backup --force").arg(&data))?);
     }
+
     let ratio = |ours: &[Duration], theirs: &[Duration]| {
         percentile(ours, 50).div_duration_f64(percentile(theirs, 50))
     };
@@ -95,6 +98,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         ratio(&backups, &plain),
         Limits { aim: 1.5, bound: 2.0 },
     );
+
     fs::remove_file(data.join("running"))?;
     user.0.wait()?;
     Ok(())

@@ -39,6 +39,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         figures.note("pauses of volumes", "skipped: /var/tmp is not on ext4");
         return Ok(());
     }
+
     let network = Network::with_hosts(1);
     let image = busybox_layout(dir)?;
     let binary = tepui_binary()?;
@@ -47,6 +48,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         command.args(words.split(' ')).current_dir(dir);
         command
     };
+
     let work_dir = dir.join("work_dir");
     let mut dev = tepui("dev --no-ensemble --agents=2 --cgroups_root=tepui-bench-pauses");
     dev.args(["work_dir", "runtime_dir"].map(|name| format!("--{name}={}", dir.join(name).display())));
@@ -54,6 +56,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let create = format!("app create --id=db --image={image} --mem=128 --volume=data:/data");
     wait_until("the app", || run_command(tepui(&create).arg(format!("--command={WRITER}"))).is_ok())?;
     wait_until("its volume", || find_data(&work_dir).is_some())?;
+
     let data = find_data(&work_dir).context("the volume is gone")?;
     for number in 2..FILES {
         io::copy(
@@ -61,6 +64,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
             &mut File::create(data.join(number.to_string()))?,
         )?;
     }
+
     fs::write(dir.join("pass"), "passphrase of the benchmark")?;
     run_command(tepui("volume target --passphrase_file=pass set").arg(dir.join("target")))?;
     run_command(Command::new("sync").arg("-f").arg(dir))?;
@@ -81,6 +85,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let agents = json("agents list --json")?;
     let other = agents["slaves"].as_array().into_iter().flatten().find(|agent| agent["id"] != volume_agent);
     let other = other.and_then(|agent| agent["id"].as_str()).context("no second agent")?;
+
     let whole = timed(&mut tepui(&format!("volume move data {other}")))?;
     let times = || find_data(&work_dir).map(|data| read_times(&data)).unwrap_or_default();
     wait_until("the app's start", || times().len() == 3)?;

@@ -22,6 +22,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let network = Network::with_hosts(1);
     let binary = tepui_binary()?;
     let work_dir = dir.path().join("server");
+
     let tepui = |words: &str| {
         let mut command = network.host(0).command(&binary);
         command
@@ -31,6 +32,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
             .env_remove("TEPUI_CONTEXT");
         command
     };
+
     let work_flag = format!("--work_dir={}", work_dir.display());
     let mut server = tepui("server --agent --cgroups_root=tepui-bench-volumes");
     server.arg(&work_flag).arg(format!("--runtime_dir={}", dir.path().join("run").display()));
@@ -39,6 +41,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let read_log = || fs::read_to_string(&log).unwrap_or_default();
     wait_until("a healthy server", || run_command(tepui("status").arg(&work_flag)).is_ok())
         .with_context(read_log)?;
+
     let token = tepui("token create user --name=bench --role=admin --path=/").arg(&work_flag).output()?;
     run_command(&mut tepui(&format!("login --join={}", String::from_utf8_lossy(&token.stdout).trim())))?;
 
@@ -49,6 +52,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         tepui("volume list").output().map(|output| String::from_utf8_lossy(&output.stdout).lines().count())
     };
     wait_until("all volumes", || listed().is_ok_and(|lines| lines == VOLUMES + 1)).with_context(read_log)?;
+
     for words in ["volume list", "volume list --json", "status"] {
         let mut times = Vec::new();
         for _ in 0..ROUNDS {

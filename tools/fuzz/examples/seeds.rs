@@ -48,6 +48,7 @@ fn links() {
         link::from_agent::Body::Register(link::Register { agent: Some(agent), ..Default::default() }),
     );
     from_agent("pong", link::from_agent::Body::Pong(link::Pong { sequence: 7, problem: None }));
+
     let status = v1::TaskStatus { uuid: Some(vec![1; 16].into()), ..Default::default() };
     let launch_id = "00010203-0405-4607-8809-0a0b0c0d0e0f".to_owned();
     let status = link::Status {
@@ -58,6 +59,7 @@ fn links() {
         launch_id: launch_id.clone(),
     };
     from_agent("status", link::from_agent::Body::Status(status));
+
     let task = v1::TaskInfo { name: "t".into(), ..Default::default() };
     let framework = Some(v1::FrameworkInfo::default());
     let run = link::RunTask {
@@ -66,6 +68,7 @@ fn links() {
         launch_id: launch_id.clone(),
     };
     from_master("run", run);
+
     let run = link::RunTasks {
         framework,
         executor: Some(v1::ExecutorInfo::default()),
@@ -75,6 +78,7 @@ fn links() {
         group: true,
     };
     from_master("run_tasks", link::from_master::Body::RunTasks(run.into()));
+
     from_master(
         "ping",
         link::from_master::Body::Ping(link::Ping { sequence: 1, connected: true, unix_secs: None }),
@@ -111,6 +115,7 @@ fn tars() {
         }
         builder.append_data(&mut header, path, content).unwrap();
     };
+
     add(tar::EntryType::Directory, "bin/", "", b"");
     add(tar::EntryType::Regular, "bin/sh", "", b"#!/bin/true\n");
     add(tar::EntryType::Symlink, "lib", "../../usr/lib", b"");
@@ -119,6 +124,7 @@ fn tars() {
     add(tar::EntryType::Regular, "a/.wh..wh..opq", "", b"");
     add(tar::EntryType::Fifo, "pipe", "", b"");
     add(tar::EntryType::Regular, &format!("{}/name", "long".repeat(40)), "", b"x");
+
     let plain = builder.into_inner().unwrap();
     for target in ["tar", "unpack"] {
         write(target, "plain", &plain);

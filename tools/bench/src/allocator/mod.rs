@@ -58,6 +58,7 @@ fn compare_layouts(figures: &mut Figures) -> Result<()> {
         let role = |number| format!("role-{number}");
         Layout { title, frameworks: QUOTA_ROLES, role, quota: Some((guarantee, limit)) }
     };
+
     let mut simplest = None;
     for layout in [
         plain("a role each", |number| format!("role-{number}")),
@@ -68,6 +69,7 @@ fn compare_layouts(figures: &mut Figures) -> Result<()> {
         let runs = (0..RUNS).map(|_| measure(&layout)).collect::<Result<Vec<_>>>()?;
         let [first, changed, declined] =
             [0, 1, 2].map(|at| percentile(&runs.iter().map(|times| times[at]).collect::<Vec<_>>(), 50));
+
         figures.note("rounds of the allocator", &format!("{AGENTS} agents, {}", layout.title));
         for (what, time) in [("first round", first), ("all declined", declined)] {
             figures.aim(&format!("  {what}, {}", layout.title), time, ROUND_AIM);

@@ -119,6 +119,7 @@ impl AgentConnections {
             may_register: may_register_receiver,
             progress: progress_sender,
         };
+
         let mut tasks = JoinSet::new();
         for messages in messages {
             let shared = shared.clone();
@@ -128,6 +129,7 @@ impl AgentConnections {
                 let _ = shared.progress.send(Err(ended)).await;
             });
         }
+
         let mut connections = AgentConnections { connections, agents, may_register, progress, _tasks: tasks };
         connections.wait_for_agents(connections.connections).await.context("connecting agents")?;
         Ok(connections)
@@ -189,6 +191,7 @@ async fn receive_messages(
         if let Some(stream) = frame.ends_stream(frame.stream).filter(|stream| *stream != 0) {
             bail!("the master ended the link on stream {stream}");
         }
+
         let mut rest = if frame.kind == DATA { &frame.payload[..] } else { &[] };
         while !rest.is_empty() {
             match next_message(&mut rest)?.body {

@@ -35,13 +35,16 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let url = ensemble.url("/mesos");
     let masters = Masters::start(dir.path(), &url)?;
     let _agents = (0..AGENTS).map(|n| agent(dir.path(), n, &url)).collect::<Result<Vec<_>>>()?;
+
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let outages = runtime.block_on(kill_leaders(masters, &url.parse()?))?;
+
     let of = |what: fn(&Outage) -> Duration| outages.iter().map(what).collect::<Vec<Duration>>();
     let text = |times: &[Duration]| {
         let longest = times.iter().max().copied().unwrap_or_default();
         format!("{:.2} s, longest {:.2} s", percentile(times, 50).as_secs_f64(), longest.as_secs_f64())
     };
+
     figures.note(
         "time-out of sessions with the ensemble",
         &format!("{} s, the default", SESSION_TIMEOUT.as_secs()),
@@ -89,12 +92,14 @@ async fn kill_leaders(mut masters: Masters, url: &ZooKeeperUrl) -> Result<Vec<Ou
     let client = Client::new(sdk::http::HttpClient::new(), ContentType::Protobuf);
     let mut scheduler = Scheduler::start(&detector, client, SessionOptions::new(info, 1));
     wait_for_offers(&mut scheduler).await?;
+
     let mut outages = Vec::new();
     for _ in 0..KILLS {
         let killed = masters.leader_index(&leader)?;
         let (at, began) = (LogTime::now()?, Instant::now());
         masters.kill(killed);
         let until_offer = wait_for_offers(&mut scheduler).await?.duration_since(began);
+
         let next = masters.leader_index(&leader)?;
         ensure!(next != killed, "the master that was killed leads");
         outages.push(Outage { until_leader: masters.leading_since(next)?.since(at), until_offer });

@@ -50,15 +50,18 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         Ok(kills) if !is_rerun() => kills.parse().context("KILLS is a number")?,
         _ => KILLS,
     };
+
     let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/var/tmp")?;
     let ensemble = Ensemble::start(dir.path())?;
     let url = ensemble.url("/mesos");
     let masters = Masters::start(dir.path(), &url)?;
+
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let outages = runtime.block_on(async {
         let detector = ZooKeeper::start(url.parse()?, SESSION_TIMEOUT);
         kill_leaders(masters, &detector, kills).await
     })?;
+
     let first: Vec<Duration> = outages.iter().map(|outage| outage.until_offer).collect();
     let all: Vec<Duration> = outages.iter().map(|outage| outage.until_all_offers).collect();
     figures.note("leaders killed under 5,000 agents with 50,000 tasks", &kills.to_string());
@@ -82,6 +85,7 @@ async fn kill_leaders(mut masters: Masters, detector: &ZooKeeper, kills: usize) 
     for number in 0..AGENTS {
         agents.spawn(agent(number, leader.clone(), tasks.clone()));
     }
+
     let client = Client::new(sdk::http::HttpClient::new(), ContentType::Protobuf);
     let scheduler = Scheduler::start(detector, client, SessionOptions::new(framework(), 1));
     let mut view = SchedulerView {
@@ -93,6 +97,7 @@ async fn kill_leaders(mut masters: Masters, detector: &ZooKeeper, kills: usize) 
     };
     view.run_until("offers of all agents", SchedulerView::has_all_offers).await?;
     view.reconcile().await?;
+
     let mut outages = Vec::new();
     for _ in 0..kills {
         let killed = masters.leader_index(&leader)?;
@@ -101,11 +106,13 @@ async fn kill_leaders(mut masters: Masters, detector: &ZooKeeper, kills: usize) 
         view.subscribed = false;
         view.run_until("offers of all agents after a kill", SchedulerView::has_all_offers).await?;
         let (first, all_offered) = (view.first.context("no offer")?, Instant::now());
+
         let next = masters.leader_index(&leader)?;
         ensure!(next != killed, "the master that was killed leads");
         let led = began + masters.leading_since(next)?.since(at);
         let since = |moment: Instant| moment.saturating_duration_since(led);
         outages.push(Outage { until_offer: since(first), until_all_offers: since(all_offered) });
+
         view.reconcile().await?;
         masters.start_master(killed)?;
         view.run_for((began + KILL_INTERVAL).saturating_duration_since(Instant::now())).await?;
@@ -215,6 +222,7 @@ async fn agent(number: usize, mut leader: watch::Receiver<Option<Leader>>, tasks
 async fn run_link(number: usize, port: u16, tasks: &[Task], epoch: &mut u64) -> Result<()> {
     let channel = Endpoint::from_shared(format!("http://127.0.0.1:{port}"))?.connect().await?;
     let (sender, outgoing) = mpsc::channel(8);
+
     let mut first = first_message(number, tasks);
     if let from_agent::Body::Reregister(message) = &mut first {
         message.epoch = *epoch;
@@ -223,6 +231,7 @@ async fn run_link(number: usize, port: u16, tasks: &[Task], epoch: &mut u64) -> 
     sender.send(FromAgent { body: Some(first) }).await?;
     let mut incoming =
         AgentLinkClient::new(channel).attach(ReceiverStream::new(outgoing)).await?.into_inner();
+
     while let Some(message) = incoming.message().await? {
         *epoch = message.epoch.max(*epoch);
         match message.body {

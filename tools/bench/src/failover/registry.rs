@@ -41,6 +41,7 @@ async fn measure(figures: &mut Figures, url: &ZooKeeperUrl) -> Result<()> {
     records.lead(1).await?;
     let admitted = all_at_once(&mut records, 0).await?;
     let changed = all_at_once(&mut records, 1).await?;
+
     let peer = Client::connector().with_session_timeout(SESSION_TIMEOUT).connect(&url.servers()).await?;
     let value = record(0, 0);
     peer.create(PEER_NODE, &value, &CreateMode::Persistent.with_acls(Acls::anyone_all())).await?;
@@ -49,12 +50,14 @@ async fn measure(figures: &mut Figures, url: &ZooKeeperUrl) -> Result<()> {
         ours.add(one_at_a_time(&mut records).await?);
         theirs.add(write_plain(&peer, &value).await?);
     }
+
     let per_second = |what: &str, rate: f64| figures.note(what, &format!("{rate:.0}/s"));
     let what = format!("plain setData of {} bytes, one at a time", value.len());
     per_second(&what, theirs.per_second());
     per_second("registry writes to the ensemble, one at a time", ours.per_second());
     per_second("registry writes, 10,000 agents admitted at once", admitted);
     per_second("registry writes, 10,000 records changed at once", changed);
+
     let ratio = |rate: f64| format!("{:.2}", rate / theirs.per_second());
     figures.note("registry writes: ratio to setData, one at a time", &ratio(ours.per_second()));
     figures.note("registry writes: ratio to setData, all at once", &ratio(changed));

@@ -46,24 +46,29 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/var/tmp")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     admit_agents(&runtime, dir.path())?;
+
     let (master, port) = start_leader(&runtime, dir.path())?;
     let messages = first_messages(TASKS_PER_AGENT)?;
     let bytes: usize = messages.iter().map(EncodedMessages::bytes).sum();
     let mut connections = runtime.block_on(AgentConnections::connect(port, messages, history))?;
     master.wait_until_idle()?;
+
     let (before, began) = (master.processor_times()?, Instant::now());
     runtime.block_on(connections.register())?;
     let (took, after) = (began.elapsed(), master.processor_times()?);
+
     let longest = runtime.block_on(metric(port, "tepui/loop/longest_ms"))?;
     let longest_ran = runtime.block_on(metric(port, "tepui/loop/longest_ran_ms"))?;
     let began = Instant::now();
     runtime.block_on(metric(port, "master/elected"))?;
     let snapshot = began.elapsed();
+
     let registered = runtime.block_on(counts(port))?;
     let expected = [AGENTS, AGENTS * TASKS_PER_AGENT].map(|count| count as f64);
     ensure!(registered == expected, "the master has {registered:?} agents and tasks");
     let resident = master.resident_mb()?;
     drop((connections, master));
+
     figures.time("40,000 agents with 400,000 tasks are taken back in", took, Duration::from_secs(2));
     figures.peak(
         "longest iteration of the master's loop meanwhile",
@@ -72,11 +77,13 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     );
     figures.note("of it on a processor", &format!("{longest_ran:.2} ms"));
     figures.note("/metrics/snapshot afterwards", &millis(snapshot));
+
     let [user, kernel] = [0, 1].map(|n| after[n].saturating_sub(before[n]).as_secs_f64());
     let text = format!("{user:.2} s of its own, {kernel:.2} s of the kernel's");
     figures.note("processor time of the master for it, all threads", &text);
     let each = (user + kernel) * 1e6 / AGENTS as f64;
     figures.note("the same for each agent", &format!("{each:.0} µs"));
+
     figures.note("the same load in Mesos' own benchmark", MESOS_RESULT);
     figures.note("size of the agents' messages", &format!("{} MB", bytes >> 20));
     figures.note("resident memory of the master with them", &format!("{resident:.0} MB"));

@@ -71,10 +71,12 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let cluster = Cluster::start();
     let marathon = Marathon::start(&cluster, &[]);
     let app = start_app(&cluster, &marathon)?;
+
     let dir = cluster.path("proxies");
     fs::create_dir(&dir)?;
     let authority = Authority::new(&dir, "authority");
     let certificate = authority.issue(HOST, &format!("DNS:{HOST}"));
+
     let flags = [format!("--certificates={}", dir.join("authority").display())];
     let start_gateway = |program: &Path| -> Result<Gateway> {
         // The client finds the ports by the app's host name.
@@ -85,6 +87,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let gateway = start_gateway(&binary())?;
     let released_gateway = start_gateway(&release)?;
     let gateway_ports = |gateway: &Gateway| gateway.ingress_addresses().map(|address| address.port());
+
     let mut peers = vec![start_nginx(&dir, app, &certificate)?, start_haproxy(&dir, app, &certificate)?];
     if proxies_dir().is_dir() {
         peers.push(start_caddy(&dir, app, &certificate)?);
@@ -92,6 +95,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     } else {
         figures.note("gateway: Caddy and Traefik", "skipped; install micromamba for deps.sh");
     }
+
     let mut ports =
         BTreeMap::from([(TEPUI, gateway_ports(&gateway)), (RELEASE, gateway_ports(&released_gateway))]);
     ports.extend(peers.iter().map(|peer| (peer.name, peer.ports)));
@@ -111,6 +115,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
                 samples.entry(name).or_default().push(load);
             }
         }
+
         compare_with_nginx_and_haproxy(figures, scheme, &samples);
         if samples.contains_key(CADDY) {
             compare_with_caddy_and_traefik(figures, scheme, &samples);

@@ -75,6 +75,7 @@ pub fn start_haproxy(dir: &Path, app: SocketAddr, certificate: &Certificate) -> 
     // It reads certificate and key from one file.
     let pair = dir.join("pair.pem");
     fs::write(&pair, [fs::read(&certificate.cert)?, fs::read(&certificate.key)?].concat())?;
+
     let configuration = format!(
         "global
     maxconn 2000
@@ -94,6 +95,7 @@ backend app
 ",
         pair.display()
     );
+
     let file = dir.join("haproxy.cfg");
     fs::write(&file, configuration)?;
     let mut command = Command::new("/usr/sbin/haproxy");
@@ -108,6 +110,7 @@ pub fn start_caddy(dir: &Path, app: SocketAddr, certificate: &Certificate) -> Re
         "upstreams": [{"dial": app.to_string()}],
         "transport": {"protocol": "http", "keep_alive": keep_alive, "compression": false},
     });
+
     let server = |port: u16| {
         json!({
             "listen": [format!("127.0.0.1:{port}")],
@@ -118,6 +121,7 @@ pub fn start_caddy(dir: &Path, app: SocketAddr, certificate: &Certificate) -> Re
     };
     let mut tls_server = server(https);
     tls_server["tls_connection_policies"] = json!([{}]);
+
     let pair = json!({"certificate": certificate.cert, "key": certificate.key});
     let configuration = json!({
         "admin": {"disabled": true, "config": {"persist": false}},
@@ -126,6 +130,7 @@ pub fn start_caddy(dir: &Path, app: SocketAddr, certificate: &Certificate) -> Re
             "tls": {"certificates": {"load_files": [pair]}, "disable_ocsp_stapling": true},
         },
     });
+
     let file = dir.join("caddy.json");
     fs::write(&file, configuration.to_string())?;
     let mut command = Command::new(caddy());

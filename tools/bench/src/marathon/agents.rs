@@ -39,6 +39,7 @@ impl Agents {
         let (tasks, permits) = (Arc::new(tasks), Arc::new(Semaphore::new(MAX_REGISTERING)));
         let (running, _) = watch::channel(0);
         let (registered_sender, mut registered) = mpsc::channel(count);
+
         let mut links = JoinSet::new();
         for number in 0..count {
             let (registered_sender, running) = (registered_sender.clone(), running.clone());
@@ -51,6 +52,7 @@ impl Agents {
             });
         }
         drop(registered_sender);
+
         let all = async {
             for _ in 0..count {
                 registered.recv().await.context("an agent gave up")?;
@@ -86,6 +88,7 @@ async fn agent(
     sender.send(FromAgent { body: Some(first) }).await?;
     let mut incoming =
         AgentLinkClient::new(channel).attach(ReceiverStream::new(outgoing)).await?.into_inner();
+
     let mut statuses = Statuses { number, agent: AgentId::default(), last_update: 0 };
     let mut tasks = BTreeSet::new();
     while let Some(message) = incoming.message().await? {

@@ -31,6 +31,7 @@ pub(super) fn run(figures: &mut Figures) -> Result<()> {
             start_tasks(scheduler, running..tasks)?;
         }
         running = tasks;
+
         for (name, request) in requests() {
             for clients in CLIENT_COUNTS {
                 let mut times = [Vec::new(), Vec::new()];
@@ -40,6 +41,7 @@ pub(super) fn run(figures: &mut Figures) -> Result<()> {
                         times.push(read(scheduler.master(), &request, (clients, tasks))?);
                     }
                 }
+
                 let [ours, theirs] = times.map(|times| percentile(&times, 50));
                 let what = format!("{name}, {tasks} tasks, {clients} at once");
                 figures.note(&what, &format!("{}; Mesos: {}", millis(ours), millis(theirs)));
@@ -51,6 +53,7 @@ pub(super) fn run(figures: &mut Figures) -> Result<()> {
             }
         }
     }
+
     schedulers.iter_mut().for_each(tear_down);
     clusters.wait_for_executors()
 }

@@ -49,6 +49,7 @@ fn run_tasks(scheduler: &mut Scheduler, waits: &mut Vec<Duration>) -> Result<Dur
         let Next::Record(event) = scheduler.next(EVENT_TIMEOUT) else {
             bail!("no event for {EVENT_TIMEOUT:?}")
         };
+
         let status = &event["update"]["status"];
         if status["state"].as_str().is_some_and(is_terminal) {
             ensure!(status["state"] == "TASK_FINISHED", "a task has failed: {status}");
@@ -57,6 +58,7 @@ fn run_tasks(scheduler: &mut Scheduler, waits: &mut Vec<Duration>) -> Result<Dur
                 ends.push(Instant::now());
             }
         }
+
         while let Some(offer) = scheduler.take_offer() {
             began.get_or_insert_with(Instant::now);
             waits.extend(ends.drain(..).map(|end| end.elapsed()));

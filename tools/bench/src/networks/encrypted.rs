@@ -29,6 +29,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
             implementation = "wireguard-go";
         }
     }
+
     let [server, agent, left, right] = &mut hosts;
     let overlay = start_cluster(server, agent);
     server.run("tepui network encryption on");

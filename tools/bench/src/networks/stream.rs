@@ -36,6 +36,7 @@ fn time_stream(link: &Link, bytes: usize) -> Result<Duration> {
     let at = listener.local_addr()?;
     let mut sender = link.from.run(|| TcpStream::connect(at))?;
     let (mut receiver, _) = listener.accept()?;
+
     let start = Instant::now();
     let (sent, received) = thread::scope(|scope| {
         let sending = scope.spawn(move || {
@@ -43,6 +44,7 @@ fn time_stream(link: &Link, bytes: usize) -> Result<Duration> {
             (0..bytes / PART_BYTES).try_for_each(|_| sender.write_all(&part))?;
             sender.shutdown(Shutdown::Write)
         });
+
         let (mut part, mut received) = (vec![0_u8; PART_BYTES], 0);
         let end = loop {
             match receiver.read(&mut part) {
@@ -54,6 +56,7 @@ fn time_stream(link: &Link, bytes: usize) -> Result<Duration> {
         (sending.join(), end)
     });
     let time = start.elapsed();
+
     sent.ok().context("the sender has panicked")??;
     ensure!(received? == bytes, "a part of the stream was lost");
     Ok(time)

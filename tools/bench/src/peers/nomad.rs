@@ -46,11 +46,13 @@ impl Nomad {
         });
         let file = dir.join("config.json");
         fs::write(&file, config.to_string())?;
+
         let mut command = Command::new(&program);
         command.args(["agent", "-dev", "-log-level=info"]);
         command.arg("-data-dir").arg(dir.join("data")).arg("-config").arg(file);
         let log = dir.join("nomad.log");
         let nomad = Nomad { _agent: Process::start(&mut command, &log)?, program, dir: dir.to_owned() };
+
         let is_ready = || {
             let status = nomad.command().args(["node", "status", "-self", "-t", "{{.Status}}"]).output();
             status.is_ok_and(|status| status.stdout.trim_ascii() == b"ready")

@@ -19,6 +19,7 @@ pub(crate) fn definition(data: &[u8]) {
         networks: None,
         ..Cluster::default()
     };
+
     let mut state = State::new(Settings::default(), 1);
     match change(&state.view(), &cluster, kind, body) {
         Ok(change) => apply(&mut state, change),
@@ -27,6 +28,7 @@ pub(crate) fn definition(data: &[u8]) {
             assert!(refusal.body["message"].is_string(), "{refusal:?}");
         }
     }
+
     let view = state.view();
     for (id, _, goal) in view.apps_below(&PathId::root()) {
         let answer = view.app_json(Moment::ZERO, id, Embed::SINGLE).expect("the app is there");
@@ -35,6 +37,7 @@ pub(crate) fn definition(data: &[u8]) {
         let target = target.expect("the app stays");
         assert_eq!((&target.spec, target.count), (&*goal.spec, goal.count), "{answer}");
     }
+
     for (id, _, goal) in view.pods_below(&PathId::root()) {
         let answer = view.pod_json(id, goal);
         let same = update_pod(&view, &cluster, id, &answer).expect("an answer can be sent back");

@@ -20,14 +20,17 @@ pub(crate) fn headers(data: &[u8]) {
         }
     }
     let body = lines.next().unwrap_or_default();
+
     if let Ok(media) = media::content_type(&headers) {
         let _ = calls::decode::<v1::scheduler::Call>(media, body);
     }
     let _ = media::agent_content_type(&headers);
+
     // A request for exactly the negotiated type gets the same type.
     if let Ok(media) = media::accept(&headers) {
         assert_eq!(media::accept(&accept_header(media.content_type())), Ok(media));
     }
+
     for streaming in [false, true] {
         if let Ok(body) = media::agent_accept(&headers, streaming) {
             let mut same = accept_header(body.content_type());

@@ -32,6 +32,7 @@ pub(crate) fn virtual_address(data: &[u8]) {
     let (Some(protocol), Some(framework), Some(value)) = (lines.next(), lines.next(), lines.next()) else {
         return;
     };
+
     let label = |key: &str| {
         let labels = vec![v1::Label { key: key.to_owned(), value: Some(value.to_owned()) }];
         Some(v1::Labels { labels })
@@ -43,6 +44,7 @@ pub(crate) fn virtual_address(data: &[u8]) {
         ..Default::default()
     };
     let discovery = v1::DiscoveryInfo { ports: Some(v1::Ports { ports: vec![port] }), ..Default::default() };
+
     for (port, index) in of_task(framework, Some(&discovery), label("vip_PORT0").as_ref()) {
         assert!(index == 0 && port.port > 0, "{port:?}");
         assert_eq!(VirtualName::from(port.name.to_string().as_str()), port.name);
