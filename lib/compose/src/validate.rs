@@ -34,6 +34,7 @@ pub(crate) fn validate(project: &Project, report: &mut Report) {
             error(container, format!("the service {other} has the same container_name"));
         }
     }
+
     for (section, resources) in project.resources() {
         for (name, resource) in resources.iter().filter(|(_, resource)| resource.tag != Tag::Invalid) {
             if let Some(message) = resource_error(section, resource) {
@@ -41,6 +42,7 @@ pub(crate) fn validate(project: &Project, report: &mut Report) {
             }
         }
     }
+
     check_cycles(&project.services, report);
 }
 
@@ -54,6 +56,7 @@ fn check_keys(service: &Node, error: &mut dyn FnMut(&Node, String)) {
     {
         error(mode, "network_mode and networks are mutually exclusive".to_owned());
     }
+
     for (key, path) in COUNTERPARTS {
         if let Some((value, _)) =
             service.get(key).zip(service.find(path)).filter(|(value, counterpart)| value != counterpart)
@@ -61,6 +64,7 @@ fn check_keys(service: &Node, error: &mut dyn FnMut(&Node, String)) {
             error(value, format!("{key} and {} differ; keep only one", path.join(".")));
         }
     }
+
     if let Some(replicas) = service.get("scale").or(service.find(&["deploy", "replicas"])) {
         match replicas.as_i64() {
             Some(..0) => error(replicas, "the number of replicas is negative".to_owned()),
@@ -89,6 +93,7 @@ fn check_references(project: &Project, service: &Node, error: &mut dyn FnMut(&No
             );
         }
     }
+
     for (name, dependency) in service.map("depends_on") {
         let is_disabled = project.disabled.contains(name);
         if is_disabled && dependency.flag("required") {
@@ -124,6 +129,7 @@ fn check_cycles(services: &Map, report: &mut Report) {
         if positions.contains_key(root.as_str()) {
             continue;
         }
+
         positions.insert(root, Some(0));
         let mut path = vec![(root.as_str(), service.map("depends_on"))];
         while !report.is_stopped()
@@ -134,6 +140,7 @@ fn check_cycles(services: &Map, report: &mut Report) {
                 path.pop();
                 continue;
             };
+
             match (positions.get(name), services.get(name)) {
                 (Some(Some(start)), _) => {
                     let names: Vec<&str> =

@@ -22,9 +22,11 @@ pub(crate) fn upgrade(document: &mut Node, report: &mut Report) {
     if !is_version_1(document) {
         return;
     }
+
     report.warn(
         document.at.problem("version 1 of the Compose format is obsolete; move the services under services:"),
     );
+
     let mut services = std::mem::take(document.make_map());
     services.retain(|name, _| !name.starts_with("x-"));
     for service in services.values_mut() {
@@ -34,6 +36,7 @@ pub(crate) fn upgrade(document: &mut Node, report: &mut Report) {
         if let Some(context) = service.entry_mut("build") {
             crate::short::wrap(context, "context");
         }
+
         for (old, parent, new) in [
             ("log_driver", "logging", "driver"),
             ("log_opt", "logging", "options"),
@@ -43,6 +46,7 @@ pub(crate) fn upgrade(document: &mut Node, report: &mut Report) {
                 service.or_insert(parent, Value::Null).make_map().insert(new.to_owned(), value);
             }
         }
+
         // Version 1 has no declarations of named volumes.
         for mount in service.list("volumes") {
             let source =
@@ -52,5 +56,6 @@ pub(crate) fn upgrade(document: &mut Node, report: &mut Report) {
             }
         }
     }
+
     document.set("services", Value::Map(services));
 }

@@ -112,6 +112,7 @@ impl<'a> Reader<'a> {
         if depth + aliased.map_or(0, height) > MAX_DEPTH {
             return self.fail(at, format!("values are nested more than {MAX_DEPTH} levels deep"));
         }
+
         if let Some(node) = aliased {
             if !self.report.spend(at, node.size()) {
                 return None;
@@ -122,6 +123,7 @@ impl<'a> Reader<'a> {
             // An anchor is recorded only once its value is complete.
             return self.fail(at, "an alias can't be used inside its own anchor".to_owned());
         }
+
         if !self.report.spend(at, NODE_SIZE) {
             return None;
         }
@@ -135,12 +137,14 @@ impl<'a> Reader<'a> {
                 self.mapping(depth)?
             }
         };
+
         let mut node = Node::new(at, value);
         match event.tag().filter(|tag| tag.is_custom()).map(YamlTag::suffix) {
             Some("reset") => node.clear(Tag::Reset),
             Some("override") => node.tag = Tag::Override,
             _ => {}
         }
+
         if let Some(id) = event.anchor_id() {
             if !self.report.spend(at, node.size()) {
                 return None;
@@ -169,6 +173,7 @@ impl<'a> Reader<'a> {
             if matches!(event, Event::MappingEnd { .. }) {
                 break;
             }
+
             let is_merge = matches!(event.scalar(), Some(("<<", ScalarStyle::Plain { .. })));
             // A scalar key keeps its text as written. A key with an anchor, or an alias, is read as a node.
             let key = match event.scalar() {
@@ -179,6 +184,7 @@ impl<'a> Reader<'a> {
                 return self
                     .fail(&at, "a key must be a string; quote a value that starts with { or [".to_owned());
             };
+
             let (event, _) = self.next()?;
             let node = self.node(event, &at, depth + 1)?;
             if !is_merge {
@@ -195,6 +201,7 @@ impl<'a> Reader<'a> {
                 merge_sources.push(node);
             }
         }
+
         // The mapping's own keys win over merged ones, and earlier merged mappings over later ones.
         for source in merge_sources {
             let Value::Map(entries) = source.value else {

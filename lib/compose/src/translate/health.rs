@@ -81,6 +81,7 @@ pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
         // Without information about the image, the deployed check stays as it is.
         return service.deployed()?.app()?.health_checks.items().first().cloned();
     }
+
     let check = service.node.get("healthcheck");
     if let Some(check) = check
         && own_test(service).is_empty()
@@ -89,12 +90,14 @@ pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
         service.warn(check, "healthcheck has no effect without a test, or a HEALTHCHECK in the image");
     }
     let command = test(service)?;
+
     let image = of_image(service).cloned().unwrap_or_default();
     let interval = setting_seconds(service, "interval", image.interval).unwrap_or(DEFAULT_INTERVAL);
     let timeout = setting_seconds(service, "timeout", image.timeout).unwrap_or(DEFAULT_INTERVAL);
     let start_interval =
         setting_seconds(service, "start_interval", image.start_interval).unwrap_or(DEFAULT_START_INTERVAL);
     let start_period = start_period(service).unwrap_or_default();
+
     let retries = match check.and_then(|check| check.get("retries")?.as_i64()) {
         Some(retries) if retries > 0 => retries,
         _ if image.retries > 0 => i64::from(image.retries),
@@ -102,6 +105,7 @@ pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
     };
     // Compose never kills an unhealthy container, but Swarm does.
     let max_failures = if is_written_for_swarm(service) { retries } else { 0 };
+
     Some(HealthCheck {
         protocol: "COMMAND".into(),
         command: command.into(),

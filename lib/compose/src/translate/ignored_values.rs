@@ -17,10 +17,12 @@ pub(super) fn check_service(service: &Service<'_>) {
     if service.is_job {
         check_job(service);
     }
+
     let values = node.map("environment").map(|(_, value)| value).chain(node.get("hostname"));
     for value in values.filter(|value| value.as_str().is_some_and(has_template)) {
         service.warn(value, "Swarm's templates such as {{.Task.Slot}} are not expanded");
     }
+
     for (option, item) in texts(node, "security_opt") {
         if let Some(("label", label)) = option.split_once(['=', ':'])
             && label != "disable"
@@ -29,6 +31,7 @@ pub(super) fn check_service(service: &Service<'_>) {
             service.note(item, &format!("security_opt {} has no effect: {reason}", quoted(option)));
         }
     }
+
     for (name, dependency) in node.map("depends_on") {
         let can_fail = dependency.text("condition") != Some("service_started");
         if can_fail && !dependency.flag("required") && service.context.project.services.contains_key(name) {

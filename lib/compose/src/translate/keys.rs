@@ -14,11 +14,13 @@ pub(super) fn check(service: &Service<'_>) {
     if !has_image && node.get("build").is_none() {
         service.refuse(node, "it needs image or build");
     }
+
     let reporter = Reporter::new(context, "service", service.name);
     // These two are checked only where they apply.
     for (key, value) in node.entries().filter(|(key, _)| !matches!(*key, "build" | "networks")) {
         reporter.check_entry(&SERVICE, "", key, value);
     }
+
     for item in node.list("volumes").iter().filter(|item| item.text("type") == Some("volume")) {
         if let Some((key, volume)) =
             item.text("source").and_then(|key| context.project.volumes.get_key_value(key))
@@ -27,6 +29,7 @@ pub(super) fn check(service: &Service<'_>) {
             ignored_values::check_volume(context, key, volume);
         }
     }
+
     for (kind, definitions, shape) in
         [("secret", &context.project.secrets, &SECRET), ("config", &context.project.configs, &CONFIG)]
     {
@@ -35,6 +38,7 @@ pub(super) fn check(service: &Service<'_>) {
             Reporter::new(context, kind, key).check_below(shape, "", definition);
         }
     }
+
     ignored_values::check_service(service);
 }
 

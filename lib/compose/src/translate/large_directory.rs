@@ -32,6 +32,7 @@ pub(super) fn describe(
     let deployed = images.find(|image| is_in(image, &repository)).cloned();
     let known_image = service.context.options.build.made.get(&repository).or(deployed.as_ref());
     let image = known_image.cloned().unwrap_or_else(|| format!("{repository}@{UNKNOWN_DIGEST}"));
+
     let mut except = secrets_in(service, payload.path);
     except.extend(covered.iter().map(PathBuf::from));
     // `.git` may contain credentials, and changes with each fetch.
@@ -40,6 +41,7 @@ pub(super) fn describe(
     if let Some(only) = &only {
         except = except.iter().map(|path| only.join(path)).collect();
     }
+
     LargeDirectory {
         object,
         service: service.name.to_owned(),

@@ -101,6 +101,7 @@ fn restart(service: &Service<'_>) -> Option<String> {
     let has_always_restarted =
         || service.deployed().is_some_and(|app| app.app().is_some() && app.label(RESTART_LABEL).is_none());
     let attempts = attempts.trim().parse::<u32>().ok();
+
     // An empty name means that the file sets no condition. Without a `restart_policy`, the default is `on-failure`.
     let condition = match name {
         "" if policy.is_some() => "always",
@@ -114,6 +115,7 @@ fn restart(service: &Service<'_>) -> Option<String> {
             return None;
         }
     };
+
     let max_attempts =
         policy.and_then(|policy| policy.get("max_attempts")?.as_i64()).or(attempts.map(i64::from));
     match max_attempts {

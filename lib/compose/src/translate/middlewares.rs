@@ -18,10 +18,12 @@ pub(super) fn share(workloads: &mut [Workload<'_>]) {
             shared.entry(name).or_default().push(definition);
         }
     }
+
     for workload in workloads {
         if workload.service.is_job || !is_traefik_enabled(&workload.labels) {
             continue;
         }
+
         let local = definitions(&workload.labels);
         let mut pending = listed_names(&workload.labels, is_router_list);
         let mut seen = BTreeSet::new();
@@ -29,6 +31,7 @@ pub(super) fn share(workloads: &mut [Workload<'_>]) {
             if !seen.insert(name.clone()) {
                 continue;
             }
+
             if let Some(definition) = local.get(&name) {
                 pending.extend(listed_names(definition, is_chain_list));
             } else if let Some([definition, others @ ..]) = shared.get(&name).map(Vec::as_slice) {

@@ -148,6 +148,7 @@ fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
     let sources = Sources::resolve(context, &services, is_literal);
     stack.mounts = Some(sources.record.clone());
     let mut storage = Storage::new(sources);
+
     // The index of a service is that of its object.
     let mut workloads: Vec<Workload<'_>> = services
         .values()
@@ -155,6 +156,7 @@ fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
         .map(|(index, service)| Workload::read(service, index, &services, &mut storage))
         .collect();
     middlewares::share(&mut workloads);
+
     for (index, workload) in workloads.iter().enumerate() {
         let service = workload.service;
         let [app, job] = ids(&stack.name, service.name);
@@ -162,6 +164,7 @@ fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
         if let Some(seconds) = health::start_period(service) {
             stack.start_periods.insert(id.clone(), seconds);
         }
+
         stack.objects.push(Object {
             kind,
             definition: workload.definition(&id),
@@ -170,6 +173,7 @@ fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
             one_shot: service.is_job && workload.replicas.count() > 0,
             location: service.node.at.clone(),
         });
+
         stack.awaited_health.insert(index, order::awaited_health(service));
         stack.large_directories.extend_from_slice(&workload.mounts.large);
         let fixed_ports = workload.ports.fixed();
@@ -179,6 +183,7 @@ fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
             location: at.clone(),
         }));
     }
+
     stack.builds = build::read_all(&services);
     stack.networks = separation::networks(&workloads, &stack.objects);
     stack.objects.extend(network::objects(context, &workloads));
@@ -187,6 +192,7 @@ fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
     stack.placement_sets = placement::sets(&workloads);
     let named_volumes = workloads.iter().flat_map(|workload| &workload.mounts.named);
     stack.volumes = named_volumes.map(|volume| (volume.path.clone(), volume.clone())).collect();
+
     stack.unlimited = resources::note(context, &workloads);
     stack.notes.extend(context.notes.take());
     (stack.secrets, stack.external_secrets) = storage.into_secrets();

@@ -81,6 +81,7 @@ impl Layout<'_> {
             };
             (mount.real.components().count(), rank, mount.is_absolute, !mount.is_writable, &mount.name)
         });
+
         let mut placed = Vec::new();
         for (index, mount) in order {
             let place = match &mount.kept {
@@ -91,6 +92,7 @@ impl Layout<'_> {
             };
             placed.push(Placed { index, mount, place });
         }
+
         placed.sort_by_key(|placed| placed.index);
         placed.into_iter().map(|placed| placed.place).collect()
     }
@@ -144,10 +146,12 @@ impl Layout<'_> {
         if (has_writer || mount.local == Local::Missing) && self.has_volume(mount) {
             return self.whole_volume(mount);
         }
+
         let sees_writes = self.sees_writes(mount);
         if sees_writes && let Some(place) = self.join_mount(mount, placed) {
             return place;
         }
+
         if mount.looks_like_host_path || (mount.is_absolute && sees_writes && mount.local != Local::File) {
             match mount.on_agents {
                 Some(HostPath::Present) => return MountPlace::Host,
@@ -157,12 +161,14 @@ impl Layout<'_> {
                 Some(_) => {}
             }
         }
+
         if sees_writes
             && !self.has_volume(mount)
             && let Some(place) = self.join_former_mount(mount)
         {
             return place;
         }
+
         let is_written_below = self.has_subpaths && sees_writes && !self.is_below_writer(mount);
         if has_writer || is_written_below { self.whole_volume(mount) } else { self.apart(mount) }
     }

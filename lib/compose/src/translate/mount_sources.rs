@@ -109,6 +109,7 @@ impl Sources {
         let facts = &context.options.mounts;
         let mut binds = mount_spelling::read(context.project);
         binds.retain(|bind| services.contains_key(bind.service));
+
         let mut sources = Sources::default();
         let mut inside = Vec::new();
         let mut candidates = Vec::new();
@@ -122,12 +123,14 @@ impl Sources {
                 note_other_spelling(service, bind, &binds);
             }
         }
+
         let has_subpaths = !facts.lacks_subpaths;
         let layout =
             Layout { stack: &context.stack, mounts: &candidates, volumes: &facts.volumes, has_subpaths };
         let places = inside.into_iter().zip(&candidates).zip(layout.decide());
         let all: Vec<Decided<'_>> =
             places.map(|((bind, mount), place)| Decided { bind, mount, place }).collect();
+
         for decided in &all {
             let service = &services[decided.bind.service];
             if decided.place == MountPlace::Host {
@@ -142,6 +145,7 @@ impl Sources {
             note_left_host_path(service, decided);
             note_separation(service, decided, &all);
         }
+
         sources.record = record(context, &all);
         sources
     }
@@ -217,18 +221,21 @@ fn candidate(
             is_same_name || (is_same_path && matches!(recorded.place, MountPlace::Volume { .. }))
         });
     let name = bind.name.clone().or_else(|| Some(recorded?.name.clone()))?;
+
     let kept = deployed_place(service, bind, &name, binds)
         .or_else(|| recorded_place(context, recorded?, bind))
         .or_else(|| unrecorded_place(context, bind));
     if bind.name.is_none() && kept.is_none() {
         return None;
     }
+
     let mut on_agents = facts.on_agents.get(&bind.host_path()).copied();
     if ignores_unreachable_agents(facts, bind) {
         on_agents = Some(HostPath::Missing);
     }
     let would_be_copied =
         bind.looks_like_host_path && on_agents.is_some_and(|found| found != HostPath::Present);
+
     Some(Candidate {
         is_literal: is_literal
             || !service.has(Behaviour::WritableFiles)
@@ -285,6 +292,7 @@ fn deployed_place(
             path == bind.spelled || (may_be_unrecorded && path.ends_with(name.trim_start_matches("./")));
         return (is_same && !bind.is_relative).then_some(MountPlace::Host);
     }
+
     let mut volumes =
         deployed.volumes().iter().filter(|volume| volume.container_path.as_str() == bind.target);
     let Some(external) = volumes.find_map(|volume| volume.external.get()) else {
@@ -298,6 +306,7 @@ fn deployed_place(
         let volume = volume_path(&service.context.stack, name);
         return (bind.local == Local::File).then_some(MountPlace::Volume { volume, subpath: String::new() });
     };
+
     let subpath = external.subpath().unwrap_or_default();
     let volume = format!("/{}", external.name.as_str());
     let top = if subpath.is_empty() { name } else { name.strip_suffix(subpath)?.strip_suffix('/')? };
@@ -506,10 +515,12 @@ fn note_separation(service: &Service<'_>, inner: &Decided<'_>, all: &[Decided<'_
         (!is_shared && !is_nested_alike).then_some((outer, rest))
     });
     let Some((outer, rest)) = separate.min_by_key(|(_, rest)| rest.components().count()) else { return };
+
     let context = service.context;
     if is_left_out_of_images(context.project, inner.bind, &inner.mount.name) {
         return;
     }
+
     let add_again = |decided: &Decided<'_>| {
         format!(
             "remove the mount of {} from {}, run `up`, and add it again",
@@ -548,6 +559,7 @@ fn note_separation(service: &Service<'_>, inner: &Decided<'_>, all: &[Decided<'_
             quoted(&inner.mount.name)
         ),
     };
+
     let upgrade =
         if context.options.mounts.lacks_subpaths { "first upgrade all servers and agents; " } else { "" };
     let message = format!(

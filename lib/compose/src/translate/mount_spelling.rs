@@ -86,6 +86,7 @@ pub(super) fn read(project: &Project) -> Vec<Bind<'_>> {
         .filter(|(_, node)| node.text("type") == Some("bind") && !node.flag("read_only"))
         .filter_map(|(_, node)| node.text("source").map(Path::new))
         .collect();
+
     let directory = &project.directory;
     let mut binds = Vec::new();
     for (service, node) in mounts() {
@@ -93,12 +94,14 @@ pub(super) fn read(project: &Project) -> Vec<Bind<'_>> {
         let is_device = node.text("type") == Some("volume");
         let is_relative = node.flag(RELATIVE);
         let is_written = written.contains(spelled.as_path());
+
         // Files and read-only directories are configuration, such as ${PWD}/nginx.conf, and are copied even if an agent
         // has them. A project in `/` is excluded, since every absolute path would be inside it.
         let is_config = !is_device
             && directory.parent().is_some()
             && spelled.starts_with(directory)
             && (spelled.is_file() || (spelled.is_dir() && !is_written));
+
         let climbs = spelled.components().any(|part| part == Component::ParentDir);
         let path = if climbs { clean(&spelled) } else { spelled.clone() };
         let local = Local::at(&path);
@@ -109,6 +112,7 @@ pub(super) fn read(project: &Project) -> Vec<Bind<'_>> {
         } else {
             name_in(directory, &path)
         };
+
         binds.push(Bind {
             service,
             node,

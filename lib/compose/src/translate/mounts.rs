@@ -123,8 +123,10 @@ pub(super) fn read(service: &Service<'_>, index: usize, replicas: Replicas, stor
     let reader = Reader::new(targets.clone(), &service.context.project.directory);
     let mut builder =
         Builder { service, index, storage, reader, replicas, targets, mounts: Mounts::default() };
+
     tmpfs().for_each(|((target, options), item)| builder.add_tmpfs(item, target, options));
     node.list("volumes").iter().for_each(|mount| builder.add_mount(mount));
+
     let project = service.context.project;
     for (key, directory, definitions) in
         [("configs", "", &project.configs), ("secrets", "/run/secrets", &project.secrets)]
@@ -140,6 +142,7 @@ pub(super) fn read(service: &Service<'_>, index: usize, replicas: Replicas, stor
             }
         }
     }
+
     builder.describe_copies();
     let declared = super::anonymous::of_image(service, &builder.mounts);
     builder.mounts.anonymous.extend(declared.into_iter().map(|target| (target, true)));
@@ -253,6 +256,7 @@ impl Builder<'_> {
             let advice = "mount the storage on the agents and use its absolute path, or use tmpfs";
             return context.refuse(options, &format!("volume {key}: driver_opts is not supported; {advice}"));
         }
+
         // Docker prefixes a volume's name with the project's. Here the stack's directory in the path does that instead.
         let origin = volume.text("name").unwrap_or(key);
         let name = if origin == format!("{}_{key}", context.project.name) { key } else { origin };
@@ -262,10 +266,12 @@ impl Builder<'_> {
         let volume =
             Volume { path, backup, external: volume.flag("external"), location: mount.node.at.clone() };
         self.check_volume_name(mount, &volume.path, origin);
+
         let mut external = external_of(&volume, subpath);
         if !copies_image_files {
             external.set_option("copy", false);
         }
+
         let is_deployed = self
             .service
             .deployed_volumes()
@@ -275,6 +281,7 @@ impl Builder<'_> {
             self.service
                 .refuse(mount.node, "a server or an agent is too old for subpath; upgrade all of them");
         }
+
         self.mounts.volumes.push(definition::Volume { external: external.into(), ..mount.volume() });
         self.mounts.named.push(volume);
     }
@@ -311,11 +318,13 @@ impl Builder<'_> {
         if mount.node.text("type") == Some("volume") {
             self.storage.sources.written.insert(source.to_owned());
         }
+
         if source.ends_with("docker.sock") || source.ends_with("podman.sock") {
             let message = "agents have no Docker socket; remove the mount, or the service if it manages containers. The \
                            gateway replaces Traefik and reads its labels";
             return self.service.refuse(mount.node, message);
         }
+
         if TIME_ZONE_FILES.contains(&&*text) {
             // Only some users can see whether agents allow this mount, so an apply by another user keeps a deployed one.
             let is_mounted =
@@ -333,6 +342,7 @@ impl Builder<'_> {
             self.mounts.has_host_path = true;
             self.add_propagation(mount);
         }
+
         self.mounts.volumes.push(definition::Volume { host_path: text[..].into(), ..mount.volume() });
     }
 }

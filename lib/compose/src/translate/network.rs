@@ -46,12 +46,14 @@ impl Network {
                 _ => service.warn(mode, "this network_mode has no effect: the service joins the stack's network"),
             }
         }
+
         let mut names = vec![context.options.network.clone().unwrap_or_else(|| context.network())];
         let mut with_subnets = Vec::new();
         for (key, _) in service.node.map("networks") {
             check_network(service, key);
             let Some(network) = context.project.networks.get(key) else { continue };
             let name = network.text("name").unwrap_or(key);
+
             if !network.flag("external") {
                 let ipam = network.get("ipam").unwrap_or(network);
                 match subnets::network(context, key) {
@@ -76,6 +78,7 @@ impl Network {
                 names.push(name.to_owned());
             }
         }
+
         Network::Overlay([with_subnets, names].concat())
     }
 
@@ -121,6 +124,7 @@ pub(super) fn static_addresses(
             .as_ref()
             .map(|overlay| overlay.name.as_str())
             .or(external.map(|declared| declared.text("name").unwrap_or(key)));
+
         match name.filter(|name| network.names().iter().any(|joined| joined == name)) {
             _ if !service.has(Behaviour::StaticAddresses) => service.warn_until_update(node, "ipv4_address"),
             _ if service.is_job || replicas == Replicas::Global => {
@@ -137,6 +141,7 @@ pub(super) fn static_addresses(
             },
         }
     }
+
     addresses
 }
 
@@ -164,6 +169,7 @@ pub(super) fn add_parameters(workload: &mut Workload<'_>) {
     if *network == Network::None {
         parameters.add("network", "none");
     }
+
     // Scaling must not change the definition, so Marathon adapts the names to each replica.
     let sets_names = if service.has(Behaviour::StableScaling) {
         *replicas != Replicas::Global
@@ -171,6 +177,7 @@ pub(super) fn add_parameters(workload: &mut Workload<'_>) {
         replicas.is_single()
     };
     add_hostname(service, network, sets_names, parameters);
+
     if network.is_overlay() {
         // Agents replace this domain by their resolver at 127.0.0.11.
         parameters.add("dns-search", &stack_domain(&service.context.stack));
@@ -179,6 +186,7 @@ pub(super) fn add_parameters(workload: &mut Workload<'_>) {
             aliases.iter().for_each(|alias| parameters.add("network-alias", alias));
         }
     }
+
     let keeps_root_domain = !network.is_overlay() || service.has(Behaviour::EmbeddedDns);
     for (domain, _) in texts(service.node, "dns_search") {
         if domain != "." || keeps_root_domain {
@@ -251,11 +259,13 @@ pub(super) fn objects(context: &Context<'_>, workloads: &[Workload<'_>]) -> Vec<
     let members: Vec<&Workload<'_>> =
         workloads.iter().filter(|workload| workload.network.is_overlay()).collect();
     check_addresses(&members);
+
     let default_network =
         NetworkDefinition { name: context.network().into(), ..NetworkDefinition::default() };
     let with_subnets = context.project.networks.keys().filter_map(|key| subnets::network(context, key)?.ok());
     let stack_network = context.options.network.is_none().then_some(default_network);
     let networks = stack_network.into_iter().chain(with_subnets.map(|network| subnets::definition(&network)));
+
     let object = |network: NetworkDefinition| {
         let id = network.name.text();
         let first_member = members.iter().find(|workload| workload.network.names().contains(&id))?;

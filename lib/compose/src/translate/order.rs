@@ -21,6 +21,7 @@ pub(super) fn services<'a>(context: &'a Context<'a>) -> Services<'a> {
     };
     let must_complete = awaited_with("service_completed_successfully");
     let must_be_healthy = awaited_with("service_healthy");
+
     let mut services = Services::new();
     for (name, node) in service_nodes {
         let behaviours = Behaviours::decide(name, context.options);
@@ -38,12 +39,14 @@ pub(super) fn services<'a>(context: &'a Context<'a>) -> Services<'a> {
             || runs_once(&service, must_be_healthy.contains(name.as_str()));
         services.insert(name.as_str(), service);
     }
+
     let links = service_nodes.values().flat_map(|node| texts(node, "links"));
     for (target, alias) in links.filter_map(|(link, _)| link.split_once(':')) {
         if let Some(service) = services.get_mut(target) {
             service.link_aliases.push(alias);
         }
     }
+
     check_ids(&services);
     set_phases(&mut services);
     services
@@ -55,10 +58,12 @@ fn runs_once(service: &Service<'_>, must_be_healthy: bool) -> bool {
     if node.find(&["deploy", "mode"]).and_then(Node::as_str) == Some("replicated-job") {
         return true;
     }
+
     let policy = node.find(&["deploy", "restart_policy", "condition"]).or(node.get("restart"));
     let Some(policy) = policy else { return false };
     let text = policy.as_str().unwrap_or_default();
     let never_restarts = matches!(text, "no" | "none");
+
     // The first format has no restart policies, so it treats a service that never restarts as a job. In later formats, such a
     // service stays a job only if it is deployed as one and has succeeded.
     let looks_like_job = never_restarts && !must_be_healthy && node.list("ports").is_empty();
@@ -69,6 +74,7 @@ fn runs_once(service: &Service<'_>, must_be_healthy: bool) -> bool {
                 .and_then(api::definition::Definition::job)
                 .is_some_and(|job| !job.last_success.as_str().is_empty());
     }
+
     if (never_restarts && !looks_like_job) || text.starts_with("on-failure") {
         service.warn(
             policy,
@@ -104,6 +110,7 @@ fn set_phases(services: &mut Services<'_>) {
             dependencies.map(|(name, _)| dependents.entry(name).or_default().push(service.name)).count();
         pending_dependencies.insert(service.name, count);
     }
+
     let mut ready: Vec<&str> =
         pending_dependencies.iter().filter(|(_, count)| **count == 0).map(|(name, _)| *name).collect();
     while let Some(name) = ready.pop() {

@@ -44,6 +44,7 @@ pub(super) fn read(service: &Service<'_>) -> Parameters {
     if node.get("entrypoint").is_some() {
         parameters.add("entrypoint", texts(node, "entrypoint").next().map_or("", |(program, _)| program));
     }
+
     for (key, parameter) in COPIED {
         let Some(value) = node.get(key).filter(|value| is_set(value)) else { continue };
         // Docker: a size of 0 means the default.
@@ -53,6 +54,7 @@ pub(super) fn read(service: &Service<'_>) -> Parameters {
         let items = if value.items().is_empty() { std::slice::from_ref(value) } else { value.items() };
         items.iter().for_each(|item| parameters.add(parameter, &scalar(item)));
     }
+
     for (name, limit) in node.map("ulimits") {
         // A single number is both the soft and the hard limit.
         let part = |key| scalar(limit.get(key).unwrap_or(limit));
@@ -61,6 +63,7 @@ pub(super) fn read(service: &Service<'_>) -> Parameters {
     for (name, value) in node.map("sysctls") {
         parameters.add("sysctl", &format!("{name}={}", scalar(value)));
     }
+
     if let Some(limit) = node.find(&["deploy", "resources", "limits", "pids"]) {
         parameters.add("pids-limit", &scalar(limit));
     }
@@ -71,11 +74,13 @@ pub(super) fn read(service: &Service<'_>) -> Parameters {
         Some(score) => parameters.add("oom-score-adj", &scalar(score)),
         None => {}
     }
+
     if service.has(Behaviour::Init)
         && let Some(init) = node.get("init").and_then(Node::as_bool)
     {
         parameters.add("init", &init.to_string());
     }
+
     add_devices(node, &mut parameters);
     add_isolation(service, &mut parameters);
     parameters
@@ -126,6 +131,7 @@ fn add_isolation(service: &Service<'_>, parameters: &mut Parameters) {
             ),
         }
     }
+
     for (option, item) in texts(node, "security_opt") {
         if option.starts_with("no-new-privileges")
             && option.ends_with("false")
@@ -133,6 +139,7 @@ fn add_isolation(service: &Service<'_>, parameters: &mut Parameters) {
         {
             service.warn(item, "no-new-privileges:false has no effect under a workload policy");
         }
+
         match option.split_once(['=', ':']).unwrap_or((option, "")) {
             ("no-new-privileges", _) | ("seccomp", "unconfined" | "socketcall") => {
                 parameters.add("security-opt", option);
@@ -142,6 +149,7 @@ fn add_isolation(service: &Service<'_>, parameters: &mut Parameters) {
             _ => service.warn(item, &format!("security_opt {} has no effect", quoted(option))),
         }
     }
+
     if let Some(runtime) = node.get("runtime")
         && !matches!(runtime.as_str(), Some("" | "runc" | "crun" | "nvidia"))
     {

@@ -55,6 +55,7 @@ fn describe(workloads: &[Workload<'_>], members: Vec<usize>) -> PlacementSet {
         PlacementSet { location: workloads[members[0]].service.node.at.clone(), ..PlacementSet::default() };
     let mut volumes = BTreeMap::new();
     let mut ports = BTreeMap::new();
+
     for workload in members.iter().map(|index| &workloads[*index]) {
         let service = workload.service;
         let count = if service.is_job { 1 } else { workload.replicas.count() };
@@ -66,6 +67,7 @@ fn describe(workloads: &[Workload<'_>], members: Vec<usize>) -> PlacementSet {
         for volume in &workload.mounts.named {
             volumes.entry(&volume.path).or_insert(volume);
         }
+
         if count > 0 {
             for (port, _) in workload.ports.fixed() {
                 // A port conflicts with another member's, or with the service's own further replicas.
@@ -79,6 +81,7 @@ fn describe(workloads: &[Workload<'_>], members: Vec<usize>) -> PlacementSet {
                 }
             }
         }
+
         if let Some(max_per_node) = service.node.find(&["deploy", "placement", "max_replicas_per_node"])
             && max_per_node.as_i64().is_some_and(|max_per_node| (1..count).contains(&max_per_node))
         {
@@ -88,6 +91,7 @@ fn describe(workloads: &[Workload<'_>], members: Vec<usize>) -> PlacementSet {
             );
         }
     }
+
     set.volumes = volumes.into_values().cloned().collect();
     set.ports = ports.into_keys().collect();
     PlacementSet { members, ..set }

@@ -75,6 +75,7 @@ impl Ports {
                 ports = translated;
             }
         }
+
         if !service.is_job && *network != Network::None {
             ports.add_ingress(service, labels);
         }
@@ -129,6 +130,7 @@ impl Ports {
             Ok(address) => address,
             Err(warning) => return Some(warning),
         };
+
         let requested = if options.dynamic_ports { "" } else { port.text("published").unwrap_or_default() };
         // 0 stands for any port.
         let first_port =
@@ -144,8 +146,10 @@ impl Ports {
                 Some(Publication { port: first_port, address: address.or(all_addresses) })
             }
         };
+
         let host = published.is_none().then_some(first_port);
         self.merge(Mapping { container, host, published, protocol, at: port.at.clone() });
+
         if published.is_some() && port.text("host_ip") == Some("::") {
             return Some(format!(
                 "port {container} is published on all IPv4 addresses instead of [::], since only IPv4 is supported"
@@ -180,14 +184,17 @@ impl Ports {
         if !is_traefik_enabled(labels) {
             return;
         }
+
         let is_stream = |key: &str| key.starts_with("traefik.tcp.") || key.starts_with("traefik.udp.");
         if let Some((_, label)) = traefik_labels.iter().find(|(key, _)| is_stream(key)) {
             service.warn(label, "Traefik's TCP and UDP routers have no effect; publish the port instead");
         }
+
         let http_labels = || traefik_labels.iter().filter(|(key, _)| !is_stream(key));
         let Some((_, rule)) = http_labels().find(|(key, _)| key.ends_with(".rule")) else { return };
         let port_labels = || http_labels().filter(|(key, _)| key.ends_with(".port"));
         let number = |value: &Node| value.as_str()?.trim().parse::<u16>().ok();
+
         // The port of a `redirectscheme` is not the container's. Beside a service's port it keeps its unused mapping,
         // so that deployed services stay unchanged.
         let names_port = port_labels()
@@ -200,6 +207,7 @@ impl Ports {
         } else {
             vec![implied_ingress_port(service, rule)]
         };
+
         // Each port is inserted at the front, so going backwards keeps their order.
         for container in ingress_ports.into_iter().take(MAX_PORTS).rev() {
             self.move_to_front(container, rule);

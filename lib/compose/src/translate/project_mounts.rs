@@ -61,6 +61,7 @@ impl Builder<'_> {
         if !exists && !self.check_missing_source(mount, source, &shown) {
             return;
         }
+
         let subpath = source.subpath.as_deref();
         let mut payload = Payload { path, shown: &shown, volume: source.volume.as_deref(), subpath };
         if path.is_file() && subpath.is_none() {
@@ -69,9 +70,11 @@ impl Builder<'_> {
             }
             payload.volume = None;
         }
+
         let file_count_before = self.mounts.files.len();
         self.reader.directories.clear();
         let is_large = exists && self.add_content(mount, payload, Access::default());
+
         if payload.volume.is_some() {
             self.add_project_volume(mount, source);
             if service.has(Behaviour::FileOwners) {
@@ -179,6 +182,7 @@ impl Builder<'_> {
             self.add_files(mount.node, shown, files, access);
             return false;
         }
+
         if self.mounts.large.len() == MAX_IMAGES {
             let limit = format!("a service can mount {MAX_IMAGES} large files and directories");
             service.refuse(
@@ -186,6 +190,7 @@ impl Builder<'_> {
                 &format!("failed to mount {shown}: {limit}; mount their parent directory"),
             );
         }
+
         // Agents copy the files below another mount of the same volume too.
         let parts = self.storage.sources.subpath_targets(service.name, payload.volume);
         let covered = below(&(&self.targets - &parts), mount.target);
@@ -195,6 +200,7 @@ impl Builder<'_> {
                 self.add_files(mount.node, shown, content, Access::default());
             }
         }
+
         let directory = large_directory::describe(service, self.index, mount, payload, &covered);
         if directory.deployed.is_none() {
             let readers =
@@ -202,6 +208,7 @@ impl Builder<'_> {
             service
                 .note(mount.node, &format!("{shown} is large, so it is stored as an image, which {readers}"));
         }
+
         let prefix = if directory.is_copied { SOURCE_PREFIX } else { "" };
         let volume = definition::Volume::at(&format!("{prefix}{}", mount.target), false);
         let image = directory.image.as_str();
@@ -234,6 +241,7 @@ impl Builder<'_> {
     fn keep_deployed_copy(&mut self, mount: Mount<'_>, source: &ProjectPath) {
         let service = self.service;
         let Some(deployed) = service.deployed() else { return };
+
         let target = mount.target;
         let staged = format!("{SOURCE_PREFIX}{target}");
         for volume in deployed.volumes() {
@@ -241,6 +249,7 @@ impl Builder<'_> {
             if mount_point != target && mount_point != staged {
                 continue;
             }
+
             if let Some(external) = volume.external.get() {
                 self.mounts
                     .volumes
@@ -257,16 +266,19 @@ impl Builder<'_> {
                     .push(definition::Volume { image, ..definition::Volume::at(mount_point, false) });
             }
         }
+
         let tmpfs_prefix = format!("{target}:mode=");
         let tmpfs = deployed.parameters().iter().filter(|parameter| {
             parameter.key.as_str() == "tmpfs" && parameter.value.as_str().starts_with(&tmpfs_prefix)
         });
         self.mounts.tmpfs.extend(tmpfs.map(|parameter| parameter.value.as_str().to_owned()));
+
         let copy = CopiedDirectory { except: below(&self.targets, target), ..CopiedDirectory::default() };
         let is_inside = |path: &str| path == target || copy.path_of(target, Path::new(path)).is_some();
         self.mounts.owners.extend(deployed.file_owners().into_iter().filter(|(path, _)| is_inside(path)));
         self.mounts.files.extend(deployed.secret_files().into_iter().filter(|(path, _)| is_inside(path)));
         self.mounts.copied.extend(deployed.copied_directories().remove_entry(target));
+
         service.note(
             mount.node,
             &format!("{} doesn't exist here, so the deployed copy stays", quoted(&source.name)),

@@ -102,6 +102,7 @@ fn gpus(service: &Service<'_>) -> i64 {
     if requests.is_empty() {
         requests.extend(node.get("runtime").filter(|runtime| runtime.as_str() == Some("nvidia")));
     }
+
     let count = |request: &Node| {
         if service.is_job {
             service.refuse(request, "a one-shot job can't have GPUs; use `tepui run --gpus`");

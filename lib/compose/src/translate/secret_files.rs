@@ -32,6 +32,7 @@ impl Builder<'_> {
         let mode =
             item.text("mode").and_then(|mode| u32::from_str_radix(mode, 8).ok()).map(|mode| mode & 0o777);
         let ids = ["uid", "gid"].map(|key| item.get(key));
+
         if !service.has(Behaviour::FileOwners) {
             let Some(id) = ids.into_iter().flatten().find(|id| id.as_str() != Some("0")) else {
                 return Access { mode, owner: None };
@@ -43,6 +44,7 @@ impl Builder<'_> {
                 owner: None,
             };
         }
+
         let [uid, gid] = ids.map(|id| {
             let text = scalar(id?);
             let number = text.trim().parse::<u32>().ok();
@@ -51,6 +53,7 @@ impl Builder<'_> {
             }
             number
         });
+
         // Docker: both default to 0.
         let owner =
             uid.or(gid).map(|_| Owner { is_fixed: true, ..Owner::new(uid.unwrap_or(0), gid.unwrap_or(0)) });
@@ -62,6 +65,7 @@ impl Builder<'_> {
         let context = self.service.context;
         let key = item.text("source").unwrap_or_default();
         let access = self.read_access(item);
+
         if definition.flag("external") {
             let path = format!("/{}/{}", context.stack, definition.text("name").unwrap_or(key));
             let reference = Reference { path: path.clone(), location: item.at.clone() };
@@ -71,12 +75,14 @@ impl Builder<'_> {
             self.mounts.files.insert(target.to_owned(), SecretFile { source: path, mode });
             return;
         }
+
         if let Some(file) = definition.text("file").map(Path::new) {
             let shown = quoted(&relative_path(file, &context.project.directory));
             let payload = Payload { path: file, shown: &shown, volume: None, subpath: None };
             self.add_content(Mount { node: item, target, is_writable: false }, payload, access);
             return;
         }
+
         let variable = definition.text("environment").unwrap_or_default();
         let text =
             definition.text("content").or(context.project.environment.get(variable).map(String::as_str));
@@ -120,6 +126,7 @@ impl Builder<'_> {
             Err(why) => return self.service.refuse(node, &format!("failed to mount {shown}: {why}")),
         };
         self.warn_of_skipped_links(node, shown);
+
         files.sort_by(|a, b| a.target.cmp(&b.target));
         for Content { target, bytes, is_executable, own_access } in files {
             // The entry is named after the last component of the mount point, without the suffix of a copied single file.
@@ -138,12 +145,14 @@ impl Builder<'_> {
                 users: vec![self.index],
                 location: node.at.clone(),
             });
+
             // An explicit `mode` wins over the file's own mode and owner, and those over the defaults.
             let keeps_access = self.service.has(Behaviour::FileOwners) && access.mode.is_none();
             let own_access = if keeps_access { own_access } else { None };
             let default_mode = if is_executable { 0o555 } else { 0o444 };
             let mode = access.mode.or(own_access.map(|(mode, _)| mode)).unwrap_or(default_mode);
             let mode = format!("{mode:04o}");
+
             self.mounts.owners.extend(
                 access.owner.or(own_access.map(|(_, owner)| owner)).map(|owner| (target.clone(), owner)),
             );
