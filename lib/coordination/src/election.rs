@@ -88,11 +88,13 @@ impl Election {
         candidates.sort_unstable();
         let has_own_node =
             self.own_node.as_ref().is_some_and(|node| candidates.iter().any(|c| c.name == *node));
+
         self.first = candidates.into_iter().next();
         // Another node is first now, so the leader is unknown until that node has been read.
         if self.leader.as_ref().map(|(node, _)| node) != self.first.as_ref() {
             self.leader = None;
         }
+
         if !has_own_node {
             self.own_node = None;
             return ElectionResult::Absent;

@@ -159,6 +159,7 @@ fn node(path: &str) -> Result<String, BadUrl> {
         let why = format!("the path must appear once, after the last server, but is '{shown}'");
         return Err(BadUrl(why.into()));
     }
+
     // ZooKeeper refuses control characters and these Unicode ranges in paths, and reserves `/zookeeper`.
     let is_valid_segment = |part: &str| {
         !part.is_empty()

@@ -85,6 +85,7 @@ impl FileStore {
             }
             Ok(database)
         };
+
         // redb panics on some damaged pages.
         let opened = std::panic::catch_unwind(verified).map_err(|_| lost("invalid pages".to_owned()))?;
         let database = opened.map_err(|error| match &error {
@@ -220,6 +221,7 @@ impl File {
             }
             Ok(output)
         };
+
         let allocated_before =
             (commit && self.has_reserve).then(|| reserved_room::allocated_bytes(&self.path));
         let outcome = run();
@@ -227,12 +229,14 @@ impl File {
             self.has_run_out_of_space.store(true, Ordering::Relaxed);
             *database = None;
         }
+
         // A commit may shrink the file, which frees its reserve. Some file systems can't reserve blocks.
         if let Some(allocated) = allocated_before
             && let Err(error) = reserved_room::reserve(&self.path, allocated)
         {
             tracing::debug!(path = %self.path.display(), %error, "failed to reserve room");
         }
+
         let doing = if commit { "write" } else { "read" };
         let failed =
             |source| FencedStoreError::File { doing, path: self.path.clone(), source: Box::new(source) };
@@ -306,12 +310,14 @@ impl File {
         let fenced = |why| FencedStoreError::Fenced { store: self.path.display().to_string(), why };
         let epoch =
             epoch.ok_or_else(|| fenced("this process has not acquired it, or the previous write failed"))?;
+
         let write_if_leader = |transaction: &WriteTransaction| {
             if transaction.open_table(META)?.get("epoch")?.map(|stored_epoch| stored_epoch.value())
                 != Some(epoch)
             {
                 return Ok(false);
             }
+
             let mut records = transaction.open_table(RECORDS)?;
             for change in changes {
                 match change {
@@ -321,6 +327,7 @@ impl File {
             }
             Ok(true)
         };
+
         if self.transaction(write_if_leader, true)? {
             Ok(())
         } else {

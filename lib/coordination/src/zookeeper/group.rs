@@ -172,6 +172,7 @@ impl<'a> Group<'a> {
         if result == ElectionResult::Absent {
             self.step_down("its znode was deleted");
         }
+
         if may_join {
             self.check_store().await?;
             if matches!(self.store_loss(), Some(StoreLoss::Replaced { .. })) {
@@ -183,6 +184,7 @@ impl<'a> Group<'a> {
                 result = self.list_candidates().await?;
             }
         }
+
         let mesos_master = self.mesos_masters.first();
         let is_behind = mesos_master
             .zip(self.election.own())
@@ -194,12 +196,14 @@ impl<'a> Group<'a> {
             }
             previous != *eligibility
         });
+
         if !self.publisher.is_blocked() {
             if self.store_loss().is_none() {
                 self.apply_result(result);
             }
             return Ok(());
         }
+
         self.step_down("a Mesos master is a candidate");
         // A node behind the Mesos master's means that both joined at the same time. Remove it, so that it doesn't become the
         // first when the Mesos master fails over.

@@ -320,10 +320,12 @@ async fn run_sessions(
                 last_error = None;
                 tracing::info!(ensemble = %url, session = %client.session_id(), "opened a ZooKeeper session");
                 status.set(Some(client.state_watcher()));
+
                 let session = Session::new(client, &url);
                 let ended = Group::new(session, &mut requests, &publisher, &mut former_node, guard.as_mut())
                     .run()
                     .await;
+
                 publisher.stand_by();
                 status.set(None);
                 let Some(error) = ended else { return };
@@ -341,6 +343,7 @@ async fn run_sessions(
                 }
             }
         }
+
         tokio::select! {
             () = tokio::time::sleep(RECONNECT_PAUSE) => {}
             // The [`ZooKeeper`] handle was dropped.

@@ -72,6 +72,7 @@ impl Session {
         if !self.has_credentials() {
             return Ok(false);
         }
+
         let current_acls = match self.client.get_acl(root).await {
             Err(Error::NoNode) => return Ok(true),
             other => other?.0,
@@ -82,6 +83,7 @@ impl Session {
         {
             return Ok(true);
         }
+
         let mut descendants = Vec::new();
         for shard in self.client.list_children(root).await? {
             let shard = format!("{root}/{shard}");
@@ -90,6 +92,7 @@ impl Session {
             descendants.push(shard);
         }
         let nodes = descendants.len() + 1;
+
         let protect = |path: String| async move { self.make_private(&path).await };
         let protected =
             stream::iter(descendants).map(protect).buffer_unordered(MAX_REQUESTS).try_collect::<Vec<()>>();
@@ -97,6 +100,7 @@ impl Session {
             Ok(_) => self.make_private(root).await,
             Err(error) => Err(error),
         };
+
         match protected {
             Ok(()) => {
                 tracing::info!(ensemble = %self.url, nodes, "only the users in --zk can read and change {root} from now on");

@@ -152,6 +152,7 @@ impl ZooKeeperStore {
         let head = self.head.take();
         let mut head = head
             .ok_or_else(|| self.fenced("this process has not acquired it, or the previous write failed"))?;
+
         let mut rest = changes;
         while !rest.is_empty() {
             let (batch, later) = rest.split_at(self.batch_len(rest));
@@ -170,6 +171,7 @@ impl ZooKeeperStore {
                     contents.push(Some((value.clone(), Vec::new())));
                 }
             }
+
             let add_batch = |transaction: &mut Transaction<'_>| {
                 for (change, content) in batch.iter().zip(contents) {
                     match content {
@@ -181,6 +183,7 @@ impl ZooKeeperStore {
             head = self.transaction(head, add_batch).await?;
             rest = later;
         }
+
         self.head = Some(head);
         Ok(())
     }
@@ -235,6 +238,7 @@ impl ZooKeeperStore {
         let head = previous.head.next();
         let mut transaction = Transaction::new(&self.root, &self.known);
         fill(&mut transaction);
+
         let version = loop {
             match transaction.commit(&self.session, &head, Some(previous.version.version)).await {
                 Ok(version) => break version,
@@ -252,6 +256,7 @@ impl ZooKeeperStore {
                 Err(TransactionError::Failed(source)) => return Err(self.error("write", &self.root, source)),
             }
         };
+
         let (epoch, serial, steps) = (head.epoch, head.serial, transaction.len());
         tracing::info!(epoch, serial, zxid = version.zxid, steps, "{} written", self.label);
         let changes = transaction.changes;

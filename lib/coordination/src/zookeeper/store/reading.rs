@@ -46,11 +46,13 @@ impl ZooKeeperStore {
             Err(Error::NoNode) => None,
             other => Some(other.map_err(|source| self.error("read", &parts_root, source))?),
         };
+
         let shards = self.children(&self.root).await?;
         let names = stream::iter(shards.clone()).map(|shard| self.names(shard)).buffer_unordered(MAX_READS);
         let names: Vec<Vec<String>> = names.try_collect().await?;
         let paths: Vec<String> = names.into_iter().flatten().collect();
         let nodes = self.find_all(paths).await?;
+
         let mut known = KnownNodes { shards: shards.into_iter().collect(), ..KnownNodes::default() };
         known.has_parts = parts.is_some();
         let mut unused_parts: BTreeSet<String> = parts.unwrap_or_default().into_iter().collect();
@@ -68,6 +70,7 @@ impl ZooKeeperStore {
                 FoundNode::Gone => {}
             }
         }
+
         unused_nodes.extend(unused_parts.iter().map(|part| part_path(&self.root, part)));
         Ok((records, known, unused_nodes))
     }

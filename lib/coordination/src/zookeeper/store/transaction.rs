@@ -181,12 +181,14 @@ impl<'a> Transaction<'a> {
             // Version -1 matches any, so this only requires that the node exists.
             writer.add_check_version(node, -1)?;
         }
+
         let options = CreateMode::Persistent.with_acls(session.record_acls());
         let content = serde_json::to_vec(head).unwrap_or_default();
         match expected_version {
             Some(_) => writer.add_set_data(self.root, &content, expected_version)?,
             None => writer.add_create(self.root, &content, &options)?,
         }
+
         for (index, op) in self.ops.iter().enumerate() {
             match op {
                 TransactionOp::Create(path, content) if is_reserved => {
@@ -199,6 +201,7 @@ impl<'a> Transaction<'a> {
                 TransactionOp::Delete(path) => writer.add_delete(path, None)?,
             }
         }
+
         match writer.commit().await {
             Ok(results) => match results.get(head_index) {
                 Some(MultiWriteResult::SetData { stat }) => Ok(HeadVersion::of(stat)),
