@@ -44,6 +44,7 @@ impl DirectoryWatch {
             state_file::load(&file).into_iter().for_each(|event| _ = sender.try_send(event));
             parts.spawn(state_file::keep_saved(file, directory.clone(), |tables| tables));
         }
+
         let is_connected = Arc::new(AtomicBool::default());
         let link = MasterLink {
             masters,
@@ -84,6 +85,7 @@ async fn publish(mut events: mpsc::Receiver<Event>, directory: watch::Sender<Dir
             }
             () = sleep_until(wakeup.unwrap_or(start)), if wakeup.is_some() => batch.push(Event::Timer),
         }
+
         // The state's clock begins at zero.
         let now = model::Instant::ZERO + start.elapsed();
         match apply(state, now, std::mem::take(&mut batch)).await {

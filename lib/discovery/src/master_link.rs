@@ -146,6 +146,7 @@ impl MasterLink {
                     why
                 }
             };
+
             if disconnected_at.elapsed() > LOG_DELAY && !logged_reasons.contains(&why) {
                 tracing::warn!(%master, why, "no connection to the master; serving the last known state");
                 logged_reasons.insert(why);
@@ -167,9 +168,11 @@ impl MasterLink {
         let timed_out = |_| format!("no state within {} seconds", SUBSCRIBE_TIMEOUT.as_secs());
         let outcome = timeout(SUBSCRIBE_TIMEOUT, work).await.map_err(timed_out)?;
         let (events, subscribed, info) = outcome.map_err(|error| error_chain(&error))?;
+
         let subscribed = subscribed.ok_or("the master's event stream did not start with its state")?;
         let leader =
             info.as_ref().and_then(messages::leader).ok_or("the master did not report its address")?;
+
         let state = subscribed.get_state.unwrap_or_default();
         let read = move || {
             let snapshot = messages::snapshot(&state);
@@ -180,10 +183,12 @@ impl MasterLink {
         };
         let read = background::spawn_blocking(read).await;
         let (state, frameworks, names) = read.map_err(|error| error.to_string())?;
+
         let heartbeat_seconds = subscribed.heartbeat_interval_seconds.unwrap_or(DEFAULT_HEARTBEAT).max(1.0);
         let event_timeout = Duration::try_from_secs_f64(heartbeat_seconds * MAX_MISSED_HEARTBEATS)
             .unwrap_or(SUBSCRIBE_TIMEOUT);
         let is_waiting = !state.recovered.is_empty();
+
         self.send(Event::Subscribed { leader, state }).await;
         let (virtual_names, poller) = self.poll_virtual_addresses(events.leader());
         // Sending can't fail: the poller lives as long as the connection.
@@ -212,6 +217,7 @@ impl MasterLink {
         let event_timeout = connection.event_timeout;
         let mut recovered = interval_at(Instant::now() + RECOVERED_INTERVAL, RECOVERED_INTERVAL);
         let mut last_event = Instant::now();
+
         loop {
             tokio::select! {
                 event = connection.events.next() => match event {

@@ -119,12 +119,14 @@ fn task(task: &v1::Task) -> (TaskKey, Task) {
     let ports = task.resources.iter().filter(|resource| resource.name == "ports");
     let ports = ports.flat_map(|resource| &resource.ranges).flat_map(|ranges| &ranges.range);
     let state = TaskState::from(task.state());
+
     let mut labels = labels(task.labels.as_ref());
     // If the path label is repeated, the first one must win: the master has checked only that one.
     let path =
         task.labels.iter().flat_map(|label_list| &label_list.labels).find(|label| label.key == PATH_LABEL);
     labels.extend(path.map(|label| (label.key.clone(), label.value().to_owned())));
     let published = labels.remove(ENDPOINT_LABEL).as_deref().and_then(Endpoint::from_label);
+
     let row = Task {
         published,
         name: task.name.clone(),

@@ -160,17 +160,20 @@ impl State {
             self.directory.agents.insert_arc(id.clone(), agent.clone());
             self.kept.insert(id.clone(), FormerTasks::default());
         }
+
         for (key, task) in former.tasks.iter() {
             let Some(agent_tasks) = self.kept.get_mut(&task.agent) else { continue };
             if self.directory.tasks.contains(key) {
                 continue;
             }
+
             agent_tasks.tasks.insert(key.clone());
             // The grace period is needed only if a kept task has a published endpoint to demote.
             if task.published.is_some() {
                 self.grace_end = Some(now + REREGISTRATION_GRACE);
             }
             self.directory.put_task(key.clone(), task.clone());
+
             let (framework_id, _) = key;
             if !self.directory.frameworks.contains(framework_id)
                 && let Some(framework) = former.frameworks.get(framework_id)
