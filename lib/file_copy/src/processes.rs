@@ -68,11 +68,13 @@ fn line(pid: u32, files: &ProcessFiles, clock: &Clock) -> Option<String> {
     if pid == 1 && files.cmdline.starts_with("tepui-init\0") {
         return None;
     }
+
     // The name is in parentheses and may contain any character, so it ends at the last `)`.
     let (name, fields) = files.stat.split_once('(')?.1.rsplit_once(')')?;
     let number = |index: usize| fields.split_whitespace().nth(index)?.parse::<u64>().ok();
     let ids = files.status.lines().find_map(|line| line.strip_prefix("Uid:"))?;
     let effective_uid = ids.split_whitespace().nth(1)?;
+
     let cpu_seconds = number(USER_TICKS)?.saturating_add(number(SYSTEM_TICKS)?) / TICKS_PER_SECOND;
     let age = clock.since_boot.saturating_sub(number(START_TICKS)? / TICKS_PER_SECOND);
     let start = clock.since_1970.saturating_sub(age) % DAY;
@@ -81,6 +83,7 @@ fn line(pid: u32, files: &ProcessFiles, clock: &Clock) -> Option<String> {
     } else {
         format!("{}d", age / DAY)
     };
+
     let terminal = match number(TERMINAL)? {
         device if device >> 8 == PTS_MAJOR => format!("pts/{}", device & 0xff),
         _ => "?".to_owned(),
@@ -89,6 +92,7 @@ fn line(pid: u32, files: &ProcessFiles, clock: &Clock) -> Option<String> {
         "" => format!("[{name}]"),
         arguments => arguments.to_owned(),
     };
+
     Some(format!(
         "{effective_uid}\t{pid}\t{}\t{}\t{start}\t{terminal}\t{:02}:{:02}:{:02}\t{}\n",
         number(PARENT)?,

@@ -36,6 +36,7 @@ pub fn receive(
     if matches!(scope, CopyScope::Whole(Some(name)) if name.as_bytes() != head.name) {
         return Err(damaged("its name is not the requested one"));
     }
+
     // The open directories, outermost first. One that existed before keeps its mode.
     let mut directories: Vec<(OwnedFd, Option<Head>)> = Vec::new();
     if scope == CopyScope::Content && head.kind == DIRECTORY && path.is_dir() {
@@ -50,6 +51,7 @@ pub fn receive(
             directories.push((open_dir(directory.as_fd(), name)?, Some(head)));
         }
     }
+
     while let Some((directory, _)) = directories.last() {
         let directory = directory.as_fd();
         let head = receiver.head()?;
@@ -60,6 +62,7 @@ pub fn receive(
             }
             continue;
         }
+
         receiver.entry(directory, &head.name, &head)?;
         if head.kind == DIRECTORY {
             let inner = open_dir(directory, &head.name)?;
@@ -69,6 +72,7 @@ pub fn receive(
             directories.push((inner, Some(head)));
         }
     }
+
     receiver.end()
 }
 

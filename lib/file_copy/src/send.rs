@@ -123,6 +123,7 @@ impl Sender<'_> {
             Err(Errno::NOENT) => return Ok(()),
             Err(errno) => return Err(on("read", path, &errno)),
         };
+
         match kind {
             FileType::Symlink => {
                 let target =
