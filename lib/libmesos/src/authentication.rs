@@ -77,6 +77,7 @@ impl Authentications {
         }
         let text = decode::<Text>(body)?.text;
         let reply = |name, text: &str| message(name, &Text { text: text.to_owned() });
+
         // Each message ends the attempt unless it is the expected one, so a challenge gets one response only.
         let attempt = self.attempts.remove(helper).filter(|attempt| now - attempt.started < ATTEMPT_TIMEOUT);
         let message = match (short_name(name), attempt) {
@@ -99,6 +100,7 @@ impl Authentications {
                         is_refusal: true,
                     });
                 };
+
                 self.logins.retain(|_, (_, since)| now - *since < LOGIN_TIMEOUT);
                 if self.logins.len() >= MAX_LOGINS {
                     return Err(format!(

@@ -34,6 +34,7 @@ impl FromExecutor {
             executor_id,
             ..Call::default()
         };
+
         let name = short_name(name);
         let call = match name {
             "RegisterExecutorMessage" => {
@@ -134,12 +135,14 @@ impl ToExecutor {
         if kind == event::Type::Shutdown {
             return Some(shutdown());
         }
+
         if let Some(subscribed) = event.subscribed {
             self.subscribed = Some(subscribed.into());
         }
         let event::Subscribed { executor_info, framework_info, agent_info, .. } =
             self.subscribed.as_deref()?;
         let (framework_id, agent_id) = (framework_info.id.clone()?, agent_info.id.clone()?);
+
         Some(match kind {
             event::Type::Subscribed => {
                 // Appending an encoded field to a protobuf message sets that field.
@@ -148,6 +151,7 @@ impl ToExecutor {
                     let reregistered = messages::ExecutorReregistered { agent_id, agent_info };
                     return Some(message("ExecutorReregisteredMessage", &reregistered));
                 }
+
                 let (executor_info, framework_info) = (encode_v1(executor_info), encode_v1(framework_info));
                 let registered = messages::ExecutorRegistered {
                     executor_info,

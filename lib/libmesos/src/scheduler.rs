@@ -119,6 +119,7 @@ pub fn from_event(event: Event, context: Context<'_>) -> Option<Message> {
         let pids = vec![context.message_receiver.unwrap_or(NO_PID).to_owned(); offers.len()];
         message(name, &messages::Offers { offers, pids })
     };
+
     Some(match event.r#type() {
         event::Type::Offers => {
             offers("ResourceOffersMessage", event.offers?.offers.iter().map(encode_v1).collect())
