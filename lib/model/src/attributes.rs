@@ -24,6 +24,7 @@ fn parse_attribute(part: &str) -> Result<v1::Attribute, String> {
     if name.is_empty() || value.is_empty() {
         return Err(syntax_error());
     }
+
     let mut attribute = v1::Attribute { name: name.to_owned(), ..Default::default() };
     if value.starts_with(['[', '{']) {
         // Ranges and sets have the syntax of resources, so the value is parsed as a resource with a dummy name.

@@ -259,6 +259,7 @@ impl NamedVolume {
         if let Some(subpath) = &self.subpath {
             parameter.push(v1::Parameter { key: SUBPATH_OPTION.to_owned(), value: subpath.clone() });
         }
+
         let docker = DockerVolume {
             driver: Some(DRIVER.to_owned()),
             name: self.name.clone(),
@@ -269,6 +270,7 @@ impl NamedVolume {
             docker_volume: Some(docker),
             ..Source::default()
         };
+
         v1::Volume {
             mode: mode.into(),
             container_path: container_path.to_owned(),

@@ -39,6 +39,7 @@ impl Role {
             let component = component.escape_default();
             Err(BadRole(format!("Role component '{component}' is invalid because it {why}")))
         };
+
         match name {
             "*" => return Ok(Role::star()),
             "" => return Err(BadRole("Role names cannot be the empty string".to_owned())),
@@ -48,6 +49,7 @@ impl Role {
             _ if name.contains("//") => return bad("cannot contain two adjacent slashes"),
             _ => {}
         }
+
         for (level, component) in name.split('/').enumerate() {
             match component {
                 _ if level == MAX_LEVELS => return bad(&format!("has more than {MAX_LEVELS} levels")),

@@ -86,6 +86,7 @@ pub fn of_task(
 ) -> Vec<(VirtualPort, usize)> {
     let ports = discovery.and_then(|discovery| discovery.ports.as_ref());
     let ports = ports.map(|ports| ports.ports.as_slice()).unwrap_or_default();
+
     let mut virtual_ports = Vec::new();
     for (index, port) in ports.iter().enumerate() {
         let texts = labels_of(port.labels.as_ref()).filter(|(key, _)| is_label(key)).map(|(_, text)| text);
@@ -95,6 +96,7 @@ pub fn of_task(
             }
         }
     }
+
     // The older form is a label of the task, such as `VIP_PORT0` = `tcp://11.1.2.3:80`.
     let from_task_labels = labels_of(labels).filter_map(|(key, text)| {
         let index =
@@ -109,6 +111,7 @@ pub fn of_task(
         Some((VirtualPort { name, port, is_udp }, index))
     });
     virtual_ports.extend(from_task_labels);
+
     // Two labels may name the same port.
     virtual_ports.sort_unstable();
     virtual_ports.dedup();

@@ -128,6 +128,7 @@ impl AuditFilter {
                     format!("'{name}' must be a duration such as 2h, or a time such as 2026-01-31T08:00:00Z")
                 }),
         };
+
         let limit = match text("limit")? {
             "" => Some(DEFAULT_LIMIT),
             text => text.parse().ok().filter(|limit| (1..=MAX_LIMIT).contains(limit)),
@@ -146,6 +147,7 @@ impl AuditFilter {
             },
             limit: limit.ok_or_else(|| format!("'limit' must be a number from 1 to {MAX_LIMIT}"))?,
         };
+
         if filter.path.split('/').any(|segment| [".", "..", "*"].contains(&segment)) {
             return Err("'path' must be a path such as /shop, which also covers all below it"
                 .to_owned()
@@ -194,12 +196,14 @@ impl AuditFilter {
         if !is_selected || entry.time < self.since || is_too_new {
             return None;
         }
+
         let paths = entry.affected_paths.take().unwrap_or_else(|| {
             entry.cluster_only = paths::is_team_deletion(&entry);
             paths::of(&entry)
         });
         let mut candidate = redact(AuditMatch { paths, entry, host: String::new() })?;
         candidate.paths.retain(|path| path != "/");
+
         let is_match = (self.user.is_empty() || candidate.entry.who.as_ref() == Some(&self.user))
             && (self.path.is_empty() || candidate.paths.iter().any(|path| paths::covers(&self.path, path)))
             && self.has_words(&candidate);
@@ -259,6 +263,7 @@ impl AuditResults {
             Ok(results) => results,
             Err(failure) => return self.add_missing(source, &failure.to_string()),
         };
+
         // An older version has ignored the filter, so it is applied here. Passing `Some` redacts nothing.
         if !results.is_filtered {
             let problem = if results.has_more {
@@ -277,9 +282,11 @@ impl AuditResults {
         if let Some(problem) = &results.problem {
             self.add_missing(source, problem);
         }
+
         for matched in results.entries.iter_mut().filter(|matched| matched.host.is_empty()) {
             matched.host.clone_from(&source.host);
         }
+
         self.entries.append(&mut results.entries);
         self.entries.sort_by(|a, b| b.entry.time.cmp(&a.entry.time));
         self.has_more |= results.has_more || self.entries.len() > filter.limit;

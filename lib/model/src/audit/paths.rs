@@ -78,11 +78,13 @@ fn of_target(entry: &AuditEntry) -> Vec<String> {
     if has_roles {
         return items(target).map(str::to_owned).collect();
     }
+
     if entry.action == "KILL" && entry.who.as_deref() == Some(SERVER) {
         // A task's id begins with the path of its app, with `_` for `/`.
         let app = |task: &str| Some(task.split_once(".instance-")?.0.replace('_', "/"));
         return items(target).filter_map(app).collect();
     }
+
     // Chronos' target is the name of a job, and its summary has the path.
     if url.is_none() || entry.server == "chronos" {
         return Vec::new();

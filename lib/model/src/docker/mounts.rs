@@ -50,6 +50,7 @@ pub(super) fn volume(text: &str) -> Option<Volume> {
             _ => return None,
         }
     }
+
     if container.is_empty() {
         return None;
     }
@@ -58,6 +59,7 @@ pub(super) fn volume(text: &str) -> Option<Volume> {
         named.copies = copies;
         return Some(named.to_wire(container, mode));
     }
+
     Some(Volume {
         mode: mode.into(),
         container_path: container.to_owned(),
@@ -92,10 +94,12 @@ pub(super) fn short_form(text: &str) -> Option<(&'static str, String)> {
     let mut source = None;
     let mut target = None;
     let mut options = Vec::new();
+
     // The short forms can't express a colon in a path.
     if text.contains(':') {
         return None;
     }
+
     for field in text.split(',').map(str::trim) {
         match field.split_once('=').unwrap_or((field, "")) {
             ("type", value) => kind = value,
@@ -110,6 +114,7 @@ pub(super) fn short_form(text: &str) -> Option<(&'static str, String)> {
             _ => return None,
         }
     }
+
     let options = if options.is_empty() { "rw".to_owned() } else { options.join(",") };
     // The source of a bind mount must be an absolute path, and that of a volume must be a name.
     match (kind, source) {

@@ -47,6 +47,7 @@ pub fn resolve_network(
         let first = infos.drain(..).next().unwrap_or_default();
         infos.push(v1::NetworkInfo { name: Some(name), ..first });
     }
+
     // Mesos uses a network's name only in mode USER. Here the name also applies if no mode is set.
     let uses_names = docker.network.is_none() || docker.network() == Network::User;
     if uses_names
@@ -56,6 +57,7 @@ pub fn resolve_network(
     {
         docker.set_network(mode);
     }
+
     // Remove the network names that the mode doesn't use. `None` means that no mode is set.
     match docker.network.map(|_| docker.network()) {
         None | Some(Network::User) => {}

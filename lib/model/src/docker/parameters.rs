@@ -296,6 +296,7 @@ impl Parameters {
             let is_private = matches!(value, "" | "private" | "shareable");
             parameter.expect((is_private || value == "host").then_some(!is_private), "host or private")
         };
+
         match name {
             "cap-drop" if value.eq_ignore_ascii_case("all") => self.drops_all_capabilities = true,
             "cap-drop" => {
@@ -362,6 +363,7 @@ impl Parameters {
         let names = &mut self.names;
         let address =
             || parameter.expect(parameter.value.parse::<IpAddr>().ok(), "an address such as 10.0.0.5");
+
         match name {
             "network" | "net" => {
                 let network = values::word(parameter.value).filter(|name| !name.contains(':'));

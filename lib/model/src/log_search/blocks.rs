@@ -78,6 +78,7 @@ pub(super) fn walk_back(
         if block.data.is_empty() {
             break;
         }
+
         // The budget applies only after some progress, so that repeated searches always advance.
         if scanned > 0 && scanned >= budget.bytes {
             return Ok(Some(Stop { offset: end, limit: Limit::Bytes }));
@@ -85,6 +86,7 @@ pub(super) fn walk_back(
         if scanned > 0 && (budget.is_late)() {
             return Ok(Some(Stop { offset: end, limit: Limit::Time }));
         }
+
         let is_first_block = block.data.len() < BLOCK_SIZE || block.offset == range.start;
         let mut rest = block.data.as_slice();
         // The last byte is skipped, since it may be the newline that ends the line itself.
@@ -95,11 +97,13 @@ pub(super) fn walk_back(
                 // The next block ends with this line, and probably has all of it.
                 break;
             }
+
             let start = newline.map_or(0, |at| at + 1);
             let offset = block.offset + start as u64;
             if !visit(Piece { offset, data: &rest[start..], has_start, has_end }) {
                 return Ok(Some(Stop { offset: block.offset + rest.len() as u64, limit: Limit::Lines }));
             }
+
             has_end = has_start;
             if !has_start {
                 // The line is longer than a block. Its next piece overlaps this one, so no match is split.
@@ -108,6 +112,7 @@ pub(super) fn walk_back(
             }
             rest = &rest[..start];
         }
+
         scanned += (block.data.len() - rest.len()) as u64;
         end = block.offset + rest.len() as u64;
     }

@@ -216,6 +216,7 @@ impl LogSearch {
         let mut is_collected = false;
         let mut oldest_offset = end;
         let mut buffer = String::new();
+
         let budget = Budget { bytes: self.bytes, is_late };
         let stop = walk_back(file, self.range.start..end, &budget, &mut |piece| {
             oldest_offset = piece.offset;
@@ -227,12 +228,14 @@ impl LogSearch {
                     return true;
                 }
             }
+
             let is_full = collector.match_count >= self.lines
                 || collector.line_count() >= MAX_LINES
                 || collector.size >= MAX_RESULT_SIZE;
             if is_full && !collector.needs_context() && !continues_line {
                 return false;
             }
+
             let text = String::from_utf8_lossy(piece.data);
             let text = text.trim_end_matches(['\r', '\n']);
             has_matched = self.pattern.find(text, &mut buffer).is_some();
@@ -251,6 +254,7 @@ impl LogSearch {
             }
             true
         })?;
+
         let removed = if stop.is_none() { oldest_offset.saturating_sub(self.range.start) } else { 0 };
         let has_context = !self.context.is_empty();
         Ok(Matches { lines: collector.into_lines(), end, stop, removed, has_context, has_until: false })

@@ -102,6 +102,7 @@ fn for_each_visible(line: &str, mut emit: impl FnMut(char)) {
         /// In a control string, such as a window title or the address of a link.
         ControlString,
     }
+
     let mut state = State::Text;
     for c in line.chars() {
         state = match (state, c) {

@@ -139,6 +139,7 @@ pub fn check(interfaces: &[WantedInterface], existing: &Networks) -> Result<(), 
         .into());
     }
     check_interfaces(&interface_names(interfaces))?;
+
     let mut joined: Vec<(&str, Option<Subnet>)> = Vec::new();
     for interface in interfaces {
         let name = interface.network.as_str();
@@ -149,6 +150,7 @@ pub fn check(interfaces: &[WantedInterface], existing: &Networks) -> Result<(), 
         if joined.iter().any(|(other, _)| *other == name) {
             return Err(format!("a container can have only one interface in network '{name}'").into());
         }
+
         let subnet = network.map(|network| network.subnet.parse::<Subnet>()).transpose()?;
         let overlaps = |other: &Option<Subnet>| subnet.zip(*other).is_some_and(|(a, b)| a.overlaps(b));
         if let Some((other, _)) = joined.iter().find(|(_, other)| overlaps(other)) {
@@ -157,6 +159,7 @@ pub fn check(interfaces: &[WantedInterface], existing: &Networks) -> Result<(), 
             )
             .into());
         }
+
         if let (Some(network), Some(subnet), Some(address)) = (network, subnet, &interface.address) {
             check_address(address, network, subnet)?;
         }

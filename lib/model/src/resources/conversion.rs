@@ -81,6 +81,7 @@ fn steps(operation: &Operation, mut resources: Vec<Resource>) -> Vec<Conversion>
     let with_size =
         |volume: &Resource, size: Milli| Resource { amount: Amount::Scalar(size), ..volume.clone() };
     let reserve = operation.reserve.as_ref().filter(|reserve| !reserve.source.is_empty());
+
     match (operation.r#type(), reserve, resources.as_slice()) {
         (Type::Reserve, Some(reserve), _) => {
             let source = resources.split_off(reserve.resources.len());

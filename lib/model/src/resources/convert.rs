@@ -108,6 +108,7 @@ impl Resource {
         if message.shared.is_some() && (!persistent || message.revocable.is_some()) {
             return Err(BadResource::Shared(name.to_owned()));
         }
+
         let reservations =
             reservations(message).map_err(|why| BadResource::Reservation(name.to_owned(), why))?;
         let allocated_to = message
@@ -117,6 +118,7 @@ impl Resource {
             .map(Role::new)
             .transpose()
             .map_err(|bad| BadResource::Reservation(name.to_owned(), bad.to_string()))?;
+
         let kind = ResourceKind {
             reservations,
             disk: message.disk.clone(),
@@ -146,6 +148,7 @@ impl Resource {
                 message.set = Some(Set { item: items.iter().cloned().collect() });
             }
         }
+
         let kind = &self.kind;
         message.reservations = kind.reservations.iter().map(Reservation::to_wire).collect();
         message.disk.clone_from(&kind.disk);
@@ -261,6 +264,7 @@ fn parse_reservations(messages: &[ReservationInfo]) -> Result<Vec<Reservation>, 
     if messages.len() > 64 {
         return Err("more than 64 reservations".to_owned());
     }
+
     let mut stack: Vec<Reservation> = Vec::with_capacity(messages.len());
     for message in messages {
         let dynamic = match message.r#type.and_then(|t| reservation_info::Type::try_from(t).ok()) {
@@ -271,6 +275,7 @@ fn parse_reservations(messages: &[ReservationInfo]) -> Result<Vec<Reservation>, 
             }
             _ => return Err("a reservation without a type".to_owned()),
         };
+
         let role = Role::new(message.role.as_deref().unwrap_or("")).map_err(|bad| bad.to_string())?;
         if role == Role::star() {
             return Err("role '*' can't be reserved".to_owned());
@@ -278,6 +283,7 @@ fn parse_reservations(messages: &[ReservationInfo]) -> Result<Vec<Reservation>, 
         if stack.last().is_some_and(|outer| !role.is_below(&outer.role)) {
             return Err(format!("'{role}' does not refine the reservation before it"));
         }
+
         stack.push(Reservation {
             dynamic,
             role,

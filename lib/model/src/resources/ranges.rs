@@ -63,6 +63,7 @@ impl Ranges {
                 if cut_begin > end {
                     break;
                 }
+
                 if cut_begin > begin {
                     remaining.push((begin, cut_begin - 1));
                 }
@@ -74,10 +75,12 @@ impl Ranges {
                 begin = cut_end + 1;
                 cuts.next();
             }
+
             if has_tail {
                 remaining.push((begin, end));
             }
         }
+
         self.0 = remaining;
     }
 

@@ -109,6 +109,7 @@ fn reservations(message: &v1::Resource) -> Result<(), String> {
             return Err("Invalid reservation: role \"*\" cannot be reserved".to_owned());
         }
     }
+
     for (info, pair) in message.reservations.iter().skip(1).zip(roles.windows(2)) {
         if info.r#type() == ReservationType::Static {
             return Err("Invalid refined reservation: A refined reservation cannot be STATIC".to_owned());

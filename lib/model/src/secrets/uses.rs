@@ -32,6 +32,7 @@ impl SecretUse {
             reference: Some(v1::secret::Reference { name: self.source.clone(), key: None }),
             value: None,
         });
+
         match &self.target {
             SecretTarget::Variable(name) => {
                 let environment = task.command.get_or_insert_default().environment.get_or_insert_default();
@@ -70,6 +71,7 @@ impl SecretUse {
                         v1::Image { r#type: v1::image::Type::Docker.into(), docker, ..Default::default() };
                     container.mesos.get_or_insert_default().image.get_or_insert(image);
                 }
+
                 let image = container.mesos.as_mut().and_then(|mesos| mesos.image.as_mut());
                 if let Some(docker) = image.and_then(|image| image.docker.as_mut()) {
                     docker.config = secret;

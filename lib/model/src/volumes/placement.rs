@@ -232,15 +232,18 @@ impl VolumeMap {
                 (Some(_), None) => {}
             }
         }
+
         for agent in &self.context.low_on_disk {
             if !self.has_data_on(demand, agent) {
                 common.except.entry(agent.clone()).or_insert(Obstacle::DiskFull);
             }
         }
+
         let Some(only) = &common.only else { return Ok(common) };
         if only.is_empty() {
             return Err(Obstacle::Scattered(locations.join(", ")));
         }
+
         let is_unused = |path: &&String| self.copies(path).iter().all(|copy| copy.workloads.is_empty());
         // The choice is a guess if there are more candidate agents than needed, and no workload has used any of the copies.
         let is_guess = demand.terms.copies.is_some_and(|needed| only.len() > needed)
@@ -306,11 +309,13 @@ impl VolumeMap {
         except.extend(
             copies.iter().filter_map(|copy| Some((copy.agent_id.clone(), self.find_operation(copy)?))),
         );
+
         // Any agent will do if the workload has a copy on each, or if the volume neither exists nor may be created.
         let needed = match demand.terms.copies {
             Some(needed) if creates || !copies.is_empty() => needed,
             _ => return Ok(Placement { only: None, except }),
         };
+
         let allowed = || copies.iter().filter(|copy| !demand.terms.excluded.contains(&copy.agent_id));
         let is_shared = |copy: &VolumeRecord| !copy.workloads.is_empty() && copy.origin != Origin::PerHost;
         // Widen the candidates until there are enough: this workload's copies, then shared ones, then all allowed ones.
@@ -324,6 +329,7 @@ impl VolumeMap {
         if let Some(obstacle) = candidates.iter().find_map(|copy| self.find_hold(copy)) {
             return Err(obstacle);
         }
+
         // Copies on excluded agents count here too, so that a constraint never makes a workload start with an empty volume.
         let may_create = creates
             && copies.iter().filter(|copy| demand.has_used(copy)).count() < needed
@@ -334,11 +340,13 @@ impl VolumeMap {
             }
             return Ok(Placement { only: None, except });
         }
+
         let usable = candidates.iter().filter(|copy| !copy.is_lost() && !except.contains_key(&copy.agent_id));
         let only: BTreeMap<_, _> = usable.map(|copy| (copy.agent_id.clone(), copy.host.clone())).collect();
         if !only.is_empty() {
             return Ok(Placement { only: Some(only), except });
         }
+
         let path = path.to_owned();
         Err(match (candidates.first(), &self.context.unlisted) {
             (Some(copy), _) => except.get(&copy.agent_id).cloned().unwrap_or_else(|| lost(copy)),

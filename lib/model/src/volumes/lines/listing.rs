@@ -158,6 +158,7 @@ impl<'a> Listing<'a> {
         backups.sort_by_key(|snapshot| self.standing(snapshot) != Standing::Partial);
         let names: BTreeSet<&VolumeRef> =
             backups.iter().copied().filter_map(|snapshot| snapshot.volume.as_ref()).collect();
+
         let mut copies = BTreeSet::new();
         let mut statuses = Vec::new();
         for Snapshot { backup, volume, is_idle, former_names, .. } in backups.into_iter().rev() {
@@ -238,6 +239,7 @@ impl<'a> Listing<'a> {
             let is_among_last = newer_count < retention.last.max(1);
             let is_last_of_day = days.len() < retention.daily && !days.contains(&day);
             let is_kept = is_among_last || is_last_of_day || now_ms - time_ms < retention.within_ms;
+
             if self.standing(snapshot) == Standing::Complete {
                 newer_count += 1;
                 days.insert(day);

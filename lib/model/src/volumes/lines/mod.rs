@@ -198,6 +198,7 @@ impl Line {
         if std::mem::take(&mut self.may_have_sibling) {
             self.is_undecided |= self.has_later_sibling(lines);
         }
+
         let find = |id: &str| lines.iter().find(|line| line.id == id);
         // How far each ancestor had come according to its child. That wins over how far it has come by now.
         let mut inherited: BTreeMap<&str, &Reach> = BTreeMap::new();
@@ -206,12 +207,14 @@ impl Line {
             reach.extend(inherited.cloned().unwrap_or_default());
             Some(reach)
         };
+
         for ancestor in self.ancestors.iter_mut().filter(|ancestor| ancestor.reach.is_none()) {
             ancestor.reach = reach_of(&ancestor.id, inherited.get(ancestor.id.as_str()).copied());
             for (id, reach) in find(&ancestor.id).into_iter().flat_map(|line| &line.ancestors) {
                 inherited.entry(id).or_insert(reach);
             }
         }
+
         let is_joined = self.ancestors.iter().any(|ancestor| ancestor.is_joined);
         for (id, reach) in inherited {
             if id != self.id && self.ancestor(id).is_none() && self.ancestors.len() < MAX_ANCESTORS {
@@ -244,12 +247,14 @@ impl Line {
         if tagged.iter().any(|line| line.id == self.id) {
             return;
         }
+
         if tagged.iter().any(|line| self.ancestor(&line.id).is_some()) {
             // What is known about the ancestors came from another target.
             self.ancestors.iter_mut().for_each(|ancestor| ancestor.reach = None);
             self.may_have_sibling = true;
             return;
         }
+
         let has_untagged = lines.iter().any(|line| line.id == UNTAGGED);
         if has_untagged && self.ancestor(UNTAGGED).is_none() {
             self.ancestors.push(Ancestor::unread(UNTAGGED, true));

@@ -103,6 +103,7 @@ impl Entry {
             let (role, name) = text.split_once(' ')?;
             Some(VolumeRef { role: role.to_owned(), name: name.to_owned() })
         };
+
         let backup = Backup {
             id: self.id.clone(),
             time_ms: self.number("time").or_else(|| self.restic_time_ms()).unwrap_or_default(),
@@ -116,6 +117,7 @@ impl Entry {
             replaces: self.values("replaces").collect(),
             ..Backup::default()
         };
+
         Snapshot {
             backup,
             volume: self.value("role").zip(self.value("volume")).map(|(role, name)| VolumeRef { role, name }),
@@ -164,12 +166,14 @@ impl Snapshot {
                     .map(|former| tag("former", format!("{} {}", former.role, former.name))),
             );
         }
+
         if let Some(SetPart { number, size }) = &self.part {
             tags.extend([tag("set", &backup.set), tag("part", format!("{number}/{size}"))]);
         }
         if let Some(order) = backup.order {
             tags.extend([tag("order", order), tag("time", backup.time_ms)]);
         }
+
         if !backup.line.is_empty() {
             tags.extend([tag("line", &backup.line), tag("began", self.line_began), tag("host", &self.host)]);
         }
@@ -179,6 +183,7 @@ impl Snapshot {
         }
         tags.extend(self.completed_sets.iter().map(|set| tag("completed", set)));
         tags.extend(self.repository.iter().map(|name| tag("repository", name)));
+
         format!("--tag={}", tags.join(","))
     }
 }
