@@ -132,6 +132,7 @@ impl NameHolders {
         if name.kind == Kind::Host && name.name == "*" {
             return self.holders.iter().filter(|(held, _)| held.kind == Kind::Host).collect();
         }
+
         // A new name takes requests from the most specific name that covers it, and can get requests for the names it covers.
         let mut affected = Vec::new();
         for candidate in [name.clone()].into_iter().chain(name.on_wildcards()) {
@@ -142,6 +143,7 @@ impl NameHolders {
                 break;
             }
         }
+
         // A wildcard takes all free names below a domain, so the nearest domain in use decides, unless a wildcard for it does.
         for domain in name.domains() {
             let wildcard = Claim { kind: Kind::Host, name: format!("*.{}", domain.name) };

@@ -79,6 +79,7 @@ impl BasicAuth {
                     .to_owned(),
             );
         }
+
         for &(key, value) in fields {
             match key {
                 _ if value.is_empty() => {}
@@ -92,6 +93,7 @@ impl BasicAuth {
                 _ => return Err(format!("basicauth.{} is not supported", key.escape_default())),
             }
         }
+
         if login.users.is_empty() {
             return Err("basicauth needs users, such as the output of `htpasswd -nB NAME`".to_owned());
         }
@@ -133,6 +135,7 @@ fn check_hash(hash: &str) -> Result<(), String> {
     if hash.contains("$$") {
         return Err("the hash has $$; double each $ only in a Compose file, and only once".to_owned());
     }
+
     let damaged = || {
         "the hash is incomplete or of an unknown kind; make it with `htpasswd -nB NAME`, and write each $ as $$ \
          in a Compose file"
@@ -140,10 +143,12 @@ fn check_hash(hash: &str) -> Result<(), String> {
     };
     let (kind, rest) = HashKind::split(hash).ok_or_else(damaged)?;
     let fields: Vec<&str> = rest.split('$').collect();
+
     let is_encoded = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || c == '.' || c == '/');
     let is_salted = |salt: &str, max_salt: usize, digest: &str, length: usize| {
         salt.len() <= max_salt && is_encoded(salt) && digest.len() == length && is_encoded(digest)
     };
+
     let is_whole = match (kind, fields.as_slice()) {
         (HashKind::Apr1 | HashKind::Md5Crypt, [salt, digest]) => is_salted(salt, 8, digest, 22),
         (HashKind::Bcrypt, [cost, digest]) if cost.len() == 2 => {

@@ -73,6 +73,7 @@ impl Compression {
                 _ => return Err(format!("compress has no option '{}'", key.escape_default())),
             }
         }
+
         if !options.excluded.is_empty() && !options.included.is_empty() {
             return Err("it has both excludedContentTypes and includedContentTypes".to_owned());
         }
@@ -103,6 +104,7 @@ impl Compression {
         let Some(accepted) = accepted else { return self.default_encoding };
         let weight = |name: &str| quality(accepted, name).unwrap_or(0.0);
         let for_wildcard = self.default_encoding.or_else(|| self.offered().first().copied())?;
+
         // Among equal weights the wildcard wins, then the order of the options, and last `identity`.
         let mut chosen = for_wildcard;
         let mut chosen_weight = if quality(accepted, chosen.name()) == Some(0.0) { 0.0 } else { weight("*") };
@@ -115,6 +117,7 @@ impl Compression {
         if chosen_weight <= 0.0 || weight("identity") > chosen_weight {
             return None;
         }
+
         // Traefik 3.7.1, unlike its manual: by default, zstd wins over gzip, and `*` alone doesn't select gzip.
         if chosen == Encoding::Gzip && self.encodings.is_empty() {
             if weight("zstd") > 0.0 && weight("zstd") >= weight("gzip") {

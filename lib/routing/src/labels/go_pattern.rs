@@ -43,6 +43,7 @@ fn has_foreign_flag(text: &str) -> bool {
 fn copy_class<'a>(class: &'a str, translated: &mut String) -> &'a str {
     let mut rest = class.strip_prefix('^').unwrap_or(class);
     translated.push_str(if class.starts_with('^') { "[^" } else { "[" });
+
     // The first item may be a `]`.
     while !rest.is_empty() {
         if let Some((name, after)) = rest.strip_prefix("[:").and_then(|text| text.split_once(":]"))
@@ -61,6 +62,7 @@ fn copy_class<'a>(class: &'a str, translated: &mut String) -> &'a str {
                 rest = copy_item(end, translated);
             }
         }
+
         if let Some(after) = rest.strip_prefix(']') {
             translated.push(']');
             return after;

@@ -115,11 +115,13 @@ fn edit_header(
     if is_request && is_set && is_scheme {
         return header_edit::add(&mut options.request_headers, name, "").map(|()| true);
     }
+
     let is_conditional = arguments.iter().any(|word| matches!(*word, "if" | "unless"));
     // Such a line is not applied. That is safe for a response, and for a header that the gateway sets itself.
     if is_conditional || (!is_set && !arguments.is_empty()) {
         return Ok(!is_request || header_edit::is_managed(name));
     }
+
     let value = arguments.join(" ").replace("\\ ", " ");
     let is_computed = value.contains(['%', '{']);
     match (is_request, is_computed) {

@@ -179,6 +179,7 @@ fn options(port: &PortLabels<'_>) -> Result<RouteOptions, Problem> {
     if !mode.eq_ignore_ascii_case("tcp") && !mode.eq_ignore_ascii_case("http") {
         return Err(port.problem("MODE", format!("'{}' is neither http nor tcp", mode.escape_default())));
     }
+
     let networks = port.get("BACKEND_NETWORK_ALLOWED_ACL").unwrap_or_default();
     let allowed: Result<Vec<AllowedNetwork>, _> = networks.split_whitespace().map(str::parse).collect();
     let redirect = port.get("HTTP_BACKEND_REDIR").map(redirect_target).transpose();
@@ -187,6 +188,7 @@ fn options(port: &PortLabels<'_>) -> Result<RouteOptions, Problem> {
     let server_options: Vec<&str> =
         port.get("BACKEND_SERVER_OPTIONS").unwrap_or_default().split_whitespace().collect();
     let is_http2 = server_options.windows(2).any(|words| matches!(words, ["proto" | "alpn", "h2"]));
+
     let mut options = RouteOptions {
         redirects_to_https: port.is_on("REDIRECT_TO_HTTPS"),
         is_sticky: port.is_on("STICKY"),
@@ -198,6 +200,7 @@ fn options(port: &PortLabels<'_>) -> Result<RouteOptions, Problem> {
         upstream: UpstreamOptions { response_timeout: None, is_http2 },
         ..RouteOptions::default()
     };
+
     let prefix = port.key("");
     for (key, text) in with_prefix(port.labels, &prefix) {
         let name = &key[prefix.len()..];

@@ -220,6 +220,7 @@ pub fn read(labels: &BTreeMap<String, String>, group: &str) -> Exposures {
     if let Some(excess) = limits::check_length(labels) {
         return refused(excess);
     }
+
     let mut reader = Reader::default();
     marathon_lb::read(labels, group, &mut reader);
     traefik::read(labels, &mut reader);
@@ -227,6 +228,7 @@ pub fn read(labels: &BTreeMap<String, String>, group: &str) -> Exposures {
     if let Some(excess) = found.excess {
         return refused(excess);
     }
+
     match labels.get(RESPONSE_TIMEOUT).map(|text| parse_timeout(text, "secs")) {
         Some(Ok(timeout)) => {
             let http = found.http.iter_mut().map(|exposure| &mut exposure.options);
@@ -241,6 +243,7 @@ pub fn read(labels: &BTreeMap<String, String>, group: &str) -> Exposures {
         }
         _ => {}
     }
+
     if let Some(closed) = all_closed {
         found.http.iter_mut().for_each(|exposure| exposure.options = closed.clone());
     }

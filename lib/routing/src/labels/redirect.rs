@@ -71,6 +71,7 @@ impl Redirect {
                 key.escape_default()
             ));
         }
+
         let get = |name: &str| fields.iter().find(|(key, _)| *key == name).map_or("", |(_, value)| *value);
         for name in ["regex", "replacement"] {
             if get(name).is_empty() {
@@ -82,6 +83,7 @@ impl Redirect {
                 ));
             }
         }
+
         let invalid = |why: String| format!("redirectregex.regex: {why}");
         let pattern = go_pattern::translate(get("regex")).map_err(invalid)?;
         Ok(Redirect {
@@ -122,6 +124,7 @@ impl Redirect {
         let compile =
             || RegexBuilder::new(&self.pattern).unicode(false).dfa_size_limit(DFA_BYTES).build().ok();
         let regex = self.compiled.get_or_init(compile).as_ref().ok_or(TooExpensive)?;
+
         let url = url.as_bytes();
         let mut matches = regex.captures_iter(url);
         let mut location = Vec::new();
@@ -137,9 +140,11 @@ impl Redirect {
             position = whole.end();
         }
         location.extend_from_slice(&url[position..]);
+
         if location == url {
             return Ok(None);
         }
+
         let query_start = location.iter().position(|byte| *byte == b'?').unwrap_or(location.len());
         let (address, query) = location.split_at(query_start);
         Ok(Some(format!("{}{}", percent_encode(address, ENCODED), String::from_utf8_lossy(query))))

@@ -47,6 +47,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
     if labels.get("enable").is_some_and(|value| !is_true(value)) {
         return;
     }
+
     // Traefik 1 has `frontend.rule` and `SEGMENT.frontend.rule`, so each prefix is empty or `SEGMENT.`.
     let frontends = labels.0.keys().filter_map(|key| key.strip_suffix("frontend.rule"));
     let frontends: Vec<&str> =
@@ -55,6 +56,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
     if frontends.len() + router_names.len() > MAX_ROUTERS {
         return reader.found.exceed(MAX_ROUTERS, "routers");
     }
+
     let frontends = frontends.into_iter().map(|prefix| Router::first_version(&labels, prefix));
     let mut middlewares = MiddlewareReader::new(&labels);
     let mut misspelt = traefik_typos::check(&labels, &router_names, reader);
@@ -65,6 +67,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
         }
         router
     });
+
     let mut ranks = Vec::new();
     let mut has_priority = false;
     let first_index = reader.found.http.len();
@@ -73,6 +76,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
         let priority = router.priority.and_then(|text| text.parse().ok()).filter(|priority| *priority > 0);
         has_priority |= priority.is_some();
         let rank = Rank { label: router.label.clone(), priority: priority.unwrap_or(router.rule.len()) };
+
         add_router(router, reader);
         if reader.found.excess.is_some() {
             return;
@@ -80,6 +84,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
         // Each exposure that this router has added gets its rank.
         ranks.resize(reader.found.http.len() - first_index, rank);
     }
+
     reader.found.remarks.append(&mut middlewares.remarks);
     close_outranked(first_index, &ranks, reader);
     leave_https_to_app(&mut reader.found.http[first_index..]);
@@ -180,11 +185,13 @@ fn add_router(router: Router<'_>, reader: &mut Reader) {
         Ok(entry_points) => entry_points,
         Err(why) => return reader.skip_route(problem(why), &RouteOptions::default()),
     };
+
     let target = router.target.unwrap_or_else(|why| Target {
         port: PortChoice::Index(0),
         has_tls: false,
         options: reader.found.close(problem(why)),
     });
+
     let alternatives = match router.rule {
         "" => Err("a router needs a rule, such as Host(`shop.example`)".to_owned()),
         rule => (router.parse)(rule),
@@ -193,6 +200,7 @@ fn add_router(router: Router<'_>, reader: &mut Reader) {
         Ok(alternatives) => alternatives,
         Err(why) => return reader.skip_route(problem(why), &target.options),
     };
+
     for rule in alternatives {
         let mut options = target.options.clone();
         options.stripped.extend(rule.stripped);
@@ -279,11 +287,13 @@ fn frontend(labels: &Labels<'_>, prefix: &str) -> Result<Target, String> {
             "{key} is not supported; remove it, or use the labels of marathon-lb or Traefik 2"
         ));
     }
+
     let port = match (get("port"), get("portindex")) {
         (Some(port), _) => PortChoice::parse(port)?,
         (None, Some(index)) => PortChoice::parse(&format!("index:{index}"))?,
         (None, None) => PortChoice::Index(0),
     };
+
     let sticky = ["backend.loadbalancer.sticky", "backend.loadbalancer.stickiness"];
     let mut options = RouteOptions {
         redirects_to_https: get("frontend.redirect.entrypoint")
@@ -291,6 +301,7 @@ fn frontend(labels: &Labels<'_>, prefix: &str) -> Result<Target, String> {
         is_sticky: sticky.into_iter().filter_map(get).any(is_true),
         ..protocol_options(get("protocol"))?
     };
+
     let headers_prefix = format!("{prefix}frontend.headers.");
     let headers: BTreeMap<&str, &str> =
         labels.below("frontend.headers.").chain(labels.below(&headers_prefix)).collect();
@@ -310,10 +321,12 @@ fn router<'a>(
             "tls.options may require client certificates, which is not supported; remove it".to_owned()
         );
     }
+
     let services = labels.names("http.services.");
     let only_service = if services.len() == 1 { services.first().copied() } else { None };
     let service = get("service").map(own_name).or(only_service).unwrap_or(name).to_ascii_lowercase();
     let balancer_prefix = format!("http.services.{service}.loadbalancer.");
+
     let mut options = protocol_options(labels.get(&format!("{balancer_prefix}server.scheme")))?;
     middlewares.apply(get("middlewares").unwrap_or_default(), &mut options)?;
     options.is_noop = get("service").is_some_and(|service| service.eq_ignore_ascii_case("noop@internal"));
@@ -322,6 +335,7 @@ fn router<'a>(
         Some(port) => PortChoice::parse(port)?,
         None => PortChoice::Index(0),
     };
+
     options.is_sticky = labels
         .below(&format!("{balancer_prefix}sticky"))
         .any(|(_, value)| !value.eq_ignore_ascii_case("false"));

@@ -46,11 +46,13 @@ impl<'a> MiddlewareReader<'a> {
             if !seen.insert(name.to_ascii_lowercase()) {
                 continue;
             }
+
             let had_https = options.redirects_to_https;
             let chained = self
                 .add(name, options)
                 .map_err(|why| format!("middleware {}: {why}", name.escape_default()))?;
             pending.extend(chained.into_iter().rev());
+
             if options.redirects_to_https && !had_https {
                 // Unlike in Traefik, it comes before any login, so that no password is requested over plain HTTP.
                 let is_redirect =
@@ -77,11 +79,13 @@ impl<'a> MiddlewareReader<'a> {
         {
             return Err(describe_undefined(labels));
         }
+
         let mut chained = Vec::new();
         for kind in kinds {
             let prefix = format!("{name_prefix}{kind}.");
             let get = |field: &str| labels.get(&format!("{prefix}{field}"));
             let fields = Vec::from_iter(labels.below(&prefix));
+
             match kind {
                 "redirectscheme" if get("scheme") == Some("https") => options.redirects_to_https = true,
                 "stripprefix" => {

@@ -24,6 +24,7 @@ impl Alternative {
         if values.clone().count() > MAX_ROUTES {
             return Err(format!("a matcher has more than {MAX_ROUTES} values, the limit of an app's routes"));
         }
+
         let name = name.to_ascii_lowercase();
         let (is_exact, is_stripped) = match name.as_str() {
             "host" => {
@@ -41,6 +42,7 @@ impl Alternative {
                 ));
             }
         };
+
         if is_stripped {
             self.stripped.extend(values.clone().map(str::to_owned));
         }
@@ -147,11 +149,13 @@ impl<'a> Parser<'a> {
             let inner = self.any_of(depth + 1)?;
             return if self.skip(")") { Ok(inner) } else { Err(self.unexpected()) };
         }
+
         let end = self.rest.find(|c: char| !c.is_ascii_alphanumeric()).unwrap_or(self.rest.len());
         let (name, rest) = self.rest.split_at(end);
         if name.is_empty() || !rest.starts_with('(') {
             return Err(self.unexpected());
         }
+
         self.rest = rest;
         self.skip("(");
         let mut values = vec![self.value()?];
@@ -161,6 +165,7 @@ impl<'a> Parser<'a> {
         if !self.skip(")") {
             return Err(self.unexpected());
         }
+
         let mut alternative = Alternative::default();
         alternative.add(name, values.into_iter())?;
         Ok(vec![alternative])

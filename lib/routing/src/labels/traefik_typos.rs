@@ -41,6 +41,7 @@ pub(super) fn check(
             }
             continue;
         };
+
         listed.extend(names(value));
         let why = format!(
             "the key {} is unknown, so the middleware {} would not apply; write {PREFIX}http.routers.{}.middlewares",
@@ -54,6 +55,7 @@ pub(super) fn check(
             reader.close_all(Problem { label, why });
         }
     }
+
     let lists = routers.iter().filter_map(|name| labels.get(&format!("http.routers.{name}.middlewares")));
     listed.extend(lists.flat_map(names));
     let used = reachable(listed, &definitions.members);
