@@ -80,6 +80,7 @@ impl GuardSettings {
             local: flags.ip.is_loopback().then_some(LoopbackHostCheck { hostname }),
             ..GuardSettings::default()
         };
+
         if let Some(flag) = flags.firewall_rules
             && let Some(rules) = flag.non_empty()
         {
@@ -89,6 +90,7 @@ impl GuardSettings {
             }
             settings.rules = Some(rules.to_owned());
         }
+
         for (switch, realm) in flags.realms {
             if !switch.get()? {
                 continue;
@@ -123,6 +125,7 @@ impl GuardSettings {
                 Some(CredentialSource::Given(parse_login(login).map_err(refused)?))
             }
         };
+
         Ok(GuardSettings {
             realms: (source.is_some() || key.is_some()).then_some(realm).into_iter().collect(),
             credentials: source.map(|source| (credentials.name(), source)),
@@ -282,6 +285,7 @@ impl RequestGuard {
         if let Some(why) = self.firewall.refuses(request.uri().path(), is_same_endpoint) {
             return Err(AccessError::Forbidden(why));
         }
+
         if let Some(why) = csrf::refuses(request.method(), headers)
             && self.cors_grant(request).is_none()
         {
@@ -290,6 +294,7 @@ impl RequestGuard {
         if let Some(why) = csrf::refuses_jsonp(request.uri(), headers) {
             return Err(AccessError::Forbidden(why));
         }
+
         if !needs_login
             && let Some(local) = &self.local
             && let Some(why) = local.refuses(headers)

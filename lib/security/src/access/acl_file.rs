@@ -67,10 +67,12 @@ impl Acls {
                 r#"expected an object: {"permissive": …, "run_tasks": […], …}"#.to_owned(),
             ));
         };
+
         let mut reader = Reader::default();
         if let Some(name) = repeated_key(text) {
             reader.error(name, "this list appears twice; Mesos ignores the rules of the first");
         }
+
         let mut acls = Acls { permissive: true, rules: BTreeMap::new() };
         for (name, value) in &file {
             if name == "permissive" {
@@ -81,6 +83,7 @@ impl Acls {
                 reader.error(name, unknown_list(name));
             }
         }
+
         reader.check_strict(&acls);
         if reader.errors.is_empty() { Ok((acls, reader.remarks)) } else { Err(reader.errors) }
     }
@@ -237,10 +240,12 @@ impl Reader {
             self.error(&place, "expected {\"values\": […]}, {\"type\": \"ANY\"} or {\"type\": \"NONE\"}");
             return None;
         };
+
         for name in entity.keys().filter(|name| *name != "type" && *name != "values") {
             self.error(&format!("{place}.{name}"), "unknown; expected type or values");
         }
         let values = self.values(&place, entity.get("values"))?;
+
         // A type that is not a string becomes "", which is reported as unknown below.
         let kind = match entity.get("type") {
             None | Some(Value::Null) => "SOME",
@@ -250,6 +255,7 @@ impl Reader {
         if matches!(kind, "ANY" | "NONE") && !values.is_empty() {
             self.remark(&place, format!("the values have no effect, because the type is {kind}"));
         }
+
         match kind {
             "ANY" => Some(Entity::Any),
             "NONE" => Some(Entity::None),

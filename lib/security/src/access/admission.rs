@@ -142,6 +142,7 @@ impl Restrictions<'_> {
             let (Ok(outer_memory), Ok(requested)) = (memory(outer), memory(&task.resources)) else {
                 continue;
             };
+
             if outer_memory < MIN_MEMORY {
                 let violation = format_args!("the container requests less than {MIN_MEMORY} MB of memory");
                 self.require(Rule::BeyondQuota, violation)?;
@@ -231,6 +232,7 @@ impl Restrictions<'_> {
                 self.require(Rule::OtherNetworks, self.with_own_networks(violation))?;
             }
         }
+
         let docker = container.docker.as_ref();
         let mode = docker.filter(|docker| docker.network.is_some()).map(|docker| docker.network());
         let has_docker_ports = docker.is_some_and(|docker| !docker.port_mappings.is_empty());
@@ -238,11 +240,13 @@ impl Restrictions<'_> {
             !info.port_mappings.is_empty() || info.name.as_deref() == Some(BUILT_IN_NETWORK)
         };
         let implies_bridge = has_docker_ports || container.network_infos.iter().any(needs_bridge);
+
         // An explicit mode counts even if a network is named too, whichever of the two the agent prefers.
         if mode == Some(DockerNetwork::Bridge) || (interfaces.is_empty() && implies_bridge) {
             let violation = "the container joins the bridge network".to_owned();
             self.require(Rule::OtherNetworks, self.with_own_networks(violation))?;
         }
+
         let implies_host = mode.is_none() && interfaces.is_empty() && !implies_bridge;
         if parent == Parent::Host && (mode == Some(DockerNetwork::Host) || implies_host) {
             let violation = "the container uses the host's network".to_owned();
@@ -271,6 +275,7 @@ impl Restrictions<'_> {
                 self.require(Rule::Privileged, violation)?;
             }
         }
+
         // Parameters such as `privileged` and `pid` stand for fields of a container, and are checked in that form.
         let mut converted = v1::ContainerInfo::default();
         options.apply(&mut converted);
@@ -278,6 +283,7 @@ impl Restrictions<'_> {
             self.require_with_host_users(Rule::Privileged, "the container is privileged")?;
         }
         converted.linux_info.iter().try_for_each(|linux| self.check_linux(linux, parent))?;
+
         // Without `..`, so that a new option doesn't compile until it is classified here.
         let Parameters {
             run,
@@ -308,6 +314,7 @@ impl Restrictions<'_> {
             // Agents ignore it under a policy.
             allows_new_privileges: _,
         } = options;
+
         if unconfined {
             self.require(Rule::Privileged, "the container replaces its seccomp filter")?;
         }
@@ -317,6 +324,7 @@ impl Restrictions<'_> {
                 "the container may open sockets of any family (seccomp=socketcall)",
             )?;
         }
+
         for name in sysctls.keys().filter(|name| !SAFE_SYSCTLS.contains(&name.as_str())) {
             self.require(Rule::Privileged, format_args!("the container sets the sysctl {}", quoted(name)))?;
         }
@@ -352,10 +360,12 @@ impl Restrictions<'_> {
             let escapes_sandbox = path.starts_with('/') || path.split('/').any(|segment| segment == "..");
             if escapes_sandbox { check_host_path(path) } else { Ok(()) }
         };
+
         // Mesos: a relative `host_path` is below the sandbox.
         if let Some(path) = volume.host_path.as_deref() {
             check_sandbox_path(path)?;
         }
+
         let Some(source) = &volume.source else { return Ok(()) };
         match source.r#type() {
             SourceType::Secret => Ok(()),

@@ -91,6 +91,7 @@ pub fn allows<G: AsRef<Grants>>(
     if subject.is_server() {
         return Decision { allowed: true, reason: Reason::NoRoleNeeded };
     }
+
     let needs = action.row().needs;
     let (Needs::AtPath(needed_role) | Needs::InCluster(needed_role) | Needs::Anywhere(needed_role)) = needs
     else {
@@ -104,10 +105,12 @@ pub fn allows<G: AsRef<Grants>>(
                 Needs::Anywhere(_) | Needs::Nothing => true,
             }
     };
+
     // A limited token must include the role too. Its limits never replace a grant.
     if subject.limits().is_some_and(|limits| !limits.iter().any(|(held_role, at)| suffices(*held_role, at))) {
         return Decision { allowed: false, reason: Reason::Token(needed_role) };
     }
+
     let grants = policy.grants();
     match grants
         .rows

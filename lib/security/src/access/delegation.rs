@@ -74,15 +74,18 @@ impl AccessRecord {
             );
             return Err(Full { path: Path::root(), excess: total - MAX_RECORD, message });
         }
+
         if !is_delegated {
             return Ok(());
         }
+
         let old_shares = before.shares();
         for (path, bytes) in self.shares() {
             // Only the top-level paths that this change has grown are checked.
             if path.is_root() || old_shares.get(&path).is_some_and(|old_bytes| bytes <= *old_bytes) {
                 continue;
             }
+
             if bytes > MAX_TEAM_BYTES {
                 let message = format!(
                     "The grants and members of {path} would exceed a team's limit of {} KiB; revoke some, or ask an \

@@ -249,12 +249,14 @@ impl AccessRecord {
                         tepui access grant NAME admin"
                 .to_owned());
         }
+
         draft.version = self.version + 1;
         // A change is delegated if its author is not an admin of the whole cluster.
         let is_delegated = !self.has_admin(author, &[]);
         draft.update_tokens(self);
         // Unused grants are removed only after the check for a remaining admin, so that a token can always revoke itself.
         draft.remove_unused_grants();
+
         // Evict dead grants until the draft fits its size limits, or none are left.
         loop {
             draft.update_guests(self, is_delegated);

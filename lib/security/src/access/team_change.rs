@@ -132,6 +132,7 @@ impl AccessRecord {
         if let Some(user) = add.intersection(&settings.remove).next() {
             return Err(format!("{} can't be both added and removed", user.escape_debug()));
         }
+
         let mut remove = &settings.remove & &self.team_users(name);
         if settings.members.is_some() {
             remove.extend(
@@ -139,6 +140,7 @@ impl AccessRecord {
             );
         }
         self.change_members(name, &add, &remove)?;
+
         if settings.admins.is_some() {
             let path = Path::of(name);
             // At the team's path, drop the grants of the former admins and any grants that the new admins had.

@@ -101,6 +101,7 @@ pub(super) fn client_trusting(
     let verifier = WebPkiServerVerifier::builder_with_provider(authorities.clone(), provider()).build();
     let verifier =
         verifier.map_err(|_| TlsError::Missing("--ssl_ca_file contains no usable CA certificate"))?;
+
     let builder = ClientConfig::builder_with_provider(provider());
     let builder = builder.with_safe_default_protocol_versions().map_err(unusable)?;
     // With this marker as the only name, any server of the cluster is accepted, whatever its host name.
@@ -111,6 +112,7 @@ pub(super) fn client_trusting(
     } else {
         builder.with_webpki_verifier(verifier)
     };
+
     let mut config = match settings.pair() {
         None => builder.with_no_client_auth(),
         Some((cert, key)) => {

@@ -69,6 +69,7 @@ impl TlsFlags {
             let why = "server certificates are always verified; leave the flag out and give --ssl_ca_file";
             return Err(self.ssl_verify_server_cert.invalid_value("false", why));
         }
+
         let ca_file = self.ssl_ca_file.path().or_else(|| Some(dir.as_ref()?.join(CA_FILE)));
         let (cert, key) = match (self.ssl_cert_file.path(), self.ssl_key_file.path(), dir) {
             (Some(_), None, _) => return Err(self.ssl_cert_file.invalid("needs --ssl_key_file, too")),
@@ -82,6 +83,7 @@ impl TlsFlags {
             }
             (cert, key, _) => (cert, key),
         };
+
         let settings =
             TlsSettings { cert, key, ca_file, ca_dir: self.ssl_ca_dir.path(), ..TlsSettings::default() };
         Ok(Some(TlsSettings { require_agent_cert: settings.has_ca(), ..settings }))

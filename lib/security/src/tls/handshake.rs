@@ -144,9 +144,11 @@ impl ServerTls {
         if is_plain && self.downgrade {
             return Ok((Stream::Plain(stream), TlsPeer::Unknown));
         }
+
         let start =
             tokio::time::timeout_at(hello_deadline, LazyConfigAcceptor::new(Acceptor::default(), stream))
                 .await??;
+
         // The permit limits concurrent handshakes. Acquiring it can't fail, since the semaphore is never closed.
         let permit = self.permits.acquire().await;
         let mut config = self.hot_reload.now();
@@ -157,6 +159,7 @@ impl ServerTls {
         let accepting = start.into_stream(config).into_fallible();
         let accepted = tokio::time::timeout(HANDSHAKE_TIMEOUT, accepting).await?;
         drop(permit);
+
         let stream = match accepted {
             Ok(stream) => stream,
             Err((error, stream)) => {
@@ -164,6 +167,7 @@ impl ServerTls {
                 return Err(error);
             }
         };
+
         let (socket, session) = stream.get_ref();
         let certificate = Certificate::of_peer(session);
         if certificate.as_ref().is_some_and(|certificate| self.is_revoked(certificate)) {
@@ -171,6 +175,7 @@ impl ServerTls {
             tracing::warn!(%peer, "refused a host that `tepui ca remove` has removed; it needs a new token to join again");
             return Err(io::Error::other("its key is revoked"));
         }
+
         let tls_peer = certificate.map_or(TlsPeer::Encrypted, TlsPeer::Certified);
         Ok((Stream::Tls(Box::new(TlsStream::Server(stream))), tls_peer))
     }

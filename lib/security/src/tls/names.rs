@@ -64,6 +64,7 @@ impl Certificate {
     pub fn names(&self, address: IpAddr) -> Vec<String> {
         // This can't fail, since the certificate was verified with the same code.
         let Ok(certificate) = EndEntityCert::try_from(&*self.0) else { return Vec::new() };
+
         let hosts = certificate.valid_dns_names().map(str::to_ascii_lowercase);
         let hosts = hosts.filter(|name| name != "localhost" && name != SERVER_NAME);
         // Several hosts can have the same marker or first address, so these identify none of them.
@@ -75,6 +76,7 @@ impl Certificate {
             .chain(uris)
             .filter(|name| name.len() <= MAX_NAME_LENGTH && !name.chars().any(char::is_control))
             .collect();
+
         let address = address.to_canonical();
         if !address.is_loopback() && self.is_for(address) {
             names.push(address.to_string());
@@ -82,6 +84,7 @@ impl Certificate {
         if names.is_empty() {
             names.push(subject(certificate.subject()));
         }
+
         names.sort_unstable();
         names.dedup();
         names.truncate(MAX_NAMES);

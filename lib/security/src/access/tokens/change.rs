@@ -125,6 +125,7 @@ impl AccessRecord {
                 // The grant goes with its last token, unless it already existed independently of tokens.
                 let is_for_tokens = self.tokens.grants.contains(&grant_key)
                     || !self.rows.iter().any(|row| row.who == grant.who && row.path == grant.path);
+
                 let token = IssuedToken {
                     kind: IssuedKind::Ci,
                     name,
@@ -217,13 +218,16 @@ impl AccessRecord {
         if is_repeated {
             return Err("the join token is used up, and its login was revoked".to_owned());
         }
+
         let limit = self
             .check_invitation(&invitation, now)
             .map_err(|lapse| format!("the join token is no longer valid: {lapse}; ask for a new one"))?;
         let grant = self.grant_of_invitation(&invitation);
+
         // The name now belongs to a person, so grants made for its CI tokens must no longer be removed with those tokens.
         let who = Who::Name(invitation.name.clone());
         self.tokens.grants.retain(|(holder, _)| *holder != who);
+
         let token = IssuedToken {
             kind: IssuedKind::Login,
             name: invitation.name,
@@ -252,6 +256,7 @@ impl AccessRecord {
             }
             self.apply(&AccessChange::Grant(grant))?;
         }
+
         self.make_room(&token, now)?;
         let serials = self.tokens.serials;
         token.serial = (now * MICROS).max(serials.map_or(0, |(_, last)| last + 1));
@@ -259,6 +264,7 @@ impl AccessRecord {
         if token.created() != now {
             token.created = Some(now);
         }
+
         self.tokens.serials = Some((serials.map_or(token.serial, |(first, _)| first), token.serial));
         self.tokens.issued.insert(id.to_owned(), token);
         Ok(())

@@ -235,6 +235,7 @@ impl AccessRecord {
         let serial = claims.get("serial").and_then(Value::as_u64);
         let id = claims.get("jti").and_then(Value::as_str);
         let is_tracked = serial.is_some_and(|serial| self.tokens.has_seen(serial));
+
         let limits = match id {
             Some(id) if is_tracked => {
                 let token = self.tokens.get(id).filter(|token| Some(token.serial) == serial);
@@ -246,6 +247,7 @@ impl AccessRecord {
             }
             _ => self.untracked_limits(&principal, claims)?,
         };
+
         if limits.is_some() {
             let groups = principal.scope.map(|scope| scope.groups.clone()).unwrap_or_default();
             principal.scope = Some(TokenScope { groups, limits }.into());

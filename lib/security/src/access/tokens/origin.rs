@@ -143,6 +143,7 @@ impl AccessRecord {
         if self.is_invitee_demoted(invitation) {
             return Err(Lapse::UserRemoved(name.clone()));
         }
+
         self.check_maker(origin, path, now)?;
         // An invitation is delegated if its maker is not an admin of the whole cluster.
         let is_delegated = self.check_maker(origin, &Path::root(), now).is_err();
@@ -153,6 +154,7 @@ impl AccessRecord {
         if is_delegated && is_foreign() {
             return Err(Lapse::ForeignName(name.clone()));
         }
+
         if self.is_program(name, now) {
             return Err(Lapse::ProgramName(name.clone()));
         }
