@@ -140,9 +140,11 @@ impl BodyReader {
             // Some clients name a character set here. Mesos: every encoding but gzip is ignored.
             _ => false,
         };
+
         if request.body().size_hint().lower() > self.most as u64 {
             return Err(self.too_large());
         }
+
         let mut body = Limited::new(request.into_body(), self.most);
         let mut bytes = BytesMut::new();
         if !self.take(&mut body, &mut bytes, SMALL_BODY).await? {
@@ -151,6 +153,7 @@ impl BodyReader {
             bytes.reserve(body.size_hint().lower().min(MAX_RESERVED_BYTES) as usize);
             self.take(&mut body, &mut bytes, usize::MAX).await?;
         }
+
         if is_gzip { self.unpack(bytes.freeze()).await } else { Ok(bytes.freeze()) }
     }
 

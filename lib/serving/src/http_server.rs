@@ -107,6 +107,7 @@ impl HttpSettings {
         let key = flags.host.jwt_secret_key.path();
         let guard =
             GuardSettings::of_one_realm(&flags.http_credentials, key, realm, ip, flags.host.hostname.get()?)?;
+
         let is_guarded =
             guard.protects(realm) || tls.as_ref().is_some_and(TlsSettings::is_client_cert_required);
         if !ip.is_loopback() && !is_guarded && !flags.insecure.get()? {
@@ -114,6 +115,7 @@ impl HttpSettings {
                        127.0.0.1, or give --insecure as well if only trusted hosts can connect";
             return Err(flags.address.http_address.invalid(why));
         }
+
         Ok(HttpSettings {
             ip,
             port,
@@ -178,13 +180,16 @@ impl HttpServer {
         let current_policy = policy.clone();
         guard.authenticator().follow_record(move || Some(current_policy().grants));
         guard.warn_of_listeners(settings.ip, settings.tls.as_ref());
+
         let listen_error =
             |source| ServerError::Listen { address: (settings.ip, settings.port).into(), source };
         let listener = server::listen(settings.ip, settings.port).map_err(listen_error)?;
         let address = listener.local_addr().map_err(listen_error)?;
+
         let mut watched_files = JoinSet::new();
         watched_files.spawn(guard.watch_files());
         watched_files.spawn(await_optional(tls.as_ref().map(ServerTls::watch_files)));
+
         let app = Arc::new(App {
             router: router.layer(DefaultBodyLimit::max(settings.largest_body)),
             guard,
@@ -197,6 +202,7 @@ impl HttpServer {
             audit: AuditLog::open(&settings.audit)?,
             audit_path: settings.audit_path,
         });
+
         let (end, ended) = oneshot::channel();
         let handler = move |request, connection| answer(app.clone(), request, connection);
         let ended = async {

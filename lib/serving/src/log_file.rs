@@ -41,6 +41,7 @@ pub fn append(path: &Path, max_file_size: u64, lines: &mut VecDeque<Vec<u8>>) ->
         if size > 0 {
             file.read_exact_at(&mut last_byte, size - 1)?;
         }
+
         // A crash may have left a part of a line.
         let mut text = if last_byte == *b"\n" { Vec::new() } else { vec![b'\n'] };
         let mut count = 0;
@@ -54,12 +55,14 @@ pub fn append(path: &Path, max_file_size: u64, lines: &mut VecDeque<Vec<u8>>) ->
             text.push(b'\n');
             count += 1;
         }
+
         if let Err(why) = file.write_all(&text) {
             // If truncating fails too, the next write terminates the partial line.
             let _ = file.set_len(size);
             return Err(why);
         }
         lines.drain(..count);
+
         // The remaining lines don't fit, so the file is rotated.
         if !lines.is_empty() {
             fs::rename(path, predecessor(path))?;

@@ -118,6 +118,7 @@ macro_rules! operator_calls {
         ) -> Result<Option<Response<Body>>, ErrorResponse> {
             use v1::$server::call::Type;
             use v1::$server::response;
+
             let mut message = v1::$server::Response::default();
             match call.r#type() {
                 Type::GetHealth => message.get_health = Some(response::GetHealth { healthy: true }),
@@ -161,6 +162,7 @@ macro_rules! operator_calls {
                 }
                 _ => return Ok(None),
             }
+
             // Mesos: the types of call and response have the same name.
             message.r#type = response::Type::from_str_name(call.r#type().as_str_name()).map(Into::into);
             Ok(Some(encoded(media, &message)))

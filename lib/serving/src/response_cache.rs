@@ -97,6 +97,7 @@ impl<K: PartialEq> ResponseCache<K> {
         if let Some(entry) = slot.entry.as_ref().filter(|entry| entry.checked > arrived) {
             return Ok(self.hit(entry));
         }
+
         let checked = Instant::now();
         let mut reading = std::pin::pin!(read());
         let (version, data) = tokio::select! {
@@ -108,12 +109,14 @@ impl<K: PartialEq> ResponseCache<K> {
                 reading.await?
             }
         };
+
         let version = version.into_receiver();
         // The same channel means the same version of the data, so the entry is still valid.
         if let Some(entry) = slot.entry.as_mut().filter(|entry| entry.version.same_channel(&version)) {
             entry.checked = checked;
             return Ok(self.hit(entry));
         }
+
         slot.entry = None;
         let mut response = build(data, Vec::with_capacity(slot.size + slot.size / 16)).await?;
         if let Body::Bytes(body) = response.body() {
@@ -122,11 +125,13 @@ impl<K: PartialEq> ResponseCache<K> {
         if accepts_gzip {
             response = compressed(response).await;
         }
+
         let (StatusCode::OK, Body::Bytes(body)) = (response.status(), response.body()) else {
             return Ok(response);
         };
         let headers = response.headers().clone();
         let body = body.clone();
+
         // The encode permit is held until the budget has room, which limits how many large responses wait in memory.
         let encode_permit = response.extensions_mut().remove::<EncodePermit>();
         let permit = match self.budget.try_reserve(body.len()) {
@@ -136,6 +141,7 @@ impl<K: PartialEq> ResponseCache<K> {
             None => self.budget.reserve(body.len()).await,
         };
         drop(encode_permit);
+
         let mut remover = JoinSet::new();
         remover.spawn(remove_when_due(Arc::downgrade(&shared), version.clone(), self.budget.clone()));
         let entry = Entry { headers, body, permit, version, checked, _remover: remover };

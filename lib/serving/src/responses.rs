@@ -227,6 +227,7 @@ pub async fn finish(
     // The encode permit is held until the budget has room. A cached response already has its share of the budget.
     let encode_permit = response.extensions_mut().remove::<EncodePermit>();
     let cached_permit = response.extensions_mut().remove::<BudgetPermit>();
+
     let (head, body) = response.into_parts();
     let body = match body {
         Body::Bytes(bytes) if bytes.len() > large_body::SMALL_RESPONSE => {
@@ -242,6 +243,7 @@ pub async fn finish(
         }
         body => body,
     };
+
     drop(encode_permit);
     Response::from_parts(head, body)
 }

@@ -34,10 +34,12 @@ pub fn find<R: Copy>(routes: &[(&str, R)], process: &str, path: &str) -> Result<
     if !path.starts_with('/') || path.contains("/..") {
         return Err(NoRoute::Unknown);
     }
+
     let mut segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
     if segments.first() == Some(&process) {
         segments.remove(0);
     }
+
     for length in (1..=segments.len().min(MAX_SEGMENTS)).rev() {
         let mut prefix = segments[..length].join("/");
         // A final `.json` is dropped, unless it is part of a route's name.
@@ -47,6 +49,7 @@ pub fn find<R: Copy>(routes: &[(&str, R)], process: &str, path: &str) -> Result<
         {
             prefix.truncate(name.len());
         }
+
         if let Some((_, route)) = routes.iter().find(|(name, _)| *name == prefix) {
             let rest = segments[length..].iter().map(|&segment| segment.to_owned()).collect();
             return Ok(Found { route: *route, rest });

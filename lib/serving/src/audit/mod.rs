@@ -205,6 +205,7 @@ impl AuditLog {
         if self.storage.is_none() && self.refusals.is_none() {
             return handle(request).await;
         }
+
         let (method, path) = (request.method(), request.uri().path());
         // The console passes each change on to another server, which records it.
         let is_read =
@@ -220,16 +221,19 @@ impl AuditLog {
         };
         let draft = Draft::new(self, entry, !is_read);
         let has_credentials = request.headers().contains_key(http::header::AUTHORIZATION);
+
         let answered = async {
             while !is_read && self.storage.as_ref().is_some_and(|storage| storage.is_behind()) {
                 tokio::time::sleep(BACKLOG_PAUSE).await;
             }
+
             let mut response = handle(request).await;
             change_draft(|draft| {
                 draft.finish(response.status());
                 if !draft.is_change {
                     return;
                 }
+
                 let Some(refusals) = &self.refusals else { return };
                 // A forged address gains little: refusals of all anonymous clients together are limited in the storage.
                 let address = if draft.entry.allowed { peer } else { forwarded_for.unwrap_or(peer) };
@@ -242,6 +246,7 @@ impl AuditLog {
             });
             response
         };
+
         DRAFT.scope(RefCell::new(draft), answered).await
     }
 

@@ -67,6 +67,7 @@ impl Reader {
         if entry.cluster_only {
             return None;
         }
+
         let path_count = selected.paths.len();
         selected.paths.retain(|path| {
             let path = Path::of(path);
@@ -76,12 +77,14 @@ impl Reader {
         });
         // An entry without any visible path is hidden entirely.
         let team = Path::of(selected.paths.first()?).top_level();
+
         if selected.paths.len() < path_count {
             // Action, target and summary may name paths that the reader must not see, so they are redacted.
             entry.action.truncate(entry.action.find(' ').unwrap_or(entry.action.len()));
             entry.target = Some(selected.paths.join(", "));
             entry.summary = None;
         }
+
         // Anybody can send a request that fails. The team learns of the attempt, but not of other teams' members.
         let has_failed = is_refusal(entry) || entry.status.is_some_and(|status| status >= 500);
         if has_failed && entry.who.as_deref().is_some_and(|name| !self.has_role_in(name, &team)) {
@@ -90,6 +93,7 @@ impl Reader {
             entry.client = None;
             entry.forwarded_for = None;
         }
+
         entry.omitted = None;
         Some(selected)
     }

@@ -83,11 +83,13 @@ impl Storage {
             queue.omitted += 1;
             return;
         }
+
         if is_repeated {
             queue.shares.aggregate(entry);
         } else if let Some(entry) = queue.shares.count(entry, self.max_file_size * 2, now) {
             return self.enqueue(&mut queue, entry);
         }
+
         // The entry was aggregated. Start the timer that writes the aggregates, unless it is already running.
         if tokio::runtime::Handle::try_current().is_ok()
             && !std::mem::replace(&mut queue.is_aggregating, true)
@@ -139,6 +141,7 @@ impl Storage {
         if entries.is_empty() {
             return problem;
         }
+
         let write_error = self.append(path, &mut entries).err().map(|why| {
             format!(
                 "the audit log {} can't be written: {why}; changes are still applied, and up to \
@@ -146,12 +149,14 @@ impl Storage {
                 path.display()
             )
         });
+
         let remedy = "free space, or make the file writable";
         let report = write_error
             .as_ref()
             .map(|why| Problem::critical(ProblemKind::WriteFailed, Subject::this_host(), why, remedy));
         crate::problems::set(&path.to_string_lossy(), report);
         *problem = write_error;
+
         let mut queue = lock(&self.queue);
         queue.is_failing = problem.is_some();
         // Requeue the unwritten entries before any newer ones, and count those beyond the limit as omitted.

@@ -204,10 +204,12 @@ async fn send(
                 return parts.closed().await;
             }
         };
+
         let reading = background::spawn_blocking(move || (read_part(&mut file), file));
         // This fails only when the server shuts down.
         let Ok((part, rest)) = reading.await else { return };
         file = rest;
+
         match part {
             Ok(part) if part.is_empty() => return,
             Ok(part) => permit.send(Ok(part)),

@@ -190,11 +190,13 @@ impl ResolvedPath {
             Err(Errno::NOTDIR) => return Ok(Vec::new()),
             other => other.map_err(|e| self.error(e))?,
         };
+
         let root = self.open_root()?;
         let stat_target = |name: &CStr| {
             let target = open_below(&root, &self.rest.join(OsStr::from_bytes(name.to_bytes()))).ok()?;
             rustix::fs::fstat(target).ok()
         };
+
         let mut entries = Vec::new();
         let mut names = Dir::read_from(&directory).map_err(|e| self.error(e))?;
         while let Some(name) = names.read() {
@@ -208,6 +210,7 @@ impl ResolvedPath {
             if entries.len() >= MAX_ENTRIES {
                 return Err(FilesError::Bad(format!("'{}' has more than {MAX_ENTRIES} entries", self.path)));
             }
+
             // An entry that has been removed meanwhile is left out.
             if let Ok(mut stat) = rustix::fs::statat(&directory, name, AtFlags::SYMLINK_NOFOLLOW) {
                 if FileType::from_raw_mode(stat.st_mode) == FileType::Symlink {
@@ -217,6 +220,7 @@ impl ResolvedPath {
                 entries.push(Entry { path, stat });
             }
         }
+
         entries.sort_by(|a, b| a.path.cmp(&b.path));
         Ok(entries)
     }
@@ -258,6 +262,7 @@ pub fn mode_text(mode: u32) -> String {
         FileType::BlockDevice => 'b',
         _ => '-',
     };
+
     let mut text = String::from(kind);
     // For owner, group and others in turn. Setuid, setgid and the sticky bit replace the `x`.
     for (shift, special_bit, letter) in [(6, 0o4000, 's'), (3, 0o2000, 's'), (0, 0o1000, 't')] {

@@ -78,6 +78,7 @@ impl StoredFile for StoredOutput<'_> {
         // The block is filled from its end, and has the file's bytes from `offset` on.
         let mut free = BLOCK_SIZE;
         let mut offset = range.end;
+
         // Newest first: the current file, which has no segment path, and then the rotated ones.
         for (stored, segment) in [(current_range, None)].into_iter().chain(rotated) {
             let end = stored.end.min(offset);
@@ -89,12 +90,14 @@ impl StoredFile for StoredOutput<'_> {
             if is_after_gap {
                 break;
             }
+
             let opened = match segment.map(|segment| self.path.sibling(segment).file()) {
                 // The segment has been removed since the listing.
                 Some(Err(FilesError::Missing(_))) => continue,
                 opened => opened.transpose().map_err(io::Error::other)?,
             };
             let Some(mut file) = opened.as_ref().map(|(file, _)| file).or(current.as_ref()) else { continue };
+
             let length = usize::try_from(end - start).map_err(io::Error::other)?;
             file.seek(SeekFrom::Start(start - stored.start))?;
             match file.read_exact(&mut data[free - length..free]) {
@@ -105,6 +108,7 @@ impl StoredFile for StoredOutput<'_> {
             free -= length;
             offset = start;
         }
+
         data.drain(..free);
         Ok(Block { offset, data })
     }
@@ -126,17 +130,20 @@ impl ResolvedPath {
         let mut chunk = Chunk { offset: offset.unwrap_or(range.end), size: range.end, data: Vec::new() };
         let length = length.unwrap_or(MAX_READ).min(MAX_READ);
         let from = chunk.offset;
+
         let rotated = segments.into_iter().filter(|segment| segment.range.end > from).filter_map(|segment| {
             // The oldest segment may have been removed since the listing.
             let (file, size) = self.sibling(&segment.path).file().ok()?;
             let end = segment.range.end.min(segment.range.start.saturating_add(size));
             (end > from).then_some((Some(file), segment.range.start..end))
         });
+
         for (file, range) in rotated.chain([(current, range)]) {
             // Until something has been read, skip the output that rotation has removed.
             if chunk.data.is_empty() {
                 chunk.offset = chunk.offset.max(range.start);
             }
+
             let next_offset = chunk.offset + chunk.data.len() as u64;
             if range.contains(&next_offset)
                 && let Some(mut file) = file
@@ -146,6 +153,7 @@ impl ResolvedPath {
                     .and_then(|_| file.take(to_read).read_to_end(&mut chunk.data))
                     .map_err(|source| FilesError::Io { path: self.path.clone(), source })?;
             }
+
             // Stop when the chunk is full, or at a gap between two files.
             if chunk.data.len() as u64 == length || next_offset < range.start {
                 break;

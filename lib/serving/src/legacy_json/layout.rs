@@ -27,6 +27,7 @@ impl Object<'_> {
                 standard_sums[at] = standard_sums[at] + *amount;
                 continue;
             }
+
             let name = if resource.kind.revocable {
                 format!("{}_revocable", resource.name).into()
             } else {
@@ -34,9 +35,11 @@ impl Object<'_> {
             };
             other_sums.add_one(&Resource { name, amount: resource.amount.clone(), kind: Arc::default() });
         }
+
         let mut others: Vec<&Resource> =
             other_sums.iter().filter(|sum| !ALWAYS.contains(&&*sum.name)).collect();
         others.sort_by(|a, b| a.name.cmp(&b.name));
+
         self.object(name, |o| {
             ALWAYS.iter().zip(standard_sums).for_each(|(name, sum)| o.number(name, sum.as_f64()));
             for sum in others {
@@ -120,6 +123,7 @@ impl Object<'_> {
         self.text("executor_id", info.executor_id.as_ref().map_or("", |id| id.value.as_str()));
         self.text("slave_id", agent.as_str());
         self.text("state", state.name());
+
         self.resources("resources", resources);
         if !info.limits.is_empty() {
             self.object("limits", |o| {
@@ -127,6 +131,7 @@ impl Object<'_> {
             });
         }
         self.text("role", resources.allocated_role().map_or("*", Role::as_str));
+
         self.objects("statuses", statuses, |o, status| o.status(status));
         self.text_if("user", info.user.as_deref());
         self.labels(info.labels.as_ref());

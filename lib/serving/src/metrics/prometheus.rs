@@ -76,6 +76,7 @@ impl Snapshot {
                 buckets,
             });
         }
+
         let mut text = String::new();
         for (name, Family { kind, key, samples }) in families {
             // Writing to a string doesn't fail.
@@ -84,6 +85,7 @@ impl Snapshot {
                 Some((_, description)) => text.push_str(description),
                 None => _ = write!(text, "The value of {} in /metrics/snapshot.", escape(key)),
             }
+
             let is_histogram = samples.iter().any(|sample| !sample.buckets.is_empty());
             let type_name = if is_histogram { "histogram" } else { type_of(&name, kind) };
             let _ = writeln!(text, "\n# TYPE {name} {type_name}");

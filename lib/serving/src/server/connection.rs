@@ -302,6 +302,7 @@ pub(super) async fn serve_connection<S, H, F, B>(
         let connection_handle = connection.clone();
         answered.then(|response| after(unread, connection_handle, Ok::<_, Infallible>(answer(response))))
     });
+
     let stream = ClientSocket {
         stream,
         connection: open.handle.clone(),
@@ -310,6 +311,7 @@ pub(super) async fn serve_connection<S, H, F, B>(
     let serving =
         builder(settings.clients).serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned();
     let mut serving = Box::pin(end.watch(serving));
+
     let connection = &*open.handle.0;
     let mut closed = pin!(connection.close.notified());
     // First serve until the timeout for the first request. Only a connection that has had a request goes on after that.
@@ -329,6 +331,7 @@ pub(super) async fn serve_connection<S, H, F, B>(
             () = closed => return,
         },
     };
+
     if let Err(error) = done {
         tracing::debug!(peer = %connection.peer, %error, "a connection failed");
     }
@@ -344,6 +347,7 @@ fn builder(clients: Clients) -> Builder<Executor> {
         // `Content-Type`, as Mesos writes it: some clients compare header names case-sensitively.
         .title_case_headers(true)
         .max_buf_size(MAX_HEAD);
+
     builder
         .http2()
         .timer(TokioTimer::new())
@@ -354,6 +358,7 @@ fn builder(clients: Clients) -> Builder<Executor> {
         .max_send_buf_size(WINDOW_SIZE as usize)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+
     if clients == Clients::Public {
         builder.http1().half_close(true).max_headers(MAX_PUBLIC_HEADERS);
     }

@@ -141,6 +141,7 @@ pub async fn serve_on<H, F, B>(
     let mut connections = JoinSet::new();
     let mut end = pin!(end);
     let mut last_accept = Instant::now();
+
     loop {
         let (stream, peer) = tokio::select! {
             biased;
@@ -154,6 +155,7 @@ pub async fn serve_on<H, F, B>(
             () = &mut end => break,
         };
         last_accept = Instant::now();
+
         // Both are `None` without workers. `place` counts the connection for its worker until the task drops it.
         let (runtime, place) = workers.least_busy().unzip();
         let Ok(accepted) = Accepted::new(stream, runtime.is_some()) else { continue };
@@ -163,6 +165,7 @@ pub async fn serve_on<H, F, B>(
         let settings = ConnectionSettings::from(limits);
         let proxy_protocol = proxy_protocol.clone();
         let handshake_runtime = runtime.map(|_| Handle::current());
+
         // Plain and TLS connections have separate futures, so that plain ones take as little memory as possible.
         match tls.clone().map(|tls| (tls, diversion.clone())) {
             None => spawn(&mut connections, runtime, async move {
@@ -184,12 +187,14 @@ pub async fn serve_on<H, F, B>(
             }),
         }
     }
+
     // Shut down: stop accepting, give new public clients a moment to send a request, then let running requests finish.
     drop(listener);
     if limits.clients == Clients::Public {
         let closed = async { while connections.join_next().await.is_some() {} };
         let _ = tokio::time::timeout_at(last_accept + NEW_CLIENT_GRACE, closed).await;
     }
+
     table.end();
     let finished = async {
         graceful.shutdown().await;

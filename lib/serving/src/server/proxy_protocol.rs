@@ -57,6 +57,7 @@ impl ProxyProtocol {
 async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<SocketAddr>> {
     let mut start = [0; 12];
     stream.read_exact(&mut start).await?;
+
     if start == *V2_SIGNATURE {
         let mut fixed = [0; 4];
         stream.read_exact(&mut fixed).await?;
@@ -71,6 +72,7 @@ async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
             _ => Err(invalid()),
         };
     }
+
     // Version 1 is a line of text. It is read byte by byte, so that none of the client's data is consumed.
     let mut line = start.to_vec();
     while !line.ends_with(b"\r\n") {
@@ -79,6 +81,7 @@ async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
         }
         line.push(stream.read_u8().await?);
     }
+
     let fields: Vec<&str> = str::from_utf8(&line).map_err(|_| invalid())?.trim_end().split(' ').collect();
     match fields[..] {
         ["PROXY", "UNKNOWN", ..] => Ok(None),

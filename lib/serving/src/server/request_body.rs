@@ -50,6 +50,7 @@ impl UnreadBody {
     pub(super) async fn read(self) {
         // No code can panic while it is locked.
         let Some(mut body) = self.0.lock().unwrap_or_else(PoisonError::into_inner).take() else { return };
+
         let mut left = MAX_UNREAD;
         // Yields whether the body has ended.
         let reading = async {
@@ -65,6 +66,7 @@ impl UnreadBody {
             }
             false
         };
+
         if timeout(READ_TIMEOUT, reading).await != Ok(true) {
             // Dropping the unfinished body now would reset the stream before the client has read the response.
             background::spawn(async move {
