@@ -154,6 +154,7 @@ impl ClaimNames {
                 claim_names.join(", ")
             ));
         };
+
         let is_plain =
             !name.contains(|letter: char| letter.is_control() || letter.is_whitespace() || letter == ':');
         if name.is_empty() || name.len() > MAX_NAME_LENGTH || !is_plain {
@@ -162,6 +163,7 @@ impl ClaimNames {
                 self.name
             ));
         }
+
         let is_email = self.name == "email";
         // Some providers send the value as a string.
         let is_false = |value: &Value| *value == false || *value == "false";
@@ -172,6 +174,7 @@ impl ClaimNames {
         if is_email && !name.contains('@') {
             return Err(format!("The provider's claim 'email' is not a valid address: {name}"));
         }
+
         Ok(if is_email { name.to_ascii_lowercase() } else { name.to_owned() })
     }
 }

@@ -105,6 +105,7 @@ impl Provider {
                 || invalid_flag("oidc_ca_file", &path.to_string_lossy(), "expected certificates in PEM");
             builder = builder.tls_certs_only(bundle.ok_or_else(missing)?);
         }
+
         let failed = |why| {
             let why =
                 format!("{}; install the host's CA certificates, or give --oidc_ca_file", error_chain(&why));
@@ -116,6 +117,7 @@ impl Provider {
             built => built,
         };
         let client = client.map_err(failed)?;
+
         read_secret(&settings.client)?;
         read_secret(&settings.device_client)?;
         Ok(Provider { settings, client, description: Mutex::default() })
@@ -288,6 +290,7 @@ impl Provider {
             Some(secret) => request = request.basic_auth(encode(&client.id), Some(encode(secret))),
             None => {}
         }
+
         let pairs: Vec<String> =
             form.iter().map(|(name, value)| format!("{name}={}", encode(value))).collect();
         match send(request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(pairs.join("&")))
@@ -316,6 +319,7 @@ async fn send<T: DeserializeOwned>(request: RequestBuilder) -> Result<T, Provide
     let mut response = request.header(ACCEPT, wire::media::JSON).send().await.map_err(failed)?;
     let status = response.status();
     let url = response.url().clone();
+
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(failed)? {
         body.extend_from_slice(&chunk);
@@ -325,6 +329,7 @@ async fn send<T: DeserializeOwned>(request: RequestBuilder) -> Result<T, Provide
             )));
         }
     }
+
     if status == StatusCode::OK {
         // The parser's error is discarded, since it could quote parts of tokens.
         let malformed = |_| ProviderError::Failed(format!("{url}: the response is not valid OpenID Connect"));

@@ -110,17 +110,21 @@ async fn token(
             other.map_err(|why| sign_on.explain(why))?
         }
     };
+
     let person = sign_on.identify(&proof, &tokens).await?;
     serving::audit::set_sign_in(Some(&person.name), sign_on.settings.admission.admits(&person));
     let from = client.peer().ip();
+
     // A missing claim is normal: some providers leave it out for users without groups.
     if let Some(error @ GroupsError::Objects { .. }) = &person.groups_error {
         tracing::warn!(name = person.name, error = error.to_string(), "ignored a user's groups");
     }
+
     if !sign_on.settings.admission.admits(&person) {
         tracing::warn!(name = person.name, groups = ?person.groups, organization = person.organization, %from, "refused a sign-in: see --oidc_allow");
         return Err(forbidden(&sign_on.settings.admission.refusal(&person)));
     }
+
     tracing::info!(name = person.name, groups = ?person.groups, %from, "signed in");
     Ok(([(CACHE_CONTROL, "no-store")], Json(sign_on.issue(person, &grants)?)).into_response())
 }
@@ -138,6 +142,7 @@ impl SignOn {
             Proof::Code { verifier, .. } => (&self.settings.client, Some(Derived::new(verifier).nonce)),
             Proof::Device { .. } => (&self.settings.device_client, None),
         };
+
         let expected = ExpectedClaims {
             issuer: &description.issuer,
             client_id: &client.id,
@@ -147,6 +152,7 @@ impl SignOn {
         let checked = expected.check(&tokens.id_token);
         let mut claims =
             checked.map_err(|why| forbidden(&format!("The provider's ID token is refused: {why}")))?;
+
         // Missing claims may be in the user info. Those of the ID token take precedence.
         if !self.settings.claims.are_in(&claims) {
             match self.provider.user_info(tokens).await {
@@ -159,6 +165,7 @@ impl SignOn {
                 Ok(_) => {}
             }
         }
+
         let mut person = self.settings.claims.person(&claims).map_err(|why| forbidden(&why))?;
         if self.settings.claims.has_group_overage(&claims) {
             match self.provider.member_groups(tokens).await {
@@ -193,10 +200,12 @@ impl SignOn {
         let Person { name, mut groups, .. } = person;
         let lifetime = self.settings.lifetime;
         let expiry = now().saturating_add(lifetime).as_secs();
+
         let sign = |groups: &[String]| {
             key.issue(&name, &TokenScope { groups: groups.to_vec(), limits: None }, expiry)
         };
         let mut token = sign(&groups);
+
         // Groups without grants are dropped only if the token is too long: keeping them lets later grants apply at once.
         if token.len() > MAX_TOKEN_LENGTH {
             let has_grant = |group: &String| {
@@ -205,6 +214,7 @@ impl SignOn {
             groups.retain(|group| has_grant(group) || self.settings.admission.has_group(group));
             token = sign(&groups);
         }
+
         if token.len() > MAX_TOKEN_LENGTH {
             return Err(forbidden(&format!(
                 "{name} has {} groups that grants or --oidc_allow name, which don't fit into a token; use fewer groups there",

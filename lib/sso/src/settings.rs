@@ -94,8 +94,10 @@ impl Settings {
                 None => Ok(None),
             };
         };
+
         let issuer = issuer_flag.trim_end_matches('/').trim_end_matches(DISCOVERY_PATH).trim_end_matches('/');
         protected_url(issuer).map_err(|why| flags.oidc_issuer.invalid(why))?;
+
         let needs = |what: &str| flags.oidc_issuer.invalid(format!("this needs {what}"));
         let client = OAuthClient::from_flags(&flags.oidc_client_id, &flags.oidc_client_secret_file)
             .ok_or_else(|| needs("--oidc_client_id, the id of this cluster at the provider"))?;
@@ -105,12 +107,14 @@ impl Settings {
         let allowed = allowed.ok_or_else(|| {
             needs("--oidc_allow, the people who may sign in, such as @example.com or group:ops")
         })?;
+
         let device_secret = &flags.oidc_device_client_secret_file;
         let device_client = match OAuthClient::from_flags(&flags.oidc_device_client_id, device_secret) {
             Some(client) => client,
             None if device_secret.trimmed().is_none() => client.clone(),
             None => return Err(device_secret.invalid("this needs --oidc_device_client_id")),
         };
+
         let words = |list: &str| list.replace(',', " ").split_whitespace().map(str::to_owned).collect();
         Ok(Some(Settings {
             issuer: issuer.to_owned(),
