@@ -73,6 +73,7 @@ fn write_call(message: &Message, field: &Field) -> String {
     if ALWAYS_WRITTEN.iter().any(|(of, lists)| *of == message.name && lists.contains(&name.as_str())) {
         return format!("o.always_repeated({name:?}, &self.{ident})");
     }
+
     match (&field.cardinality, &field.field_type) {
         // prost's getter returns the declared default.
         (Cardinality::Optional, FieldType::Scalar) if field.prints_default => {

@@ -89,6 +89,7 @@ impl Checker {
             let (number, value) = field(&mut bytes, depth)?;
             let matching = table.fields.iter().zip(&mut counts).find(|(entry, _)| entry.number == number);
             let Some((entry, count)) = matching else { continue };
+
             match (&entry.kind, value) {
                 (Kind::Enum(name), Wire::Varint(value)) => {
                     *count = u32::from(name(truncate(value)).is_some());
@@ -110,6 +111,7 @@ impl Checker {
                 _ => *count = 1,
             }
         }
+
         for (entry, count) in table.fields.iter().zip(counts) {
             if count == 0 && entry.label == Label::Required {
                 self.missing.push(path_text(&Path { up: path, name: entry.name, index: None }));

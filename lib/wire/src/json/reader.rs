@@ -100,6 +100,7 @@ impl<'a> Reader<'a> {
                 self.at = self.text.len();
                 return self.syntax("unterminated string");
             };
+
             self.at += end;
             match rest.as_bytes()[end] {
                 b'"' => {
