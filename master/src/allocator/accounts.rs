@@ -105,6 +105,7 @@ impl Allocator {
             self.agents.ids.insert(id.clone(), slot);
             slot
         });
+
         self.set_total(slot, total);
         let account = &mut self.agents.rows[slot];
         account.described = info;
@@ -114,10 +115,12 @@ impl Allocator {
             // Frameworks may have declined the agent because of its disk, so their filters are obsolete.
             self.filters.forget_agent(slot);
         }
+
         account.free = free.unwrap_or_default();
         self.agents.available.subtract(&account.unreserved);
         account.unreserved = unreserved_scalars(&account.free);
         self.agents.available.add(&account.unreserved);
+
         self.index_agent(slot);
         self.agents.held_back.remove(&slot);
         self.agents.candidates.remove(&slot);
@@ -161,9 +164,11 @@ impl Allocator {
         if account.total == *total {
             return;
         }
+
         let old_total = std::mem::replace(&mut account.total, total.clone());
         account.shared = total.filter(|resource| resource.kind.shared);
         account.has_gpus = total.scalar("gpus") > Milli::ZERO;
+
         let mut reserved: BTreeMap<Role, Quantities> = BTreeMap::new();
         for resource in total.iter().filter(|resource| !is_unreserved(resource)) {
             reserved.entry(resource.reserved_for()).or_default().add(&Quantities::of([resource]));
@@ -174,6 +179,7 @@ impl Allocator {
         for (role, change) in reserved.iter().filter(|(_, change)| !change.is_zero()) {
             self.roles.change_reserved(role, change);
         }
+
         // The agent may bring tasks or reservations, which leave a role's offers beyond its guarantee.
         self.checked_shortage = Quantities::default();
         let growth = Quantities::of(total).minus(&Quantities::of(&old_total));

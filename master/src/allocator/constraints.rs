@@ -59,6 +59,7 @@ pub fn parse_constraints(
     if groups.map(|group| group.attribute_constraints.len()).sum::<usize>() > MAX_CONSTRAINTS {
         return Err(format!("'OfferConstraints' has more than {MAX_CONSTRAINTS} constraints"));
     }
+
     let mut by_role = BTreeMap::new();
     let mut patterns = Patterns::new();
     for (name, role_constraints) in &constraints.role_constraints {
@@ -68,6 +69,7 @@ pub fn parse_constraints(
                 "'OfferConstraints::role_constraints' has an empty 'RoleConstraints::groups' for role {role}"
             ));
         }
+
         let mut groups = Vec::new();
         for group in &role_constraints.groups {
             if group.attribute_constraints.is_empty() {
@@ -85,6 +87,7 @@ pub fn parse_constraints(
                 parsed.map_err(|why| format!("A role {role} has an invalid 'AttributeConstraint': {why}"))?,
             );
         }
+
         // Constraints under an invalid role name are validated, but dropped.
         by_role.extend(Role::new(name).ok().map(|role| (role, Arc::new(RoleConstraints { groups }))));
     }
@@ -111,6 +114,7 @@ fn parse<'a>(
                 .to_owned());
         }
     };
+
     let mut regex_predicate = |text: &'a str| -> Result<Predicate, String> {
         if !patterns.contains_key(text) {
             if patterns.len() == MAX_PATTERNS {
@@ -120,6 +124,7 @@ fn parse<'a>(
         }
         Ok(Predicate::Matches(patterns[text].clone()))
     };
+
     let (predicate, is_negated) =
         match constraint.predicate.predicate.as_ref().ok_or("Unknown predicate type")? {
             WirePredicate::Exists(_) => (Predicate::Exists, false),

@@ -150,11 +150,13 @@ impl Allocator {
         // This creates the members for new roles, so the loop below sees both current and former ones.
         let members: BTreeSet<MemberId> =
             roles.iter().map(|role| self.roles.member(framework, role)).collect();
+
         for member in self.roles.members_of(framework) {
             if !members.contains(&member) {
                 self.disconnect(member);
                 continue;
             }
+
             let role = &self.roles.rows[self.roles.members[member].role].name;
             let is_open = !suppressed.contains(role);
             let row = &mut self.roles.members[member];
@@ -164,6 +166,7 @@ impl Allocator {
             }
             self.set_open(member, is_open);
         }
+
         self.urgent = true;
     }
 

@@ -62,15 +62,18 @@ impl Allocator {
                 Obstacle::Disconnected
             };
         }
+
         let has_free = |agent: &AgentSlot| !self.agents.rows[*agent].free.is_empty();
         let Some(agent) = self.agents.ids.get(agent).copied().filter(has_free) else {
             return Obstacle::NothingFree;
         };
+
         let allowance = self.roles.allowance(row.role, &self.agents.available).scalars;
         let refusal = match self.select(agent, member, &allowance, now) {
             Ok(selection) => return Obstacle::None(selection.exclusive.into_owned()),
             Err(refusal) => refusal,
         };
+
         // Quota is the obstacle if there would be an offer without it.
         let refusal = match self.select(agent, member, &Quantities::unlimited(), now) {
             Ok(_) => return self.quota_obstacle(agent, member, &allowance),
@@ -79,6 +82,7 @@ impl Allocator {
             }
             Err(refusal) => refusal,
         };
+
         match refusal {
             Refusal::Disconnected => Obstacle::Disconnected,
             Refusal::Suppressed => Obstacle::Suppressed,
@@ -102,6 +106,7 @@ impl Allocator {
         let Some(requirements) = &row.requirements else { return Obstacle::Disconnected };
         let minimum = requirements.minimum.as_ref().unwrap_or(&self.roles.settings.minimum);
         let is_enough = |resources: &Resources| minimum.is_met(resources, &Quantities::of(resources));
+
         let role = &self.roles.rows[row.role].name;
         let usable = free.filter(|resource| is_for(resource, role));
         let lacking =
@@ -111,6 +116,7 @@ impl Allocator {
         {
             return Obstacle::Capability(capability);
         }
+
         let other_roles = free.iter().filter(|resource| !is_for(resource, role));
         let mut other_roles: Vec<Role> = other_roles.map(Resource::reserved_for).collect();
         other_roles.sort();
@@ -129,6 +135,7 @@ impl Allocator {
         // The resource of which the least is allowed explains most.
         let name =
             names.iter().map(|(name, _)| *name).min_by_key(|name| allowance.get(name)).unwrap_or("cpus");
+
         let mut limit_obstacle = None;
         let missing = self.roles.missing.get(name);
         let to_others = self.roles.visit_quotas(self.roles.members[member].role, |row, quota, to_others| {

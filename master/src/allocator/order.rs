@@ -88,6 +88,7 @@ impl RoleTree {
         if self.is_order_outdated {
             return;
         }
+
         let row = &self.rows[role];
         let order = &row.order;
         // A role has a place only while some framework at or below it wants offers.
@@ -104,6 +105,7 @@ impl RoleTree {
             };
             (self.place_of(&row.held, row.weight, order.rank, role), list)
         });
+
         let parent = row.parent;
         let old_place = std::mem::replace(&mut self.rows[role].order.place, place);
         // `left_out` counts the roles that are listed as `AtLimit`.

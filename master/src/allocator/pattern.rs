@@ -100,6 +100,7 @@ fn size_of(node: &Ast, pattern: &str) -> Result<usize, String> {
     let sum = |parts: &[Ast]| {
         parts.iter().try_fold(0usize, |sum, child| Ok(sum.saturating_add(size_of(child, pattern)?)))
     };
+
     match node {
         Ast::Empty(_) | Ast::Flags(_) | Ast::Assertion(_) => Ok(0),
         Ast::Literal(literal) => Ok(literal.c.len_utf8()),
@@ -121,6 +122,7 @@ fn size_of(node: &Ast, pattern: &str) -> Result<usize, String> {
             if let Ast::Repetition(inner) = &*repetition.ast {
                 return Err(format!("bad repetition operator: {}", text_from(inner.op.span.start.offset)));
             }
+
             let count = match operator.kind {
                 RepetitionKind::Range(
                     RepetitionRange::Exactly(count)

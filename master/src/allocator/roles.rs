@@ -279,11 +279,13 @@ impl RoleTree {
             change(&mut self.rows[ancestor].held);
             ancestor = self.rows[ancestor].parent;
         }
+
         self.consume(role, unreserved);
         self.place_member(member);
         if self.chain(role).any(|row| row.quota.is_some()) {
             return self.update(role);
         }
+
         // Without quota no promised amount changes, so only the order needs an update.
         let mut ancestor = role;
         while ancestor != ROOT {

@@ -103,6 +103,7 @@ impl Allocator {
                 is_cut: false,
                 yielding: None,
             };
+
             round.grants.reserve(agents.len());
             for group in agents.chunks(PREFETCHED_AGENTS) {
                 round.allocator.prefetch(group.iter().map(|(agent, _)| *agent));
@@ -112,6 +113,7 @@ impl Allocator {
             }
             grants = round.grants;
         }
+
         self.last_spare = self.spare();
         // What was granted while the shortage was smaller must be checked when it grows again.
         self.checked_shortage = self.shortage().at_most(&self.checked_shortage);
@@ -182,10 +184,12 @@ impl Round<'_> {
             None => self.ask_all(),
         }
         self.ask_yielding();
+
         let allocator = &mut *self.allocator;
         if self.grants.len() > grants_before {
             allocator.index_agent(agent);
         }
+
         let unreserved = &allocator.agents.rows[agent].unreserved;
         // An agent is held back if quota may have kept a framework from its remaining unreserved resources.
         let is_held_back = !unreserved.is_zero()
@@ -203,6 +207,7 @@ impl Round<'_> {
         if self.allocator.roles.has_claims() && self.is_worthwhile(Pass::Claims) {
             let _ = self.walk(ROOT, List::Claims, Pass::Claims);
         }
+
         if self.is_worthwhile(Pass::Everybody) {
             self.largest = Quantities::default();
             // A complete walk has seen every ready role, so its largest allowance bounds the rest of the round.
@@ -210,6 +215,7 @@ impl Round<'_> {
                 self.ceiling = std::mem::take(&mut self.largest);
             }
         }
+
         let roles = &self.allocator.roles;
         // Then the roles that have free reservations on this agent, in DRF order.
         let reservations = self.free().iter().filter_map(|resource| resource.kind.reservations.last());
@@ -221,6 +227,7 @@ impl Round<'_> {
         for role in reserved {
             let _ = self.walk_all(role, Pass::Reserved(role));
         }
+
         if !self.allocator.modest.is_empty() && !self.free().is_empty() {
             self.ask_some(&self.allocator.modest.iter().copied().collect::<Vec<_>>());
         }
@@ -317,6 +324,7 @@ impl Round<'_> {
             let role = round.allocator.roles.members[member].role;
             round.allowance(role)
         };
+
         let mut sorted = Vec::new();
         // A single member needs no sorting. Members with an unmet guarantee sort first, then by DRF order.
         if members.len() > 1 {
@@ -329,6 +337,7 @@ impl Round<'_> {
             }
             sorted.sort_unstable();
         }
+
         let sole_member = if let [member] = members { Some(*member) } else { None };
         for member in sorted.into_iter().map(|(.., member)| member).chain(sole_member) {
             if !self.free().is_empty() {
@@ -356,6 +365,7 @@ impl Round<'_> {
     fn ask(&mut self, member: MemberId, allowance: &Allowance) -> bool {
         let selected = self.allocator.select(self.agent, member, &allowance.scalars, self.now);
         let Ok(Selection { exclusive, shared, scalars }) = selected else { return false };
+
         let row = &self.allocator.roles.members[member];
         let team = row.requirements.as_ref().and_then(|requirements| requirements.team.clone());
         if let Some(team) = &team
@@ -365,6 +375,7 @@ impl Round<'_> {
             yielding.push((until, member));
             return false;
         }
+
         let framework = row.framework.clone();
         let role = self.allocator.roles.rows[row.role].name.clone();
         // `None` means that the member gets all free resources.
@@ -372,10 +383,12 @@ impl Round<'_> {
             Cow::Borrowed(_) => None,
             Cow::Owned(part) => Some(part),
         };
+
         let Allocator { agents, roles, turns, .. } = &mut *self.allocator;
         if let Some(team) = &team {
             turns.count_offer(self.agent, team, self.now);
         }
+
         let account = &mut agents.rows[self.agent];
         let (exclusive, unreserved) = match part {
             None => (std::mem::take(&mut account.free), account.unreserved.clone()),
@@ -385,10 +398,12 @@ impl Round<'_> {
                 (part, unreserved)
             }
         };
+
         let mut resources = exclusive.allocate(&role);
         if !shared.is_empty() {
             resources.add(&shared.allocate(&role));
         }
+
         account.unreserved.subtract(&unreserved);
         agents.available.subtract(&unreserved);
         roles.grant(member, &scalars, &unreserved);

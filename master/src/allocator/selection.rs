@@ -51,12 +51,14 @@ impl Allocator {
         let requirements = wanted(row)?;
         let capabilities = requirements.capabilities;
         let settings = &self.roles.settings;
+
         if account.has_gpus && settings.filter_gpus && !capabilities.gpus {
             return Err(Refusal::Gpus);
         }
         if account.is_remote && !capabilities.regions {
             return Err(Refusal::Region);
         }
+
         // Mesos: a filter hides an offer only if all of it was declined.
         let filters = self.filters.of(agent, member);
         let check_filters = |exclusive: &Resources, shared: &Resources| {
@@ -69,11 +71,13 @@ impl Allocator {
         };
         // Fast path for the most frequent case: the framework has declined everything that is free.
         check_filters(&account.free, &account.shared)?;
+
         if let Some(constraints) = &requirements.constraints
             && !constraints.accepts(account.described.info())
         {
             return Err(Refusal::Constraints);
         }
+
         let role = &self.roles.rows[row.role].name;
         let minimum = requirements.minimum.as_ref().unwrap_or(&settings.minimum);
         let is_usable = |resource: &Resource| {
@@ -83,6 +87,7 @@ impl Allocator {
         if account.is_low_on_disk && !capabilities.named_volumes && !has_persistent_volume() {
             return Err(Refusal::DiskFull);
         }
+
         let may_have_all = account.unreserved.fits_in(allowance) && account.free.iter().all(is_usable);
         let has_reservation =
             || account.free.iter().any(|resource| !is_unreserved(resource) && is_usable(resource));
@@ -95,11 +100,13 @@ impl Allocator {
         } else {
             return Err(Refusal::TooLittle);
         };
+
         // Shared volumes don't count here. They are always free, so alone they would be offered again and again.
         let scalars = Quantities::of(&*exclusive);
         if !minimum.is_met(&exclusive, &scalars) {
             return Err(Refusal::TooLittle);
         }
+
         let shared = account.shared.filter(is_usable);
         check_filters(&exclusive, &shared)?;
         Ok(Selection { exclusive, shared, scalars })
