@@ -43,6 +43,7 @@ pub async fn handle(
 ) -> HttpResult {
     api.need_leader(request.uri())?;
     routes::need_exact_path(request.uri().path())?;
+
     let query = query_of(request.uri());
     let method = request.method().clone();
     let answer = match page {
@@ -179,12 +180,14 @@ fn may(policy: &AccessPolicy, caller: &Caller, query: &Query, now: u64) -> Resul
     let roles = policy.rights(subject.clone()).roles();
     let default_paths = policy.grants.default_paths(&subject, &roles);
     let mut answer = json!({ "name": subject.name, "roles": roles, "default_paths": default_paths });
+
     let path = Path::parse(query.get("path").unwrap_or("/")).map_err(bad_request)?;
     if let Some(restrictions) = policy.grants.restrictions_at(&path)
         && policy.may(&subject, Action::ViewGrants, &Object::at(path.clone()))
     {
         answer["policy"] = json!(PathPolicy::from(restrictions));
     }
+
     let Some(action) = query.get("action") else { return Ok(answer) };
     let subject = match query.get("name").filter(|name| subject.name.as_deref() != Some(name)) {
         None => subject,
@@ -193,13 +196,16 @@ fn may(policy: &AccessPolicy, caller: &Caller, query: &Query, now: u64) -> Resul
             subject_of(name.parse().map_err(bad_request)?)
         }
     };
+
     let action = parse_action(action).map_err(bad_request)?;
     let object = match query.get("object") {
         Some(user) if action.row().objects == "users" => Object::user(user, path),
         name => Object { name: name.map(str::to_owned), path },
     };
+
     let Decision { allowed, reason } = allows(policy, &subject, action, &object);
     answer["allowed"] = allowed.into();
+
     // A login from a team admin's invitation is limited to that team. If the user has tokens, but none of them covers the
     // path, a new login is needed.
     let logins =
@@ -208,6 +214,7 @@ fn may(policy: &AccessPolicy, caller: &Caller, query: &Query, now: u64) -> Resul
     if logins.map(|(_, token)| token.path().covers(&object.path)).max() == Some(false) {
         answer["needs_new_login"] = true.into();
     }
+
     answer["reason"] = policy.explain(reason, action, &object).into();
     Ok(answer)
 }

@@ -67,25 +67,30 @@ pub async fn handle(
     let Some((id, path)) = target(request.uri().path()) else {
         return Err(ErrorResponse::new(StatusCode::NOT_FOUND, "Expecting /agent/ID/PATH"));
     };
+
     let id = id.to_owned();
     let invalid_path =
         |_| ErrorResponse::new(StatusCode::BAD_REQUEST, "The path has invalid percent-encoding");
     let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
     let uri: Uri = format!("{path}{query}").parse().map_err(invalid_path)?;
     let agent = AgentId::new(id.as_str());
+
     // Read-only requests accept the credentials of either realm.
     let has_login = api.guard.protects(READWRITE) || (!may_write && api.guard.protects(READONLY));
     let authenticated =
         has_login || caller.principal.is_some() || matches!(connection.tls_peer(), TlsPeer::Certified(_));
     let rights = ClientRights { authenticated, may_write, caller };
+
     let (head, body) = request.into_parts();
     let mut request = Request::new(body);
     *request.method_mut() = head.method;
     *request.uri_mut() = uri;
     *request.headers_mut() = filter_headers(REQUEST_HEADERS, &head.headers);
     request.headers_mut().insert(HOST, HeaderValue::from_static(HOST_NAME));
+
     let sent = api.tunnels.send(&api.handle, agent, rights, request, connection).await;
     let (head, body) = sent.map_err(|why| tunnel_error(&id, why))?.into_parts();
+
     let mut response = Response::new(Body::new(body));
     *response.status_mut() = head.status;
     let headers = response.headers_mut();

@@ -213,6 +213,7 @@ pub fn begin_scheduler_call(
         SchedulerAction::Teardown | SchedulerAction::UpdateFramework { .. } => Vec::new(),
         _ => return None,
     };
+
     let subscriber = api.subscribers.find(framework, caller).unwrap_or_default();
     let task_paths: BTreeSet<Path> = tasks.iter().map(|task| path_of(task, caller)).collect();
     let summary = summarize(if subscriber.is_run { RUN_SUMMARY } else { "launch" }, &task_paths);
@@ -222,6 +223,7 @@ pub fn begin_scheduler_call(
         let rights = api.policy().rights(caller.subject());
         subscriber.paths_of_launch(task_paths, &|path| rights.may(Action::EditApp, &Object::at(path.clone())))
     };
+
     let start = tasks.first().and_then(|task| subscriber.await_start(task, caller));
     let names = [framework.to_string()].into_iter().chain(names);
     let draft = api.audit.begin(caller, action.kind().as_str_name(), names);

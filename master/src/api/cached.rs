@@ -39,12 +39,14 @@ impl Api {
         let rights = self.policy().rights(caller.subject());
         let about = self.about.clone();
         let key = ((request, rights.clone()), serving::gzip::is_accepted(headers));
+
         let read = || async {
             // The permit comes before the view, so that waiting requests use no memory.
             let permit = self.encoders.permit().await;
             let view = self.handle.view().await.map_err(stopped)?;
             Ok((view.version.clone(), (permit, view)))
         };
+
         let build = |(permit, view): (EncodePermit, Arc<SharedView>), out| async move {
             let encode = move || {
                 let (content_type, mut body) =
@@ -57,6 +59,7 @@ impl Api {
             };
             Ok(permit.held_by(blocking(encode).await?))
         };
+
         self.cache.respond(key, read, build).await
     }
 }

@@ -16,17 +16,20 @@ use crate::view::ClientView;
 pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
     api.need_leader(request.uri())?;
     routes::need_exact_path(request.uri().path())?;
+
     if is_read(request.method()) {
         let team = query_of(request.uri()).get("holders").map(Path::of);
         let respond =
             move |view: &ClientView<'_>| team.as_ref().map_or_else(|| list(view), |team| holders(view, team));
         return api.encode(&api.encoders, caller, move |_, view| respond(view)).await;
     }
+
     if request.method() != Method::POST {
         return Err(not_allowed(request.method(), "GET, POST"));
     }
     let example = r#"{"share": {"name": "host:shop.example", "path": "/blog"}}"#;
     let action: ClaimAction = api.read_json(request, example).await?;
+
     match &action {
         ClaimAction::Check(declaration) | ClaimAction::Declare(declaration) => {
             serving::audit::set_target(declaration.apps.keys());
@@ -44,6 +47,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         ClaimAction::Share { path, .. } => vec![path.clone()],
         ClaimAction::Release { path, .. } => Vec::from_iter(path.clone()),
     });
+
     operator::operate(api, OperatorAction::Claims(action.into()), caller).await
 }
 

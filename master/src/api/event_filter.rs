@@ -59,6 +59,7 @@ impl EventFilter {
                     self.shown_tasks.remove(&key);
                     return Vec::new();
                 };
+
                 self.shown_tasks.insert(key);
                 // The first task that is shown reveals its framework.
                 let is_first = self.shown_frameworks.insert(row.id.clone());
@@ -75,11 +76,13 @@ impl EventFilter {
                 if !self.shown_frameworks.contains(&row.id) && !visible.framework(row) {
                     return Vec::new();
                 }
+
                 // An update that makes a framework visible is sent as FRAMEWORK_ADDED.
                 let is_newly_shown = self.shown_frameworks.insert(row.id.clone());
                 if is_newly_shown && matches!(event, OperatorEvent::FrameworkUpdated(_)) {
                     return vec![added(visible, row)];
                 }
+
                 let mut event = unfiltered();
                 if let Some(added) = &mut event.framework_added {
                     hide_roles(visible, row, &mut added.framework);

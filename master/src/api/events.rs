@@ -147,6 +147,7 @@ impl OperatorEventStream {
         } else {
             state_writer::subscribed
         };
+
         background::spawn(async move {
             let room = states.reserve(estimate_size(&view)).await;
             let _permit = encoders.permit().await;

@@ -34,9 +34,11 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     if request.method() != Method::POST {
         return Err(not_allowed(request.method(), "POST"));
     }
+
     let example = r#"{"image": "shop/web:v2", "path": "/shop", "agents": ["all"]}"#;
     let request: PullRequest = api.read_json(request, example).await?;
     let key = key_of(&request)?;
+
     audit::set_target([&key.image]);
     audit::add_paths([security::access::Path::of(key.path.as_str())]);
     audit::set_summary(format!("pull the image {} for {}", key.image, key.path));
@@ -44,6 +46,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         .map_err(|denied| refusals::refusal(&api.guard, &denied, READWRITE))?;
     // Clients poll, so only the requests that start a pull are recorded.
     audit::set_is_change(false);
+
     let exact = ImageHash::of(key.image.as_str());
     let tag = ImageHash::of(unpinned(&key.image));
     let resolve_only = request.resolve_only;
@@ -57,6 +60,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
     let (mut agents, holders) = selected.ok_or_else(|| {
         bad_request(format!("The request names more than {MAX_UNKNOWN_AGENTS} unknown agents"))
     })?;
+
     if resolve_only {
         if !prefer_stored {
             agents.extend(holders.into_iter().map(AgentId::new));
@@ -65,6 +69,7 @@ pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResu
         let resolution = resolve(api, ResolveRequest { key, agents, prefer_stored }).await?;
         return Ok(json_response(&serde_json::json!(resolution)));
     }
+
     let response = pull(api, &key, &agents, holders).await?;
     Ok(json_response(&serde_json::json!(response)))
 }
@@ -158,6 +163,7 @@ fn select_agents(view: &View, names: &[String]) -> Option<BTreeSet<AgentId>> {
     if names.len() > 2 * view.agents.len() + MAX_UNKNOWN_AGENTS {
         return None;
     }
+
     let mut selected = BTreeSet::new();
     // Host names in lower case, with their spelling in the request until an agent has matched.
     let mut hosts: BTreeMap<String, Option<AgentId>> = BTreeMap::new();
@@ -169,6 +175,7 @@ fn select_agents(view: &View, names: &[String]) -> Option<BTreeSet<AgentId>> {
             hosts.insert(name.to_ascii_lowercase(), Some(id));
         }
     }
+
     let is_all = names.iter().any(|name| name == ALL_AGENTS);
     if is_all || !hosts.is_empty() {
         for (id, row) in view.agents.iter() {
@@ -178,6 +185,7 @@ fn select_agents(view: &View, names: &[String]) -> Option<BTreeSet<AgentId>> {
             }
         }
     }
+
     selected.extend(hosts.into_values().flatten());
     Some(selected)
 }

@@ -34,6 +34,7 @@ pub async fn handle(
     if request.method() != Method::POST {
         return Err(not_allowed(request.method(), "POST"));
     }
+
     // A client without the role edit for the whole cluster may open only ports of its own host, the `sender`.
     let sender = match api.policy().require(&caller.subject(), Action::ChangeNetworks, &Object::cluster()) {
         Ok(()) => None,
@@ -41,6 +42,7 @@ pub async fn handle(
         Err(denied) if request.headers().contains_key("x-forwarded-for") => return Err(denied.into()),
         Err(_) => Some(connection.peer().ip().to_canonical()),
     };
+
     let ingress: IngressPorts = serde_json::from_slice(&api.bodies.read(request).await?)
         .map_err(|why| bad_request(format!("Expecting JSON with host, addresses and ports: {why}")))?;
     if ingress.addresses.len() > MAX_HOST_ADDRESSES
@@ -51,6 +53,7 @@ pub async fn handle(
              choose one address with --ingress_address"
         )));
     }
+
     // The ports stay open until this guard is dropped.
     let _announced = api.gateways.announce(GatewayPorts { ingress, sender });
     let mut leading = api.leading.clone();

@@ -42,6 +42,7 @@ pub async fn handle(api: &Api, page: MaintenancePage, request: HttpRequest, call
         MaintenancePage::Status => need_method(request.method(), &[Method::GET])?,
         MaintenancePage::MachineDown | MaintenancePage::MachineUp => need_post(request.method())?,
     }
+
     if request.method() == Method::GET {
         let json: fn(&ClientView<'_>) -> Vec<u8> = match page {
             MaintenancePage::Schedule => |view| wire::json::to_vec(&schedule(view)),
@@ -49,6 +50,7 @@ pub async fn handle(api: &Api, page: MaintenancePage, request: HttpRequest, call
         };
         return api.encode_jsonp(request.uri(), caller, json).await;
     }
+
     let body = api.bodies.read(request).await?;
     let action = match page {
         MaintenancePage::MachineDown => {
@@ -58,6 +60,7 @@ pub async fn handle(api: &Api, page: MaintenancePage, request: HttpRequest, call
         _ => wire::json::from_slice(&body).map(MaintenanceAction::UpdateSchedule),
     };
     let action = action.map_err(|error| bad_request(describe(&error, &body)))?;
+
     match &action {
         MaintenanceAction::UpdateSchedule(schedule) => set_target(audit::scheduled_names(schedule)),
         MaintenanceAction::MachinesDown(ids) | MaintenanceAction::MachinesUp(ids) => {
@@ -100,6 +103,7 @@ pub fn action(kind: Type, call: &Call, query: &Query) -> Result<Option<Maintenan
         Some("true") => true,
         Some(_) => return Err(bad_request("Expecting 'move_tasks' to be true or false")),
     };
+
     // A closure, so that `?` yields `None` if the call lacks the field of its type.
     let action = || {
         Some(match kind {
@@ -146,6 +150,7 @@ pub fn status(view: &ClientView<'_>) -> ClusterStatus {
     if !view.may(Action::GetMaintenanceStatus) {
         return ClusterStatus::default();
     }
+
     let schedule = &view.schedule;
     let machine_key = |id: &v1::MachineId| (id.hostname.clone(), id.ip.clone());
     let mut answers: BTreeMap<_, BTreeMap<&FrameworkId, (Status, Timestamp)>> = BTreeMap::new();
@@ -162,6 +167,7 @@ pub fn status(view: &ClientView<'_>) -> ClusterStatus {
             }
         }
     }
+
     let draining = schedule.machines().filter(|machine| !machine.is_down).map(|machine| {
         let answers = answers.remove(&machine_key(&machine.id)).unwrap_or_default();
         let statuses = answers.into_iter().map(|(framework, (status, at))| InverseOfferStatus {

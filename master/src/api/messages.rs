@@ -30,6 +30,7 @@ pub fn offer(out: &OfferOut) -> v1::Offer {
         }
         message
     };
+
     let role = offer.role.to_string();
     v1::Offer {
         id: (&offer.id).into(),
@@ -125,10 +126,12 @@ pub fn framework(framework: &Framework, view: &View, index: &Index<'_>) -> get_f
             OfferOut { offer: row, agent, unavailability, executors, multi_role: true, refinement: true };
         Some(offer(&out))
     });
+
     let mut framework_info = (*framework.info).clone();
     if let Some(standing) = view.claims.standing_of_framework(framework) {
         framework_info.labels.get_or_insert_default().labels.push(standing.to_label());
     }
+
     get_frameworks::Framework {
         framework_info,
         active: framework.active,

@@ -139,6 +139,7 @@ impl Api {
         guard
             .authenticator()
             .follow_record(move || (*is_leading.borrow()).then(|| policy.borrow().grants.clone()));
+
         Ok(Api {
             audit: AuditLog::open(&about.config.audit)?,
             subscribers: Arc::default(),
@@ -189,6 +190,7 @@ impl Api {
         if matches!(route, Ok(Route::Traffic)) && !*self.leading.borrow() {
             serving::audit::set_is_change(false);
         }
+
         let principal = self.admit(&request, route.ok())?;
         let revocation = match principal {
             Some(_) => serving::Revocation::of_credentials(self.guard.authenticator(), request.headers()),
@@ -198,6 +200,7 @@ impl Api {
         if principal.is_some() {
             serving::token_uses::record_direct(&self.guard, request.headers(), connection);
         }
+
         let forwarded = request.extensions().get::<security::ForwardedClient>();
         let forwarded_client = forwarded.map(|client| client.0.to_canonical());
         let caller = Caller { forwarded_client, ..Caller::of(principal, peer) };
@@ -205,6 +208,7 @@ impl Api {
         if matches!(route, Ok(Route::Scheduler)) {
             serving::audit::admit_change(|| self.policy().rights(caller.subject()))?;
         }
+
         // Exempt from rate limits: schedulers, which can't retry calls, and the console, whose API requests are counted.
         if !matches!(route, Ok(Route::Scheduler | Route::Health | Route::Console)) {
             self.limits.admit(caller.principal.as_deref(), peer)?;
@@ -213,6 +217,7 @@ impl Api {
                 self.limits.admit_restricted(|| self.policy().rights(caller.subject()))?;
             }
         }
+
         let response = std::pin::pin!(async {
             self.dispatch(route, request, caller, connection.clone()).await.unwrap_or_else(Into::into)
         });
@@ -232,6 +237,7 @@ impl Api {
             request.extensions_mut().insert(caller);
             return Ok(Box::pin(serving::answer_by(registry, &self.guard, request, &connection)).await);
         }
+
         let route = lookup.map_err(|no_route| match no_route {
             // Mesos: same message.
             NoRoute::Unknown => ErrorResponse::new(StatusCode::NOT_FOUND, "404 Not Found."),
@@ -241,6 +247,7 @@ impl Api {
         if route.adds_records(request.method()) {
             serving::full_disk::require_room()?;
         }
+
         match route {
             Route::Access(page) => Box::pin(access::handle(self, page, request, caller, &connection)).await,
             Route::Scheduler => scheduler::handle(self, request, caller, connection).await,
@@ -317,6 +324,7 @@ impl Api {
             ) if !is_read(request.method()) => Some(READWRITE),
             route => route.and_then(Route::realm),
         };
+
         let is_same_route = |listed_path: &str| route.is_some() && routes::find(listed_path).ok() == route;
         // A standby master doesn't know yet whether the grants are open.
         let needs_principal = matches!(route, Some(Route::Access(_))) || !*self.leading.borrow();

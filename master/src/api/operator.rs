@@ -33,15 +33,18 @@ pub async fn handle(
 ) -> HttpResult {
     api.need_leader(request.uri())?;
     need_post(request.method())?;
+
     let headers = request.headers().clone();
     let query = query_of(request.uri());
     let request_type = media::content_type(&headers)?;
     let body = api.bodies.read(request).await?;
+
     // Clusterd's READ_LOG is not among Mesos' calls, so it is recognized before the body is decoded as one.
     if let Some(range) = clusterd::parse(clusterd::READ_LOG, request_type, &body)? {
         api.check_call(Type::ReadFile, &caller)?;
         return Ok(clusterd::log_response(&clusterd::read_log(api, "/master/log".to_owned(), range).await?));
     }
+
     let call: Call = wire::calls::decode(request_type, &body).map_err(bad_request)?;
     drop(body);
     let invalid = |why: String| bad_request(format!("Failed to validate master::Call: {why}"));
@@ -49,12 +52,14 @@ pub async fn handle(
     super::audit::describe_call(kind, &call);
     let response_type = media::accept(&headers)?;
     api.check_call(kind, &caller)?;
+
     if let Some(response) = process_api::master_call(api, &call, response_type).await? {
         return Ok(response);
     }
     if let Some(action) = maintenance::action(kind, &call, &query)? {
         return operate(api, OperatorAction::Maintenance(action), caller).await;
     }
+
     match kind {
         Type::Teardown | Type::MarkAgentGone => change(api, kind, call, caller).await,
         Type::ReserveResources
@@ -110,6 +115,7 @@ fn checked(call: &Call) -> Result<Type, String> {
     // Mesos: an unknown number counts as a missing type.
     let kind = call.r#type.and_then(|kind| Type::try_from(kind).ok());
     let kind = kind.ok_or_else(|| "Expecting 'type' to be present".to_owned())?;
+
     let (is_present, field) = match kind {
         Type::GetMetrics => (call.get_metrics.is_some(), "get_metrics"),
         Type::SetLoggingLevel => (call.set_logging_level.is_some(), "set_logging_level"),
@@ -138,6 +144,7 @@ fn checked(call: &Call) -> Result<Type, String> {
         // The other calls require no field.
         _ => (true, ""),
     };
+
     if is_present { Ok(kind) } else { Err(format!("Expecting '{field}' to be present")) }
 }
 
@@ -211,6 +218,7 @@ fn response_to(kind: Type, about: &ServerInfo, view: &ClientView<'_>) -> Option<
         Type::GetWeights => message.get_weights = super::quota::get_weights(view),
         _ => return None,
     }
+
     // Mesos: the types of call and response have the same name.
     message.r#type = response::Type::from_str_name(kind.as_str_name()).map(Into::into);
     Some(message)

@@ -158,6 +158,7 @@ pub(super) async fn forward(
         serving::Revocation::new(move || drivers.logins().accepts(&login))
     });
     events.revocation = revocation.clone();
+
     let sending = async {
         let end = send_all(&drivers, &session, &mut link, first_messages, &mut events).await;
         if end == End::Broken {
@@ -175,6 +176,7 @@ pub(super) async fn forward(
             End::Broken
         }
     };
+
     // Dropping the receiver reports the stream as lost.
     drop(events);
     {
@@ -183,9 +185,11 @@ pub(super) async fn forward(
             sessions.remove(&peer);
         }
     }
+
     if end == End::Closed {
         return link.close().await;
     }
+
     drop(link);
     // Like Mesos, send an error in case the driver still runs. Not after this master's term: the error would abort the
     // driver, which has to find the next leader instead.
@@ -208,6 +212,7 @@ async fn send_all(
             return End::Broken;
         }
     }
+
     loop {
         let event = tokio::select! {
             event = events.next() => event,
@@ -248,6 +253,7 @@ fn message(drivers: &Drivers, session: &Session, event: SchedulerEvent) -> Optio
         SchedulerEvent::Message(message) => lock(&drivers.agents).get(&message.agent_id.value).cloned(),
         _ => None,
     };
+
     let master_pid = about.pid();
     let context = Context {
         framework: &(&session.framework).into(),

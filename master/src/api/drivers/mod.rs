@@ -101,6 +101,7 @@ impl Drivers {
                 return refusal;
             }
         };
+
         let handled = if is_authentication(&envelope.name) {
             self.authenticate(&peer, &envelope.name, body).await
         } else {
@@ -109,6 +110,7 @@ impl Drivers {
         if let Err(why) = handled {
             self.warnings.warn(&peer, format!("dropped {}: {why}", envelope.name));
         }
+
         // Mesos: 202 for every message to a known process.
         empty(StatusCode::ACCEPTED)
     }
@@ -202,6 +204,7 @@ impl Drivers {
                 "the driver has not authenticated; give its framework a principal and a secret".to_owned()
             );
         }
+
         let (call, takes_over) = match FromScheduler::decode(name, body)? {
             FromScheduler::Call { call, takes_over } => (call, takes_over),
             // A driver sends this after each error, when it has no session any more.
@@ -212,6 +215,7 @@ impl Drivers {
                 return self.act_in_turn(peer, name, call).await;
             }
         };
+
         let why = match calls::parse_call(*call) {
             Ok(ParsedCall::Subscribe(subscription)) => {
                 return Box::pin(subscribe::handle(self, peer, connection, *subscription, takes_over)).await;
@@ -221,6 +225,7 @@ impl Drivers {
             }
             Err(why) => why,
         };
+
         if is_subscribe {
             self.need_leader().await?;
             self.send(peer, &error(&why.to_string())).await?;
@@ -236,6 +241,7 @@ impl Drivers {
         let Some((session, throttle)) = session.zip(throttle) else {
             return self.act(peer, call).await;
         };
+
         let Some(turn) = throttle.reserve(tokio::time::Instant::now()) else {
             // The queue is full. As in Mesos the session is aborted, since the driver can't repeat the call.
             let why =
@@ -243,11 +249,13 @@ impl Drivers {
             session.abort(&why);
             return Err(why);
         };
+
         if throttle.capacity.is_none() {
             // Further calls wait in the connection, where they take no memory.
             tokio::time::sleep_until(turn).await;
             return self.act(peer, call).await;
         }
+
         let drivers = self.clone();
         let peer = peer.clone();
         let mut last = lock(&session.last_queued);

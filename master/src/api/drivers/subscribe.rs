@@ -43,6 +43,7 @@ pub(super) async fn handle(
         return Ok(());
     }
     let _subscribing = Subscribing(drivers, peer);
+
     let about = &drivers.api.about;
     let old_session = lock(&drivers.sessions).get(peer).cloned().filter(|session| session.epoch == epoch);
     let login = match check_credentials(drivers, peer, old_session.as_deref(), &mut subscription) {
@@ -53,6 +54,7 @@ pub(super) async fn handle(
             return Err(why.replace(peer.pid.id(), "…"));
         }
     };
+
     let requested_id = subscription.info.id.as_ref().map(FrameworkId::from);
     if let Some(session) = &old_session {
         let Some(requested_id) = &requested_id else {
@@ -66,17 +68,20 @@ pub(super) async fn handle(
     } else if lock(&drivers.sessions).len() >= MAX_SESSIONS {
         return Err(format!("{MAX_SESSIONS} drivers are subscribed already"));
     }
+
     let Known { is_connected, has_subscribed, rescinds } = known(drivers, requested_id.as_ref()).await?;
     // Mesos: a driver that comes back doesn't get its framework back from a newer one.
     if is_connected && old_session.is_none() && !takes_over {
         return drivers.send(peer, &error("Framework failed over")).await;
     }
+
     // Connect before subscribing, so that an unreachable driver changes nothing.
     let link = drivers.connect(peer, &about.pid()).await?;
     let outgoing = ConnectionHandle::outgoing(peer.reply_address());
     if let Some(session) = &old_session {
         session.set_replaced(true);
     }
+
     let audit = SubscriptionAudit::new(&drivers.api, &caller(peer, login.as_ref()), &subscription.info);
     let principal = subscription.info.principal.clone();
     let opened = open_stream(drivers, peer, login.as_ref(), outgoing.clone(), &audit, subscription).await;
@@ -90,12 +95,14 @@ pub(super) async fn handle(
             return link.send_last(&error(&why)).await.map_err(|why| why.to_string());
         }
     };
+
     let mut first_messages = if old_session.is_some() { rescinds } else { Vec::new() };
     first_messages.push(registered(
         &(&framework).into(),
         &about.master_info(),
         has_subscribed && !takes_over,
     ));
+
     let start = SessionStart { framework, token, login, epoch, principal, audit };
     let session = Arc::new(Session::new(start, connection, outgoing));
     lock(&drivers.sessions).insert(peer.clone(), session.clone());

@@ -54,6 +54,7 @@ fn full(o: &mut Object<'_>, framework: &Framework, view: &View, index: &Index<'_
     o.number("registered_time", framework.registered.as_secs_f64());
     o.number("unregistered_time", framework.unregistered.map_or(0.0, |at| at.as_secs_f64()));
     o.text_if("principal", info.principal.as_deref());
+
     let mut resources = index.used(&framework.id);
     resources.add(&index.offered(&framework.id));
     o.resources("resources", &resources);
@@ -61,6 +62,7 @@ fn full(o: &mut Object<'_>, framework: &Framework, view: &View, index: &Index<'_
         o.number("reregistered_time", at.as_secs_f64());
     }
     o.framework_roles(info);
+
     let task = |o: &mut Object<'_>, task: &Arc<Task>| tasks::task(o, task);
     o.objects("tasks", tasks_of(&view.tasks, &framework.id), task);
     o.objects("unreachable_tasks", tasks_of(&view.unreachable_tasks, &framework.id), task);
@@ -70,6 +72,7 @@ fn full(o: &mut Object<'_>, framework: &Framework, view: &View, index: &Index<'_
     o.objects("executors", executors_of(&view.executors, &framework.id), |o, (key, row)| {
         executor(o, key, row);
     });
+
     o.labels(info.labels.as_ref());
     // Mesos: the field is always present, even for a framework without constraints.
     let constraints = framework.constraints.as_ref().map(|constraints| &constraints.message);

@@ -39,6 +39,7 @@ pub fn entries<'a>(view: &'a ClientView<'_>) -> Vec<RoleEntry<'a>> {
     for framework in view.frameworks.values() {
         framework.roles.iter().for_each(|role| frameworks_by_role.entry(role).or_default().push(framework));
     }
+
     let star = Role::star();
     let allowed = view.sharing.roles.iter().flat_map(|roles| roles.iter().chain([&star]));
     let mut usage =
@@ -47,6 +48,7 @@ pub fn entries<'a>(view: &'a ClientView<'_>) -> Vec<RoleEntry<'a>> {
         usage.retain(|role, _| *role == star || allowed.contains(role));
     }
     usage.retain(|role, _| view.shows_role(Action::ViewRole, role));
+
     let entry = |(role, usage): (Role, RoleUsage)| {
         let config = view.roles.get(&role);
         RoleEntry {

@@ -61,10 +61,12 @@ pub fn slave(o: &mut Object<'_>, agent: &Agent, whole: &Agent) {
     if let Some(at) = agent.reregistered {
         o.number("reregistered_time", at.wall.as_secs_f64());
     }
+
     o.resources("resources", &whole.total);
     o.resources("used_resources", &messages::used(whole));
     o.resources("offered_resources", &messages::offered(whole));
     o.resources_by_role("", &agent.total, |o, name, resources| o.resources(name, resources));
+
     o.value("active", agent.is_active());
     o.value("deactivated", agent.deactivation.is_some());
     if let Some(drain) = agent.drain() {
@@ -75,6 +77,7 @@ pub fn slave(o: &mut Object<'_>, agent: &Agent, whole: &Agent) {
             o.value("moving_tasks", true);
         }
     }
+
     o.text("version", &facts.version);
     o.texts("capabilities", &facts.capabilities);
     o.text_if("problem", agent.problem().map(|problem| problem.text).as_deref());

@@ -16,11 +16,13 @@ pub fn write(o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>) {
     o.text("pid", &about.pid());
     o.text("hostname", &about.hostname);
     o.texts("capabilities", ["AGENT_UPDATE", "AGENT_DRAINING", "QUOTA_V2"]);
+
     let active = view.agents.values().filter(|agent| agent.is_active()).count();
     o.value("activated_slaves", active);
     o.value("deactivated_slaves", view.agents.len() - active);
     o.value("unreachable_slaves", view.unreachable.len());
     o.message_if("domain", about.config.settings.domain.as_ref());
+
     o.text("leader", &about.pid());
     o.object("leader_info", |o| {
         o.text("id", about.id.as_str());
@@ -29,12 +31,14 @@ pub fn write(o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>) {
         o.text("hostname", &about.hostname);
         o.message_if("domain", about.config.settings.domain.as_ref());
     });
+
     if view.may(Action::ViewFlags) {
         o.text_if("cluster", about.config.cluster.as_deref());
         let log = about.config.external_log_file.as_ref().map(|file| file.to_string_lossy());
         o.text_if("external_log_file", log.as_deref());
         o.flags(&about.config.flags);
     }
+
     o.objects("slaves", view.agents.values(), |o, agent| slaves::slave(o, agent, view.whole_agent(agent)));
     slaves::recovered(o, view, None);
     frameworks::write_lists(o, view, &Index::of(view), None);

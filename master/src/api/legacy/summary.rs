@@ -58,6 +58,7 @@ pub fn write(o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>) {
             framework_counts.entry(&task.framework).or_default().add(task.latest_state, task.agent.as_str());
         }
     }
+
     let index = Index::of(view.whole);
     o.text("hostname", &about.hostname);
     o.text_if("cluster", about.config.cluster.as_deref());
@@ -67,6 +68,7 @@ pub fn write(o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>) {
         count.write(o);
         o.texts("framework_ids", count.others);
     });
+
     o.objects("frameworks", view.frameworks.values(), |o, framework| {
         let count = framework_counts.remove(&framework.id).unwrap_or_default();
         frameworks::summary(o, framework, &index);

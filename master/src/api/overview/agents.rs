@@ -50,6 +50,7 @@ fn rows(view: &View) -> impl Iterator<Item = Row<'_>> {
         problem: agent.problem(),
         maintenance: None,
     });
+
     let elected = view.elected.wall;
     let recovered = view.recovered.iter().map(move |(id, info)| Row {
         id: id.as_str(),
@@ -60,6 +61,7 @@ fn rows(view: &View) -> impl Iterator<Item = Row<'_>> {
         problem: Some(AgentProblem::disconnected(elected)),
         ..Row::default()
     });
+
     let lost = view.unreachable.iter().map(|(id, lost)| Row {
         id: id.as_str(),
         hostname: &lost.hostname,
@@ -68,6 +70,7 @@ fn rows(view: &View) -> impl Iterator<Item = Row<'_>> {
         problem: Some(AgentProblem::lost(lost.since)),
         ..Row::default()
     });
+
     registered.chain(recovered).chain(lost).map(|row| {
         let deactivation = view.deactivated.get(row.id);
         let maintenance = deactivation
@@ -178,12 +181,14 @@ fn listed(row: &Row<'_>, view: &ClientView<'_>) -> overview::Agent {
         }
         _ => None,
     };
+
     let problem = row.problem.as_ref();
     let disconnected_since = match row.agent {
         Some(agent) if agent.link.is_some() => None,
         Some(agent) => agent.disconnected.map(|since| since.wall),
         None => problem.map(|problem| problem.since),
     };
+
     let attributes = row.attributes.iter();
     overview::Agent {
         id: row.id.to_owned(),
