@@ -241,47 +241,49 @@ impl Update {
                 }
                 (app, true)
             }
-            Update::Rollback => {
-                let versions = marathon.versions(id).await?;
-                let version = versions.rollback_version.as_deref().unwrap_or_default();
-                // An empty version means that Marathon names no version to return to.
-                match current.deployments.first() {
-                    // Undoing the deployment would revert the stack's other services, too.
-                    _ if version.is_empty()
-                        && current.labels.contains_key(api::labels::STACK_FORMAT_LABEL) =>
-                    {
-                        bail!("{id} has no earlier definition to roll back to");
-                    }
-                    Some(deployment) if version.is_empty() => {
-                        return Ok(ChangeRequest::Undo(deployment.id.clone()));
-                    }
-                    // Marathon restores the number of instances, too.
-                    Some(_) => {
-                        return Ok(ChangeRequest::Put(
-                            json!({ "version": version }),
-                            "&force=true".to_owned(),
-                        ));
-                    }
-                    None if current.pod.is_some() && !version.is_empty() => {
-                        return Ok(ChangeRequest::Put(pod_in_version(current, version), force.to_owned()));
-                    }
-                    None => {}
-                }
-
-                let mut app = match &versions.rollback_version {
-                    // Other Marathons, and those of older versions, leave the choice to the client.
-                    None => definition_before(marathon, id, &current.version, &versions).await?,
-                    Some(_) if version.is_empty() => bail!("{id} has no earlier definition to roll back to"),
-                    Some(_) => definition_of(marathon, id, version).await?,
-                };
-                app.instances = deployed.instances;
-                (app, true)
-            }
+            Update::Rollback => return rollback_request(marathon, id, current, &deployed, force).await,
         };
 
         let partial = if replace { "&partialUpdate=false" } else { "" };
         Ok(ChangeRequest::Put(app.to_json(), format!("{partial}{force}")))
     }
+}
+
+/// The request for `--rollback`. `force` is the query parameter of `--force`, or empty.
+async fn rollback_request(
+    marathon: &Marathon,
+    id: &PathId,
+    current: &WithJson<App>,
+    deployed: &AppDefinition,
+    force: &str,
+) -> anyhow::Result<ChangeRequest> {
+    let versions = marathon.versions(id).await?;
+    // An empty version means that Marathon names no version to return to.
+    let version = versions.rollback_version.as_deref().unwrap_or_default();
+    // Undoing the deployment would revert the stack's other services, too.
+    if version.is_empty() && current.labels.contains_key(api::labels::STACK_FORMAT_LABEL) {
+        bail!("{id} has no earlier definition to roll back to");
+    }
+
+    if let Some(deployment) = current.deployments.first() {
+        if version.is_empty() {
+            return Ok(ChangeRequest::Undo(deployment.id.clone()));
+        }
+        // Marathon restores the number of instances, too.
+        return Ok(ChangeRequest::Put(json!({ "version": version }), "&force=true".to_owned()));
+    }
+    if current.pod.is_some() && !version.is_empty() {
+        return Ok(ChangeRequest::Put(pod_in_version(current, version), force.to_owned()));
+    }
+
+    let mut app = match &versions.rollback_version {
+        // Other Marathons, and those of older versions, leave the choice to the client.
+        None => definition_before(marathon, id, &current.version, &versions).await?,
+        Some(_) if version.is_empty() => bail!("{id} has no earlier definition to roll back to"),
+        Some(_) => definition_of(marathon, id, version).await?,
+    };
+    app.instances.clone_from(&deployed.instances);
+    Ok(ChangeRequest::Put(app.to_json(), format!("&partialUpdate=false{force}")))
 }
 
 impl ChangeRequest {
