@@ -77,20 +77,7 @@ pub fn constraints(app: &App) -> Vec<String> {
 /// The address of an app's task, such as `a1:31001,31002`. Without ports on the host it is the host alone, or the first
 /// address in the app's overlay networks.
 pub fn address(app: &App, task: &Instance) -> String {
-    // The host port behind a published port is internal.
-    // Mappings are matched to the task's ports by index, so they are used only if both lists have the same length.
-    let mappings = app.container.port_mappings.get().filter(|mappings| mappings.len() == task.ports.len());
-    let published =
-        |index: usize| Publication::parse(mappings?[index].labels.get()?.get(PUBLISH_LABEL)?.as_str()?);
-    let show = |(index, port): (usize, &u64)| match published(index) {
-        Some(Publication { port, address: Some(bound_address) }) if !bound_address.is_unspecified() => {
-            format!("{port} (on {bound_address})")
-        }
-        Some(Publication { port, .. }) => port.to_string(),
-        None => port.to_string(),
-    };
-    let ports: Vec<String> = task.ports.iter().enumerate().map(show).collect();
-
+    let ports = describe_ports(app, task);
     let has_overlay_network = app.networks.iter().any(|network| !network.name.is_empty());
     if ports.is_empty()
         && has_overlay_network
@@ -102,6 +89,25 @@ pub fn address(app: &App, task: &Instance) -> String {
     let host = &task.host;
     let host = if host.contains(':') { format!("[{host}]") } else { host.clone() };
     if ports.is_empty() { host } else { format!("{host}:{}", ports.join(",")) }
+}
+
+/// The task's ports as clients see them. The host port behind a published port is internal.
+fn describe_ports(app: &App, task: &Instance) -> Vec<String> {
+    // Mappings are matched to the task's ports by index, so they are used only if both lists have the same length.
+    let mappings = app.container.port_mappings.get().filter(|mappings| mappings.len() == task.ports.len());
+
+    let mut ports = Vec::new();
+    for (index, host_port) in task.ports.iter().enumerate() {
+        let label = mappings.and_then(|mappings| mappings[index].labels.get()?.get(PUBLISH_LABEL)?.as_str());
+        ports.push(match label.and_then(Publication::parse) {
+            Some(Publication { port, address: Some(address) }) if !address.is_unspecified() => {
+                format!("{port} (on {address})")
+            }
+            Some(Publication { port, .. }) => port.to_string(),
+            None => host_port.to_string(),
+        });
+    }
+    ports
 }
 
 /// Whether the app should have instances, but has no health check.
