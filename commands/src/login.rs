@@ -65,23 +65,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let login_flags: LoginFlags = flags.typed();
     match (login_flags.join.given(), login_flags.server.parse(ServerAddress::parse_list)?) {
         (Some(token), servers) => return contexts::log_in(&flags, token, servers),
-        (None, Some(servers)) => {
-            let missing = || {
-                usage(
-                    "--server needs --join=TOKEN, or for SSO --ssl_ca_file with the cluster's CA certificate; ask an admin for it",
-                )
-            };
-            let ca_file = login_flags.tls.ssl_ca_file.path().ok_or_else(missing)?;
-            if let Some(file) = login_flags.token_file.path() {
-                let jwt = authority::files::read(&file).map_err(failed)?;
-                // Removes a byte order mark.
-                let jwt = jwt.trim_start_matches('\u{feff}').trim().to_owned();
-                let token = CiToken { servers, fingerprint: first_fingerprint(&ca_file)?, jwt };
-                return contexts::log_in_program(&flags, &token);
-            }
-            let gateways = ServerAddress::endpoints(&servers, GATEWAY_PORT);
-            return log_in_with_sso(&flags, &gateways, &ca_file, login_flags.context.parse(str::parse)?);
-        }
+        (None, Some(servers)) => return log_in_at_servers(&flags, &login_flags, servers),
         (None, None) => {}
     }
 
@@ -89,14 +73,37 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         // The context may hold another user's credentials, which must not be replaced.
         return log_in_with_sso(&flags, &context.profile.gateways(), &context.ca_file(), None);
     }
+    sign_in_at_master(&flags, &login_flags)
+}
 
-    // Without a context, signs in at `--master` and writes the token to a file.
+/// Logs in at `--server` without a join token: with the JWT in `--token_file`, or else with SSO.
+fn log_in_at_servers(flags: &Flags, login_flags: &LoginFlags, servers: Vec<ServerAddress>) -> CommandResult {
+    let missing = || {
+        usage(
+            "--server needs --join=TOKEN, or for SSO --ssl_ca_file with the cluster's CA certificate; ask an admin for it",
+        )
+    };
+    let ca_file = login_flags.tls.ssl_ca_file.path().ok_or_else(missing)?;
+    if let Some(file) = login_flags.token_file.path() {
+        let jwt = authority::files::read(&file).map_err(failed)?;
+        // Removes a byte order mark.
+        let jwt = jwt.trim_start_matches('\u{feff}').trim().to_owned();
+        let token = CiToken { servers, fingerprint: first_fingerprint(&ca_file)?, jwt };
+        return contexts::log_in_program(flags, &token);
+    }
+
+    let gateways = ServerAddress::endpoints(&servers, GATEWAY_PORT);
+    log_in_with_sso(flags, &gateways, &ca_file, login_flags.context.parse(str::parse)?)
+}
+
+/// Signs in at `--master`, and writes the token to a file instead of a context.
+fn sign_in_at_master(flags: &Flags, login_flags: &LoginFlags) -> CommandResult {
     let default_file = || Some(std::env::home_dir()?.join(".config/tepui/token"));
     let file = login_flags.token_file.get()?.or_else(default_file);
     let file = file.ok_or_else(|| usage("there is no home directory; give --token_file"))?;
     let file = std::path::absolute(file).map_err(failed)?;
 
-    let masters = Connection::new(&flags).anonymous_masters()?;
+    let masters = Connection::new(flags).anonymous_masters()?;
     let signed_in = block_on(async {
         let master = masters.leader().await.map_err(failed)?;
         let signed_in = sign_in(&SignInClient::new(&masters.http, master.address.clone())).await;
@@ -111,6 +118,15 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let written = write_token(&file, &signed_in.token);
     written.with_context(|| format!("can't write the token to {}", file.display())).map_err(failed)?;
 
+    print::note(print::visible(&describe_sign_in(&signed_in)));
+    if std::env::var_os("TEPUI_TOKEN_FILE").map(PathBuf::from).as_ref() != Some(&file) {
+        print::line(&format!("export TEPUI_TOKEN_FILE={}", shell_word(&file.to_string_lossy())))
+            .map_err(failed)?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn describe_sign_in(signed_in: &SignedIn) -> String {
     let teams = if signed_in.groups.is_empty() {
         String::new()
     } else {
@@ -119,12 +135,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let minutes = signed_in.expires_in / 60;
     let validity =
         if minutes < 120 { format!("{minutes} minutes") } else { format!("{} hours", minutes / 60) };
-    print::note(print::visible(&format!("signed in as {}{teams} for {validity}", signed_in.name)));
-    if std::env::var_os("TEPUI_TOKEN_FILE").map(PathBuf::from).as_ref() != Some(&file) {
-        print::line(&format!("export TEPUI_TOKEN_FILE={}", shell_word(&file.to_string_lossy())))
-            .map_err(failed)?;
-    }
-    Ok(ExitCode::SUCCESS)
+    format!("signed in as {}{teams} for {validity}", signed_in.name)
 }
 
 /// The fingerprint of the file's first CA. A cluster has two CAs during a rotation. A file with more is refused: it
