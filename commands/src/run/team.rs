@@ -42,28 +42,7 @@ pub(super) async fn apply_policy(
 
     let teams = tokio::time::timeout(POLICY_TIMEOUT, find_teams(options, detector)).await;
     let mut teams = teams.ok().flatten().unwrap_or_default();
-    if !teams.is_empty()
-        && let Some(labeled) = labeled_path(&options.task)
-    {
-        let default_path = teams[0].path.clone();
-        // A secret's directory is only a default: tasks below it may use the secret too.
-        let secret = options.secrets.iter().find(|secret| {
-            uses::deepest_dir(std::slice::from_ref(secret))
-                .is_some_and(|directory| Path::of(&directory) == labeled)
-        });
-        teams.retain(|team| team.path == labeled || (secret.is_some() && labeled.covers(&team.path)));
-        match secret {
-            _ if !teams.is_empty() => {}
-            Some(secret) => {
-                bail!("tasks at {default_path} are not allowed to use the secret {}", secret.source)
-            }
-            None => {
-                bail!(
-                    "you are not allowed to run tasks at {labeled}; without the label they run at {default_path}"
-                )
-            }
-        }
-    }
+    retain_labeled_teams(&mut teams, options)?;
 
     match teams.as_slice() {
         [] => {}
@@ -75,6 +54,28 @@ pub(super) async fn apply_policy(
     }
     drop(tokio::time::timeout(POLICY_TIMEOUT, narrow_role(options, detector)).await);
     Ok(())
+}
+
+/// Keeps the teams that match the task's path label, if it has one. Fails if the user has teams and none matches.
+fn retain_labeled_teams(teams: &mut Vec<Team>, options: &RunOptions) -> anyhow::Result<()> {
+    let Some(default_team) = teams.first() else { return Ok(()) };
+    let Some(labeled) = labeled_path(&options.task) else { return Ok(()) };
+    let default_path = default_team.path.clone();
+
+    // A secret's directory is only a default: tasks below it may use the secret too.
+    let secret = options.secrets.iter().find(|secret| {
+        uses::deepest_dir(std::slice::from_ref(secret))
+            .is_some_and(|directory| Path::of(&directory) == labeled)
+    });
+    teams.retain(|team| team.path == labeled || (secret.is_some() && labeled.covers(&team.path)));
+    if !teams.is_empty() {
+        return Ok(());
+    }
+
+    if let Some(secret) = secret {
+        bail!("tasks at {default_path} are not allowed to use the secret {}", secret.source);
+    }
+    bail!("you are not allowed to run tasks at {labeled}; without the label they run at {default_path}")
 }
 
 /// Gives a user who may edit only a part of the role's path the role of that part. The quota above covers it.
