@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use clap::{Arg, ArgMatches};
-use command_line::flags::{clean, repeatable};
+use command_line::flags::{all_values, clean, repeatable};
 use command_line::invocation::{CommandError, usage};
 use model::docker::{DeviceOption, Parameters};
 use model::flags::invalid_flag;
@@ -110,48 +110,54 @@ pub fn read(flags: &DockerFlags, matches: &ArgMatches) -> Result<TaskDescription
         task.container_mut().docker.get_or_insert_default().privileged = Some(true);
     }
 
-    let workdir = flags.workdir.text().map(|text| ("workdir", text));
-    let texts = |name: &'static str| {
-        matches.get_many::<String>(name).into_iter().flatten().map(move |text| (name, text.as_str()))
-    };
-    for (name, text) in
-        workdir.into_iter().chain(["hostname", "cap_add", "tmpfs"].into_iter().flat_map(texts))
-    {
-        let added = task.options.add(&name.replace('_', "-"), text);
-        added.map_err(|why| usage(format!("--{name}: {why}")))?;
+    if let Some(text) = flags.workdir.text() {
+        add_option(&mut task, "workdir", text)?;
+    }
+    for name in ["hostname", "cap_add", "tmpfs"] {
+        for text in all_values(matches, name) {
+            add_option(&mut task, name, &text)?;
+        }
     }
 
-    for (name, text) in texts("device") {
-        DeviceOption::parse(text)
-            .ok_or_else(|| invalid_flag(name, text, &format!("expected {}", DeviceOption::EXPECTED)))?;
-        let parameter = Parameter { key: name.to_owned(), value: text.to_owned() };
+    for text in all_values(matches, "device") {
+        DeviceOption::parse(&text)
+            .ok_or_else(|| invalid_flag("device", &text, &format!("expected {}", DeviceOption::EXPECTED)))?;
+        let parameter = Parameter { key: "device".to_owned(), value: text };
         task.container_mut().docker.get_or_insert_default().parameters.push(parameter);
     }
 
-    let mut options: Vec<(&str, &str)> =
-        ["add_host", "cap_drop", "dns", "group_add", "security_opt", "stop_signal", "sysctl"]
-            .into_iter()
-            .flat_map(texts)
-            .collect();
-    if flags.init.is_given() {
-        options.push(("init", if flags.init.get()? { "true" } else { "false" }));
+    let init = if flags.init.is_given() { Some(flags.init.get()?) } else { None };
+    let is_read_only = flags.read_only.get()?;
+    for name in ["add_host", "cap_drop", "dns", "group_add", "security_opt", "stop_signal", "sysctl"] {
+        for text in all_values(matches, name) {
+            add_parameter(&mut task, name, &text)?;
+        }
     }
-    if flags.read_only.get()? {
-        options.push(("read_only", "true"));
+    if let Some(init) = init {
+        add_parameter(&mut task, "init", if init { "true" } else { "false" })?;
     }
-    for (name, text) in options {
-        let parameter = Parameter { key: name.replace('_', "-"), value: text.to_owned() };
-        // Parsed only for validation; the task gets the option as a Docker parameter.
-        Parameters::default().add(&parameter.key, text).map_err(|why| usage(format!("--{name}: {why}")))?;
-        task.container_mut().docker.get_or_insert_default().parameters.push(parameter);
+    if is_read_only {
+        add_parameter(&mut task, "read_only", "true")?;
     }
 
-    let label = |text: &str| {
-        let (key, value) = text.split_once('=').unwrap_or((text, ""));
-        (key.to_owned(), value.to_owned())
-    };
-    task.labels = texts("label").map(|(_, text)| label(text)).collect();
+    for text in all_values(matches, "label") {
+        let (key, value) = text.split_once('=').unwrap_or((text.as_str(), ""));
+        task.labels.push((key.to_owned(), value.to_owned()));
+    }
     Ok(task)
+}
+
+fn add_option(task: &mut TaskDescription, flag: &str, text: &str) -> Result<(), CommandError> {
+    task.options.add(&flag.replace('_', "-"), text).map_err(|why| usage(format!("--{flag}: {why}")))?;
+    Ok(())
+}
+
+fn add_parameter(task: &mut TaskDescription, flag: &str, text: &str) -> Result<(), CommandError> {
+    let parameter = Parameter { key: flag.replace('_', "-"), value: text.to_owned() };
+    // Parsed only for validation; the task gets the option as a Docker parameter.
+    Parameters::default().add(&parameter.key, text).map_err(|why| usage(format!("--{flag}: {why}")))?;
+    task.container_mut().docker.get_or_insert_default().parameters.push(parameter);
+    Ok(())
 }
 
 /// Reads files with one variable a line. Empty lines and lines that begin with `#` are ignored.
