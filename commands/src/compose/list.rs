@@ -9,7 +9,7 @@ use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable, visible};
 use compose::Options;
 use compose::stack::LABEL;
-use model::stacks::INTERRUPTED;
+use model::stacks::{INTERRUPTED, StackRecord};
 use serde_json::{Value, json};
 
 use super::project::Scope;
@@ -48,24 +48,35 @@ async fn rows(clients: &Clients) -> anyhow::Result<Vec<[String; 4]>> {
 
     let records = clients.master.stacks().await?;
     let now = jiff::Timestamp::now().as_duration().as_secs_f64();
-    let rows = stacks.into_iter().map(|(name, states)| {
+    let mut rows = Vec::new();
+    for (name, states) in stacks {
         // A stack has no record if only earlier versions have applied it.
         let record = records.iter().find(|record| record.name == name).cloned().unwrap_or_default();
         let states: Vec<String> =
             states.iter().rev().map(|(state, count)| format!("{state}({count})")).collect();
-        let result = match record.last_result {
-            _ if record.lease.is_some_and(|lease| lease.expires > now) => "in progress",
-            _ if rolled_back.contains(&name) => "rolled back",
-            Some(last) if last.is_success => "succeeded",
-            Some(last) if last.message == INTERRUPTED => INTERRUPTED,
-            Some(_) => "failed",
-            None => "",
-        };
+        let result = describe_result(&record, rolled_back.contains(&name), now);
         let origin = record.origin;
         let origin = if origin.repository.is_empty() { origin.directory } else { origin.repository };
-        [name, states.join(", "), result.to_owned(), origin]
-    });
-    Ok(rows.collect())
+        rows.push([name, states.join(", "), result.to_owned(), origin]);
+    }
+    Ok(rows)
+}
+
+/// The result of the stack's last change. `now` is in seconds since 1970.
+fn describe_result(record: &StackRecord, is_rolled_back: bool, now: f64) -> &'static str {
+    if record.lease.as_ref().is_some_and(|lease| lease.expires > now) {
+        return "in progress";
+    }
+    if is_rolled_back {
+        return "rolled back";
+    }
+
+    match &record.last_result {
+        Some(last) if last.is_success => "succeeded",
+        Some(last) if last.message == INTERRUPTED => INTERRUPTED,
+        Some(_) => "failed",
+        None => "",
+    }
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, _: &Options) -> CommandResult {
