@@ -76,11 +76,9 @@ pub(super) async fn stop(
 async fn signal_all(master: &Master, scope: &Scope, tasks: &[Task], signal: u32) -> usize {
     let mut named_replicas: Vec<(String, &Task)> = Vec::new();
     for (service, service_tasks) in scope.tasks(tasks) {
-        named_replicas.extend(
-            (1..)
-                .zip(replicas(&service_tasks))
-                .map(|(number, task)| (format!("{}-{number}", visible(&service)), task)),
-        );
+        for (number, task) in (1..).zip(replicas(&service_tasks)) {
+            named_replicas.push((format!("{}-{number}", visible(&service)), task));
+        }
     }
     if named_replicas.is_empty() {
         print::note(format_args!("{}: nothing to kill", scope.stack));
@@ -91,10 +89,12 @@ async fn signal_all(master: &Master, scope: &Scope, tasks: &[Task], signal: u32)
     for batch in named_replicas.chunks(MAX_PARALLEL) {
         let results = join_all(batch.iter().map(|(_, task)| Box::pin(send(task)))).await;
         for ((name, _), result) in batch.iter().zip(results) {
-            failures += usize::from(result.is_err());
             match result {
                 Ok(()) => print::note(format_args!("{name}: signal {signal} sent")),
-                Err(error) => print::note(format_args!("tepui: {name}: {error:#}")),
+                Err(error) => {
+                    failures += 1;
+                    print::note(format_args!("tepui: {name}: {error:#}"));
+                }
             }
         }
     }
