@@ -16,6 +16,7 @@ use client::Sandbox;
 use command_line::flags::Flags;
 use command_line::invocation::{CommandError, usage};
 use command_line::print;
+use model::flags::Setting;
 use model::log_search::{Context, MAX_CONTEXT, Pattern};
 use tokio::sync::watch;
 
@@ -100,7 +101,27 @@ fn has_passed(until: Option<i64>) -> bool {
     until.is_some_and(|until| until <= now_millis())
 }
 
+/// The time of `--since` or `--until` in milliseconds since 1970. A duration counts back from `now`.
+fn read_time(flag: &Setting<Option<String>>, now: i64) -> Result<Option<i64>, CommandError> {
+    let Some(text) = flag.text() else { return Ok(None) };
+    let expected = "expected a duration such as 10m or 1h30m, or a time such as 2026-01-31T08:00:00Z";
+    let time = model::since::parse(text, now).ok_or_else(|| flag.invalid_value(text, expected))?;
+    Ok(Some(time))
+}
+
 impl LogFlags {
+    fn line_limit(&self) -> Result<Option<u64>, CommandError> {
+        match self.tail.text().map(str::trim) {
+            // kubectl: -1 means all lines.
+            None | Some("all" | "-1") => Ok(None),
+            Some(text) => {
+                let expected = "expected a number of lines, or all";
+                let lines = text.parse::<u64>().map_err(|_| self.tail.invalid_value(text, expected))?;
+                Ok(Some(lines))
+            }
+        }
+    }
+
     fn context(&self) -> Result<Context, CommandError> {
         let mut context = Context::default();
         let mut is_given = false;
@@ -134,28 +155,11 @@ impl LogOptions {
         let stderr = log_flags.stderr.get()?;
         // A single stream with its flag set excludes the other one.
         let shown = [stdout.unwrap_or(stderr != Some(true)), stderr.unwrap_or(stdout != Some(true))];
-
-        let tail = match log_flags.tail.text().map(str::trim) {
-            // kubectl: -1 means all lines.
-            None | Some("all" | "-1") => None,
-            Some(text) => {
-                let lines = text
-                    .parse()
-                    .map_err(|_| log_flags.tail.invalid_value(text, "expected a number of lines, or all"));
-                Some(lines?)
-            }
-        };
+        let tail = log_flags.line_limit()?;
 
         let now = now_millis();
-        let [since, until] = [&log_flags.since, &log_flags.until].map(|flag| {
-            let expected = "expected a duration such as 10m or 1h30m, or a time such as 2026-01-31T08:00:00Z";
-            let parse =
-                |text| model::since::parse(text, now).ok_or_else(|| flag.invalid_value(text, expected));
-            flag.text().map(parse).transpose()
-        });
-        let since = since?;
-        let until = until?;
-
+        let since = read_time(&log_flags.since, now)?;
+        let until = read_time(&log_flags.until, now)?;
         if since.zip(until).is_some_and(|(since, until)| until < since) {
             return Err(usage(
                 "--until is before --since; a duration counts back from now, as in --since=2h --until=1h",
