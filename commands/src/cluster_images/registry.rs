@@ -21,7 +21,7 @@ use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use serde_json::{Value, json};
 
 use super::chunks::{Chunks, Link};
-use super::local::{Blob, LocalImage};
+use super::local::{Blob, Document, LocalImage};
 
 /// For one chunk on a slow link.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(300);
@@ -200,8 +200,11 @@ impl Registry {
         for batch in blobs.chunks(MAX_LOOKUPS) {
             let lookups = batch.iter().map(|(digest, _)| self.has(repository, format!("blobs/{digest}")));
             let stored = try_join_all(lookups).await?;
-            missing
-                .extend(batch.iter().zip(stored).filter(|(_, is_stored)| !is_stored).map(|(blob, _)| *blob));
+            for (blob, is_stored) in batch.iter().zip(stored) {
+                if !is_stored {
+                    missing.push(*blob);
+                }
+            }
         }
 
         let mut progress = Progress::new(repository, missing.iter().map(|(_, blob)| blob.size).sum());
@@ -212,12 +215,21 @@ impl Registry {
             sent.bytes += blob.size;
         }
 
-        let children = image.children.iter().map(|child| (child, child.digest.as_str()));
-        for (document, target) in children.chain([(&image.root, target)]) {
-            let put = request(Method::PUT, format!("/v2/{repository}/manifests/{target}"));
-            let put = HttpRequest { body: document.bytes.clone().into(), timeout: MANIFEST_TIMEOUT, ..put };
-            self.send(&put.header(CONTENT_TYPE, &document.media_type)).await?;
+        for child in &image.children {
+            self.put_manifest(repository, child, &child.digest).await?;
         }
+        self.put_manifest(repository, &image.root, target).await
+    }
+
+    async fn put_manifest(
+        &self,
+        repository: &Repository,
+        document: &Document,
+        target: &str,
+    ) -> anyhow::Result<()> {
+        let put = request(Method::PUT, format!("/v2/{repository}/manifests/{target}"));
+        let put = HttpRequest { body: document.bytes.clone().into(), timeout: MANIFEST_TIMEOUT, ..put };
+        self.send(&put.header(CONTENT_TYPE, &document.media_type)).await?;
         Ok(())
     }
 
