@@ -117,11 +117,13 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let adopts = remove_flags.adopt_tokens.get()?;
     let as_json = flags.json()?;
     let api = TokenApi::connect(flags)?;
+
     run_async(Box::pin(async {
         // Called only for its error: an older master fails here with a clear message.
         api.issued().await?;
         let old_tokens = api.list().await?;
         check_name(&api, name, &old_tokens, force).await?;
+
         // Tokens are adopted before the removal, so that running pipelines aren't interrupted. Suspended tokens are left
         // out, since they may be a thief's.
         let is_made_for_others = |token: &Token| token.maker.as_deref() == Some(name) && !token.is_of(name);
@@ -133,13 +135,16 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         for token in &adopted {
             api.adopt(token).await?;
         }
+
         let change = json!(AccessChange::RemoveUser { name: name.to_owned() });
         api.send::<Value>(&json_request(&format!("/access?force={force}"), &change)).await?;
         api.revoke_invitations(name).await?;
+
         let mut ended = api.ended_since(&old_tokens, &[name]).await;
         // These were suspended earlier, as when the user left a team.
         let earlier = old_tokens.iter().filter(|token| token.is_suspended() && is_made_for_others(token));
         ended.suspended.extend(earlier.cloned());
+
         let mut lines = vec![visible(&format!("{name}: removed"))];
         lines.extend(adopted.iter().map(|token| token.line("taken over")).chain(ended.lines()));
         if name.contains('@') {

@@ -36,6 +36,7 @@ pub(super) fn check(
     let is_usable = |copy: &VolumeRecord| {
         agents.iter().any(|state| state.agent.id == copy.agent_id && state.has_volume(&copy.path))
     };
+
     let mut given_up = Vec::new();
     for app in stack.objects.iter().filter(|app| app.definition.count() != Count::All) {
         let is_deployed = snapshot.find(app).is_some();
@@ -46,6 +47,7 @@ pub(super) fn check(
             if copies.iter().any(is_usable) {
                 continue;
             }
+
             if force && (copy.is_lost() || !is_deployed) {
                 given_up.extend(copies);
                 map.set(path, Vec::new());

@@ -32,6 +32,7 @@ pub(super) fn check_agents(stack: &Stack, agents: &[AgentState], checks_dns: boo
     // Problems are errors only if all agents are reachable: one that is away may have what the others lack.
     let are_all_reachable = !agents.is_empty() && agents.iter().all(|state| state.volumes.is_some());
     let problems = if are_all_reachable { &mut findings.errors } else { &mut findings.notes };
+
     for published in &stack.fixed_host_ports {
         let port = published.port;
         if agents.iter().any(|state| state.agent.resources.has_port(port)) {
@@ -52,6 +53,7 @@ pub(super) fn check_agents(stack: &Stack, agents: &[AgentState], checks_dns: boo
             )));
         }
     }
+
     let none_has = |has: &dyn Fn(&AgentState) -> Option<bool>| {
         !agents.is_empty() && agents.iter().all(|state| has(state) == Some(false))
     };
@@ -63,6 +65,7 @@ pub(super) fn check_agents(stack: &Stack, agents: &[AgentState], checks_dns: boo
             )));
         }
     }
+
     if checks_dns
         && stack.needs_dns
         && let Some(state) = agents.iter().find(|state| state.has_dns() == Some(false))

@@ -82,11 +82,13 @@ pub(crate) fn execute(flags: &Flags, matches: &ArgMatches, project: &compose::Op
     let force_unlock = rollback_flags.force_unlock.get()?;
     let timeout = rollback_flags.timeout.get()?;
     let requested = matches.get_one::<u64>("release").copied();
+
     forbid_core_files();
     block_on(async {
         let clients = Clients::connect(flags).await?;
         let name = &Box::pin(find_stack(&clients, project)).await?;
         let lease = Lease::new(&clients.master, name).map_err(failed)?;
+
         if is_dry_run {
             let rollback =
                 Box::pin(Rollback::choose(&clients, &lease, name, requested)).await.map_err(failed)?;
@@ -94,6 +96,7 @@ pub(crate) fn execute(flags: &Flags, matches: &ArgMatches, project: &compose::Op
                 .map_err(failed)?;
             return Ok(ExitCode::SUCCESS);
         }
+
         let work = async {
             with_timeout(timeout, lease.acquire(force_unlock)).await?;
             let rollback = Box::pin(Rollback::choose(&clients, &lease, name, requested)).await?;
@@ -115,6 +118,7 @@ async fn find_stack(clients: &Clients, project: &compose::Options) -> Result<Str
     if let Some(name) = files::name_without_files(&without_files)? {
         return Ok(name);
     }
+
     let error = match files::read(project.clone(), &[]) {
         Ok(source) => {
             let name = source.name();
@@ -130,6 +134,7 @@ async fn find_stack(clients: &Clients, project: &compose::Options) -> Result<Str
         Err(CommandError::Failed(error)) => error,
         Err(usage) => return Err(usage),
     };
+
     let directory = project_directory(project);
     let mut records = Box::pin(clients.master.find_stacks("")).await.map_err(failed)?.unwrap_or_default();
     records.retain(|record| Path::new(&record.origin.directory) == directory);
@@ -229,6 +234,7 @@ async fn default_target(clients: &Clients, current: &mut Current) -> anyhow::Res
         if Box::pin(current.runs(clients, &restored)).await? {
             continue;
         }
+
         if summary.is_good {
             if !unconfirmed.is_empty() {
                 print::note(format_args!(
@@ -240,6 +246,7 @@ async fn default_target(clients: &Clients, current: &mut Current) -> anyhow::Res
         }
         unconfirmed.push(summary);
     }
+
     if unconfirmed.is_empty() {
         bail!(
             "no release of {name} that differs from what runs is recorded yet; apply the earlier files instead"
@@ -271,6 +278,7 @@ impl Rollback {
         let named = named_target(&record, requested)?.cloned();
         let mut current = Box::pin(Current::fetch(clients, record)).await?;
         let refused = |error: anyhow::Error| anyhow!("{error:#}\ntepui: {name}: nothing was changed");
+
         if named.is_none()
             && let Some(restored) = Box::pin(surviving_release(clients, &mut current)).await?
         {
@@ -281,6 +289,7 @@ impl Rollback {
             rollback.plan.settings.rollback_target = None;
             return Ok(rollback);
         }
+
         let restored = match named {
             Some(summary) => Box::pin(current.restore(clients, &summary)).await?,
             None => Box::pin(default_target(clients, &mut current)).await?,
@@ -334,10 +343,12 @@ impl Rollback {
         let number = restored.summary.number;
         // A closed pipe must not end the command with success before anything is changed.
         let _ = print::text(&self.describe());
+
         // The origin keeps its services until the end, since they tell which apps the last apply has stopped.
         lease
             .update(StackChange::Begin { origin: plan.origin.clone(), settings: plan.settings.clone() })
             .await?;
+
         let changes = async {
             let outcome = Box::pin(rollout::run(clients, plan, Wait::Works, false)).await?;
             Box::pin(teardown::run(clients, &plan.stack.name, &plan.removal)).await?;
@@ -351,6 +362,7 @@ impl Rollback {
             }
             result => result.with_context(|| format!("the rollback to release {number} has failed"))?,
         };
+
         let settings = StackSettings { separation: plan.separation.result, ..plan.settings.clone() };
         lease.update(StackChange::Begin { origin: restored.final_origin(), settings }).await?;
         Box::pin(release::keep_restored(lease, restored, outcome)).await;

@@ -36,6 +36,7 @@ pub(super) async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::
     if let Some(claim) = &plan.new_claim {
         Box::pin(claim.take(master)).await?;
     }
+
     for (network, _) in
         plan.steps().filter(|(object, action)| object.kind == Kind::Network && action.is_change())
     {
@@ -44,18 +45,21 @@ pub(super) async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::
             .await
             .with_context(|| failed_to_send(network))?;
     }
+
     for lost in &plan.given_up {
         volume::named::forget(master, lost).await?;
     }
     for changes in &plan.files {
         changes.send(master).await?;
     }
+
     for placed in &plan.volumes {
         for lost in &placed.replaces {
             volume::named::forget(master, lost).await?;
         }
         volume::named::create(master, &placed.agent_id, &placed.path).await?;
     }
+
     Box::pin(secrets::store(master, &plan.stack, |_| true)).await
 }
 
@@ -80,12 +84,14 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     // What is pruned afterwards is needed again if its successor fails, or if one of its clients is rolled back.
     let is_risky = !plan.predecessors.is_empty() || (!revocable.is_empty() && !plan.removal.is_empty());
     let wait = if is_risky { Wait::Works } else { wait };
+
     let marathon = &clients.marathon;
     let name = &plan.stack.name;
     for schedule in &plan.schedules {
         Box::pin(schedule.send(&clients.master)).await?;
     }
     create_resources(clients, plan).await?;
+
     Box::pin(teardown::delete_workloads(clients, name, &plan.former_kinds)).await?;
     for app in &plan.blockers {
         Box::pin(teardown::stop(marathon, app))
@@ -93,6 +99,7 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
             .with_context(|| format!("failed to stop {}", app.key))?;
     }
     Box::pin(super::separation::widening::run(marathon, plan)).await;
+
     let mut predecessors: Vec<&Predecessor> = plan.predecessors.iter().collect();
     let early = early_starters(plan);
     let phases: BTreeSet<usize> = selected(plan).map(|(object, _)| object.phase).collect();
@@ -102,10 +109,12 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
         let target = Target::new(sent, early.contains(&PathId::new(id)));
         (id.clone(), target.ignoring_health(!awaited.contains(id)))
     };
+
     for &phase in &phases {
         let due: Vec<&Predecessor> = predecessors.extract_if(.., |old| old.phase <= phase).collect();
         Box::pin(stop_predecessors(marathon, name, &due)).await?;
         let phase_started = Box::pin(deploy(marathon, plan, phase, reruns)).await?;
+
         let has_jobs = selected(plan).any(|(object, _)| object.kind == Kind::Job && object.phase == phase);
         if has_jobs {
             let targets = phase_started.iter().map(|(id, sent)| target(id, sent.clone())).collect();
@@ -114,6 +123,7 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
         }
         started.extend(phase_started);
     }
+
     // Unchanged apps count only now, since a later phase may have repaired them.
     let apps = selected(plan).filter(|(object, _)| matches!(object.kind, Kind::App | Kind::Pod));
     let targets = apps.map(|(app, _)| target(&app.id, started.get(&app.id).cloned().flatten())).collect();
@@ -121,6 +131,7 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     apps.retain(|app| selected(plan).any(|(object, _)| object.id == app.id));
     Box::pin(super::agents::require_responsive(&clients.master, &apps, &[])).await?;
     Box::pin(super::host_network::watch_replicas(marathon, &plan.stack, &apps, &started, &early)).await?;
+
     let deadline = if wait == Wait::Works { Instant::now() + PORT_WAIT } else { Instant::now() };
     let mut is_working = wait == Wait::Works;
     for app in &apps {
@@ -137,6 +148,7 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
             ));
         }
     }
+
     for app in apps.iter().filter(|app| !started.contains_key(&app.id)) {
         // "Up to date" must not hide a site that is down.
         for route in Box::pin(closed_routes(clients, app)).await {
@@ -147,6 +159,7 @@ pub(super) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     if wait == Wait::Works {
         is_working &= Box::pin(check_requests(clients, plan, &apps)).await?;
     }
+
     let has_rerun_jobs = reruns && selected(plan).any(|(object, _)| object.one_shot);
     Ok(Outcome { has_started: !started.is_empty() || has_rerun_jobs, is_working })
 }
@@ -209,6 +222,7 @@ async fn check_requests(clients: &Clients, plan: &Plan, apps: &[App]) -> anyhow:
         })
     };
     let routed: Vec<&App> = apps.iter().filter(|app| may_serve_routes(app)).collect();
+
     let mut errors = Vec::new();
     let mut is_working = true;
     for batch in routed.chunks(MAX_WATCHED) {
@@ -217,6 +231,7 @@ async fn check_requests(clients: &Clients, plan: &Plan, apps: &[App]) -> anyhow:
             let trigger = if is_replaced(app) { Trigger::Requests } else { Trigger::Failures };
             checks.push(Box::pin(requests::find_failure(&clients.master, &app.id, trigger)));
         }
+
         for (&app, failure) in batch.iter().zip(join_all(checks).await) {
             let Some(why) = failure else { continue };
             let line = format!("{}: {}", app.id, visible(&why));
@@ -228,6 +243,7 @@ async fn check_requests(clients: &Clients, plan: &Plan, apps: &[App]) -> anyhow:
             }
         }
     }
+
     if !errors.is_empty() {
         bail!("{}", errors.join("\n"));
     }
@@ -272,6 +288,7 @@ async fn deploy(
     // A widening that has failed leaves its deployment behind.
     let force = plan.is_resumed || !plan.separation.widenings.is_empty();
     let mut started = BTreeMap::new();
+
     let unchanged_ids: BTreeSet<&String> =
         phase_steps().filter(|(_, action)| !action.is_change()).map(|(object, _)| &object.id).collect();
     let live = if unchanged_ids.is_empty() {
@@ -285,6 +302,7 @@ async fn deploy(
         let is_restarted = progress.failed > 0 || is_rerun;
         // The files match the cluster again, and the request clears the warning about the rollback.
         let is_reverted = progress.rolled_back.is_some() && progress.finished == 0;
+
         // Resetting the app's launch delay makes Marathon launch it again.
         if is_restarted || is_reverted || progress.state == "delayed" {
             match marathon
@@ -303,6 +321,7 @@ async fn deploy(
             started.insert(app.id.clone(), None);
         }
     }
+
     // Pods go first, since apps can depend on them.
     for (pod, _) in changed(Kind::Pod) {
         let path =
@@ -310,6 +329,7 @@ async fn deploy(
         let accepted = marathon.send(Method::PUT, &path, Some(&pod.definition.to_json())).await;
         started.insert(pod.id.clone(), Some(accepted.with_context(|| failed_to_send(pod))?.version));
     }
+
     let apps: Vec<&Definition> = changed(Kind::App).map(|(app, _)| &app.definition).collect();
     if !apps.is_empty() {
         // Never `PUT /v2/groups`, which deletes omitted apps with their persistent volumes.
@@ -320,11 +340,13 @@ async fn deploy(
         let start_periods: String = start_periods.collect();
         let path = format!("/v2/apps?partialUpdate=false&force={force}&awaitPorts=true{start_periods}");
         let path = with_commit(&path, &plan.origin.commit);
+
         // The dry run has reported the warnings.
         let quiet = Marathon(marathon.0.without_warnings());
         let accepted = quiet.send(Method::PUT, &path, Some(&json!(apps))).await?;
         started.extend(changed(Kind::App).map(|(app, _)| (app.id.clone(), Some(accepted.version.clone()))));
     }
+
     Ok(started)
 }
 
@@ -358,6 +380,7 @@ async fn run_jobs(clients: &Clients, plan: &Plan, phase: usize, reruns: bool) ->
         if job.phase != phase || plan.skipped.contains(&job.id) || is_left_alone {
             continue;
         }
+
         if job.one_shot && matches!(action, Action::Update(_)) {
             wait_until_idle(chronos, &JobName::new(&job.id).map_err(|why| anyhow!(why))?).await?;
             // A run of the old definition may wait for an agent, and must not count for the new one.
@@ -372,6 +395,7 @@ async fn run_jobs(clients: &Clients, plan: &Plan, phase: usize, reruns: bool) ->
             due.push((JobName::new(&job.id).map_err(|why| anyhow!(why))?, !action.is_change()));
         }
     }
+
     let runs = due.iter().map(|(job, is_unchanged)| Box::pin(run_once(chronos, job, *is_unchanged)));
     let failures: Vec<String> =
         join_all(runs).await.into_iter().filter_map(|run| Some(format!("{:#}", run.err()?))).collect();

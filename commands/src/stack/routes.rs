@@ -22,6 +22,7 @@ pub(super) fn check(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
         .filter(|(key, deployed)| keys.contains(*key) || deployed.owner() == Some(plan.stack.name.as_str()));
     let before: Routes =
         deployed.map(|(key, deployed)| (key.clone(), routes_of(&deployed.definition))).collect();
+
     let mut after = before.clone();
     let stopped = plan.removal.stopped.iter().map(|stop| &stop.key);
     for key in plan.removal.deleted.iter().chain(&plan.former_kinds).chain(stopped) {
@@ -29,6 +30,7 @@ pub(super) fn check(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
     }
     let selected = || plan.stack.objects.iter().filter(|object| !plan.skipped.contains(&object.id));
     after.extend(selected().map(|object| (Key::of(object), routes_of(&object.definition))));
+
     let mistakes = find_mistakes(&before, &after);
     let project: Vec<Exposures> =
         plan.stack.objects.iter().flat_map(|object| routes_of(&object.definition)).collect();
@@ -37,6 +39,7 @@ pub(super) fn check(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
         for remark in after.get(&key).into_iter().flatten().flat_map(|task| remarks(task, &project)) {
             findings.notes.push(object.location.problem(format!("{key}: {remark}")));
         }
+
         let problem = mistakes
             .get(&key)
             .cloned()
@@ -181,6 +184,7 @@ fn winners<'a>(routes: &'a Routes, earlier: &BTreeMap<Place, Winner<'_>>) -> BTr
             winners.insert(place, rival);
         }
     };
+
     for (key, tasks) in routes {
         for (address, route) in tasks.iter().flat_map(Exposures::by_address) {
             add(
@@ -188,6 +192,7 @@ fn winners<'a>(routes: &'a Routes, earlier: &BTreeMap<Place, Winner<'_>>) -> BTr
                 Winner { key, weight: route.weight, closed_by: route.options.closed_by.as_ref() },
             );
         }
+
         for route in tasks.iter().flat_map(|task| &task.tcp) {
             let winner = Winner { key, weight: 0, closed_by: None };
             // The service port of an app with a host name is rarely open at the gateway, and doesn't count.
@@ -209,6 +214,7 @@ fn problems<'a>(routes: &'a Routes, key: &Key) -> Vec<&'a String> {
 fn find_mistakes(before: &Routes, after: &Routes) -> BTreeMap<Key, String> {
     let old_winners = winners(before, &BTreeMap::new());
     let new_winners = winners(after, &old_winners);
+
     let mut new_problems = BTreeMap::new();
     for key in after.keys() {
         let known = problems(before, key);
@@ -216,6 +222,7 @@ fn find_mistakes(before: &Routes, after: &Routes) -> BTreeMap<Key, String> {
             new_problems.insert(key, problem);
         }
     }
+
     let mut mistakes = BTreeMap::new();
     for (place, old) in old_winners.iter().filter(|(_, old)| old.closed_by.is_none()) {
         if let Some(new) = new_winners.get(place) {
@@ -226,6 +233,7 @@ fn find_mistakes(before: &Routes, after: &Routes) -> BTreeMap<Key, String> {
             }
             continue;
         }
+
         // The route is gone. That is on purpose, unless a new mistake explains it.
         for (key, problem) in &new_problems {
             if *key == old.key || may_be_meant_for(&after[*key], place) {

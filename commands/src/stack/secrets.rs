@@ -53,6 +53,7 @@ pub(super) async fn resolve(
     if stack.secrets.is_empty() && stack.external_secrets.is_empty() {
         return Ok(Vec::new());
     }
+
     // Entries that a deleted team has left are locked, and are set again.
     let stored = master.get::<SecretList>(PATH).await?.secrets.into_iter();
     let usable = stored.filter(|secret| secret.problem.is_none() || without_digest(&secret.path).is_none());
@@ -61,6 +62,7 @@ pub(super) async fn resolve(
         let why = Box::pin(describe_unlisted(master, &missing.path)).await;
         findings.errors.push(missing.location.problem(why));
     }
+
     let mut to_create = Vec::new();
     for (entry, digest) in digests(master, stack).await?.iter().enumerate() {
         let path = stack.name_secret(entry, digest);
@@ -164,12 +166,14 @@ async fn delete_unless_deployed(
     if unused.is_empty() {
         return Ok(());
     }
+
     let directory = PathId::new(name);
     let snapshot = Snapshot::fetch(clients).await?;
     // Chronos may be absent, or down with jobs that use these entries. So an apply without --prune keeps them.
     if snapshot.chronos_error.is_some() && !is_pruning {
         return Ok(());
     }
+
     snapshot
         .objects
         .values()
@@ -180,6 +184,7 @@ async fn delete_unless_deployed(
             // A value of an earlier version is either in the current one, or in the changes since.
             let path = format!("{}/versions?embed=changes", app_path(&id));
             let versions: Value = clients.marathon.get(&path).await?;
+
             // After many failed updates, the version to which a deployment would roll back is no longer listed.
             let is_deploying = snapshot.deployments.iter().any(|deployment| {
                 deployment.affected_apps.contains(&key.id) || deployment.affected_pods.contains(&key.id)
@@ -191,6 +196,7 @@ async fn delete_unless_deployed(
             remove_mentioned(&versions, &mut unused);
         }
     }
+
     for path in unused {
         let request = HttpRequest::get(format!("{PATH}{}", escape(&path)));
         clients.master.send(&HttpRequest { method: Method::DELETE, ..request }, FEATURE).await?;

@@ -89,6 +89,7 @@ impl ServiceSelection {
     pub fn adapt(&self, plan: &mut Plan, project: &Project, snapshot: &Snapshot) -> anyhow::Result<()> {
         let selected = self.resolve(project)?;
         let indexes = indexes(project, &plan.stack);
+
         let mut replaced = Vec::new();
         for (&name, &index) in &indexes {
             let object = &plan.stack.objects[index];
@@ -99,10 +100,12 @@ impl ServiceSelection {
                 plan.stack.awaited_health.remove(&index);
                 continue;
             }
+
             let other_kind = other_kind(&plan.stack, name, index);
             if snapshot.objects.get(&other_kind).and_then(Deployed::owner) == Some(&plan.stack.name) {
                 plan.former_kinds.push(other_kind);
             }
+
             if is_running && self.no_recreate && plan.actions[index].replaces() {
                 plan.actions[index] = Action::Keep;
             } else if self.recreates(name) {
@@ -112,6 +115,7 @@ impl ServiceSelection {
                 replaced.push(name);
             }
         }
+
         for cause in replaced {
             for (&name, &index) in indexes.iter().filter(|(name, _)| selected.contains(*name)) {
                 if project.services[name]

@@ -92,6 +92,7 @@ impl Snapshot {
             Box::pin(chronos.get::<Vec<Value>>("/jobs")),
         );
         let mut snapshot = Snapshot { deployments: deployments?, networks: networks?, ..Snapshot::default() };
+
         let mut resident: BTreeMap<_, _> =
             resident?.apps.into_iter().map(|app| (app.id, app.volumes)).collect();
         let apps = apps?.remove("apps").unwrap_or_default();
@@ -103,6 +104,7 @@ impl Snapshot {
             let volumes = resident.remove(&key.id);
             snapshot.objects.insert(key, Deployed { definition, volumes });
         }
+
         let jobs = match jobs {
             Err(error) if clients.is_chronos_optional => {
                 snapshot.chronos_error = Some(model::error_chain(&error));
@@ -110,6 +112,7 @@ impl Snapshot {
             }
             jobs => jobs?,
         };
+
         let networks = snapshot.networks.networks.iter().map(|network| {
             (Kind::Network, Definition::Network(Box::new(NetworkDefinition::from_json(&json!(network)))))
         });

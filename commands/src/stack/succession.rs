@@ -47,6 +47,7 @@ pub(super) fn predecessors(
             ports.extend(fixed.map(|fixed| (fixed.port, object)));
         }
     }
+
     let mut predecessors = Vec::new();
     for key in leftovers.iter().filter(|key| key.kind == Kind::App) {
         let old = &snapshot.objects[key].definition;
@@ -56,6 +57,7 @@ pub(super) fn predecessors(
         let shared: Vec<_> = volumes.iter().filter(|(path, _)| old_volumes.contains(path)).collect();
         let port_users = ports.iter().filter(|(port, _)| old_ports.contains(port)).map(|(_, app)| *app);
         let successor = shared.iter().map(|(_, app)| *app).chain(port_users).min_by_key(|app| app.phase);
+
         if prunes && let Some(app) = successor {
             predecessors.push(Predecessor {
                 stop: Stop::of(key, snapshot),

@@ -56,6 +56,7 @@ pub(super) async fn delete_workloads(clients: &Clients, name: &str, keys: &[Key]
         let sent = chronos.send(Method::DELETE, &format!("/job/{}", escape(&key.id)), None).await;
         sent.with_context(|| format!("failed to delete {key}"))?;
     }
+
     let mut remaining: Vec<&Key> =
         keys.iter().filter(|key| matches!(key.kind, Kind::App | Kind::Pod)).collect();
     let apps = if remaining.len() > 1 { Feed::new(marathon, name).next().await?.apps } else { Vec::new() };
@@ -65,6 +66,7 @@ pub(super) async fn delete_workloads(clients: &Clients, name: &str, keys: &[Key]
         let needed: BTreeSet<&String> = running.flat_map(|app| &app.dependencies).collect();
         let is_cycle = remaining.iter().all(|key| needed.contains(&key.id));
         let tier: Vec<&Key> = remaining.extract_if(.., |key| is_cycle || !needed.contains(&key.id)).collect();
+
         for keys in tier.chunks(MAX_PARALLEL) {
             let paths: Vec<String> =
                 keys.iter().map(|key| format!("{}?force=true", app_path(&PathId::new(&key.id)))).collect();
@@ -86,6 +88,7 @@ pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
         Box::pin(stop(marathon, app)).await.with_context(|| format!("failed to stop {}", app.key))?;
     }
     watch::stopped(marathon, name, removal.stopped.iter().map(|app| app.key.id.as_str()).collect()).await?;
+
     for key in removal.deleted.iter().filter(|key| key.kind == Kind::Network) {
         if master.remove_network(&key.id).await.is_err() {
             print::note(format_args!("{key}: waits until the agents have released its addresses"));
@@ -97,9 +100,11 @@ pub(super) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
                 .with_context(|| format!("failed to delete {key}"))?;
         }
     }
+
     for placed in &removal.volumes {
         retry(async || volume::named::move_to_trash(master, &placed.agent_id, &placed.path).await).await?;
     }
+
     for remark in &removal.remarks {
         print::note(format_args!("{name}: {}", visible(remark)));
     }

@@ -36,11 +36,13 @@ pub(super) async fn options(clients: &Clients, inputs: Inputs<'_>) -> translate:
         forbids(Rule::HostPaths),
     )
     .await;
+
     let mut allowed =
         agents.iter().flat_map(|state| TIME_ZONE_FILES.map(|path| state.allows_host_path(path)));
     // At least one agent's settings are known, and none forbids the time zone files.
     let has_time_zones = allowed.clone().any(|is_allowed| is_allowed.is_some())
         && allowed.all(|is_allowed| is_allowed != Some(false));
+
     let networks = &snapshot.networks;
     translate::Options {
         default_memory_limit: options.settings.default_memory_limit,

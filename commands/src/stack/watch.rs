@@ -93,6 +93,7 @@ impl<'a> Feed<'a> {
             Err(Error::Refused { status: StatusCode::NOT_FOUND, .. }) => {}
             status => return status,
         }
+
         tokio::time::sleep(POLL_INTERVAL).await;
         let deployments: Vec<Deployment> = self.marathon.get("/v2/deployments").await?;
         let AppList { mut apps } = self.marathon.get("/v2/apps?embed=apps.failures").await?;
@@ -184,6 +185,7 @@ impl Target {
         let old_instances = || {
             app.tasks.iter().filter(|task| !app.is_current(&task.version) && task.state != "TASK_UNREACHABLE")
         };
+
         // An instance that exits no longer awaits its port, but hasn't opened it either.
         let is_up = if self.has_awaited_port {
             is_complete && progress.finished == 0 && progress.awaited_port.is_none()
@@ -193,6 +195,7 @@ impl Target {
         if is_up && old_instances().next().is_none() {
             return Some(Verdict::Done);
         }
+
         // Without a working old instance, a failing check holds nothing back. But it stops the port's timeout.
         let is_old_working =
             old_instances().any(|task| task.is_running() && task.is_healthy() != Some(false));
@@ -216,6 +219,7 @@ impl Target {
             let last_failure = app.last_task_failure.as_ref().map(|failure| failure.timestamp.clone());
             self.since = self.sent.clone().or(last_failure).unwrap_or_default();
         }
+
         let is_deploying = !app.deployments.is_empty();
         let failure = app.failure_since(&self.since);
         let cause = failure.map(ToString::to_string).or_else(|| app.progress.rolled_back.clone());
@@ -225,6 +229,7 @@ impl Target {
             self.is_early &= !failure.is_pull();
             self.first_failure.get_or_insert_with(Instant::now);
         }
+
         // A newer configuration than the awaited one is another change, and an older one is a rollback.
         match Some(&config).cmp(&self.config.as_ref()) {
             std::cmp::Ordering::Equal => {}
@@ -236,10 +241,12 @@ impl Target {
             }
             std::cmp::Ordering::Less => return Verdict::Failed(format!("the change was rolled back{cause}")),
         }
+
         let progress = &app.progress;
         if progress.is_held {
             return Verdict::Pending;
         }
+
         // `has_exited` stays set after a crash long ago, which says nothing about the instances of this change.
         let is_first_launch = self.sent.is_some()
             && failure.is_none()
@@ -255,12 +262,14 @@ impl Target {
         {
             return verdict;
         }
+
         if progress.failed > 0 {
             return Verdict::Failed(format!("it has failed, and isn't restarted: {}", progress.exit_message));
         }
         if (wait == Wait::Works || self.has_awaited_port) && progress.is_server && progress.finished > 0 {
             return Verdict::Failed("it has exited with 0, so nothing serves its ports".to_owned());
         }
+
         let is_checked = !app.health_checks.is_empty();
         let must_serve = wait == Wait::Works || !self.ignores_health;
         let needs_health = is_checked && must_serve;
@@ -270,6 +279,7 @@ impl Target {
         if is_complete && is_healthy && !lacks_port && (wait == Wait::Healthy || has_settled) {
             return Verdict::Done;
         }
+
         if let Some(cause) = &progress.awaited_port
             && progress.is_port_overdue
         {
@@ -281,6 +291,7 @@ impl Target {
                 status::failed_check(app).unwrap_or("its health check fails")
             ));
         }
+
         let is_killed =
             !self.failures.is_empty() && failure.is_some_and(|failure| failure.state == "TASK_KILLED");
         if is_killed && is_checked && app.labels.contains_key(STACK_FORMAT_LABEL) && !self.is_tolerated() {
@@ -291,6 +302,7 @@ impl Target {
         if self.failures.len() >= MAX_FAILURES && !is_update && !self.is_tolerated() {
             return Verdict::Failed(format!("its instances keep failing{cause}"));
         }
+
         if !is_complete
             && progress.state != "waiting"
             && let Some(lost) = app.tasks.iter().find(|task| task.state == "TASK_UNREACHABLE")
@@ -332,12 +344,14 @@ impl Notes {
         if app.progress.rolled_back.is_none() && shows_progress {
             self.print(&app.id, "progress", status::progress(app));
         }
+
         if let Some(lost) = app.tasks.iter().find(|task| task.state == "TASK_UNREACHABLE") {
             self.print(&app.id, "agent", format!("its agent {} is unreachable", lost.host));
         }
         if app.progress.rolled_back.is_some() {
             self.print(&app.id, "rollback", "rolling back; the other services keep their changes".to_owned());
         }
+
         // The watch is announced again whenever another instance has started.
         let newest = app.new_instances().map(|task| task.started_at.clone()).max().unwrap_or_default();
         if is_watched && self.0.insert((app.id.clone(), "watch"), newest.clone()) != Some(newest) {
@@ -347,6 +361,7 @@ impl Notes {
                 watch.as_secs_f64()
             ));
         }
+
         if let Some(failure) = app.failure_since(&target.since) {
             let text = if failure.is_pull() {
                 format!("the pull failed on {}: {}", failure.host, failure.message)
@@ -449,6 +464,7 @@ pub(crate) async fn apps(
     let mut awaited_dependencies: BTreeMap<String, Target> = BTreeMap::new();
     let began = Instant::now();
     let mut last_explained = began;
+
     while !targets.is_empty() {
         let StackStatus { apps: mut stack_apps, unfinished, token } = feed.next().await?;
         // A deployment may go on for the apps of a later phase.
@@ -456,6 +472,7 @@ pub(crate) async fn apps(
             app.deployments.clear();
         }
         let by_id: BTreeMap<&String, &App> = stack_apps.iter().map(|app| (&app.id, app)).collect();
+
         // The failure of a dependency would hold its dependents back for ever.
         let is_awaited = |id: &String| targets.contains_key(id) || awaited_dependencies.contains_key(id);
         let held = stack_apps.iter().filter(|app| app.progress.is_held && is_awaited(&app.id));
@@ -464,6 +481,7 @@ pub(crate) async fn apps(
             let config = &app.version_info.last_config_change_at;
             !app.deployments.is_empty() && targets.get(&app.id).is_some_and(|target| *config < target.config)
         });
+
         let mut pending = Vec::new();
         let mut errors = Vec::new();
         let unchanged = needed.iter().filter(|id| unfinished.contains(id) && !targets.contains_key(**id));
@@ -478,6 +496,7 @@ pub(crate) async fn apps(
                 }
             }
         }
+
         for (id, target) in &mut targets {
             let Some(&app) = by_id.get(id) else {
                 // The rollback of a deployment deletes its new apps. Its cause is reported when it has finished.
@@ -486,6 +505,7 @@ pub(crate) async fn apps(
                 }
                 continue;
             };
+
             let is_blocking = needed.contains(id)
                 && unfinished.contains(id)
                 && (app.old_count() > 0 || !app.health_checks.is_empty());
@@ -502,12 +522,14 @@ pub(crate) async fn apps(
                 }
             }
         }
+
         if !errors.is_empty() {
             bail!("{}", errors.join("\n"));
         }
         if pending.is_empty() {
             return Ok(stack_apps);
         }
+
         if last_explained.elapsed() > EXPLAIN_INTERVAL {
             if let Some(problem) = marathon.problem().await {
                 notes.print(stack, "problem", problem);

@@ -26,6 +26,7 @@ pub(super) async fn fetch(
             .with_context(|| format!("the master at {} doesn't list its problems", master.address))
             .map_err(failed)?,
     };
+
     for (name, scheduler) in [("Marathon", connection.marathon()?.0), ("Chronos", connection.chronos()?.0)] {
         match problems_in(scheduler.send(Method::GET, PROBLEMS_PATH, None)).await {
             Ok(listed) => problems.extend(listed),
@@ -37,6 +38,7 @@ pub(super) async fn fetch(
             )),
         }
     }
+
     Ok(Some((master.address, problems.into_iter().collect())))
 }
 

@@ -55,6 +55,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let StatusFlags { strict, notify_test, cluster, .. } = flags.typed();
     let is_strict = strict.get()?;
     let needs_server = notify_test.get()? || cluster.work_dir.is_given();
+
     let cluster = match ClusterApi::connect(&flags) {
         Err(CommandError::Failed(error)) if error.is::<NoCluster>() && !needs_server => {
             let (master, list) =
@@ -69,6 +70,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     if notify_test.get()? {
         return test_receivers(&cluster, as_json);
     }
+
     let mut status: Status = block_on(async { cluster.get(STATUS_PATH).await.map_err(failed) })?;
     if status.problems.is_empty() {
         // Earlier servers send only the texts.
@@ -77,6 +79,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         };
         status.problems = status.attention.iter().map(problem).collect();
     }
+
     print::result(as_json, &json!(status), &screen(&status)).map_err(failed)?;
     Ok(exit_code(&status.problems, is_strict))
 }
@@ -132,6 +135,7 @@ fn sections(problems: &[Problem]) -> String {
     if problems.is_empty() {
         lines.push("\nNothing needs attention.".to_owned());
     }
+
     for section in problems.chunk_by(|a, b| a.severity == b.severity) {
         let heading = match section[0].severity {
             Severity::Critical => "Needs attention",
@@ -139,6 +143,7 @@ fn sections(problems: &[Problem]) -> String {
             Severity::Advice => "Advice",
         };
         lines.push(format!("\n{heading}:"));
+
         for same_kind in section.chunk_by(|a, b| a.kind == b.kind) {
             lines.extend(
                 same_kind
@@ -161,6 +166,7 @@ fn summary(status: &Status) -> Vec<String> {
         let zookeeper = server.zookeeper.clone().unwrap_or_else(|| "-".to_owned());
         table.row([server.address.to_string(), server.name.clone(), server.state.clone(), zookeeper]);
     }
+
     let agents = status.agents.map(|agents| format!("{} of {} ready", agents.ready, agents.total));
     let certificate = status.next_certificate.as_ref().map(|certificate| {
         let remaining = span(certificate.until.saturating_sub(status.time));
@@ -171,6 +177,7 @@ fn summary(status: &Status) -> Vec<String> {
         let age = span(status.time.saturating_sub(backup.time));
         format!("{age} ago on {}{}", backup.server, schedule.unwrap_or_default())
     });
+
     let mut lines = vec![table.text(usize::MAX)];
     for (name, value, missing) in [
         ("Leader:", status.leader.map(|leader| leader.to_string()), "none"),

@@ -185,6 +185,7 @@ pub(crate) async fn download(master: &Master, target: &str, from: String, to: Pa
     let is_content = file_copy::is_content(Path::new(&from));
     let requested = Path::new(&from).file_name().map(OsStr::to_owned);
     let mut process = CopyProcess::start(&task, file_copy::GET, from).await?;
+
     let (sender, parts) = mpsc::channel(4);
     let receiving = spawn_blocking(move || {
         let mut parts = PartReader { parts, part: Bytes::new() };
@@ -194,6 +195,7 @@ pub(crate) async fn download(master: &Master, target: &str, from: String, to: Pa
         let scope = if is_content { CopyScope::Content } else { CopyScope::Whole(requested.as_deref()) };
         file_copy::receive(&mut parts, &to, scope, &mut note)
     });
+
     let mut is_fully_read = true;
     while let Some(part) = process.next().await? {
         if sender.send(part).await.is_err() {
@@ -203,6 +205,7 @@ pub(crate) async fn download(master: &Master, target: &str, from: String, to: Pa
         }
     }
     drop(sender);
+
     let received = receiving.await?;
     if is_fully_read {
         // An error in the task is reported first, since it is the cause of the local one.
@@ -216,6 +219,7 @@ pub(crate) async fn upload(master: &Master, target: &str, from: PathBuf, to: Str
     let task = find_running(master, target).await?;
     let verb = if file_copy::is_content(&from) { file_copy::FILL } else { file_copy::PUT };
     let mut process = CopyProcess::start(&task, verb, to).await?;
+
     let (sender, mut parts) = mpsc::channel(4);
     let (done, mut sent) = oneshot::channel();
     // On a thread that is not joined, because standard input may stay idle after the process in the task has terminated.
@@ -229,6 +233,7 @@ pub(crate) async fn upload(master: &Master, target: &str, from: PathBuf, to: Str
         // Sent before the writer is dropped, so that the result is there when the receiver of the parts sees their end.
         let _ = done.send(copied.and_then(|()| writer.flush()));
     });
+
     let (client, id) = (process.client.clone(), process.id.clone());
     {
         let (feeding, ending) = (client.send_input(&id, &mut parts, false), process.next());
@@ -243,6 +248,7 @@ pub(crate) async fn upload(master: &Master, target: &str, from: PathBuf, to: Str
             }
         }
     }
+
     if let Ok(Err(error)) = sent.try_recv() {
         return Err(error.into());
     }

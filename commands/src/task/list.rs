@@ -51,15 +51,18 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
         Some("wide") => (flags.json()?, true),
         Some(other) => return Err(list_flags.output.invalid_value(other, "expected wide or json").into()),
     };
+
     let framework = list_flags.framework.text();
     let is_shown = |task: &&WithJson<Task>| {
         (includes_terminated || !task.is_terminal()) && framework.is_none_or(|id| task.framework_id == id)
     };
+
     let (tasks, agents) = with_master(flags, async |master| {
         let TaskListWithJson { tasks } = master.get(TaskList::PATH).await?;
         let needs_hosts = !as_json && !is_quiet && tasks.iter().any(|task| is_shown(&task));
         Ok((tasks, if needs_hosts { master.agents().await? } else { Vec::new() }))
     })?;
+
     let shown = tasks.iter().filter(is_shown);
     let printed = if as_json {
         print::json(&json!({ "tasks": shown.map(|task| &task.json).collect::<Vec<_>>() }))

@@ -57,6 +57,7 @@ pub(crate) async fn print(master: &Master, mut options: LogOptions, target: &str
     let target = &expand_service(master, &all_tasks, target).await?;
     let scope = Scope::of_stack(target.trim_matches('/'));
     let is_stack = !is_known(&all_tasks, target) && !scope.tasks(&all_tasks).is_empty();
+
     if options.is_search()
         && let Some(query) = workloads(&all_tasks, target, &scope.stack)
     {
@@ -67,6 +68,7 @@ pub(crate) async fn print(master: &Master, mut options: LogOptions, target: &str
             let logs = StackLogs { scope, options, has_prefix: true, ..StackLogs::default() };
             return Box::pin(logs.print_stored(master, &found)).await;
         }
+
         if is_known(&all_tasks, target) || !found.tasks.is_empty() {
             options = stored::print_service(master, &found, &options, false).await?;
             if !options.follows || find_all(&all_tasks, target).is_err() {
@@ -79,6 +81,7 @@ pub(crate) async fn print(master: &Master, mut options: LogOptions, target: &str
     } else if is_stack {
         return StackLogs { scope, options, has_prefix: true, ..StackLogs::default() }.print(master).await;
     }
+
     let (tasks, follows) = (find_all(&all_tasks, target)?, options.follows);
     let (count, mut unreadable_count) = (tasks.len(), 0);
     let (mut ends, mut copies) = (Vec::new(), JoinSet::new());
@@ -91,6 +94,7 @@ pub(crate) async fn print(master: &Master, mut options: LogOptions, target: &str
             copies.spawn(copy);
             continue;
         }
+
         let copied = copy.await;
         if count == 1 {
             return copied;
@@ -101,6 +105,7 @@ pub(crate) async fn print(master: &Master, mut options: LogOptions, target: &str
     if unreadable_count > 0 {
         bail!("the output of {unreadable_count} of {count} tasks can't be read");
     }
+
     let copied = async {
         while let Some(copied) = copies.join_next().await {
             let copied = copied?;

@@ -37,6 +37,7 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let targets = all_values(matches, "task");
+
     let (ids, has_failed) = with_master(flags, async |master| {
         let (mut ids, mut has_failed) = (Vec::new(), false);
         for task in &targets {
@@ -56,6 +57,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         Ok((ids, has_failed))
     })?;
+
     if as_json {
         print::json(&json!({ "stopped": ids })).map_err(failed)?;
     }
@@ -72,6 +74,7 @@ pub(crate) async fn stop(master: &Master, target: &str) -> anyhow::Result<String
              replaced"
         );
     }
+
     let task = find(&tasks, target)?;
     let (id, has_ended) = (task.id.clone(), task.is_terminal());
     let is_detached =
@@ -79,12 +82,14 @@ pub(crate) async fn stop(master: &Master, target: &str) -> anyhow::Result<String
     if has_ended && !is_detached {
         bail!("task {id} has ended: {}", task.state);
     }
+
     // A detached task without a container needs no signal, since tearing down its framework stops it.
     if !has_ended && (task.container_id().is_some() || !is_detached) {
         let running = find_launched(master, &id).await?;
         send_signal(&running, SIGTERM).await?;
         running.containers().wait(running.container).await?;
     }
+
     if is_detached {
         let had_framework = tear_down(master, &task.framework_id).await?;
         if has_ended && !had_framework {

@@ -62,15 +62,18 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     };
     let subnet: Option<Subnet> = matches.get_one::<String>("subnet").map(parse).transpose()?;
     settings.team.subnet = subnet.map(|subnet| subnet.to_string());
+
     let images = image_quota::parse(matches, &settings.team.name)?;
     let as_json = flags.json()?;
     let force = create_flags.force.get()?;
     let schedulers = Schedulers::from_flags(flags)?;
+
     let team = with_master(flags, async |master| {
         let name = settings.team.name.as_str();
         let path = Path::of(name);
         let old_grants = fetch_grants(&master).await?;
         let workloads = Workloads::fetch(&master).await?;
+
         let exists = old_grants.team_records.contains_key(name);
         // The new team has the name of a deleted one.
         let is_namesake = !exists && old_grants.was_team_deleted(&path);
@@ -80,12 +83,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 &leftovers.context("failed to list the deleted team's apps and jobs; --force skips that")?,
             )?;
         }
+
         let grants = settings.submit(&master, TeamChange::Create).await?;
         if exists && old_grants.team_users(name) != grants.team_users(name) {
             print::note(format_args!(
                 "warning: the team {name} already existed; the new members can use its data"
             ));
         }
+
         let had_role = old_grants.policies.get(&path).is_some_and(|policy| policy.role.is_some());
         if !is_namesake && !had_role {
             warn_of_older_definitions(&schedulers, &workloads, name).await;
@@ -95,11 +100,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             report_closing(&old_grants, &grants);
         }
         warn_of_unrestricted_grants(&grants, name);
+
         if let Some(quota) = &images {
             Box::pin(image_quota::set(flags, &master, quota)).await?;
         }
         fetch_team(&master, name).await
     })?;
+
     finish(print::result(as_json, &json!(team), &super::summary(&team)))
 }
 

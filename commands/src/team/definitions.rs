@@ -66,6 +66,7 @@ impl Schedulers<'_> {
             ![marathon.default_text(), chronos.default_text()].contains(&flag.text())
                 || workloads.frameworks().any(|framework| framework.framework_info.name == flag.name())
         };
+
         let mut definitions = Vec::new();
         if exists(&marathon) {
             let AppList { apps } = self.marathon.get("/v2/apps").await.context("check --marathon")?;
@@ -76,6 +77,7 @@ impl Schedulers<'_> {
             let jobs: Vec<Job> = self.chronos.get("/jobs").await.context("check --chronos")?;
             definitions.extend(jobs.iter().map(Definition::of_job));
         }
+
         definitions.retain(|definition| path.covers(&definition.path));
         definitions.sort();
         definitions.dedup();

@@ -52,10 +52,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let force = delete_flags.force.get()?;
     let as_json = flags.json()?;
     let path = Path::of(name);
+
     with_master(flags, async |master| {
         if !fetch_grants(&master).await?.team_records.contains_key(name) {
             bail!(unknown_team(name));
         }
+
         let workloads = Workloads::fetch(&master).await?;
         if !force {
             // The master doesn't know the apps and jobs without tasks, which a later team would inherit.
@@ -67,6 +69,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 bail!("the team {name} still has {}; remove them first", named(&remaining));
             }
         }
+
         let deletion = TeamChange::Delete { name: name.to_owned() };
         let deadline = Instant::now() + RELEASE_TIMEOUT;
         while let Err(error) = submit(&master, &deletion, force).await {
@@ -76,9 +79,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             }
             sleep(POLL_INTERVAL).await;
         }
+
         report_remains(&master, &workloads, &path).await;
         Ok(())
     })?;
+
     finish(print::result(as_json, &json!({"deleted": name}), &format!("{path}: deleted")))
 }
 

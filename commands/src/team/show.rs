@@ -24,6 +24,7 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let name = name_of(matches)?;
     let as_json = flags.json()?;
+
     let (team, uncounted, images, backups) = with_master(flags, async |master| {
         let team = fetch_team(&master, name).await?;
         // Older servers and separate components keep no images.
@@ -35,12 +36,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let uncounted = fetch_uncounted(&master).await?;
         Ok((team, uncounted, images, overview.and_then(|mut overview| overview.shares.remove(name))))
     })?;
+
     // Users who may not view the team's grants don't see its members either.
     if !team.has_grant && !team.members.is_empty() {
         print::note(format_args!(
             "warning: membership gives no role at /{name}; restore it with `tepui access grant team:{name} edit /{name}`"
         ));
     }
+
     let properties = [
         ("id", cell(&team.id)),
         ("path", team.path.to_string()),
@@ -58,6 +61,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         ("subnet", cell(&team.subnet)),
         ("policy", rules::summary(&team.policy)),
     ];
+
     let mut json = json!(team);
     json["not_counted"] = json!(uncounted);
     json["images"] = json!(images);

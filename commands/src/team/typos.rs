@@ -21,6 +21,7 @@ pub(super) fn check(
             )));
         }
     }
+
     if let Some(admins) = &settings.admins
         && author.is_some_and(|author| grants.team_admins(&settings.name).contains(author))
         && !admins.iter().any(|user| known_users.contains_key(user))

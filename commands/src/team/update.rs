@@ -55,6 +55,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     settings.team.remove = settings::members(matches, "remove")?.unwrap_or_default();
     let TeamSettings { name, add, remove, .. } = &settings.team;
     let images = image_quota::parse(matches, name)?;
+
     let is_unchanged = settings.team == (TeamSettings { name: name.clone(), ..TeamSettings::default() });
     if is_unchanged && images.is_none() {
         return Err(usage(
@@ -64,10 +65,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if let Some(user) = add.intersection(remove).next() {
         return Err(usage(format!("both --add and --remove name {}", visible(user))));
     }
+
     let as_json = flags.json()?;
     let force = update_flags.force.get()?;
     let path = Path::of(name);
     let api = TokenApi::of_masters(Connection::new(flags).masters()?);
+
     let team = with_master(flags, async |master| {
         let old_grants = fetch_grants(&master).await?;
         let users = old_grants.team_users(name);
@@ -79,6 +82,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             let author = if administered.contains(&Path::root()) { None } else { caller["name"].as_str() };
             super::typos::check(&old_grants, &settings.team, author)?;
         }
+
         let tokens = Box::pin(api.issued()).await.unwrap_or_default();
         if let Some(quota) = &images {
             let team = Box::pin(fetch_team(&master, name)).await?;
@@ -87,6 +91,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 return Ok(Some(team));
             }
         }
+
         let grants = settings.submit(&master, TeamChange::Update).await?;
         if settings.team.changes_rules() {
             Workloads::fetch(&master).await?.warn_about_violations(&grants, &path);
@@ -94,10 +99,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         for user in remove.difference(&users) {
             print::note(visible(&format!("warning: {user} is not a member of {name}")));
         }
+
         // An admin who has left the team can't view it any more.
         if !grants.team_records.contains_key(name) {
             return Ok(None);
         }
+
         let leavers = report_leavers(&settings.team, &users, &grants);
         let leavers: Vec<&str> = leavers.iter().map(String::as_str).collect();
         Box::pin(api.note_lost_access(&tokens, &leavers)).await;
@@ -109,6 +116,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         fetch_team(&master, name).await.map(Some)
     })?;
+
     let text = team.as_ref().map_or_else(|| format!("{path}: you have left the team"), super::summary);
     finish(print::result(as_json, &json!(team), &text))
 }
@@ -137,11 +145,13 @@ fn report_leavers(
         Some(members) => old_users - members,
         None => change.remove.clone(),
     };
+
     if change.members.is_some() {
         for user in leavers.difference(&grants.team_users(name)) {
             print::note(visible(&format!("removed {user} from {name}")));
         }
     }
+
     let path = Path::of(name);
     for user in &leavers {
         if change.admins.as_ref().is_some_and(|admins| admins.contains(user)) {

@@ -94,12 +94,14 @@ impl Ended {
                 ended.revoked.push(Token { state: Some("revoked".to_owned()), ..token.clone() });
                 continue;
             };
+
             if current.is_suspended() && !token.is_suspended() {
                 ended.suspended.push(current.clone());
             }
             if current.lacks_role() && !token.lacks_role() {
                 ended.without_role.push(current.clone());
             }
+
             let is_of_leaver = current.maker.as_deref().is_some_and(|maker| leavers.contains(&maker));
             let has_lost_inviter = token.is_backed == Some(true) || is_of_leaver;
             let is_orphaned = has_lost_inviter && current.is_backed != Some(true);
@@ -109,6 +111,7 @@ impl Ended {
                 ended.invited.push(current.clone());
             }
         }
+
         ended.invited.retain(|login| !login.is_dead() && !login.is_current);
         ended
     }
@@ -125,6 +128,7 @@ impl Ended {
                 ids.join(" ")
             ));
         }
+
         for token in &self.without_role {
             let Some(User { name, role: Some(role), path, .. }) = &token.user else { continue };
             let grant =
@@ -132,6 +136,7 @@ impl Ended {
             let event = token.line("has lost its role, so its pipeline will fail");
             lines.push(format!("{event}; to undo that: {}", visible(&grant)));
         }
+
         for login in &self.invited {
             let inviter = login.maker.as_deref().unwrap_or_default();
             let event = login.line(&format!("invited by {inviter}, and still valid"));

@@ -61,6 +61,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let kind = matches.get_one::<String>("kind").map_or("", |kind| kind.trim());
     let create_flags: CreateFlags = flags.typed();
     let servers = create_flags.server.parse(ServerAddress::parse_list)?;
+
     // An unset variable of a script must not stand for the whole cluster.
     if create_flags.path.text().is_some_and(|path| path.trim().is_empty()) {
         return Err(usage("--path is empty; the whole cluster is /"));
@@ -69,14 +70,17 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if as_link && !kind.eq_ignore_ascii_case("user") {
         return Err(usage("--link is only for user tokens"));
     }
+
     if kind.eq_ignore_ascii_case("ci") {
         return create_for_ci(flags, &create_flags, servers);
     }
+
     let kind: TokenKind =
         kind.parse().map_err(|_| usage("invalid kind of token: expected agent, server, user or ci"))?;
     let mut request = new_token(&create_flags, kind)?;
     let as_json = flags.json()?;
     let api = ClusterApi::connect(flags)?;
+
     block_on(async {
         if let Some(user) = &mut request.user {
             let has_roles = Box::pin(review_invitee(
@@ -88,11 +92,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             if user.role.is_none() && !has_roles {
                 create_flags.path.refuse("needs --role, too, unless the user has a role already")?;
             }
+
             let tokens: Vec<Token> = Box::pin(api.get(JOIN_TOKENS)).await.unwrap_or_default();
             if let Some(warning) = second_invitation_warning(&tokens, user) {
                 print::note(print::visible(&format!("warning: {warning}; see `tepui token list`")));
             }
         }
+
         create_join_token(&api, &request, servers, as_json, as_link).await.map_err(failed)?;
         Ok(ExitCode::SUCCESS)
     })
@@ -112,6 +118,7 @@ async fn create_join_token(
         token.set_servers(servers);
         created.token = token.reveal();
     }
+
     let mut result = json!(created);
     let token: JoinToken = created.token.parse()?;
     if let Some(link) = token.reveal_link() {
@@ -126,12 +133,14 @@ async fn create_join_token(
         }
         result["link"] = link.into();
     }
+
     let servers = token.endpoints();
     let purpose = match request.kind {
         TokenKind::User => "On a Linux machine without tepui, first install it:",
         _ => "On a host without tepui, first install it, as root:",
     };
     Box::pin(offer_binary(api, &servers, purpose, as_json.then_some(&mut result))).await;
+
     if io::stdout().is_terminal() && !as_json {
         let lifetime = format_duration(Duration::from_secs(request.valid_seconds));
         print::note(format_args!(
@@ -174,16 +183,19 @@ fn create_for_ci(
     };
     let lifetime = create_flags.valid.get()?;
     let as_json = flags.json()?;
+
     let api = TokenApi::connect(flags)?;
     run_async(async {
         let record = Box::pin(review(&api, &mut user, create_flags.path.is_given())).await;
         if let Some(warning) = record.and_then(|record| demotion_warning(&record, &user)) {
             print::note(print::visible(&format!("warning: {warning}")));
         }
+
         let mut created: Value = api.send(&ci_token_request(&user.name, role, &user.path, lifetime)).await?;
         note_if_shortened(&created, lifetime);
         let jwt = created["token"].as_str().unwrap_or_default().to_owned();
         created["jwt"] = jwt.clone().into();
+
         if let Some(cluster) = &api.cluster {
             let token = ci_token(cluster.view(), servers, cluster.fingerprint().to_owned(), jwt);
             created["token"] = token.reveal().into();
@@ -216,11 +228,13 @@ fn new_token(flags: &CreateFlags, kind: TokenKind) -> Result<NewToken, CommandEr
             })
         }
     };
+
     if kind != TokenKind::User {
         [&flags.name, &flags.role, &flags.path]
             .iter()
             .try_for_each(|flag| flag.refuse("is only for user and CI tokens"))?;
     }
+
     Ok(NewToken {
         valid_seconds: flags.valid.get()?.map_or(defaults.valid_seconds, |valid| valid.as_secs()),
         uses: flags.uses.get()?.or(defaults.uses),

@@ -33,6 +33,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let user = matches.get_one::<String>("user").map(|name| name.trim());
     let as_json = flags.json()?;
     let api = TokenApi::connect(flags)?;
+
     run_async(Box::pin(async {
         let old_tokens = api.list().await?;
         let summary = match (&id, user) {
@@ -48,6 +49,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 "revoked the logins and tokens of the backup".to_owned()
             }
         };
+
         let ended = api.ended_since(&old_tokens, user.as_slice()).await;
         Ok(print::result(
             as_json,
@@ -71,16 +73,19 @@ async fn revoke_one(api: &TokenApi, id: &str, old_tokens: &[Token], as_json: boo
                      run `tepui token create user --name=NAME`",
                 );
             }
+
             let mut ended = api.ended_since(old_tokens, &[]).await;
             // The first line already reports the revocation.
             ended.revoked.clear();
             lines.extend(ended.lines());
+
             let mut result = json!(token);
             result["suspended"] = json!(ended.suspended);
             result["invited"] = json!(ended.invited);
             result
         }
     };
+
     result["state"] = "revoked".into();
     Ok(print::result(as_json, &result, &lines.join("\n"))?)
 }

@@ -112,6 +112,7 @@ impl BackupList {
         let other_copies: Vec<&String> = volumes.iter().filter(is_other_copy).map(Volume::copy).collect();
         let mut candidates = self.complete.clone();
         candidates.retain(|backup| !other_copies.contains(&&backup.copy));
+
         let last = match lines::latest(&candidates, current.and_then(|copy| copy.record.as_ref())) {
             Ok(Some(last)) => last,
             Ok(None) => return Err(self.explain_absence()),
@@ -122,6 +123,7 @@ impl BackupList {
                 describe(other)
             ),
         };
+
         ensure!(
             !is_misdated(last) || candidates.iter().all(is_misdated),
             "the backup {:.8} of {volume} is dated in the future, so it may not be the latest; choose one from `tepui \
@@ -165,6 +167,7 @@ impl BackupList {
             Standing::OtherLine => remarks.push(format!("warning: {volume}: another cluster has made this backup")),
             Standing::Complete => {}
         }
+
         for (standing, why) in [
             (Standing::Partial, "its set is partial: the upload of another volume did not finish"),
             (

@@ -75,12 +75,14 @@ async fn fetch(session: &Session<'_>, target: &str, shows_all: bool) -> anyhow::
     let mut volumes = session.volumes().await?;
     volumes.extend(Box::pin(fetch_unreachable(&session.master(), &session.marathon, &volumes)).await?);
     let mut rows = summarize(&session.backups.statuses, &volumes);
+
     if target.is_empty() || target == "/" {
         for (team, share) in session.backups.shares.iter().filter(|(_, share)| share.used > 0) {
             print::note(format_args!("the backups of the team {team} take {}", describe_share(share)));
         }
         return Ok(overview(&rows));
     }
+
     let paths = paths_for(&session.master(), target).await;
     let mut names =
         volumes.iter().map(|volume| &volume.volume).chain(rows.iter().map(|row| &row.status.volume.name));
@@ -91,6 +93,7 @@ async fn fetch(session: &Session<'_>, target: &str, shows_all: bool) -> anyhow::
             return Ok(overview(&rows));
         }
     }
+
     let (volume, current) = session.resolve(&volumes, target).await?;
     let list = session.list_with_earlier(&session.reader(current.as_ref()).await?, &volume).await?;
     let mut shown: Vec<&Backup> = list.complete.iter().collect();
@@ -108,6 +111,7 @@ async fn fetch(session: &Session<'_>, target: &str, shows_all: bool) -> anyhow::
             "{volume} has no backups; `tepui volume backups` lists the volumes that have"
         ));
     }
+
     let mut table = TextTable::new(&["ID", "TIME", "AGE", "SIZE", "COPY", "KEPT"]);
     for backup in shown {
         let time = backup.time_ms / 1000;
@@ -237,6 +241,7 @@ impl PurgePlan {
         let forget = |backup: &Backup| Step::Forget { id: Some(backup.id.clone()), before_ms: 0 };
         let (mut foreign, exclusive): (Vec<&Backup>, Vec<&Backup>) =
             list.all().partition(|backup| backup.is_shared);
+
         match scope {
             Scope::Cluster => {
                 let rest = format!(
@@ -248,6 +253,7 @@ impl PurgePlan {
                     anyhow::ensure!(!exclusive.is_empty(), rest);
                     print::note(rest);
                 }
+
                 let subject = format!("all backups of {volume} ({}), from every host", exclusive.len());
                 Ok(PurgePlan { steps: vec![Step::Purge], count: exclusive.len(), subject })
             }
@@ -266,6 +272,7 @@ impl PurgePlan {
                     lines.len() == 1,
                     "give --line one ID from `tepui volume backups {volume} --all`"
                 );
+
                 let subject =
                     format!("the backups that another cluster has made of {volume} ({})", foreign.len());
                 Ok(PurgePlan {
@@ -289,6 +296,7 @@ pub(super) fn purge(flags: &Flags, target: &str, scope: Scope<'_>, is_confirmed:
         if !matches!(scope, Scope::Cluster) {
             session.require_current_master()?;
         }
+
         let plan = PurgePlan::of(&list, scope)?;
         confirm(&format!("This permanently deletes {}.", plan.subject), is_confirmed)?;
         let mut due = None;
@@ -297,6 +305,7 @@ pub(super) fn purge(flags: &Flags, target: &str, scope: Scope<'_>, is_confirmed:
         }
         Ok((volume, plan.count, due))
     })?;
+
     let subject = if matches!(scope, Scope::Backup(_)) { "backup" } else { "backups" };
     let delay = due.map(|due| {
         format!(" as of {}; until then `tepui volume purge {volume} --cancel` undoes that", print::utc(due))

@@ -39,10 +39,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     volume_of(matches).parse::<VolumePath>().map_err(|why| usage(why.to_string()))?;
     let name = agents::agent_of(matches)?;
     let as_json = flags.json()?;
+
     let (path, agent) = with_master(flags, async |master| {
         let agent = agents::find(flags, &master, name).await?;
         let paths = paths_for(&master, volume_of(matches)).await;
         let [path] = &paths[..] else { bail!("you are in several teams; write {}", paths.join(" or ")) };
+
         let records = Records::fetch(&master).await?;
         if records.list.awaits_scan {
             print::note(visible(&format!(
@@ -57,9 +59,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 print::note(visible(&format!("{} has {path} too, and its workloads stay there", copy.host)));
             }
         }
+
         named::create(&master, &agent.id, path).await?;
         Ok((path.clone(), agent))
     })?;
+
     let text = format!("{path} on {}: created", agent.hostname);
     let result = json!({"created": {"volume": path, "agent_id": agent.id, "host": agent.hostname}});
     finish(print::result(as_json, &result, &visible(&text)))

@@ -44,11 +44,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let as_json = flags.json()?;
     let is_forced = flags.typed::<DeleteFlags>().force.get()?;
     let is_confirmed = flags.typed::<DeleteFlags>().yes.get()?;
+
     let (volume, is_erased) = with_master(flags, async |master| {
         let volumes = fetch_all(&master, &marathon).await?;
         let volume =
             find(flags, &master, &volumes, volume_of(matches), |volume| volume.state != VolumeState::Trashed)
                 .await?;
+
         let name = visible(&volume.volume);
         ensure!(
             volume.state != VolumeState::Trashed,
@@ -66,6 +68,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             volume.state,
             volume.id
         );
+
         named::await_copies(&master, &volume.volume).await?;
         if !is_confirmed && volume.record.as_ref().is_some_and(|record| record.state == Presence::Present) {
             let user_names = Box::pin(dependents::of(flags, &master, &marathon, volume)).await;
@@ -78,6 +81,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 if volume.users.is_empty() { ", or give --yes" } else { "" }
             );
         }
+
         let deleted = if is_forced {
             named::delete(&master, &volume.agent_id, &volume.volume).await
         } else {
@@ -94,6 +98,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 format!("{name} is mounted by {}", visible(&users))
             })?,
         }
+
         // With `--force` the agent may have erased the volume; then its trash has no new entry for it.
         let is_erased = is_forced && {
             let trash = fetch_trash(&master.agent(&volume.agent_id).await?).await?;
@@ -102,6 +107,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 .iter()
                 .any(|entry| entry.volume == volume.volume && volumes.iter().all(|old| old.id != entry.id))
         };
+
         let agent = crate::agents::find(flags, &master, &volume.agent_id).await;
         if !is_erased
             && let Ok(agent) = agent
@@ -115,6 +121,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         Ok((volume.clone(), is_erased))
     })?;
+
     let outcome = if is_erased { "erased" } else { "moved to the trash" };
     let text = format!("{} on {}: {outcome}", volume.volume, volume.host);
     finish(print::result(as_json, &json!({"deleted": volume}), &visible(&text)))

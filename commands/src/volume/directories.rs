@@ -176,6 +176,7 @@ fn match_names<'a>(
     if let ([name], [_]) = (&app.names[..], requested) {
         return Ok([(name.as_str(), first)].into());
     }
+
     let is_beside = |volume: &&Volume| {
         volume.is_directory()
             && volume.agent_id == first.agent_id
@@ -189,6 +190,7 @@ fn match_names<'a>(
         if candidates.is_empty() {
             candidates.extend(volumes.iter().filter(is_beside).filter(has_name));
         }
+
         let name_shown = visible(name);
         match candidates[..] {
             [only] => chosen.insert(name.as_str(), only),
@@ -201,6 +203,7 @@ fn match_names<'a>(
             ),
         };
     }
+
     if let Some(extra) = requested
         .iter()
         .find(|directory| chosen.values().all(|chosen_directory| chosen_directory.id != directory.id))
@@ -231,12 +234,14 @@ impl Attachment<'_> {
         if earlier.is_some() && self.earlier == Earlier::Keep {
             return Ok(false);
         }
+
         let instance = self.instance.or(earlier);
         // Checks now that the instance to replace is unambiguous: Marathon would refuse only after the copy.
         // A pod has no such count.
         if let Ok(deployed) = session.marathon.app(app).await {
             handover::choose_displaced(&app_volumes, deployed.instances, "", instance)?;
         }
+
         uuid[HASH_BYTES..].copy_from_slice(&random()?.to_be_bytes()[..16 - HASH_BYTES]);
         let id = ReservationId { app: app.clone(), uuid: Uuid::from_bytes(uuid) };
 
@@ -250,6 +255,7 @@ impl Attachment<'_> {
             restore.create(&app_volumes.role, &id, &entries.collect()).await?;
             restore.adopt(&id.name(), requested[0]).await
         };
+
         let created = Box::pin(created).await;
         if created.is_err() {
             self.discard(copies.values()).await;

@@ -41,15 +41,18 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         _ => {}
     }
+
     let (volume, bytes) = with_session(flags, async |session| {
         let volume = session.find(&session.volumes().await?, volume_of(matches)).await?;
         volume.require_present()?;
+
         let job = match file {
             Some(file) => named::id_of("export", &std::path::absolute(file)?.to_string_lossy()),
             None => random()?.to_string(),
         };
         let job =
             Transfer { max_pause, ..transfer(&volume.agent_id, &volume.reference(), &job, Step::Export)? };
+
         let bytes = match file {
             Some(file) => save(session, &job, file).await,
             None => download(session, &job, &session.poll(&job).await?.run, 0, &mut io::stdout()).await,
@@ -59,6 +62,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         Ok((volume.volume, bytes?))
     })?;
+
     let Some(file) = file else { return Ok(ExitCode::SUCCESS) };
     let text = format!("{volume}: exported {} to {file}", print::bytes(bytes));
     finish(print::result(as_json, &json!({"exported": {"volume": volume, "bytes": bytes}}), &visible(&text)))

@@ -41,6 +41,7 @@ pub(super) async fn run(
         ended = Box::pin(work) => return ended,
         _ = signals.next() => {}
     }
+
     print::note(format_args!("cancelling the {}", plan.noun()));
     let outcome = tokio::select! {
         cancelled = Box::pin(cancel(session, plan)) => match cancelled {
@@ -93,6 +94,7 @@ async fn watch(session: &Session<'_>, plan: &Plan) -> anyhow::Result<Operation> 
             body.with_context(|| format!("the servers finish or undo the {} by themselves", plan.noun()))?;
         let OperationStatus { operation, bytes, total } =
             serde_json::from_slice(&body).context("/volumes: unexpected response")?;
+
         for app in operation.stopped.iter().skip(announced) {
             print::note(visible(&format!("{app}: stopping")));
         }
@@ -100,6 +102,7 @@ async fn watch(session: &Session<'_>, plan: &Plan) -> anyhow::Result<Operation> 
         if !operation.is_running() {
             return Ok(operation);
         }
+
         match &operation.failure {
             Some(failure) if failed_since.get_or_insert_with(Instant::now).elapsed() > UNDO_TIMEOUT => {
                 ensure!(operation.is_undone(), "{}", describe_failure(&operation, failure));

@@ -30,6 +30,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if volume_of(matches).contains('#') {
         return forget_persistent(flags, volume_of(matches));
     }
+
     let volume = with_master(flags, async |master| {
         let volumes = fetch_all(&master, &marathon).await?;
         let volume = find(flags, &master, &volumes, volume_of(matches), |volume| {
@@ -42,10 +43,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 visible(&volume.volume)
             )
         })?;
+
         named::await_copies(&master, &record.path).await?;
         named::forget(&master, record).await?;
         Ok(volume.clone())
     })?;
+
     let text = format!(
         "{} on {}: forgotten; its next use, or `tepui apply` for a stack, starts over",
         volume.volume, volume.host

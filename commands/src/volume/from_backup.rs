@@ -106,6 +106,7 @@ async fn choose(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result<
     let (volume, current) = session.resolve(&volumes, request.volume).await?;
     let is_persistent = volume.path().is_none() && request.copy.is_none();
     ensure!(is_persistent || request.app.is_none(), "a named volume belongs to no app; omit the app");
+
     let is_latest = request.backup.eq_ignore_ascii_case("latest");
     if let Some(record) = current.as_ref().and_then(|copy| copy.record.as_ref())
         && is_latest
@@ -113,9 +114,11 @@ async fn choose(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result<
     {
         Records::fetch(&session.master()).await?.require_confirmed(record)?;
     }
+
     let to = session.destination(request.to, current.as_ref()).await?;
     let list = session.list_with_earlier(&to.id, &volume).await?;
     let backup = list.choose(request.backup, current.as_ref(), &volumes)?;
+
     let backup_age = age(backup.time_ms / 1000);
     let size = print::bytes(backup.bytes);
     print::note(visible(&format!(
@@ -130,6 +133,7 @@ async fn choose(session: &Session<'_>, request: &Request<'_>) -> anyhow::Result<
     for remark in list.remarks_on(&backup, is_latest) {
         print::note(remark);
     }
+
     Ok(Choice { copy_id: current.map(|copy| copy.id), ..Choice::of(&list, backup) })
 }
 
@@ -174,6 +178,7 @@ fn note_left_out(volumes: &[Volume], choice: &Choice, chosen: &[&Choice]) {
         })
     };
     let companions = &choice.backup.companions;
+
     // The other instances of an app share a set, but no data.
     let is_related = |other: &VolumeRef| other.path().is_some() || choice.from.path().is_some();
     let left_out = companions
@@ -190,6 +195,7 @@ fn note_left_out(volumes: &[Volume], choice: &Choice, chosen: &[&Choice]) {
             choice.backup.id
         ));
     }
+
     let Some(current) = choice.current(volumes) else { return };
     for other in group_of(volumes, current).iter().map(Volume::reference) {
         if !is_restored(&other) && companions.iter().all(|companion| companion.volume != other) {
@@ -231,12 +237,14 @@ async fn find_missing(session: &Session<'_>, target: &str) -> anyhow::Result<Vec
         .iter()
         .filter(|volume| volume.state == VolumeState::Missing && is_below(&paths, &volume.volume));
     let mut names: Vec<String> = missing_volumes.map(|volume| volume.id.clone()).collect();
+
     let mut statuses: Vec<_> =
         session.backups.statuses.iter().filter(|status| status.history.succeeded.is_some()).collect();
     statuses.retain(|status| status.volume.instance().is_some_and(|(app, _)| is_below(&paths, &app)));
     if statuses.is_empty() {
         return Ok(names);
     }
+
     // Each app gets as many lost instances as it lacks, those with the newest backups first.
     statuses.sort_unstable_by_key(|status| std::cmp::Reverse(status.history.succeeded));
     for app in session.marathon.get::<Volumes>("/v2/volumes").await?.apps {
@@ -246,6 +254,7 @@ async fn find_missing(session: &Session<'_>, target: &str) -> anyhow::Result<Vec
             app.volumes.iter().filter(|row| ![VolumeState::Lost, VolumeState::Replaced].contains(&row.state));
         let live = live.map(|row| &row.instance).collect::<BTreeSet<_>>().len() as u64;
         let lacking = session.marathon.app(&PathId::new(&app.id)).await?.instances.saturating_sub(live);
+
         let mut seen = BTreeSet::new();
         let awaited = statuses.iter().filter(|BackupStatus { volume, history, .. }| {
             let is_gone =
@@ -279,6 +288,7 @@ pub(super) fn run_for_missing(flags: &Flags, request: &Request<'_>) -> CommandRe
     let as_json = flags.json()?;
     // The next session then knows all that the target has.
     let is_scanned = with_session(flags, async |session| await_scan(session).await)?;
+
     let restored = with_session(flags, async |session| {
         let names = Box::pin(find_missing(session, request.volume)).await?;
         ensure!(
@@ -287,6 +297,7 @@ pub(super) fn run_for_missing(flags: &Flags, request: &Request<'_>) -> CommandRe
             visible(request.volume)
         );
         session.destination(request.to, None).await?;
+
         confirm(
             &format!(
                 "This restores {} missing volumes, even if their hosts return with later writes.",
@@ -294,6 +305,7 @@ pub(super) fn run_for_missing(flags: &Flags, request: &Request<'_>) -> CommandRe
             ),
             request.is_confirmed,
         )?;
+
         let restored = Box::pin(restore_missing(session, request, &names)).await?;
         if !is_scanned {
             restored.iter().map(Restored::describe).for_each(print::note);
@@ -301,6 +313,7 @@ pub(super) fn run_for_missing(flags: &Flags, request: &Request<'_>) -> CommandRe
         }
         Ok(restored)
     })?;
+
     let results: Vec<Value> = restored.iter().map(Restored::to_json).collect();
     let lines: Vec<String> = restored.iter().map(Restored::describe).collect();
     finish(print::result(as_json, &json!({"restored": results}), &lines.join("\n")))
@@ -318,6 +331,7 @@ async fn restore_missing(
         print::note(format_args!("tepui: {error:#}"));
         has_failed = true;
     };
+
     let mut choices = Vec::new();
     for name in names {
         match Box::pin(choose(session, &Request { volume: name, app: None, ..common })).await {
@@ -328,12 +342,14 @@ async fn restore_missing(
             Err(error) => report(error),
         }
     }
+
     let volumes = session.volumes().await?;
     let chosen: Vec<&Choice> = choices.iter().map(|(_, choice)| choice).collect();
     warn_of_different_moments(&volumes, &chosen);
     for choice in &chosen {
         note_left_out(&volumes, choice, &chosen);
     }
+
     let mut restored = Vec::new();
     for (name, choice) in &choices {
         match Box::pin(restore(session, &Request { volume: name, app: None, ..common }, choice, &[])).await {
@@ -342,6 +358,7 @@ async fn restore_missing(
             Err(error) => report(error),
         }
     }
+
     if has_failed || restored.is_empty() {
         restored.iter().map(Restored::describe).for_each(print::note);
         bail!("{} of {} volumes were restored", restored.len(), names.len());
@@ -382,6 +399,7 @@ async fn restore(
     let (volume, current) = session.resolve(&volumes, request.volume).await?;
     let to = session.destination(request.to, current.as_ref()).await?;
     let backup_id = choice.backup.id.clone();
+
     if let Some(name) = request.copy {
         let copy = match volume.path() {
             Some(path) if !name.contains('/') => {
@@ -393,10 +411,12 @@ async fn restore(
             volumes.iter().all(|existing| existing.volume != copy.name),
             "{copy} exists; choose another name"
         );
+
         let switch = Switch::plan(session, &volumes, Vec::new(), to.clone()).await?;
         Box::pin(switch.run(vec![(copy.clone(), choice.source())])).await?;
         return Ok(Restored { volume: copy, to, backup_id });
     }
+
     let backed_up = session.backups.statuses.iter().map(|status| status.volume.clone());
     let known_volumes = backed_up.chain(volumes.iter().map(Volume::reference));
     let siblings: BTreeSet<VolumeRef> =
@@ -406,12 +426,14 @@ async fn restore(
         let sibling_choice = Box::pin(choose_sibling(session, &to, sibling, &choice.backup)).await?;
         parts.push((sibling.clone(), sibling_choice.source()));
     }
+
     let mut replaced: Vec<Volume> = current.iter().flat_map(|current| group_of(&volumes, current)).collect();
     replaced.retain(|copy| copy.reference() == volume || siblings.contains(&copy.reference()));
     for companion in companions {
         parts.push((companion.volume.clone(), companion.source()));
         replaced.extend(companion.current(&volumes).cloned());
     }
+
     let mut switch = Switch::plan(session, &volumes, replaced, to.clone()).await?;
     switch.app.clone_from(&request.app);
     switch.instance = request.instance.map(str::to_owned);

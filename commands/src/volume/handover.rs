@@ -40,10 +40,12 @@ pub(super) async fn plan(
 ) -> anyhow::Result<Handover> {
     let features: Features = retry(|| session.marathon.get("/v2/volumes")).await?;
     ensure!(features.takes_handovers, "the leading Marathon is older than this command; upgrade it");
+
     let app_volumes = fetch_app(session, app).await?;
     let reservation = new_reservation(app)?;
     let mut parts: Vec<&mut Part> = parts.iter_mut().filter(|part| part.volume.path().is_none()).collect();
     ensure!(app_volumes.names.len() <= parts.len(), "{app} has further volumes, which would start empty");
+
     let is_single_volume = parts.len() == 1;
     for part in &mut parts {
         // The volume's name is the second of the `#`-separated parts of a persistence id.
@@ -59,6 +61,7 @@ pub(super) async fn plan(
         part.successor =
             Some(VolumeRef { role: app_volumes.role.clone(), name: reservation.volume_id(name) });
     }
+
     let first = &parts[0].volume.name;
     let count = session.marathon.app(app).await?.instances;
     let displaced = choose_displaced(&app_volumes, count, first, instance)?;
@@ -66,6 +69,7 @@ pub(super) async fn plan(
     let is_lost_source = |id: &str, state: VolumeState| {
         state == VolumeState::Lost && parts.iter().any(|part| part.volume.name == id)
     };
+
     let mut replaces = Vec::new();
     for row in &app_volumes.volumes {
         if displaced == Some(row.instance.as_str()) || is_lost_source(&row.persistence_id, row.state) {
@@ -77,6 +81,7 @@ pub(super) async fn plan(
             replaces.push(VolumeRef { role: app_volumes.role.clone(), name: row.persistence_id.clone() });
         }
     }
+
     Ok(Handover { app: app.to_string(), reservation: reservation.name(), replaces })
 }
 
@@ -95,11 +100,13 @@ pub(super) fn choose_displaced<'a>(
         })?;
         return Ok(Some(&row.instance));
     }
+
     let rows =
         || app.volumes.iter().filter(|row| ![VolumeState::Lost, VolumeState::Replaced].contains(&row.state));
     if let Some(row) = rows().find(|row| row.persistence_id == volume) {
         return Ok(Some(&row.instance));
     }
+
     let active: BTreeSet<(&str, &str)> = rows()
         .filter(|row| row.state != VolumeState::Kept)
         .map(|row| (row.instance.as_str(), row.host.as_str()))
@@ -110,6 +117,7 @@ pub(super) fn choose_displaced<'a>(
     if active.len() < 2 {
         return Ok(active.first().map(|(instance, _)| *instance));
     }
+
     let choices =
         active.iter().map(|(instance, host)| visible(&format!("--instance={instance} (on {host})")));
     bail!(

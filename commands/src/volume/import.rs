@@ -57,6 +57,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if file.metadata().is_ok_and(|metadata| metadata.is_dir()) {
         return Err(usage("that is a directory; pipe in the output of `tar -C DIR -c .`"));
     }
+
     let (volume, to) = with_session(flags, async |session| {
         let volumes = session.volumes().await?;
         let (volume, current) = session.resolve(&volumes, volume_of(matches)).await?;
@@ -65,10 +66,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if switch.replaces_data() || volume.path().is_none() {
             confirm(&switch.consequence(), is_confirmed)?;
         }
+
         let run = upload(session, &switch.to.id, &volume, &file).await?;
         Box::pin(switch.run(vec![(volume.clone(), Source::Upload { run })])).await?;
         Ok((volume, switch.to))
     })?;
+
     let result = json!({"imported": {"volume": volume.name, "agent_id": to.id, "host": to.name}});
     finish(print::result(as_json, &result, &visible(&format!("{volume} on {}: imported", to.name))))
 }
@@ -87,12 +90,14 @@ async fn upload(
     } else {
         random()?.to_string()
     };
+
     let job = transfer(agent, volume, &name, Step::Import)?;
     let progress = session.poll(&job).await?;
     let mut offset = progress.bytes;
     if offset > 0 {
         file.seek(SeekFrom::Start(offset))?;
     }
+
     let mut meter = Meter::new(volume);
     let mut is_sent = progress.outcome.is_some();
     // The last chunk is empty, and marks the end.
@@ -105,5 +110,6 @@ async fn upload(
         meter.show(offset, metadata.len());
     }
     drop(meter);
+
     Ok(session.complete(&job).await?.run)
 }

@@ -55,6 +55,7 @@ pub(super) async fn fetch_unreachable(
     if away.is_empty() {
         return Ok(volumes);
     }
+
     let app_volumes = marathon.get::<Volumes>("/v2/volumes").await.unwrap_or_else(|error| {
         print::note(format_args!(
             "the persistent volumes of lost agents are unknown: {}",
@@ -62,6 +63,7 @@ pub(super) async fn fetch_unreachable(
         ));
         Volumes::default()
     });
+
     for app in app_volumes.apps {
         let rows = app.volumes.into_iter().filter(|row| {
             away.contains(&row.agent_id) && listed.iter().all(|volume| volume.volume != row.persistence_id)
@@ -82,6 +84,7 @@ pub(super) async fn fetch_unreachable(
             ..Volume::default()
         }));
     }
+
     if !volumes.is_empty() {
         let backups = super::named::Records::fetch(master).await?.list.backups.unwrap_or_default();
         for volume in &mut volumes {
@@ -101,6 +104,7 @@ fn table(volumes: Vec<Volume>, is_wide: bool) -> TextTable {
     }
     heading.push("VOLUME");
     let mut table = TextTable::new(&heading).with_whole_last_column();
+
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
     for volume in volumes {
         let destroyed = volume.destroyed.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
@@ -118,6 +122,7 @@ fn table(volumes: Vec<Volume>, is_wide: bool) -> TextTable {
             volume.state.to_string()
         };
         let app = or_dash(volume.app);
+
         if is_wide {
             let users =
                 volume.users.into_iter().chain(volume.past_users.iter().map(|path| format!("({path})")));

@@ -164,6 +164,7 @@ fn describe_existing(row: &Reservation, app_volumes: &Volumes, frameworks: &[Fra
     let owner = app_volumes.apps.iter().find_map(|app| {
         Some((app.id.as_str(), app.volumes.iter().find(|app_volume| app_volume.persistence_id == volume)?))
     });
+
     let reservation = label(row, RESERVATION_LABEL);
     let framework = label(row, FRAMEWORK_LABEL).unwrap_or_default();
     let is_of_other_framework = app_volumes.framework_id.as_deref() != Some(framework)
@@ -172,6 +173,7 @@ fn describe_existing(row: &Reservation, app_volumes: &Volumes, frameworks: &[Fra
     let is_unknown = reservation
         .zip(app_volumes.reservations.as_ref())
         .is_some_and(|(id, known_ids)| known_ids.iter().all(|known_id| known_id != id));
+
     let state = match owner {
         // Its agent is back, which Marathon learns only from an offer.
         Some((_, row)) if row.state == VolumeState::Lost => VolumeState::Replaced,
@@ -180,6 +182,7 @@ fn describe_existing(row: &Reservation, app_volumes: &Volumes, frameworks: &[Fra
         None if row.used_by.is_empty() => VolumeState::Unused,
         None => VolumeState::InUse,
     };
+
     Some(Volume {
         id: row.id.clone(),
         state,
@@ -247,6 +250,7 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
             }
         }
     }
+
     let mut volumes: Vec<Volume> =
         rows.iter().filter_map(|row| describe_existing(row, &app_volumes, &frameworks)).collect();
     let list = Records::fetch(master).await?.list;
@@ -259,6 +263,7 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
     for host in list.unlisted.values() {
         print::note(visible(&format!("the named volumes of {host} are not known yet")));
     }
+
     let mut trashed = fetch_trashed(master, &list).await?;
     // A volume that is being created or destroyed has no record on its agent for a moment.
     trashed.retain(|entry| {
@@ -269,12 +274,14 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
     });
     volumes.extend(trashed);
     volumes.extend(list.volumes.into_iter().map(|row| describe_named(row, &list.down)));
+
     let backups = list.backups.unwrap_or_default();
     let times = backups.last_backups();
     for volume in &mut volumes {
         let time = times.get(&(volume.volume.as_str(), volume.copy().as_str())).copied();
         volume.last_backup = time;
     }
+
     for operation in list.operations.iter().flatten() {
         let state = if operation.plan.is_move() { VolumeState::Moving } else { VolumeState::Restoring };
         let is_old = |volume: &Volume| {
@@ -289,6 +296,7 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
             }
         }
     }
+
     volumes.sort_by(|a, b| (&a.host, &a.volume, &a.id).cmp(&(&b.host, &b.volume, &b.id)));
     Ok(volumes)
 }
@@ -302,6 +310,7 @@ fn describe_named(row: ListedVolume, down: &BTreeSet<String>) -> Volume {
         _ if record.containers > 0 || !users.is_empty() => VolumeState::InUse,
         _ => VolumeState::Unused,
     };
+
     Volume {
         // An agent can have a missing and a present copy of one path.
         id: if state == VolumeState::Missing {
@@ -330,6 +339,7 @@ async fn fetch_trashed(master: &Master, list: &VolumeList) -> anyhow::Result<Vec
     let asks_all = agents.len() <= MAX_PARALLEL;
     agents
         .retain(|agent| !list.down.contains(&agent.id) && (asks_all || list.with_trash.contains(&agent.id)));
+
     let mut volumes = Vec::new();
     for agents in agents.chunks(MAX_PARALLEL) {
         let mut requests = JoinSet::new();
@@ -343,6 +353,7 @@ async fn fetch_trashed(master: &Master, list: &VolumeList) -> anyhow::Result<Vec
                 fetched.with_context(|| format!("failed to list the trash on {}", template.host))
             });
         }
+
         for fetched in requests.join_all().await {
             match fetched {
                 Ok(trashed) => volumes.extend(trashed),
@@ -365,6 +376,7 @@ async fn fetch_trashed_on(agent: &AgentClient, template: &Volume) -> anyhow::Res
         disk: orphan.disk,
         ..template.clone()
     });
+
     let entries = trash.volumes.into_iter().filter(|entry| !entry.is_restored);
     let volumes = entries.map(|entry| Volume {
         id: entry.id,
@@ -440,6 +452,7 @@ async fn find<'a>(
         }
         None => String::new(),
     };
+
     let matches = |volume: &&Volume| {
         let has_id = volume.id.eq_ignore_ascii_case(name)
             || volume.record.as_ref().is_some_and(|record| record.id == name);
@@ -451,6 +464,7 @@ async fn find<'a>(
     if matching.iter().copied().any(is_usable) {
         matching.retain(|volume| is_usable(volume));
     }
+
     let below = list_below(volumes, &paths);
     match matching[..] {
         [only] => Ok(only),

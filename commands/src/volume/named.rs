@@ -90,6 +90,7 @@ async fn wait_for(
             reply.status,
             reply.message()
         );
+
         let list = serde_json::from_slice(&reply.body).context("/volumes: unexpected response")?;
         if is_done(&list) || Instant::now() >= deadline {
             return Ok(Some(list));

@@ -54,6 +54,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if purge_flags.cancel.get()? {
         return super::backups::cancel_purge(flags, volume_of(matches));
     }
+
     let id_in = |flag: &Setting<Option<String>>| flag.text().unwrap_or_default().trim().to_owned();
     let backup_id = id_in(&purge_flags.backup);
     let line = id_in(&purge_flags.line);
@@ -69,6 +70,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if let Some(scope) = scope {
         return super::backups::purge(flags, volume_of(matches), scope, purge_flags.yes.get()?);
     }
+
     let marathon = Connection::new(flags).marathon()?;
     let as_json = flags.json()?;
     let is_confirmed = purge_flags.yes.get()?;
@@ -77,6 +79,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let volume = find(flags, &master, &volumes, volume_of(matches), |volume| !is_live_named(volume))
             .await?
             .clone();
+
         if let Some(risk) = describe_risk(&volume, &volumes) {
             // Scripts need no `--yes` for a copy that they have knowingly replaced.
             let needs_consent = volume.is_diverged || io::stdin().is_terminal();
@@ -88,6 +91,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         purge(&master, &volume).await.map(|()| volume)
     })?;
+
     let text = format!("{} on {}: purged", volume.volume, volume.host);
     finish(print::result(as_json, &json!({"purged": volume}), &visible(&text)))
 }
@@ -119,6 +123,7 @@ async fn purge(master: &Master, volume: &Volume) -> anyhow::Result<()> {
     volume.require_managed()?;
     let agent = master.agent(&volume.agent_id).await?;
     let name = visible(&volume.volume);
+
     let id = match (volume.state, &volume.app) {
         (VolumeState::Trashed, _) => volume.id.clone(),
         (VolumeState::Orphaned, _) => {
@@ -144,6 +149,7 @@ async fn purge(master: &Master, volume: &Volume) -> anyhow::Result<()> {
             bail!("{name} is neither trashed nor orphaned; `tepui reservation release` moves it to the trash")
         }
     };
+
     change_trash(&agent, &format!("action=purge&id={}", encode(&id))).await
 }
 

@@ -87,9 +87,11 @@ async fn relocate(session: &Session<'_>, target: &str, to: &Host) -> anyhow::Res
             && listed.iter().any(|other| other.volume == volume.volume && other.agent_id != to.id)
     };
     let volumes: Vec<Volume> = listed.iter().filter(|volume| !is_leftover(volume)).cloned().collect();
+
     let first = session.find(&volumes, target).await?;
     let group = group_of(&volumes, &first);
     let names = group.iter().map(|copy| copy.volume.clone()).collect();
+
     let mut running = Records::fetch(&session.master()).await?.list.operations.into_iter().flatten();
     match running.find(|operation| operation.plan.is_move() && operation.concerns(&first.volume)) {
         Some(running) if running.plan.agent_id == to.id && running.failure.is_none() => {
@@ -102,12 +104,14 @@ async fn relocate(session: &Session<'_>, target: &str, to: &Host) -> anyhow::Res
         }
         _ => {}
     }
+
     group.iter().try_for_each(Volume::require_present)?;
     ensure!(
         first.state != VolumeState::Replaced,
         "its app no longer uses {}; see `tepui volume list`",
         first.reference()
     );
+
     if first.agent_id == to.id {
         // The volumes are on the destination already, but an earlier client may have left them sealed.
         for copy in &group {
@@ -115,12 +119,14 @@ async fn relocate(session: &Session<'_>, target: &str, to: &Host) -> anyhow::Res
         }
         return Ok(names);
     }
+
     ensure!(
         first.kind == Kind::Named || first.app.is_some(),
         "{} belongs to no app; use `tepui volume export`",
         first.reference()
     );
     note_former_volumes(&volumes, &group);
+
     let sources = group.iter().map(|copy| (copy.reference(), Source::OldCopy)).collect();
     let bytes = group.iter().filter_map(|copy| copy.used_bytes).sum();
     let switch = Switch::plan(session, &volumes, group, to.clone()).await?;

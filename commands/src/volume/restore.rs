@@ -88,6 +88,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let app = matches.contains_id("app").then(|| app_of(matches)).transpose()?;
     let instance = restore_flags.instance.text().map(str::trim);
     let [backup, to, copy] = ["backup", "to", "as"].map(|name| text_of(matches, name));
+
     let is_for_missing = restore_flags.missing.get()?;
     let has_single_volume_option = backup.or(copy).or(instance).is_some() || app.is_some();
     if is_for_missing && has_single_volume_option {
@@ -97,6 +98,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if takes_set && copy.is_some() {
         return Err(usage("--whole_set restores volumes in place; leave out --as"));
     }
+
     let is_from_backup = is_for_missing || takes_set || backup.or(to).or(copy).is_some();
     if is_from_backup {
         let volume = volume_of(matches);
@@ -105,6 +107,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let run = if is_for_missing { from_backup::run_for_missing } else { from_backup::run };
         return run(flags, &Request { volume, backup, to, copy, app, instance, is_confirmed, takes_set });
     }
+
     let earlier = if restore_flags.yes.get()? { Earlier::Replace } else { Earlier::Keep };
     let mut is_changed = true;
     let volume = with_master(flags, async |master| {
@@ -118,6 +121,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             };
             selected.push(found.map_err(hint)?);
         }
+
         let volume = selected[0];
         match &app {
             Some(app) if volume.is_directory() => {
@@ -138,6 +142,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                     visible(&volume.id)
                 );
                 ensure!(app.is_none(), "{name} is a named volume, which belongs to no app; omit the app");
+
                 let agent = master.agent(&volume.agent_id).await?;
                 change_trash(&agent, &format!("action=restore&id={}", encode(&volume.id))).await?;
                 super::named::await_report(&master, &volume.agent_id, &volume.volume, true).await?;
@@ -163,6 +168,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         Ok(volume.clone())
     })?;
+
     let text = match &app {
         Some(app) if !is_changed => {
             format!("{app} already has a copy of {}; --yes replaces it", volume.volume)
@@ -275,6 +281,7 @@ impl Restore<'_> {
     async fn recreate(&self, volumes: &[Volume], volume: &Volume) -> anyhow::Result<String> {
         let app = self.fetch_app().await?;
         let names: Vec<&str> = app.names.iter().map(String::as_str).collect();
+
         let sibling = |name: &str| {
             let sibling_parts = Some((name, parts(volume)?.1));
             volumes.iter().find(|other| {
@@ -287,6 +294,7 @@ impl Restore<'_> {
             [only] => [(only, volume)].into(),
             _ => names.iter().filter_map(|name| Some((*name, sibling(name)?))).collect(),
         };
+
         ensure!(
             entries.values().any(|entry| entry.id == volume.id),
             "{} has the volumes {}; none matches {}",
@@ -294,6 +302,7 @@ impl Restore<'_> {
             visible(&names.join(", ")),
             visible(&volume.volume)
         );
+
         let id = super::handover::new_reservation(self.app)?;
         self.create(&app.role, &id, &entries).await.map(|()| id.name())
     }

@@ -32,6 +32,7 @@ pub(super) fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) ->
         agent.active && !agent.deactivated && !agent.moving_tasks,
         "{host} is drained or deactivated, and starts no tasks; choose another agent, or run `tepui agents reactivate {host}`"
     );
+
     let mut needs = [
         ("cpus", 0.0),
         ("mem", 0.0),
@@ -46,12 +47,14 @@ pub(super) fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) ->
         for ((_, sum), per_instance) in needs.iter_mut().zip([app.cpus, app.mem, app.gpus, app.disk]) {
             *sum += per_instance * count as f64;
         }
+
         let id = visible(&app.id);
         let is_unique = app.constraints.iter().any(|constraint| *constraint == ["hostname", "UNIQUE"]);
         ensure!(
             !is_unique || count_on(&agent.id) == 0,
             "{id} allows one instance per host, and has one on {host}"
         );
+
         let is_taken = |port: &u16| !agent.resources.has_port(*port) || agent.used_resources.has_port(*port);
         if count > 0
             && let Some(port) = fixed_ports(app).into_iter().find(is_taken)
@@ -59,6 +62,7 @@ pub(super) fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) ->
             bail!("{id} needs the port {port}, which is not free on {host}; choose another agent");
         }
     }
+
     for (name, needed) in needs {
         let free = agent.room(name, &Vec::from_iter(apps.iter().map(|app| app.role.as_str())));
         ensure!(

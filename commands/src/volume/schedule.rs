@@ -64,6 +64,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let sets_schedule = every.or(max_pause).is_some() || keep.or(keep_daily).is_some();
     let path = text_of(matches, "path").filter(|path| !path.is_empty());
     let is_unneeded = schedule_flags.never.get()?;
+
     let action_count =
         [sets_schedule, removes, is_unneeded].into_iter().filter(|is_chosen| *is_chosen).count();
     // A path takes exactly one action, and listing takes none.
@@ -72,11 +73,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             "give a PATH with one of --every=DURATION, --never and --remove, or nothing to list the schedules",
         ));
     }
+
     let mut unneeded = BTreeSet::new();
     let schedules = with_session(flags, async |session| {
         let mut schedules = session.backups.schedules.clone();
         unneeded.clone_from(&session.backups.unneeded);
         let Some(path) = path else { return Ok(schedules) };
+
         let paths = paths_for(&session.master(), path).await;
         ensure!(
             !paths.contains(&format!("/{path}/{path}")),
@@ -84,6 +87,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         );
         let [path] = &paths[..] else { bail!("you are in several teams; write {}", paths.join(" or ")) };
         let path = Path::parse(path).map_err(anyhow::Error::msg)?;
+
         let old = schedules.remove(path.as_str()).unwrap_or_default();
         let new = Schedule {
             every_secs: every.map_or(old.every_secs, |every| every.as_secs()),
@@ -92,6 +96,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             max_pause: max_pause.unwrap_or(old.max_pause),
             is_from_stack: false,
         };
+
         unneeded.remove(path.as_str());
         if is_unneeded {
             session.require_current_master()?;
@@ -100,6 +105,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         } else {
             session.post(change(path.as_str(), sets_schedule.then_some(new))).await?;
         }
+
         let overview = Records::fetch(&session.master()).await?.list.backups.unwrap_or_default();
         if let Some(due) = overview.weakened.get(path.as_str()) {
             print::note(format_args!(
@@ -107,6 +113,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 print::utc(*due)
             ));
         }
+
         if sets_schedule {
             schedules.insert(path.as_str().to_owned(), new);
             let volumes = session.volumes().await?;
@@ -121,6 +128,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         Ok(schedules)
     })?;
+
     finish(if as_json {
         print::json(&json!({"schedules": schedules, "never": unneeded}))
     } else {

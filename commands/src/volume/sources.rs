@@ -30,6 +30,7 @@ pub(crate) fn named_paths(
     if sources.is_empty() {
         return Ok(BTreeSet::new());
     }
+
     let lookup = Box::pin(async {
         let mut paths = BTreeSet::new();
         let Some(master) = master().await else { return Ok(paths) };
@@ -51,6 +52,7 @@ pub(crate) fn named_paths(
         }
         Ok::<_, CommandError>(paths)
     });
+
     block_on(async {
         tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.unwrap_or_else(|_| Ok(BTreeSet::new()))
     })

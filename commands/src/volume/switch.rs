@@ -53,6 +53,7 @@ impl<'a> Switch<'a> {
         to: Host,
     ) -> anyhow::Result<Switch<'a>> {
         session.require_current_master()?;
+
         for copy in old.iter().filter(|copy| copy.agent_id != to.id) {
             let name = copy.reference();
             ensure!(copy.state != VolumeState::Unreachable, "{}", silence(copy));
@@ -60,6 +61,7 @@ impl<'a> Switch<'a> {
                 volume.volume == copy.volume && volume.agent_id == to.id && volume.is_bound()
             };
             ensure!(!volumes.iter().any(is_rival), "{} has its own copy of {name} in use", visible(&to.name));
+
             let stays = |volume: &Volume| {
                 volume.state != VolumeState::Missing && old.iter().all(|other| other.id != volume.id)
             };
@@ -70,6 +72,7 @@ impl<'a> Switch<'a> {
                 );
             }
         }
+
         let users = Users::of(&session.marathon, &old).await?;
         let jobs = Jobs::of(session.flags, &old, volumes).await?;
         let switch = Switch { session, to, old, users, jobs, app: None, instance: None };
@@ -84,20 +87,24 @@ impl<'a> Switch<'a> {
             // A user who may not see the quotas learns of them from Marathon.
             room::check_quota(&master.get("/roles").await.unwrap_or_default(), &self.old)?;
         }
+
         let moved: Vec<&Volume> = self.old.iter().filter(|copy| copy.agent_id != self.to.id).collect();
         if moved.is_empty() {
             return Ok(());
         }
+
         // The master may not have noticed yet that a host is dead.
         if let Some(copy) = self.sources().next() {
             let name = copy.reference();
             let probe = Box::pin(self.session.step(&copy.agent_id, &name, Step::Cancel));
             timeout(ANSWER_TIMEOUT, probe).await.ok().with_context(|| silence(copy))??;
         }
+
         let agent = master.agents().await?.into_iter().find(|agent| agent.id == self.to.id);
         let agent = agent.with_context(|| format!("{} has left the cluster", visible(&self.to.name)))?;
         let apps = self.users.fetch().await?;
         room::check(&agent, &moved, &apps)?;
+
         let fit = apps.iter().try_for_each(|app| constraints::check(&Definition::of_app(&app.json), &agent));
         match fit.and(self.jobs.check(&agent).await) {
             // A spare host rarely meets production's constraints, and has none of its host paths.
@@ -164,6 +171,7 @@ impl<'a> Switch<'a> {
             let Some(app) = self.app.clone().or_else(|| owner.as_deref().map(PathId::new)) else {
                 return Box::pin(self.put_in_trash(&first)).await;
             };
+
             // Seal the volumes that were replaced earlier: the master seals only the ones that this operation replaces.
             Box::pin(super::restore::seal_replaced(&self.session.master(), &self.session.marathon, &app))
                 .await?;
@@ -172,12 +180,14 @@ impl<'a> Switch<'a> {
             );
         }
         let plan = Plan { id: format!("{:016x}", random()?), agent_id: self.to.id.clone(), parts, handover };
+
         let mut pinned = self.jobs.pinned_elsewhere(&self.to.name).await?;
         for app in self.users.fetch().await? {
             if api::constraints::pinned_host(&app.constraints).is_some_and(|pin| pin != self.to.name) {
                 pinned.push(app.id.clone());
             }
         }
+
         follow::run(self.session, &plan, async || {
             let changes_agent = self.old.iter().any(|copy| copy.agent_id != self.to.id);
             if changes_agent {

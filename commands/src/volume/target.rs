@@ -169,6 +169,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if let (Some("set"), None, Some(line)) = (action, text_of(matches, "url"), line) {
         return run_for_line(flags, line);
     }
+
     let cluster_passphrase = read_cluster_passphrase(&target_flags.cluster_passphrase_file)?;
     let target = match (action, text_of(matches, "url")) {
         (Some("set"), Some(url)) => Some(read_target(
@@ -182,10 +183,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if target.is_none() {
         target_flags.line.refuse("this is for `tepui volume target set`")?;
     }
+
     let url = with_session(flags, async |session| {
         if action == Some("show") {
             return Ok(session.backups.target.clone());
         }
+
         let mut change = json!({"target": target});
         if target.is_some()
             && let Some(passphrase) = &cluster_passphrase
@@ -193,11 +196,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             session.require_current_master()?;
             change["target"]["cluster_passphrase"] = json!(passphrase);
         }
+
         let lacks_keys = target
             .as_ref()
             .is_some_and(|new_target| new_target.url.starts_with("s3:") && new_target.env.is_empty());
         let hint = if lacks_keys { "\nNo --env_file with S3 credentials was given." } else { "" };
         session.post(change).await.map_err(|why| anyhow::anyhow!("{why:#}{hint}"))?;
+
         let new_target = target.as_ref().map(Target::shown);
         if let Some(old_target) =
             session.backups.target.as_ref().filter(|old_target| Some(*old_target) != new_target.as_ref())
@@ -211,6 +216,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         Ok(new_target)
     })?;
+
     let text = format!("backup target: {}", url.as_deref().unwrap_or("none"));
     finish(print::result(as_json, &json!({"target": url}), &visible(&text)))
 }

@@ -90,11 +90,13 @@ fn set_labels(stack: &mut Stack, snapshot: &Snapshot, scope: &Scope) {
     if is_open(&deployed) && (scope.recreated.is_empty() || !deployed.keys().all(is_recreated)) {
         return;
     }
+
     let lagging: Vec<(&StackNetworks, &StackNetworks)> = deployed
         .iter()
         .filter(|(key, _)| !scope.updated.contains(&key.id))
         .filter_map(|(key, old)| old.as_ref().zip(stack.networks.get(&key.id)))
         .collect();
+
     for object in stack.objects.iter_mut().filter(|object| object.kind != Kind::Network) {
         let Some(wanted) = stack.networks.get(&object.id) else { continue };
         let mut networks = wanted.clone();
@@ -168,6 +170,7 @@ fn judge(plan: &Plan, snapshot: &Snapshot) -> (Option<Separation>, Option<String
         resulting.iter().filter_map(|(id, networks)| Some((id.clone(), networks.clone()?))).collect();
     networks.extend(stack.networks.clone());
     let recreate = format!("`tepui compose -p {name} up -d --force_recreate`");
+
     // A release without labels doesn't say what its files wanted.
     if stack.networks.is_empty() && resulting.values().any(Option::is_none) {
         return match plan.settings.separation {
@@ -179,6 +182,7 @@ fn judge(plan: &Plan, snapshot: &Snapshot) -> (Option<Separation>, Option<String
             }
         };
     }
+
     let Some(restriction) = first_restriction(&networks) else { return (Some(Separation::Unneeded), None) };
     if stack.objects.iter().all(|object| object.definition.label(NETWORKS_LABEL).is_none()) {
         let message = format!(
@@ -187,6 +191,7 @@ fn judge(plan: &Plan, snapshot: &Snapshot) -> (Option<Separation>, Option<String
         );
         return (Some(Separation::Open), Some(message));
     }
+
     let mut lagging = Vec::new();
     for (id, networks) in &resulting {
         if networks.is_none()
@@ -198,6 +203,7 @@ fn judge(plan: &Plan, snapshot: &Snapshot) -> (Option<Separation>, Option<String
     if lagging.is_empty() {
         return (Some(Separation::Complete), None);
     }
+
     let message = format!(
         "{name}: the networks in the files don't yet apply to {}; run `tepui compose -p {name} up -d` for all \
          services and profiles, with --prune for removed ones",
@@ -214,6 +220,7 @@ pub(super) fn complete(plan: &mut Plan, snapshot: &Snapshot, agents: &[AgentStat
         plan.separation.result = plan.settings.separation;
         return;
     }
+
     let (result, message) = judge(plan, snapshot);
     findings.notes.extend(message.map(|message| Location::default().problem(message)));
     let deployed = deployed_networks(&plan.stack.name, snapshot);
@@ -222,6 +229,7 @@ pub(super) fn complete(plan: &mut Plan, snapshot: &Snapshot, agents: &[AgentStat
     if !matches!(result, Some(Separation::Complete | Separation::Partial)) {
         return;
     }
+
     let is_relabelled = plan.steps().any(|(object, action)| {
         action.is_change()
             && deployed.get(&Key::of(object)).is_some_and(|old| *old != networks_of(&object.definition))
@@ -231,6 +239,7 @@ pub(super) fn complete(plan: &mut Plan, snapshot: &Snapshot, agents: &[AgentStat
     } else if is_relabelled {
         plan.settings.separation = Some(Separation::Partial);
     }
+
     let mut hosts_by_cause: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for state in agents {
         if let Some(cause) = &state.separation_problem {

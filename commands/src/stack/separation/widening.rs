@@ -75,6 +75,7 @@ pub(super) fn plan(
             moves.push(Move { key, object, old, new });
         }
     }
+
     let mut widenings = Vec::new();
     for app in moves.iter().filter(|app| app.key.kind == Kind::App) {
         let running = &snapshot.objects[app.key];
