@@ -66,6 +66,7 @@ impl Admission<'_> {
         let spec = &mut definition.spec;
         let path = Path::of(&spec.path(name));
         let restrictions = self.grants.restrictions_at(&path);
+
         // A stored job that breaks the policy may be disabled: it launches nothing, and is checked when it is enabled.
         if let Some(stored) = self.view.jobs.get(name).map(|job| &job.spec)
             && definition.disabled
@@ -75,6 +76,7 @@ impl Admission<'_> {
             spec.role.clone_from(&stored.role);
             return self.check_limits(name, spec);
         }
+
         if let Some(policy) = restrictions.map(|restrictions| restrictions.policy) {
             spec.role = policy.role.clone().or(spec.role.take());
             // Like a team's apps, its jobs request no disk by default: 256 MB may exceed its whole quota. A job that
@@ -90,6 +92,7 @@ impl Admission<'_> {
                 join_by_default(spec, network, body);
             }
         }
+
         self.check_policy(name, spec)?;
         self.check_limits(name, spec)
     }
@@ -144,6 +147,7 @@ impl Admission<'_> {
         let Some(team) = limited_team(self.grants, self.rights, &Path::of(&spec.path(name))) else {
             return Ok(());
         };
+
         let stored = self.view.jobs.get(name).filter(|job| job.spec.group == spec.group);
         if spec.about.owner.split(',').count() > MAX_OWNERS
             && stored.is_none_or(|job| job.spec.about != spec.about)
@@ -151,11 +155,13 @@ impl Admission<'_> {
             let why = format!("a job has at most {MAX_OWNERS} owners");
             return Err(Refusal::of_fields(vec![("owner".to_owned(), why)]));
         }
+
         let size = encode(spec).len();
         // A job that doesn't grow is accepted even if its team is over the limits.
         if stored.is_some_and(|job| size <= encode(&*job.spec).len()) {
             return Ok(());
         }
+
         let mut usage = TeamUsage { definitions: 1, bytes: size, instances: 0 };
         for (other_name, job) in self.view.jobs.iter().filter(|(other_name, _)| *other_name != name) {
             if team.covers(&Path::of(&job.spec.path(other_name))) {

@@ -53,6 +53,7 @@ impl Api {
         if is_dry_run && !are_all_values("true") {
             return Err(Refusal::bad("dryRun must be true or false; nothing was changed"));
         }
+
         match (request.method.as_str(), &route) {
             ("POST" | "PUT", Route::Create) => {
                 let response = self.put_job(request, is_dry_run).await;
@@ -90,6 +91,7 @@ impl Api {
         super::schema::extensions::remove_empty(&mut body);
         let view = request.leader.view();
         let admission = request.admission(&view);
+
         // Clients of the original Chronos don't send the group back. The secrets of a job depend on it, so it is added
         // before the job is read.
         if let (Some(name), None) = (read_name(&body), body.get("group"))
@@ -97,12 +99,14 @@ impl Api {
         {
             body["group"] = group.into();
         }
+
         let (requested_name, mut definition) = read_job(&body, &self.config.defaults, request.now)?;
         definition.resumes = request.parameters.get("resume") == Some("true");
         let name = admission.assign_names(&requested_name, &mut definition.spec);
         if let Some(old) = view.jobs.get(&name) {
             definition.spec.keep_deployed_command(&old.spec);
         }
+
         // Permissions are checked before admission, so that an unauthorized client learns nothing about the policy.
         let mut checked = definition.clone();
         if is_dry_run {
@@ -110,6 +114,7 @@ impl Api {
             checked.spec.trigger = Trigger::Parents(BTreeSet::new());
         }
         request.check_request(&Request::Put(name.clone(), Box::new(checked)))?;
+
         if let Some(role) = admission.team_role(&name, &definition.spec) {
             let is_in_use = || view.jobs.values().any(|job| job.spec.role.as_ref() == Some(&role));
             // If the master doesn't answer, a role that a job uses already counts as having a quota.
@@ -117,6 +122,7 @@ impl Api {
             definition.spec.role = has_quota.then_some(role);
         }
         admission.admit(&name, &mut definition, &body)?;
+
         let may_edit = |path: &str| stack_volumes::may_edit(&request.rights, path);
         let requested_volumes = view.volumes_beyond_reach(&name, &definition.spec, &may_edit);
         let deployed = view.jobs.get(&name).map(|job| view.volumes_beyond_reach(&name, &job.spec, &may_edit));
@@ -126,12 +132,14 @@ impl Api {
             &deployed.unwrap_or_default(),
         )
         .await?;
+
         let mut warnings = ignored(&body, &self.config.defaults, request.now);
         if name != requested_name && !is_dry_run && !view.jobs.contains(&name) {
             warnings.push(format!(
                 "the name {requested_name} belongs to another team, so the job is listed as {name}; both names work"
             ));
         }
+
         if is_dry_run {
             let mut response = ok(&json!({
                 "name": name.as_str(),
@@ -142,6 +150,7 @@ impl Api {
             response.extensions_mut().insert(DryRunResponse);
             return Ok(response);
         }
+
         let item = ChangedItem(name.to_string());
         request.submit(Request::Put(name, Box::new(definition))).await?;
         let mut response = with_warnings(StatusCode::NO_CONTENT.into_response(), warnings);
@@ -215,6 +224,7 @@ impl ApiRequest {
             let job = view.jobs.get(&job_name).ok_or_else(|| Refusal::unknown_job(name))?;
             Ok(ok(&show(&view, &job_name, job)))
         };
+
         match route {
             Route::Jobs => Ok(ok(&list(&view, |_, _| true, 0, usize::MAX))),
             Route::Summary => Ok(ok(&view.summary_json())),

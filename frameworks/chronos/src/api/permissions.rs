@@ -102,6 +102,7 @@ impl ApiRequest {
         if self.rights.may_all(&[EditApp]) {
             return Ok(());
         }
+
         let (unfiltered, view) = (self.leader.view(), self.view());
         let find = |name: &JobName| view.jobs.get(name).ok_or_else(|| RequestError::NoSuchJob(name.clone()));
         match request {
@@ -117,6 +118,7 @@ impl ApiRequest {
                     }
                     None => {}
                 }
+
                 // Only parents that the request adds must be visible to the client.
                 let is_new =
                     |parent: &&JobName| stored.is_none_or(|job| job.spec.parents().all(|old| old != *parent));

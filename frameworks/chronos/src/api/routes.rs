@@ -58,6 +58,7 @@ impl Route {
             ["overview", "jobs"] => return Some(Route::Overview),
             _ => return None,
         };
+
         let name = |name: &&str| (*name).to_owned();
         Some(match parts {
             ["leader"] => Route::Leader,

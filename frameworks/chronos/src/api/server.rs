@@ -54,6 +54,7 @@ impl Api {
         if route.may_succeed_without_job() {
             serving::audit::set_default_path(security::access::Path::root());
         }
+
         // Every process answers these routes itself, leader or not.
         let local_response = match route {
             Route::Ping => Some(Ok(text("pong"))),
@@ -62,6 +63,7 @@ impl Api {
             Route::Leader => Some(self.show_leader()),
             _ => None,
         };
+
         let (subject, check) = (subject_of(&request), route.check(request.method()));
         if route == Route::Audit {
             return Ok(self.context.permissions.show_audit_log(request).await?);
@@ -70,6 +72,7 @@ impl Api {
             self.context.permissions.admit(subject, check).await?;
             return response;
         }
+
         let leader = match self.context.request_target().await? {
             Some(RequestTarget::Local(leader)) => leader,
             Some(RequestTarget::Remote(leader)) => {
@@ -81,6 +84,7 @@ impl Api {
         if route == Route::Info {
             return Ok(self.info(&leader));
         }
+
         let (head, body) = with_body(request).await?.into_parts();
         let parameters = Query::parse(head.uri.query().unwrap_or_default());
         let request = ApiRequest {
@@ -92,6 +96,7 @@ impl Api {
             leader,
             now: clock::now().wall.into(),
         };
+
         if request.method != Method::GET && request.method != Method::HEAD {
             return self.change(&request, route).await;
         }

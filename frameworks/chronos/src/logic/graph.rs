@@ -15,11 +15,13 @@ impl State {
         if parents.is_empty() {
             return Err(RequestError::NoParents);
         }
+
         let unknown = parents.iter().filter(|parent| !self.jobs.contains(*parent) && *parent != name);
         let unknown: Vec<&str> = unknown.map(JobName::as_str).collect();
         if !unknown.is_empty() {
             return Err(RequestError::UnknownParents(unknown.join(", ")));
         }
+
         // Search the ancestors for `name`. Each visited job maps to the child that led to it, to print the cycle.
         let mut child_of: BTreeMap<&JobName, &JobName> = BTreeMap::new();
         let mut to_visit: Vec<(&JobName, &JobName)> = parents.iter().map(|parent| (parent, name)).collect();
@@ -33,6 +35,7 @@ impl State {
                 }
                 return Err(RequestError::Cycle(path.join(" -> ")));
             }
+
             if child_of.insert(job, reached_from).is_none()
                 && let Some(ancestor) = self.jobs.get(job)
             {

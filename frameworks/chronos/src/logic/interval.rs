@@ -110,16 +110,19 @@ impl Interval {
         let [repeat, start, period] = parts[..] else {
             return Err(format!("'{text}' is not a valid repeating interval; {expected}"));
         };
+
         let no_number = |_| format!("'{repeat}' is not a valid number of runs; {expected}");
         let count: Option<u64> = match repeat.trim().strip_prefix(['R', 'r']) {
             Some("") => None,
             Some(count) => Some(count.parse().map_err(no_number)?),
             None => return Err(format!("'{text}' doesn't begin with R; {expected}")),
         };
+
         let period = Period::new(period)?;
         if period.average() == 0 && count.is_none_or(|count| count > 1) {
             return Err(format!("the period '{}' must be greater than zero", period.text));
         }
+
         let starts_now = start.trim().is_empty();
         let (start, zone) = read_start(start.trim(), zone, now)?;
         let interval = Interval { count, wanted: count, starts_now, start, period, zone };

@@ -43,6 +43,7 @@ impl View {
         let problem = |kind: ProblemKind, cause: &str, remedy: String| {
             Problem::warning(kind, Subject::new("job", name), cause, remedy).owned_by(job.spec.path(name))
         };
+
         if self.waiting.get(name).is_some_and(|waiting| now.since(waiting.since) > ATTENTION_DELAY) {
             let remedy = format!("see `tepui job show {name}`");
             let volumes =

@@ -89,6 +89,7 @@ impl State {
                 if involves_takeover {
                     self.dirty.extend(self.jobs.keys().cloned());
                 }
+
                 self.volumes.apply(*update);
                 self.follow_volumes(now, out);
                 if self.waiting.values().any(|waiting| waiting.mismatch == Some(offers::Mismatch::Volumes)) {
@@ -212,6 +213,7 @@ impl State {
         } else {
             (Priority::Normal, Priority::High)
         };
+
         let waiting_since = self.waiting.get(name).map(|waiting| waiting.since);
         match (waiting_since, waits) {
             (Some(since), true) => {
@@ -309,12 +311,14 @@ impl State {
                     continue;
                 }
             };
+
             if let Outcome::Missed(_) = outcome {
                 // If the clock was ahead, the run becomes due again.
                 job.forget_launch(run.id);
             }
             job.end_run(now, run, outcome);
         }
+
         while job.record.disabled
             && let Some(request) = job.record.requested.pop_front()
         {

@@ -58,9 +58,11 @@ impl State {
         if self.volumes.map.context.arrivals.is_empty() {
             return;
         }
+
         for (name, job) in self.jobs.clone().iter() {
             let demand = demand(&self.volumes.map, self.settings.role_of(&job.spec), name, &job.spec);
             let Some(host) = self.volumes.map.destination(&demand) else { continue };
+
             let mut spec = Spec::clone(&job.spec);
             for constraint in &mut spec.task.constraints {
                 let [field, operator, value] = constraint.items();
@@ -70,6 +72,7 @@ impl State {
                     *constraint = pin;
                 }
             }
+
             if spec != *job.spec {
                 let definition = Definition {
                     spec,

@@ -39,6 +39,7 @@ fn pick(now: Time, offer: &Offer, task: &TaskSpec) -> Result<Resources, Mismatch
     if offer.maintenance.is_some_and(|start| Time::from(start) <= now) {
         return Err(Mismatch::Maintenance);
     }
+
     let mut needed = Resources::none();
     let scalars = [
         ("cpus", task.cpus, Mismatch::Cpus),
@@ -50,12 +51,14 @@ fn pick(now: Time, offer: &Offer, task: &TaskSpec) -> Result<Resources, Mismatch
         sdk::fit::pick(&offer.resources, &resource).ok_or(mismatch)?;
         needed.add(&resource);
     }
+
     if let Some(container) = &task.container {
         let ports = container.host_ports(&offer.resources.ports()).ok_or(Mismatch::Ports)?;
         let ports = ports.into_iter().map(|port| (port.into(), port.into()));
         let amount = Amount::Ranges(Ranges::from_pairs(ports.collect()));
         needed.add_one(&Resource { name: "ports".into(), amount, kind: Arc::default() });
     }
+
     sdk::fit::pick(&offer.resources, &needed).ok_or(Mismatch::Ports)
 }
 
@@ -122,6 +125,7 @@ impl State {
                 from = Bound::Excluded(queued);
                 continue;
             };
+
             // The job gets another turn, since a concurrent one may have more runs to launch.
             from = Bound::Included(queued);
             bytes += length(&launch.spec);
@@ -145,6 +149,7 @@ impl State {
         if offer.role != *self.settings.role_of(&stored.spec) {
             return None;
         }
+
         let demand = super::named_volumes::demand(&self.volumes.map, &offer.role, name, &stored.spec);
         let placement = self.volumes.map.place(&demand);
         let has_volumes = |offer: &Offer| {
@@ -155,6 +160,7 @@ impl State {
             self.set_mismatch(name, if is_full { Mismatch::DiskFull } else { Mismatch::Volumes });
             return None;
         }
+
         let resources = match pick(now, offer, &stored.spec.task) {
             Ok(resources) => resources,
             Err(mismatch) => {
@@ -162,6 +168,7 @@ impl State {
                 return None;
             }
         };
+
         let mut job = (*stored).clone();
         let (id, latest_start) = job.next_run(now, self.due_end(now, &stored))?;
         let failed_task =
@@ -176,11 +183,13 @@ impl State {
         if has_failed_here && other_offers.iter().any(is_alternative) {
             return None;
         }
+
         let mut run = take_run(&mut job, now, id, latest_start)?;
         if !offer.resources.try_subtract(&resources) {
             return None;
         }
         self.volumes.assume(self.clocks.instant, &demand, &offer.agent);
+
         self.last_number += 1;
         // Chronos: the last part has the arguments. Here it makes the id unique.
         let due = run.due.millis();
@@ -191,6 +200,7 @@ impl State {
             host: offer.agent.host.clone(),
             launched: now,
         };
+
         let launch = Launch {
             task: task.id(),
             job: name.clone(),
@@ -204,6 +214,7 @@ impl State {
             resources,
             volume_label: demand.label(),
         };
+
         run.task = Some(task);
         run.too_late = false;
         job.record.runs.push(run);

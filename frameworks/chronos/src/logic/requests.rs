@@ -25,6 +25,7 @@ impl State {
     ) -> Result<(), RequestError> {
         // Runs that became due before the request belong to the old definitions.
         self.reconcile_dirty(now, out);
+
         match request {
             Request::Put(name, definition) => {
                 self.check_parents(&name, &definition.spec)?;
@@ -36,6 +37,7 @@ impl State {
                 if job.record.disabled {
                     return Err(RequestError::Disabled(name));
                 }
+
                 let id = self.new_id();
                 job.record.requested.push_back(RequestedRun { id, at: now, arguments });
                 self.confirm(&mut job);
@@ -80,6 +82,7 @@ impl State {
             spec: Arc::new(spec.clone()),
             older: Arc::default(),
         });
+
         let starts_over = is_new || (resumes && job.record.disabled);
         if !starts_over {
             spec.continue_schedule(&job.spec);
@@ -93,6 +96,7 @@ impl State {
             self.confirm(&mut job);
         }
         counters.apply(&mut job.record);
+
         // A changed definition is stored under a new number before the job's record; the old one is deleted after it.
         let old_config = job.record.config;
         if is_new || old_spec.as_ref() != Some(&job.spec) {
@@ -100,6 +104,7 @@ impl State {
             let stored = Some(job.spec.clone());
             out.push(Effect::Store(RecordChange::Spec(name.clone(), job.record.config, stored)));
         }
+
         self.update_children(name, old_spec.as_deref(), Some(&job.spec));
         if self.add_role(&job.spec) {
             self.subscribe_roles(out);
@@ -107,6 +112,7 @@ impl State {
         if old_spec.as_ref().and_then(|old| old.role.as_ref()) != job.spec.role.as_ref() {
             self.offer_demand.increase();
         }
+
         let config = job.record.config;
         self.change(now, name, job, out);
         if !is_new && config != old_config {
@@ -142,11 +148,13 @@ impl State {
             }
             _ => job.miss_until(now, due, if disabled { Reason::JobDisabled } else { Reason::JobChanged }),
         }
+
         let mut may_be_late = false;
         if let Trigger::Schedule(Schedule::Interval(interval)) = &mut spec.trigger {
             may_be_late = is_new || interval.starts_now();
             interval.count_from(now, may_be_late);
         }
+
         job.spec = Arc::new(spec);
         let record = &mut job.record;
         (record.series, record.next, record.launched) = (self.new_id(), 0, RunSet::default());
@@ -155,6 +163,7 @@ impl State {
             (parent.clone(), self.jobs.get(parent).map_or(0, |job| job.record.completions))
         };
         record.baseline = job.spec.parents().map(completions).collect();
+
         let spec = job.spec.clone();
         if let Trigger::Schedule(schedule) = &spec.trigger {
             let due = schedule.due_end(now);
@@ -184,6 +193,7 @@ impl State {
             let (disabled, counters) = (job.record.disabled, GivenCounters::default());
             self.put_job(now, &child, Definition { spec, disabled, resumes: false, counters }, out);
         }
+
         self.jobs.remove(name);
         self.update_children(name, Some(&deleted.spec), None);
         self.children.remove(name);
@@ -191,15 +201,18 @@ impl State {
         self.set_waiting(now, name, false, false);
         self.timers.set(name, None);
         self.dirty.remove(name);
+
         out.push(Effect::Store(RecordChange::Job(name.clone(), None)));
         out.push(Effect::Store(RecordChange::Spec(name.clone(), deleted.record.config, None)));
         for first in deleted.older.keys() {
             out.push(Effect::Store(RecordChange::History(name.clone(), *first, None)));
         }
+
         for task in deleted.record.runs.iter().filter_map(|run| run.task.as_ref()) {
             self.forget_task(&task.id());
             out.push(Effect::kill(task.id(), Some(task.agent.clone())));
         }
+
         let notice = Notice { job: name.clone(), at: now, state: deleted, kind: NoticeKind::Deleted };
         out.push(Effect::Publish(Box::new(notice)));
         Ok(())

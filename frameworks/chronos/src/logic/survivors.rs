@@ -93,6 +93,7 @@ impl State {
                         Run::new(run, survivor.due, None, Time::NEVER)
                     }
                 };
+
             let agent = &survivor.facts.agent;
             let launched = survivor.facts.since.map_or(now, Time::from);
             run.task = Some(Task {
@@ -103,6 +104,7 @@ impl State {
             });
             run.failures = survivor.attempt;
             job.record.runs.push(run);
+
             self.survivors.remove(&id);
             self.tasks.insert(id, name.clone());
             self.save(now, name, job, out);

@@ -52,6 +52,7 @@ impl State {
         let StoredState { epoch, framework, specs, history, jobs, restore_point } = stored;
         self.restore_point = restore_point;
         (self.epoch, self.framework, self.unwatched) = (epoch, framework, (now, Reason::NoLeader));
+
         let mut older: BTreeMap<JobName, BTreeMap<u64, Vec<HistoryEntry>>> = BTreeMap::new();
         for ((name, first), part) in history {
             if jobs.contains_key(&name) {
@@ -61,11 +62,13 @@ impl State {
                 out.push(Effect::Store(RecordChange::History(name, first, None)));
             }
         }
+
         for (name, config) in specs.keys() {
             if jobs.get(name).is_none_or(|job| job.config != *config) {
                 out.push(Effect::Store(RecordChange::Spec(name.clone(), *config, None)));
             }
         }
+
         for (name, mut record) in jobs {
             // Until a user has run or submitted a job in a rehearsal, its active and requested runs are production's.
             if self.settings.is_rehearsal && record.confirmed_after != restore_point.map(|point| point.epoch)
@@ -73,6 +76,7 @@ impl State {
                 record.runs.clear();
                 record.requested.clear();
             }
+
             // Always there: [`StoredState::read`] has checked it.
             let Some(spec) = specs.get(&(name.clone(), record.config)).cloned() else { continue };
             let older = Arc::new(older.remove(&name).unwrap_or_default());
@@ -139,6 +143,7 @@ impl State {
             RunProgress::NeverStarted if is_agent_gone => RunProgress::Ended(Outcome::Lost),
             progress => progress,
         };
+
         match self.tasks.get(&task).cloned() {
             None if self.precedes_restore(&task) => {
                 self.track_survivor(
@@ -176,6 +181,7 @@ impl State {
                 }
             }
         }
+
         if !acknowledge.is_empty()
             && let Some(agent) = agent
         {
@@ -224,6 +230,7 @@ impl State {
         let Some(mut job) = self.jobs.get(name).map(|job| (**job).clone()) else { return };
         let Some(index) = job.record.runs.iter().position(|run| run.has_task(task)) else { return };
         let run = &mut job.record.runs[index];
+
         let Some((mut outcome, message)) = end else {
             // The task never started, so the run is launched again, unless it was killed.
             if run.killed {
@@ -234,6 +241,7 @@ impl State {
             }
             return self.save(now, name, job, out);
         };
+
         run.message = message.chars().take(MAX_MESSAGE).collect();
         if outcome == Outcome::Failed && run.killed {
             outcome = Outcome::Killed;
@@ -248,6 +256,7 @@ impl State {
                 return self.save(now, name, job, out);
             }
         }
+
         let run = job.record.runs.remove(index);
         job.end_run(now, run, outcome);
         let notice_kind = self.end_notice(now, &mut job);

@@ -61,6 +61,7 @@ impl State {
         if !matches!(job.spec.trigger, Trigger::Parents(_)) {
             return false;
         }
+
         let series = job.record.series;
         let number = job.record.next;
         if self.upstream.waits.get(name).is_some_and(|wait| wait.series != series || wait.due_end <= number) {
@@ -69,6 +70,7 @@ impl State {
         if next_run != Some(RunId::Due { series, number }) {
             return false;
         }
+
         let due_end = self.due_end(now, job);
         let ancestors = self.awaited_ancestors(now, job);
         let wait = self.upstream.waits.entry(name.clone()).or_insert(Wait {
@@ -76,6 +78,7 @@ impl State {
             due_end,
             limits: BTreeMap::new(),
         });
+
         let mut must_wait = false;
         for (ancestor, progress) in ancestors {
             if progress.pending > 0 {

@@ -24,11 +24,13 @@ pub(super) fn container(
     let volumes =
         container.volumes.iter().filter_map(|volume| volume.to_wire(container.force_pull_image)).collect();
     let networks = container.networks.iter();
+
     if !container.docker {
         let infos = networks
             .map(|overlay| network(overlay, mapped.by_ref().take(overlay.port_mappings.len()).collect()));
         return container_info(None, volumes, infos.collect());
     }
+
     let docker = DockerSettings {
         network: container.network,
         port_mappings: mapped.collect(),

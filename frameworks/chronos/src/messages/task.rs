@@ -22,6 +22,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let job_container = task.container.as_ref();
     let parameters = job_container.into_iter().flat_map(|container| &container.parameters);
     let (options, agent_parameters) = model::docker::split(parameters.map(Parameter::as_pair));
+
     let line = task.command.trim();
     let is_downloaded = DOWNLOAD_SCHEMES.iter().any(|scheme| line.starts_with(scheme)) && !line.contains(' ');
     let download = is_downloaded.then(|| Uri {
@@ -30,9 +31,11 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         extract: Some(false),
         ..Uri::default()
     });
+
     let file_mode_labels =
         task.secrets.iter().filter_map(|secret| Some(secret.file_mode?.label(secret.file.as_ref()?)));
     let labels = file_mode_labels.chain(launch.volume_label.clone()).chain(service_labels(launch)).collect();
+
     let description = TaskDescription {
         base: CommandTask {
             id: launch.task.to_string(),
@@ -52,6 +55,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         labels: task_labels(&labels, &launch.spec.path(&launch.job)),
         ..TaskDescription::default()
     };
+
     let mut info = description.into_task_info(&(&launch.agent.id).into(), &launch.resources);
     task.secrets.iter().for_each(|secret| secret.to_use().add_to(&mut info));
     info
@@ -83,6 +87,7 @@ fn command(launch: &Launch, is_downloaded: bool) -> Command {
     if line.is_empty() {
         return Command::Arguments(arguments.clone());
     }
+
     let file = line.rsplit('/').next().and_then(|name| name.split(['?', '#']).next()).unwrap_or_default();
     let program = if is_downloaded { format!("./{file}") } else { task.command.clone() };
     if !task.shell {
@@ -94,6 +99,7 @@ fn command(launch: &Launch, is_downloaded: bool) -> Command {
             Command::Program(words)
         };
     }
+
     if arguments.is_empty() {
         return Command::Shell(program);
     }

@@ -74,9 +74,11 @@ pub(super) async fn run(webhooks: Webhooks, mut notices: mpsc::Receiver<Box<Noti
     };
     let http = webhooks.http.as_ref().and_then(|url| queue_for(url, webhooks.credentials.clone()));
     let chats: Vec<_> = webhooks.chats.iter().filter_map(|url| queue_for(url, None)).collect();
+
     while let Some(notice) = notices.recv().await {
         let (subject, message) = subject_and_text(&notice, webhooks.cluster.as_deref());
         tracing::info!(why = message, "{subject}");
+
         // One request per owner. Without owners, `split` yields one empty string, so a request is still sent.
         for owner in notice.state.spec.about.owner.split(',').map(str::trim) {
             http.iter().for_each(|queue| enqueue(queue, webhook_body(&notice, &subject, &message, owner)));
@@ -137,6 +139,7 @@ fn webhook_body(notice: &Notice, subject: &str, message: &str, owner: &str) -> V
         "executorFlags": "",
         "uris": uris.join(","),
     });
+
     for (name, text) in [("subject", subject), ("message", message), ("to", owner)] {
         if !text.is_empty() {
             body[name] = text.into();
@@ -152,6 +155,7 @@ fn subject_and_text(notice: &Notice, cluster: Option<&str>) -> (String, String) 
         let task = entry.task.as_ref().map_or("none", |task| task.id.as_str());
         format!("'{at}'. {summary}.\nTask id: {task}\n{}", entry.message).trim_end().to_owned()
     };
+
     let (summary, message) = match &notice.kind {
         NoticeKind::Failed(entry) => {
             let retries = format!("Retries attempted: {}", entry.attempts.saturating_sub(1));
@@ -171,6 +175,7 @@ fn subject_and_text(notice: &Notice, cluster: Option<&str>) -> (String, String) 
         NoticeKind::Finished => (format!("job '{job}' disabled"), "It has no more runs.".to_owned()),
         NoticeKind::Deleted => (format!("Your job '{job}' was deleted!"), String::new()),
     };
+
     let prefix = cluster.map(|cluster| format!("[{cluster}] ")).unwrap_or_default();
     (format!("{prefix}[Chronos] {summary}"), message)
 }

@@ -59,12 +59,14 @@ impl View {
         if let (Value::Object(shown), Value::Object(task)) = (&mut shown, self.task_json(&spec.task)) {
             shown.extend(task);
         }
+
         if !spec.about.labels.is_empty() {
             shown["labels"] = json!(spec.about.labels);
         }
         if !spec.group.is_empty() {
             shown["group"] = spec.group.as_str().into();
         }
+
         let periods = [
             ("epsilon", spec.epsilon, &spec.about.epsilon),
             ("lostAfter", spec.lost_after, &spec.about.lost_after),
@@ -74,6 +76,7 @@ impl View {
                 shown[name] = if written.is_empty() { period(length) } else { written.clone() }.into();
             }
         }
+
         match (&spec.trigger, job.schedule_text()) {
             // chronos-sync recognizes dependent jobs by the missing key.
             (Trigger::Parents(parents), _) => {
@@ -129,6 +132,7 @@ impl View {
             }
             shown
         });
+
         let seconds = task.max_completion_time.map_or(0, |time| time.as_secs());
         let mut shown = json!({
             "command": task.command,
@@ -148,6 +152,7 @@ impl View {
             "executorFlags": "",
             "taskInfoData": "",
         });
+
         if let Some(limits) = task.resource_limits {
             shown["resourceLimits"] = json!(limits);
         }
@@ -183,6 +188,7 @@ fn container_json(container: &Container) -> Value {
             "portMappings": ports.collect::<Vec<_>>(),
         })
     });
+
     let volumes = container.volumes.iter().map(|volume| {
         let mut shown =
             json!({"hostPath": volume.host_path, "containerPath": volume.container_path, "mode": volume.mode});
@@ -197,6 +203,7 @@ fn container_json(container: &Container) -> Value {
         }
         shown
     });
+
     let network = match container.network {
         NetworkMode::Host => "HOST",
         NetworkMode::Bridge => "BRIDGE",

@@ -78,6 +78,7 @@ impl View {
         let matching =
             self.jobs.iter().filter(|(name, job)| has_state(&query.state, name, job) && has_words(name, job));
         let matching: Vec<_> = matching.filter(|(_, job)| query.has_stack(job.stack())).collect();
+
         let mut stacks = BTreeMap::<String, StackCounts>::new();
         if !query.stack.is_empty() {
             for (name, job) in &matching {
@@ -86,6 +87,7 @@ impl View {
                 counts.attention += usize::from(self.needs_attention(now, name, job));
             }
         }
+
         let (offset, shown) = query.page(&matching);
         let next = self.jobs.iter().filter_map(|(name, job)| Some((job.next_due()?, name))).min();
         Jobs {
@@ -154,15 +156,18 @@ impl View {
                 children.entry(parent).or_default().push(name);
             }
         }
+
         let due = |name: &JobName| self.jobs.get(name)?.next_due();
         let Some((due, first)) = children.keys().filter_map(|name| Some((due(name)?, *name))).min() else {
             return Vec::new();
         };
+
         let (mut family, mut to_visit) = (BTreeSet::from([first]), vec![first]);
         while let Some(name) = to_visit.pop() {
             let unvisited = children.get(&name).into_iter().flatten().filter(|child| family.insert(**child));
             to_visit.extend(unvisited.copied());
         }
+
         let (mut ends, mut rows): (BTreeMap<&JobName, Time>, Vec<ChainedJob>) = Default::default();
         while rows.len() < MAX_CHAIN {
             // The next job whose parents have ended. Parents outside of this list don't count.
@@ -175,6 +180,7 @@ impl View {
                 Some((*name, job, parent_ends?.into_iter().max().unwrap_or(due)))
             });
             let Some((name, job, start)) = next else { break };
+
             let takes = job.usual_duration();
             ends.insert(name, start + takes);
             rows.push(ChainedJob {

@@ -64,6 +64,7 @@ impl JobState {
         for (figure_name, statistic) in FIGURES {
             histogram[figure_name] = statistic.of(&times).into();
         }
+
         let row = |task: &Task, end: Option<Time>, status: &str| {
             json!({
                 "taskId": task.id,
@@ -75,6 +76,7 @@ impl JobState {
                 "status": status,
             })
         };
+
         let running = self.record.runs.iter().filter_map(|run| run.task.as_ref());
         let running = running.map(|task| row(task, None, "Running"));
         let ended = self.outcomes().filter_map(|entry| {

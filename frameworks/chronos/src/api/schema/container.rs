@@ -19,6 +19,7 @@ pub(super) fn read(field: &Field<'_>) -> Option<Container> {
     if image.is_empty() && !needs_no_image(field) {
         return None;
     }
+
     let kinds = [("DOCKER", true), ("MESOS", false)];
     let networks =
         [("HOST", NetworkMode::Host), ("BRIDGE", NetworkMode::Bridge), ("USER", NetworkMode::Container)];
@@ -31,11 +32,13 @@ pub(super) fn read(field: &Field<'_>) -> Option<Container> {
         volumes: field.get("volumes").objects().iter().filter_map(volume).collect(),
         parameters: field.get("parameters").objects().iter().map(parameter).collect(),
     };
+
     // Older versions of Chronos have `networkName` instead of `networkInfos`.
     let name = field.get("networkName").loose_text().filter(|name| !name.is_empty());
     if container.networks.is_empty() {
         container.networks.extend(name.map(|name| OverlayNetwork { name, ..OverlayNetwork::default() }));
     }
+
     if !container.docker && !container.parameters.is_empty() {
         field.refuse_at("/parameters", "only containers of type DOCKER can have parameters");
     }

@@ -25,10 +25,12 @@ pub(super) fn read(job: &Field<'_>, defaults: &Defaults, now: Time) -> Option<(J
     if !job.expect_object() {
         return None;
     }
+
     let flag = |name| job.get(name).boolean().unwrap_or(false);
     let text = |name| job.get(name).loose_text().unwrap_or_default();
     refuse_unsupported(job);
     let (name, trigger) = (name(job), trigger(job, now));
+
     // Only periods are stored as the user wrote them; a plain number of seconds isn't one.
     let period = |name| {
         let text = job.get(name).loose_text().unwrap_or_default().trim().to_ascii_uppercase();
@@ -56,12 +58,14 @@ pub(super) fn read(job: &Field<'_>, defaults: &Defaults, now: Time) -> Option<(J
             lost_after: period("lostAfter"),
         },
     };
+
     scheduling::check_port_variables(job, &spec.about.labels);
     if let Some(name) = &name {
         spec.task.secrets =
             super::secrets::read(&job.get("secrets"), &spec.path(name), spec.task.container.as_ref());
         ExternalVolume::check_paths(&job.get("container"), &spec.path(name));
     }
+
     let counters = GivenCounters {
         successes: job.get("successCount").whole(),
         errors: job.get("errorCount").whole(),
@@ -107,6 +111,7 @@ fn trigger(job: &Field<'_>, now: Time) -> Option<Trigger> {
         // Chronos: the job runs once, immediately.
         return Interval::new("R1//PT24H", None, now).map(Schedule::Interval).map(Trigger::Schedule).ok();
     }
+
     let schedule = field.loose_text().unwrap_or_default();
     let parents = parents.texts().unwrap_or_default();
     let parents = parents.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
@@ -158,11 +163,13 @@ fn task(job: &Field<'_>, defaults: &Defaults) -> TaskSpec {
         amount.map(|amount| if amount == Milli::ZERO { default } else { amount })
     };
     let amount = |name, default| amount(name, default).unwrap_or(default);
+
     let command = job.get("command").loose_text().unwrap_or_default();
     let container = container::read(&job.get("container"));
     if command.trim().is_empty() && container.as_ref().is_none_or(|container| container.image.is_empty()) {
         job.refuse_at("/command", "a job without a container needs a command");
     }
+
     let seconds = job.get("maxCompletionTime").whole::<u32>().filter(|seconds| *seconds > 0);
     let cpus = amount("cpus", defaults.cpus);
     let mem = amount("mem", defaults.mem);
@@ -183,6 +190,7 @@ fn task(job: &Field<'_>, defaults: &Defaults) -> TaskSpec {
         container,
         max_completion_time: seconds.map(|seconds| Duration::from_secs(seconds.into())),
     };
+
     // `tepui job create -- PROGRAM` sends no type, and Chronos' own jobs always have one.
     task.uses_entrypoint = task.is_docker_program() && job.get("container").get("type").is_given();
     task
@@ -215,6 +223,7 @@ fn fetch(job: &Field<'_>) -> Vec<Fetch> {
     let uris = job.get("uris").texts().unwrap_or_default();
     let uris: Vec<String> =
         uris.into_iter().map(|uri| uri.trim().to_owned()).filter(|uri| !uri.is_empty()).collect();
+
     let file = |item: &Field<'_>| {
         let flag = |name, default| item.get(name).boolean().unwrap_or(default);
         let uri = item.get("uri").filled_text();
@@ -230,6 +239,7 @@ fn fetch(job: &Field<'_>) -> Vec<Fetch> {
         })
     };
     let files: Vec<Fetch> = job.get("fetch").objects().iter().filter_map(file).collect();
+
     if files.is_empty() {
         let plain = |uri| Fetch { uri, executable: false, cache: false, extract: true, dest_path: None };
         return uris.into_iter().map(plain).collect();

@@ -20,9 +20,11 @@ pub(super) fn read(field: &Field<'_>, job_path: &str, container: Option<&Contain
             file_mode: item.get("fileMode").file_mode(),
             pull_config: item.get("pullConfig").boolean().unwrap_or(false),
         };
+
         if let Err(why) = secret.source.parse::<SecretPath>().and_then(|path| path.check_use(job_path)) {
             source.refuse(&why.to_string());
         }
+
         let target_kinds = [secret.variable.is_some(), secret.file.is_some(), secret.pull_config];
         if target_kinds.into_iter().filter(|is_given| *is_given).count() != 1 {
             item.refuse("a secret must have exactly one of 'variable', 'file' and 'pullConfig'");
@@ -37,5 +39,6 @@ pub(super) fn read(field: &Field<'_>, job_path: &str, container: Option<&Contain
         }
         Some(secret)
     };
+
     field.objects().iter().filter_map(secret).collect()
 }
