@@ -41,6 +41,7 @@ impl Admission<'_> {
     /// Checks a change against enforced roles, workload policies and team limits, without filling in roles.
     pub fn check(&self, change: &Change) -> Result<(), Refusal> {
         check_enforced_roles(self.view, self.rights, change)?;
+
         let mut growing = Vec::new();
         for (id, app) in &change.apps {
             let Some(target) = &app.target else { continue };
@@ -57,6 +58,7 @@ impl Admission<'_> {
                 growing.push(id);
             }
         }
+
         let team_of = |id: &PathId| limited_team(self.grants, self.rights, &Path::of(id.as_str()));
         for team in growing.into_iter().filter_map(team_of).collect::<BTreeSet<_>>() {
             let usage = usage_after(self.view, &PathId::new(team.as_str()), change);
@@ -102,6 +104,7 @@ impl Admission<'_> {
             Err(Refusal::rule(field, why))
         };
         let role = self.view.settings.role_of(spec);
+
         // A different role would stop a resident app's instances permanently: they keep their reservations, which the
         // master then refuses.
         let resident = self.view.run_spec(id).map(|(_, goal)| &goal.spec).filter(|spec| spec.is_resident());
@@ -118,6 +121,7 @@ impl Admission<'_> {
             );
             return Err(Refusal::rule("/role", why));
         }
+
         if *role != required {
             return refuse("/role", role);
         }
@@ -133,6 +137,7 @@ fn usage_after(view: &View, team: &PathId, change: &Change) -> TeamUsage {
     let is_in_team = |id: &PathId| team.contains(id);
     // An app that runs on all agents counts as one instance.
     let instances = |count: Count| u64::from(count.number().unwrap_or(1));
+
     let mut usage = TeamUsage::default();
     for (id, app) in view.apps.iter().filter(|(id, _)| is_in_team(id)) {
         usage.bytes += app.specs.values().map(|spec| spec.stored_size()).sum::<usize>();
@@ -143,12 +148,14 @@ fn usage_after(view: &View, team: &PathId, change: &Change) -> TeamUsage {
             usage.instances += instances(goal.count);
         }
     }
+
     let changed = change.apps.iter().filter(|(id, _)| is_in_team(id));
     for target in changed.filter_map(|(_, app)| app.target.as_ref()) {
         usage.definitions += 1;
         usage.instances += instances(target.count);
         usage.bytes += encode(&target.spec).len();
     }
+
     let kept = view.groups.iter().filter(|(id, _)| !change.groups.contains_key(*id));
     let changed = change.groups.iter().filter_map(|(id, group)| Some((id, group.as_ref()?)));
     for (_, group) in kept.map(|(id, group)| (id, &**group)).chain(changed).filter(|(id, _)| is_in_team(id)) {

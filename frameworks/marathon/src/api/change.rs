@@ -67,6 +67,7 @@ pub fn update_app(
         let (spec, count) = view.past_app(id, version).ok_or_else(|| Refusal::no_app(id, Some(version)))?;
         return Ok(single_change(view, id, Some(Target { spec: (*spec).clone(), count, restart: false })));
     }
+
     let mut definition = match (view.goal_json(id, goal), body) {
         (Value::Object(mut old), Value::Object(new)) => {
             let mut new = new.clone();
@@ -78,6 +79,7 @@ pub fn update_app(
         }
         _ => read_named(body, id, cluster)?,
     };
+
     // A request that only scales keeps the pinned images.
     let is_scaling_field =
         |(key, value): (&String, &Value)| key == "id" || key == "instances" || value.is_null();
@@ -325,6 +327,7 @@ fn whole(view: &View, definition: GroupDefinition) -> Result<Change, Refusal> {
         if predates_all_apps {
             return Err(Refusal::no_group(&id, Some(version)));
         }
+
         each_app(view, &id, &mut change, |id, app, target| {
             let Some(past) = app.record.versions.iter().find(|past| past.version <= version) else {
                 // A newer app is deleted, unless that would destroy data.
@@ -379,6 +382,7 @@ fn update_below(view: &View, definition: GroupDefinition, change: &mut Change) {
         let seen = seen(view, &app.id);
         change.apps.insert(app.id.clone(), AppChange { seen, target: target(app) });
     }
+
     let has_groups = match groups {
         None => view.groups.range(id.below()).next().is_some(),
         Some(groups) => {
@@ -388,6 +392,7 @@ fn update_below(view: &View, definition: GroupDefinition, change: &mut Change) {
         }
     };
     let has_apps = change.apps.iter().any(|(path, app)| id.contains(path) && app.target.is_some());
+
     let stored = view.groups.get(&id).map(|group| Group::clone(group));
     let is_new_top = id.segments().count() == 1 && !view.has_group(&id);
     let enforces_role_by_default = is_new_top && view.settings.new_groups_enforce_role;
@@ -398,6 +403,7 @@ fn update_below(view: &View, definition: GroupDefinition, change: &mut Change) {
         dependencies: dependencies.unwrap_or(stored.dependencies),
         enforce_role: enforce_role.unwrap_or(stored.enforce_role),
     };
+
     let is_empty = !has_groups && !has_apps && !id.is_root();
     // A new group needs a record only if it has settings, or no contents that imply it.
     if has_record || group != Group::default() || is_empty {

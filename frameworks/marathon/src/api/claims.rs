@@ -30,6 +30,7 @@ impl Api {
         let framework = &self.config.service.framework_name;
         let claims_client = &request.leader.claims;
         let is_active = claims_client.is_active();
+
         let mut added = AppClaims::new();
         for (id, app) in &change.apps {
             let current_spec = view.run_spec(id).map(|(_, goal)| &*goal.spec);
@@ -44,15 +45,18 @@ impl Api {
                 added.insert(id.clone(), &target.spec.claims(id, framework) - &held);
             }
         }
+
         added.retain(|_, claims| !claims.is_empty());
         if added.is_empty() {
             return Ok(());
         }
+
         // Permissions are checked before the master is asked about the names.
         request.check_change(change)?;
         let Some(why) = claims_client.refusal(&added).await else {
             return Box::pin(self.check_holders(request, &added)).await;
         };
+
         if request.is_dry_run() {
             // The master's objection is only a text, so the app is found by asking for each one.
             for (id, claims) in added {
@@ -123,6 +127,7 @@ pub(super) fn warnings_by_app<'a>(view: &View, apps: &'a [PathId]) -> BTreeMap<&
     if let [id] = apps {
         warnings.entry(id).or_default().extend(dns_warning(view, id));
     }
+
     let mut claimants = BTreeMap::<&Claim, Vec<(&PathId, &Spec)>>::new();
     for id in apps {
         let Some((_, goal)) = view.run_spec(id) else { continue };
@@ -134,6 +139,7 @@ pub(super) fn warnings_by_app<'a>(view: &View, apps: &'a [PathId]) -> BTreeMap<&
     if claimants.is_empty() {
         return warnings;
     }
+
     for (other, _, goal) in view.run_specs_below(&PathId::root()) {
         let group = goal.spec.labels.get(DEPLOYMENT_GROUP);
         let is_rival = |(id, spec): &&(&PathId, &Spec)| {

@@ -34,6 +34,7 @@ impl Api {
         let port = |scheme: &str| {
             if service.scheme() == scheme { local_address.map(|local| local.address.port) } else { None }
         };
+
         let marathon_config = json!({
             "checkpoint": true,
             "default_network_name": default_network,
@@ -52,6 +53,7 @@ impl Api {
             "mesos_user": service.user,
             "webui_url": service.webui_url,
         });
+
         let mut info = json!({
             "name": "marathon",
             "version": VERSION,
@@ -66,6 +68,7 @@ impl Api {
             },
             "http_config": {"http_port": port("http"), "https_port": port("https")},
         });
+
         if request.parameters.all("embed").any(|embed| embed == "problem")
             && let Some(problem) = problem
         {

@@ -74,6 +74,7 @@ impl Api {
         if let Some(response) = self.pod_as_app(request, method, &route).await {
             return response;
         }
+
         match (method, &route) {
             ("GET", Route::Apps) => request.list_apps(),
             ("POST", Route::Apps) => self.create_app(request).await,

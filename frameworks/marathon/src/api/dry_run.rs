@@ -33,6 +33,7 @@ impl DryRun {
         let deleted_or_new =
             change.apps.iter().filter(|(id, app)| app.target.is_none() || view.run_spec(id).is_none());
         let destroyed = deleted_or_new.flat_map(|(id, _)| view.volumes(id)).collect();
+
         let mut copy = State::new((*view.settings).clone(), 0);
         let mut effects = Vec::new();
         copy.step(now, Event::Elected(Box::new(stored_definitions(view))), &mut effects);
@@ -43,12 +44,14 @@ impl DryRun {
             _ => None,
         });
         let accepted = result.transpose()?.and_then(|accepted| accepted.deployment);
+
         let mut after = copy.view();
         // What the real scheduler knows of the cluster decides whether the instances fit.
         after.last_offers = view.last_offers.clone();
         after.agents_known_at = view.agents_known_at;
         after.reservations = view.reservations.clone();
         after.quotas = view.quotas.clone();
+
         let deployment = accepted.and_then(|id| after.deployments.get(&id));
         let steps = deployment.map_or_else(Vec::new, |deployment| steps_json(&deployment.plan));
         Ok(DryRun { after, steps, destroyed })
@@ -122,6 +125,7 @@ impl Api {
             }
             return Err(Refusal::new(400, "dryRun must be true or false; nothing was changed"));
         }
+
         let view = request.view();
         let change = match (method, route) {
             ("PUT" | "PATCH" | "POST", Route::App(_))
@@ -143,6 +147,7 @@ impl Api {
             _ => return Err(Refusal::new(400, "This request has no dry run; nothing was changed")),
         };
         request.check_change(&change)?;
+
         // As in the real request, deleting an app is forced by default.
         let force =
             request.parameters.is_set("force", matches!(route, Route::App(id) if view.app(id).is_some()));

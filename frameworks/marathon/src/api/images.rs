@@ -72,6 +72,7 @@ impl ApiRequest {
             is_unauthorized: false,
         };
         let resolution = timeout_at(deadline, resolving).await.unwrap_or_else(timed_out);
+
         let name = &order.image.name;
         // Neither an image nor an error: the name wasn't looked up, or the cluster can't resolve names.
         let is_unsupported = resolution.image.is_none() && resolution.message.is_empty();
@@ -83,6 +84,7 @@ impl ApiRequest {
         {
             warning.push_str("; credentials among the fetched files apply only when a task starts");
         }
+
         // The running image is unknown, so an explicit pull assumes that the tag has moved.
         choice.is_moved |=
             lookup.is_pull && order.image.force && is_current_unknown && choice.image.is_some();

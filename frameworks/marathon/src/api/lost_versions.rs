@@ -73,6 +73,7 @@ impl Api {
             if added.is_empty() {
                 continue;
             }
+
             let earlier: BTreeSet<Part> = state.specs.values().flat_map(|spec| parts(spec)).collect();
             for part in added.intersection(&earlier) {
                 let lost = match (part, &self.config.image_registry) {
@@ -96,6 +97,7 @@ impl Api {
                     }
                     _ => None,
                 };
+
                 if let Some(lost) = lost {
                     let why = format!(
                         "{id} can't return to an earlier version, whose {lost}; nothing was changed. Deploy that \

@@ -29,6 +29,7 @@ fn gauges(leader: &LeaderHandle, view: &View, now: Moment) -> [(&'static str, f6
     let count_with_health = |alive| view.instances.values().filter(|i| i.is_alive() == Some(alive)).count();
     let looping = view.apps.values().filter(|app| app.is_crash_looping(now)).count();
     let restarts: usize = view.apps.values().map(|app| app.restarts.count as usize).sum();
+
     [
         ("marathon.apps.active.gauge", count(view.apps_below(&root).count())),
         ("marathon.apps.unavailable.gauge", count(count_unavailable(view))),

@@ -71,6 +71,7 @@ impl Api {
         let newer_view = Box::pin(request.await_volume_reports(view, &change)).await;
         let mut lookups = super::pins::lookups(view, &mut change, request.parameters.is_set("pull", false))?;
         self.admit(request, &mut change).await?;
+
         // Agents resolve names with the credentials of the app's path.
         lookups.retain(|lookup| request.require(Action::EditApp, &lookup.order.app).is_ok());
         Box::pin(request.pin_images(view, &lookups, &mut change)).await?;
@@ -78,6 +79,7 @@ impl Api {
             // A new digest can turn an unchanged definition into a changed one, which needs admission.
             self.admit(request, &mut change).await?;
         }
+
         Box::pin(self.check_stack_volumes(request, view, &change)).await?;
         self.check_claims(request, view, &change).await?;
         // A client that may not make the change learns nothing about the images and secrets there.
@@ -86,9 +88,11 @@ impl Api {
         let newest_view = newer_view.as_deref().unwrap_or(view);
         let checks_all_secrets = request.parameters.is_set("checkSecrets", false);
         self.check_successors(newest_view, &change, &planned.secrets, checks_all_secrets).await?;
+
         if !uses_overlay_networks(view, &change) {
             return Ok(change);
         }
+
         // The definitions are read again, so that errors name their fields.
         let check = |mut networks: Networks| {
             networks.networks.extend(planned.networks.iter().cloned());

@@ -43,6 +43,7 @@ impl Api {
         if let Some(group) = request.parameters.get("stopped") {
             return Ok(ok(&json!(stopped_hosts(&request.view(), group))));
         }
+
         if let Some(path) = request.parameters.get("default_route") {
             let owner = Path::of(path).top_level();
             let teams = request.grants.team_paths();
@@ -52,6 +53,7 @@ impl Api {
                 let key = label_key(*port);
                 whole.run_specs_below(&PathId::root()).any(|(_, _, goal)| goal.spec.labels.contains_key(&key))
             });
+
             let info = IngressInfo {
                 ports: self.config.ingress_ports.clone(),
                 taken_ports,
@@ -60,6 +62,7 @@ impl Api {
             };
             return Ok(ok(&json!(info)));
         }
+
         let id = PathId::new(request.parameters.get("id").unwrap_or_default().trim());
         let view = request.view();
         let (_, goal) = view.run_spec(&id).ok_or_else(|| Refusal::no_app(&id, None))?;
@@ -69,6 +72,7 @@ impl Api {
         } else {
             self.context.master.get("/virtual_addresses", MASTER_TIMEOUT).await.unwrap_or_default()
         };
+
         let mut answer = addresses(&goal.spec, &running_instances(&view, &id), framework, gateway, &vips);
         mark_lost_addresses(&view, &id, &mut answer["addresses"]);
         answer["names"] = json!(dns_names(&id, &goal.spec, framework));

@@ -24,6 +24,7 @@ impl Route {
         const CLUSTER: Check = Check::Gate(&[ViewCluster]);
         const SERVERS: Check = Check::Gate(&[ViewServers]);
         const MANAGE: Check = Check::Gate(&[ManageServers]);
+
         let [read, change] = match self {
             Route::Ping => [Check::Open; 2],
             Route::Start => [Check::Login; 2],

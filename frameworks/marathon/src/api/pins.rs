@@ -48,12 +48,14 @@ pub fn lookups(view: &View, change: &mut Change, pull: bool) -> Result<Vec<Looku
         let is_pull = std::mem::take(&mut target.spec.pins.pull) || pull;
         let spec = &target.spec;
         let goal = view.run_spec(id).map(|(_, goal)| goal);
+
         let mut images = spec.wanted_images();
         if pull && !spec.pins_images() && images.iter().any(|image| !image.force) {
             let why = format!("{id} has {PIN_LABEL}=false, so only forcePullImage gets it a new image");
             return Err(Refusal::new(422, why));
         }
         images.retain(|image| is_pull || target.restart || unresolved.contains(&image.name));
+
         for image in images {
             let replaces = target.restart || goal.is_none_or(|goal| !spec.repeats(&goal.spec));
             let had_image = goal.is_some_and(|goal| uses_image(&goal.spec, &image.name));
@@ -62,6 +64,7 @@ pub fn lookups(view: &View, change: &mut Change, pull: bool) -> Result<Vec<Looku
             let is_scaled = changes_only_count || suspends_with_same_image;
             let wants_latest = is_pull || (image.force && !is_scaled);
             let force = wants_latest && is_tag(&image.name) && spec.pins_images();
+
             let current = if spec.lacks_digest(&image.name) {
                 None
             } else {
@@ -71,6 +74,7 @@ pub fn lookups(view: &View, change: &mut Change, pull: bool) -> Result<Vec<Looku
             if !force && !needs_first_digest {
                 continue;
             }
+
             model::cluster_images::check_use(&image.name, &id.to_string())
                 .map_err(|why| Refusal::new(422, why.to_string()).about(id))?;
             let has_instances = view.instances_of(id).any(|(_, instance)| runs_image(instance, &image.name));
@@ -150,6 +154,7 @@ fn unkept_volumes(spec: &Spec) -> BTreeSet<&str> {
     {
         return BTreeSet::new();
     }
+
     let volumes = spec
         .container
         .iter()
@@ -161,6 +166,7 @@ fn unkept_volumes(spec: &Spec) -> BTreeSet<&str> {
         _ => None,
     });
     let mounts: Vec<&str> = volumes.chain(by_parameter).collect();
+
     let declared = spec.pins.images.get(&docker.image).into_iter().flat_map(|image| &image.volumes);
     let is_kept = |path: &str| mounts.iter().any(|mount| Path::new("/").join(path).starts_with(mount));
     declared.map(String::as_str).filter(|path| !is_kept(path)).collect()

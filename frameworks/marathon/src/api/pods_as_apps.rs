@@ -27,6 +27,7 @@ impl Api {
         }
         let id = route.app()?;
         request.view().pod(id)?;
+
         Some(match (method, route) {
             ("GET", Route::App(_)) => Ok(request.show_as_app(id)),
             ("PUT" | "PATCH" | "POST", Route::App(_)) if request.is_dry_run() => {

@@ -143,6 +143,7 @@ fn secret_obstacle(
         if let Err(why) = path.check_use(id.as_str()) {
             return Some(why.to_string());
         }
+
         let find = |path: &SecretPath| listed.iter().find(|secret| secret["path"] == path.as_str());
         match find(&path).or_else(|| find(&path.in_top_level_of(id.as_str())?)) {
             Some(secret) => Some(format!("the secret {path} can't be read: {}", secret["problem"].as_str()?)),
@@ -281,6 +282,7 @@ impl Api {
             if is_same || target.count == Count::Number(0) || !is_checked {
                 continue;
             }
+
             let mut obstacle = None;
             if !target.spec.secrets.is_empty() && view.instances_of(id).next().is_some() {
                 if secrets.is_none() {
@@ -300,6 +302,7 @@ impl Api {
                     Err(why) => Some(why.to_string()),
                 };
             }
+
             // Definitions also differ in values that the logic assigns, such as service ports. Only a dry run is exact.
             if let Some(why) = obstacle
                 && DryRun::new(view, clock::now(), Change { force: true, ..change.clone() })?
@@ -358,6 +361,7 @@ impl Api {
         };
         let reservations: Vec<_> =
             view.reservations_of(app).filter(|(_, reservation)| is_active(reservation)).collect();
+
         for (id, reservation) in reservations {
             let agent = match room.agents.entry(reservation.agent.id.clone()) {
                 Entry::Occupied(cached) => cached.into_mut(),
@@ -366,6 +370,7 @@ impl Api {
                     Err(refusal) => return if grows { Err(refusal) } else { Ok(None) },
                 },
             };
+
             let host = &reservation.agent.host;
             let Some(agent) = agent else {
                 if grows {
@@ -380,6 +385,7 @@ impl Api {
             {
                 return Ok(Some(why));
             }
+
             if grows {
                 // What `take_room` takes is the difference of the free resources before and after.
                 let mut taken = agent.free.clone();
@@ -390,6 +396,7 @@ impl Api {
                 room.taken.entry(reservation.role.clone()).or_default().add(&taken);
             }
         }
+
         if !grows || room.taken.is_empty() {
             return Ok(None);
         }

@@ -87,6 +87,7 @@ impl Api {
         request: Request,
     ) -> Result<Response, Refusal> {
         let route = Route::read(request.uri().path()).ok_or_else(|| Refusal::new(404, "URI not found"))?;
+
         // Every process answers these routes itself, leader or not.
         let local_response = match route {
             Route::Ping => Some(Ok(ping(request.headers()))),
@@ -95,6 +96,7 @@ impl Api {
             Route::Leader if request.method() == http::Method::GET => Some(self.show_leader()),
             _ => None,
         };
+
         let (subject, check) = (subject_of(&request), route.check(request.method()));
         if route == Route::Audit {
             return Ok(self.context.permissions.show_audit_log(request).await?);
@@ -103,6 +105,7 @@ impl Api {
             self.context.permissions.admit(subject, check).await?;
             return response;
         }
+
         let is_proxied = request.headers().contains_key("x-forwarded-for");
         let leader = match self.context.request_target().await? {
             Some(RequestTarget::Local(leader)) => leader,
@@ -118,6 +121,7 @@ impl Api {
             None => return Err(Refusal::new(502, "Could not determine the current leader")),
         };
         let rights = self.context.permissions.admit(subject, check).await?;
+
         let (head, body) = with_body(request).await?.into_parts();
         let parameters = Parameters::parse(head.uri.query().unwrap_or_default());
         let (method, uri, headers, now) = (head.method, head.uri, head.headers, clock::now());
@@ -137,6 +141,7 @@ impl Api {
             warnings: Arc::default(),
         };
         request.check_path(&route)?;
+
         // The handler fills the shared set of image warnings. A dry run has them in its body instead of the headers.
         let warnings = if request.is_dry_run() { Arc::default() } else { request.warnings.clone() };
         let response = self.handle_on_leader(request, route).await?;

@@ -120,6 +120,7 @@ impl Api {
         if stack.apps.is_empty() && stack.pods.is_empty() {
             return Ok(dry_run_response(&json!({"steps": [], "apps": [], "pods": []})));
         }
+
         let planned = Planned {
             networks: std::mem::take(&mut stack.networks),
             secrets: std::mem::take(&mut stack.secrets),
@@ -131,6 +132,7 @@ impl Api {
         request.check_change(&change)?;
         let force = request.parameters.is_set("force", false);
         let dry_run = DryRun::new(&view, request.now, Change { force, ..change })?;
+
         let ids: Vec<PathId> = stack.apps.iter().chain(&stack.pods).filter_map(id_of).collect();
         let claim_warnings = warnings_by_app(&dry_run.after, &ids);
         let mut blockers = BTreeMap::new();
@@ -139,12 +141,14 @@ impl Api {
                 blockers.insert(id, self.find_blocker(request, &dry_run.after, id).await);
             }
         }
+
         let describe = |names: &'static ObjectNames, definition: &Value| {
             let id = id_of(definition)?;
             let mut ignored =
                 self.ignored_fields(&dry_run.after, names, definition, std::slice::from_ref(&id));
             ignored.extend(claim_warnings.get(&id).into_iter().flatten().cloned());
             ignored.extend(request.image_warnings_of(&id));
+
             let mut item = dry_run.of_app(&view, request.now, &id, ignored);
             item["isNew"] = view.run_spec(&id).is_none().into();
             // A change may return to the config of instances that a running deployment would have replaced.
@@ -158,6 +162,7 @@ impl Api {
             item["id"] = json!(id);
             Some(item)
         };
+
         let mut plan = dry_run.summary();
         plan["apps"] = stack.apps.iter().filter_map(|app| describe(&APP, app)).collect();
         plan["pods"] = stack.pods.iter().filter_map(|pod| describe(&POD, pod)).collect();

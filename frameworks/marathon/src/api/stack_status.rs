@@ -59,6 +59,7 @@ fn status(view: &View, now: Moment, name: &str, with_apps: bool) -> Status {
     let unfinished: Vec<&str> = stack_apps.map(PathId::as_str).collect();
     let mut hasher = DefaultHasher::new();
     unfinished.hash(&mut hasher);
+
     let mut changes_in = MAX_WAIT;
     let mut apps = Vec::new();
     for (id, _, goal) in view.run_specs_below(&PathId::root()).take_while(|_| with_apps) {
@@ -72,6 +73,7 @@ fn status(view: &View, now: Moment, name: &str, with_apps: bool) -> Status {
             // Drop the entries of idle reservations, which aren't instances.
             tasks.retain(|task| task.get("stagedAt").is_some());
         }
+
         // The countdown changes constantly, so the token covers only whether it is running.
         let watch_millis = app["progress"]["watchMillis"].take().as_u64().unwrap_or_default();
         (app.to_string(), watch_millis > 0).hash(&mut hasher);
@@ -81,6 +83,7 @@ fn status(view: &View, now: Moment, name: &str, with_apps: bool) -> Status {
         }
         apps.push(app);
     }
+
     let mut body = json!({"token": format!("{:x}", hasher.finish()), "unfinished": unfinished});
     body["apps"] = apps.into();
     Status { body, changes_in }

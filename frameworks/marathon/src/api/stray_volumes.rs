@@ -30,6 +30,7 @@ impl Api {
             .iter()
             .map(|(id, reservation)| (reservation.record.label(id).name(), (id, &reservation.record)))
             .collect();
+
         let problem = |row: &Reservation| {
             if !row.used_by.is_empty() {
                 return None;
@@ -38,6 +39,7 @@ impl Api {
             if label(row, FRAMEWORK_LABEL)? != view.framework.as_ref()?.as_str() {
                 return None;
             }
+
             let Reservation { id, hostname, .. } = row;
             let remedy = |removal: &str| {
                 format!(
@@ -72,6 +74,7 @@ impl Api {
             };
             Some(problem.owned_by(&row.role))
         };
+
         listed.reservations.iter().filter_map(problem).collect()
     }
 }

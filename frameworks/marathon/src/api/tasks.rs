@@ -62,6 +62,7 @@ impl ApiRequest {
             let apps: Vec<&PathId> = view.apps_below(&PathId::root()).map(|(id, ..)| id).collect();
             return self.endpoints(&view, &apps);
         }
+
         // Marathon: other values are ignored.
         let requested: Vec<String> = self.parameters.all("status").map(str::to_lowercase).collect();
         let is_requested = |state: &str| requested.iter().any(|requested| requested == state);
@@ -71,6 +72,7 @@ impl ApiRequest {
             TaskState::Running => is_unfiltered || is_requested("running"),
             _ => is_unfiltered,
         };
+
         let with_pods = self.treats_pods_as_apps();
         let listed = view.instances.iter().filter(|(_, instance)| with_pods || !instance.spec.is_pod());
         let shown = listed.filter(|(_, instance)| instance.is_shown(self.now));

@@ -62,12 +62,14 @@ impl State {
         // A definition from after the restore replaces the instance.
         let config = goal.config.min(ConfigId::from_millis(self.restore_point?.backup_millis));
         let spec = self.apps.get(&id.app)?.specs.get(&config).unwrap_or(&goal.spec).clone();
+
         let containers = spec.tasks().map(|container| container.map(|container| container.name.as_str()));
         let (running, absent): (Vec<_>, Vec<_>) =
             containers.partition(|name| facts.group.contains(&id.task_id_of(*name)));
         if running.is_empty() {
             return None;
         }
+
         let since = Version::default().next(facts.since.map_or(now.wall, |since| since.min(now.wall)));
         let ports = host_ports(&spec, facts);
         // Its task may have a readiness gate, for which the master needs a report.
@@ -92,12 +94,14 @@ impl State {
             is_recognized,
             replica: facts.volumes.iter().find_map(|volume| model::replicas::replica_of(volume)),
         };
+
         if goal.spec.is_resident() {
             let (reservation, mut stored) = self.reservation_among(now, id, &goal, facts)?;
             stored.ports.clone_from(&record.ports);
             record.reservation = Some(reservation.uuid);
             self.insert_reservation(now, reservation, stored, out);
         }
+
         if self.apps.get_mut(&id.app)?.specs.insert(config, spec.clone()).is_none() {
             out.push(Effect::Store(RecordChange::Spec(id.app.clone(), config, Some(spec.clone()))));
         }
@@ -106,6 +110,7 @@ impl State {
         instance.is_leaving = self.moves.is_leaving(&survivor.agent);
         instance.save(id, out);
         self.instances.insert(id.clone(), instance);
+
         // The survivor may have replaced an instance from the backup, probably on the same agent: request those statuses.
         let on_same_agent = instances_of(&self.instances, &id.app)
             .filter(|(_, instance)| instance.record.agent.id == survivor.agent);
@@ -129,6 +134,7 @@ impl State {
         let recorded = self.reservation_with_label(labelled.clone());
         let role = volume.reserved_for().to_string();
         let mut record = Reservation::requested(now, &reservation_id, goal, facts.agent.clone(), role);
+
         let sizes = volume_sizes(&facts.resources);
         let stored = self.reservations.get(&recorded).map(|stored| &stored.record);
         if !record.volumes.keys().eq(sizes.keys())
@@ -136,6 +142,7 @@ impl State {
         {
             return None;
         }
+
         record.created = stored.map_or(record.created, |stored| stored.created);
         record.stage = Stage::Used;
         record.instance = id.uuid;

@@ -29,6 +29,7 @@ impl State {
         if new_agents.is_empty() && grown_agents.is_empty() {
             return;
         }
+
         if !new_agents.is_empty() {
             // Offers don't include the resources that running instances use.
             for instance in self.instances.values() {
@@ -37,6 +38,7 @@ impl State {
                 }
             }
         }
+
         for (offer, size) in new_agents.into_values().chain(grown_agents) {
             let last_offer = LastOffer { offer: offer.clone(), at: now, size: Arc::new(size) };
             self.last_offers.insert(offer.agent.id.clone(), last_offer);

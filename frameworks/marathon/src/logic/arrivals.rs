@@ -33,6 +33,7 @@ pub(super) fn awaited_backups(
             awaited.extend(ids.find(|volume| backed_up.contains_key(volume)));
         }
     }
+
     // Volume ids are `APP#NAME#UUID`. Adds one foreign volume for each UUID that has no reservation here.
     let prefix = format!("{}#", app.flat());
     let app_volumes = backed_up.range(prefix.clone()..).take_while(|(volume, _)| volume.starts_with(&prefix));
@@ -130,17 +131,20 @@ impl State {
             }
             return Ok(());
         };
+
         // Adopt only once, since a user may have switched back to other volumes afterwards.
         let is_adopted = new_record.stage == Stage::Used;
         if !arrival.is_final || is_adopted {
             return Ok(());
         }
+
         let is_replaced = |old: &ReservationId| {
             let uuid = old.uuid.to_string();
             handover.replaces.iter().filter_map(VolumeRef::instance).any(|(_, replaced)| replaced == uuid)
         };
         let replaces =
             reservations_of(&self.reservations, &id.app).map(|(old, _)| old.clone()).find(is_replaced);
+
         let sizes = new_record.volumes.iter().map(|(name, volume)| (name.clone(), volume.size)).collect();
         let app = id.app.clone();
         let adoption = Adoption {

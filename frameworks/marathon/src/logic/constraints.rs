@@ -54,6 +54,7 @@ impl Spread {
             usable.for_each(|(_, reservation)| spread.add(&goal.spec, &reservation.agent, true));
             return spread;
         }
+
         for (_, instance) in instances_of(instances, id) {
             let record = &instance.record;
             let is_current = app.any_config || record.config == goal.config;

@@ -103,6 +103,7 @@ impl State {
             || !self.apps_on_all_agents.is_empty()
             || self.released.iter().any(|id| !self.is_in_use(id))
             || is_searching;
+
         let first_new_effect = out.len();
         let demand = &mut self.offer_demand;
         if demand.answered {
@@ -116,6 +117,7 @@ impl State {
         demand.answered &= !demand.requests.is_suppressed();
         let times = retry_at.into_iter().chain(is_searching.then_some(suppress_from));
         self.timers.extend(times.map(|when| (when, Timer::OfferDemand)));
+
         // Narrow the REVIVE to the roles that need offers.
         let has_revived = needs_offers && out.len() > first_new_effect;
         if has_revived && now >= suppress_from && !self.roles.is_empty() {

@@ -117,11 +117,13 @@ impl State {
                         })
                     }
                 };
+
                 let Some(next) = unvisited.pop() else {
                     visits.insert(node.clone(), Visit::Done);
                     path.pop();
                     continue;
                 };
+
                 if visits.get(&next) == Some(&Visit::Open) {
                     let start = path.iter().position(|(node, _)| *node == next).unwrap_or(0);
                     let apps = path[start..].iter().filter_map(|(node, _)| match node {

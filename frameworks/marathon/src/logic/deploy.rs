@@ -66,6 +66,7 @@ impl State {
         let Change { apps, mut groups, whole_group, force, limits, awaits_ports, start_periods, author } =
             change;
         self.add_new_groups(&apps, &mut groups);
+
         let version = self.last_version.next(now.wall);
         let (mut goals, mut assigned_ports) = (Goals::new(), BTreeSet::new());
         let mut restarted = Vec::new();
@@ -86,9 +87,11 @@ impl State {
                 goals.insert(app, goal);
             }
         }
+
         self.check_paths(&goals, &groups)?;
         self.check_cycles(&goals, &groups)?;
         self.check_locks(goals.keys(), force)?;
+
         restarted.iter().for_each(|app| self.release_hold(app, out));
         let deleted: Vec<PathId> =
             goals.iter().filter(|(_, goal)| goal.is_none()).map(|(id, _)| id.clone()).collect();
@@ -99,6 +102,7 @@ impl State {
         for (app, goal) in &goals {
             self.set_port_gate(app, goal.as_ref(), awaits_ports, start_periods.get(app).copied(), out);
         }
+
         let groups = self.set_groups(groups, out);
         let new = NewDeployment { groups, limits, ..NewDeployment::of(version, goals, author) };
         let deployment = self.start_deployment(now, new, out);
@@ -137,12 +141,14 @@ impl State {
         if current.as_ref().is_some_and(|current| current.spec.is_pod() != spec.is_pod()) {
             return Err(RequestError::PathTaken(app.clone()));
         }
+
         self.assign_role(app, &mut spec, current.as_ref().map(|goal| &*goal.spec), groups)?;
         self.assign_service_ports(&mut spec, current.as_ref().map(|goal| &*goal.spec), assigned_ports)?;
         if let Some(matching_goal) = current.filter(|current| !restart && *current.spec == spec) {
             let version = if matching_goal.count == count { matching_goal.version } else { version };
             return Ok(Goal { version, count, ..matching_goal });
         }
+
         // Instances with an earlier definition stay if the app returns to that.
         let mut earlier = self.rollout(app).into_iter().flat_map(Rollout::earlier_goals);
         if let Some(matching_goal) = earlier.find(|goal| !restart && *goal.spec == spec) {
@@ -196,6 +202,7 @@ impl State {
         self.last_version = self.last_version.max(version);
         let id = DeploymentId::from_bytes(self.random.uuid());
         let DeploymentApps { apps, unfinished } = self.take_over_conflicts(now, &goals, &reason, out);
+
         let mut previous_goals: Goals =
             apps.iter().map(|app| (app.clone(), self.desired(app).cloned())).collect();
         for (app, goal) in goals {
@@ -209,6 +216,7 @@ impl State {
             self.set_desired(&app, goal, &author, out);
         }
         self.deployments.insert(id, Deployment { version, ..Deployment::default() });
+
         // A rollback returns to the groups as they were before the replaced deployments.
         let replaced = apps.iter().filter_map(|app| self.rollout(app));
         groups.extend(replaced.flat_map(|rollout| rollout.groups.clone()));
@@ -222,6 +230,7 @@ impl State {
                 }
                 None => (record.active.clone(), record.any_config, None),
             };
+
             let label_limits = || record.desired.as_ref().map(|goal| Limits::of_labels(&goal.spec));
             let limit = limits.or_else(label_limits).and_then(|limits| RolloutLimit::new(limits, now));
             // Only the first app's rollout stores the groups; the others get an empty map.
@@ -231,6 +240,7 @@ impl State {
             self.store_app(app, out);
             self.join_deployment(now, app, Instant::ZERO);
         }
+
         self.make_plan(id);
         self.begin_steps(now, id, out);
         if apps.is_empty() {
@@ -250,6 +260,7 @@ impl State {
         let conflicts: BTreeSet<_> = goals.keys().filter_map(|app| self.deployment_of(app)).collect();
         let mut apps: BTreeSet<PathId> = goals.keys().cloned().collect();
         let mut unfinished = BTreeSet::new();
+
         for conflict in conflicts {
             self.progress.remove(&conflict);
             let Some(replaced) = self.deployments.remove(&conflict) else { continue };
@@ -263,6 +274,7 @@ impl State {
                     self.dirty.insert(app.clone());
                 }
             }
+
             unfinished.extend(replaced.unfinished.keys().cloned());
             self.publish_end(now, &replaced, Err(reason.to_owned()), out);
         }
@@ -298,11 +310,13 @@ impl State {
             self.apps.insert(id.clone(), AppState::default());
         }
         let Some(app) = self.apps.get_mut(id) else { return };
+
         if let Some(Goal { version, config, count, spec }) = &goal {
             if !app.specs.contains_key(config) {
                 app.specs.insert(*config, spec.clone());
                 out.push(Effect::Store(RecordChange::Spec(id.clone(), *config, Some(spec.clone()))));
             }
+
             let author = app.author_of(*version, spec, author);
             app.record.versions.retain(|past| past.version != *version);
             app.record.versions.insert(
@@ -318,6 +332,7 @@ impl State {
             );
             app.record.versions.truncate(MAX_VERSIONS);
         }
+
         app.record.rolled_back = None;
         let previous = std::mem::replace(&mut app.record.desired, goal.clone());
         self.count_service_ports(previous.as_ref(), goal.as_ref());

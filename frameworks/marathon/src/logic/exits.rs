@@ -65,6 +65,7 @@ impl State {
         if !has_exited || record.is_stopping() || restarts_without_limit {
             return false;
         }
+
         let Some(app) = self.apps.get_mut(&id.app) else { return false };
         // Exits don't count during an update: a broken one would use up the app's count, and stop the serving instances.
         let is_replacing = instances_of(&self.instances, &id.app)
@@ -72,6 +73,7 @@ impl State {
         if is_replacing {
             return false;
         }
+
         let count = app.record.active.as_ref().and_then(|goal| goal.count.number()).unwrap_or(app.agents);
         let exits = &mut app.record.exits;
         let began = app.exits_began.unwrap_or_else(|| super::tasks::instant_of(now, exits.since));
@@ -81,6 +83,7 @@ impl State {
             exits.attempts = 0;
             exits.since = Version::default().next(now.wall);
         }
+
         // The limit is per instance, but attempts are counted for the app as a whole.
         let is_exhausted =
             options.restart.max_attempts.is_some_and(|limit| exits.attempts >= limit.saturating_mul(count));

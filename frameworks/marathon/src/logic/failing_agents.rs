@@ -88,6 +88,7 @@ impl FailingAgents {
         if instance.has_run(now) {
             return;
         }
+
         let record = &instance.record;
         let mut failing_agent = match self.agents.get(&record.agent.id) {
             Some(known) => FailingAgent::clone(known),
@@ -95,6 +96,7 @@ impl FailingAgents {
                 FailingAgent { agent: record.agent.clone(), launches: BTreeMap::new(), last_started: None }
             }
         };
+
         let first_failure = || FailedLaunches { first: now.instant, ..FailedLaunches::default() };
         let failed =
             failing_agent.launches.entry((id.app.clone(), record.config)).or_insert_with(first_failure);
@@ -169,6 +171,7 @@ impl FailingAgents {
                     message = &failed.message;
                 }
             }
+
             if !apps.is_empty() {
                 let last = failing.last_started.as_ref().and_then(|id| instances.get(id));
                 let works_for_others = last.is_some_and(|instance| instance.runs_well(now));
@@ -209,6 +212,7 @@ impl FailingAgents {
                 *last = instance.launched_at.max(*last);
             }
         }
+
         let mut failing = 0;
         let mut working = successes.len();
         for (agent, failing_agent) in self.agents.iter() {

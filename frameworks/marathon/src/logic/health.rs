@@ -100,6 +100,7 @@ impl State {
         if result.is_err() && instance.is_unproven(check) && !instance.is_checked_by_agent(check) {
             return;
         }
+
         let (old_health, was_alive) = (instance.health(), instance.is_alive());
         instance.take_result(now, check, result);
         let failed = instance.checks.get(check).is_some_and(|check| check.failures > 0);
@@ -111,6 +112,7 @@ impl State {
         if health != old_health {
             self.dirty.insert(id.app.clone());
         }
+
         // Marathon: there are events about the checks of apps only.
         if failed && definition.container.is_none() {
             self.publish(now, NoticeKind::HealthCheckFailed(info.clone(), Box::new(definition)), out);
@@ -136,6 +138,7 @@ impl State {
         }
         let Some(healthy) = status.healthy else { return };
         let Some(instance) = self.instances.get(id) else { return };
+
         // A status without an id comes from the master, which repeats the last known state.
         let is_repeated = status.acknowledge.is_empty();
         let is_news = |i: usize| {
@@ -145,6 +148,7 @@ impl State {
                     .get(i)
                     .is_none_or(|check| !check.has_result() || check.is_alive() != healthy)
         };
+
         let container = instance.container_of(task);
         let checks = instance.spec.health_checks.iter().enumerate();
         let task_checks = checks.filter(|(_, check)| check.container.as_deref() == container);

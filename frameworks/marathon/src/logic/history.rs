@@ -35,6 +35,7 @@ impl StoredState {
         let earlier = app.rollout.iter().flat_map(|rollout| rollout.earlier_goals());
         let mut needed: BTreeSet<ConfigId> =
             app.desired.iter().chain(&app.active).chain(earlier).map(|goal| goal.config).collect();
+
         let current = app.desired.as_ref().map(|goal| goal.spec.without_marks());
         let mut failed: BTreeSet<ConfigId> =
             app.versions.iter().filter(|past| past.failure.is_some()).map(|past| past.config).collect();
@@ -42,6 +43,7 @@ impl StoredState {
             // The config being rolled out isn't known to be good yet. Earlier versions with the same definition still count.
             failed.extend(app.desired.iter().map(|goal| goal.config));
         }
+
         let mut good: Vec<Spec> = Vec::new();
         let mut has_rollback_target = false;
         for past in app.versions.iter().filter(|past| !past.unfinished) {
@@ -55,6 +57,7 @@ impl StoredState {
                 has_rollback_target = true;
                 needed.insert(past.config);
             }
+
             if good.len() < GOOD_RELEASES && !failed.contains(&past.config) && !good.contains(&release) {
                 good.push(release);
                 needed.insert(past.config);

@@ -31,6 +31,7 @@ impl State {
         instances.retain(|id| self.instances.get(id).is_some_and(|instance| !instance.record.is_stopping()));
         instances.sort();
         instances.dedup();
+
         let version = self.last_version.next(now.wall);
         let mut deployment = None;
         let scale = scaled_by.is_some();
@@ -40,6 +41,7 @@ impl State {
             // The lower count is stored before the kills: otherwise the next leader would replace the instances.
             deployment = Some(self.start_deployment(now, NewDeployment::of(version, goals, author), out));
         }
+
         for id in &instances {
             self.dirty.insert(id.app.clone());
             self.stop(now, id, out);

@@ -93,6 +93,7 @@ impl State {
         edit(&mut spec);
         let spec = SharedSpec::new(spec);
         app.specs.insert(config, spec.clone());
+
         let record = &mut app.record;
         let earlier = record.rollout.iter_mut().flat_map(|rollout| {
             rollout
@@ -105,6 +106,7 @@ impl State {
                 goal.spec = spec.clone();
             }
         }
+
         let affected = instances_of(&self.instances, id)
             .filter(|(_, instance)| instance.record.config == config && instance.spec == old);
         for instance in affected.map(|(instance, _)| instance.clone()).collect::<Vec<_>>() {
@@ -112,6 +114,7 @@ impl State {
                 instance.spec = spec.clone();
             }
         }
+
         out.push(Effect::Store(RecordChange::Spec(id.clone(), config, Some(spec))));
         self.pulls.apps.remove(id);
         self.set_pending(id, None);

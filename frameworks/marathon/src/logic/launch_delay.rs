@@ -59,6 +59,7 @@ impl State {
         if self.apps.get_mut(id).is_some_and(|app| app.record.rolled_back.take().is_some()) {
             self.store_app(id, out);
         }
+
         let exact_match = self.apps.get(id).map(|app| (id, app));
         let waiting = exact_match.into_iter().chain(self.apps.range(id.below())).filter(|(app_id, app)| {
             let relaunches_finished = *app_id == id && app.record.exits.finished() > 0;
@@ -68,6 +69,7 @@ impl State {
         if waiting.is_empty() {
             return Err(RequestError::NotQueued(id.clone()));
         }
+
         // The user may have fixed the cause on an agent, so failing agents are tried again, too.
         self.failing_agents = Default::default();
         for id in &waiting {

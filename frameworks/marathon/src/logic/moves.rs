@@ -84,11 +84,13 @@ impl State {
         {
             self.timers.insert((next, Timer::Leave));
         }
+
         let due = self.moves.offers.values().filter(|offer| offer.start <= now.wall);
         let agents: BTreeSet<AgentId> = due.map(|offer| offer.agent.clone()).collect();
         if agents == self.moves.agents {
             return;
         }
+
         for agent in self.moves.agents.difference(&agents) {
             // Only a new offer shows whether the agent can be used again.
             self.last_offers.remove(agent);
@@ -99,6 +101,7 @@ impl State {
                 last.offer.maintenance = Some(Timestamp::ZERO);
             }
         }
+
         let changed = self.instances.iter();
         let changed =
             changed.filter(|(_, instance)| instance.is_leaving != agents.contains(&instance.record.agent.id));
@@ -119,6 +122,7 @@ impl State {
         self.moves.apps.remove(id);
         let leaving: Vec<usize> = (0..views.len()).filter(|i| views[*i].moving).collect();
         let (Some(goal), Some(first_leaving)) = (&app.active, leaving.first()) else { return };
+
         // Usually the replacements start first, and all instances stay marked.
         if let Count::Number(count) = goal.count
             && !goal.spec.is_resident()
@@ -127,17 +131,20 @@ impl State {
             self.moves.apps.insert(id.clone());
             return;
         }
+
         // Other instances stay for now. Those of an app on all agents get no replacement, so they become outdated at once.
         for i in &leaving {
             views[*i].moving = false;
             views[*i].up_to_date = goal.count != Count::All;
         }
+
         // Resident instances stay with their volumes.
         if goal.spec.is_resident() {
             return;
         }
         let Some(count) = goal.count.number() else { return };
         self.moves.apps.insert(id.clone());
+
         // An instance stops for a move only if no other one is being replaced or starting, and enough others serve.
         let others = views.iter().enumerate().filter(|(i, _)| i != first_leaving);
         let serving = others.filter(|(_, view)| view.availability == Availability::Serving).count();
@@ -145,6 +152,7 @@ impl State {
         if !is_steady(views, &leaving, count) || serving < floor as usize {
             return;
         }
+
         if self.has_room(now, id, app, goal) {
             views[*first_leaving].up_to_date = false;
         } else {

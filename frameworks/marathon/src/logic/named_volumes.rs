@@ -149,10 +149,12 @@ impl NamedVolumes {
         if demand.mounts.is_empty() {
             return demand;
         }
+
         let Some(count) = goal.count.number() else { return demand };
         demand.terms.copies =
             Some(if goal.spec.has_replica_volumes() { 1 } else { hosts_needed(&goal.spec, count) });
         demand.terms.never_guesses = true;
+
         let map = &self.known.map;
         let mut recorded_hosts = self.usable_last_hosts(id, &goal.spec, &demand);
         recorded_hosts.retain(|path, hosts| {
@@ -257,6 +259,7 @@ impl State {
                 self.volumes.last_hosts.insert(id.clone(), record);
             }
         }
+
         let has_takeover = update.paths.values().flatten().any(|copy| !copy.taken_over_by.is_empty());
         let old_context = self.volumes.known.map.context.clone();
         if update.context.held != old_context.held
@@ -267,11 +270,13 @@ impl State {
                 self.apps.keys().filter(|id| self.desired(id).is_some_and(|goal| goal.spec.is_resident()));
             self.dirty.extend(Vec::from_iter(resident.cloned()));
         }
+
         self.volumes.known.apply(update);
         self.follow_arrivals(now, out);
         if has_takeover {
             self.hold_displaced_apps(out);
         }
+
         // An offer that was declined may fit now.
         if self.pending.iter().any(|(id, launch)| !self.volume_paths(id, &launch.goal.spec).is_empty()) {
             self.offer_demand.requests.increase();
@@ -291,6 +296,7 @@ impl State {
         let label = demand.label()?;
         let known_volumes = &mut self.volumes.known;
         known_volumes.assume(now.instant, &demand, &instance.agent);
+
         // The rest keeps the record of hosts up to date, which earlier versions of the scheduler read.
         let old_record = self.volumes.last_hosts.get(id).cloned().unwrap_or_default();
         let mut record = VolumeHosts::clone(&old_record);
@@ -301,6 +307,7 @@ impl State {
             let used_copies = known_volumes.map.copies(path).iter().filter(|copy| demand.has_used(copy));
             hosts.extend(used_copies.map(|copy| copy.host.clone()));
         }
+
         if record != *old_record {
             out.push(Effect::Store(RecordChange::VolumeHosts(id.clone(), record.clone())));
             self.volumes.last_hosts.insert(id.clone(), record);

@@ -39,6 +39,7 @@ impl State {
         if self.track_survivor(status, is_running, out) {
             return;
         }
+
         let Status { task, agent, .. } = status;
         let id = InstanceId::of_task(task.as_str());
         let app = id.as_ref().map(|id| id.app.clone());
@@ -52,6 +53,7 @@ impl State {
             }
             return;
         }
+
         let Some(app) = app.filter(|app| self.needs_orphans(app)) else {
             return out.push(Effect::kill(task.clone(), agent.clone()));
         };

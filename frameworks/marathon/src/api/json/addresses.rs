@@ -64,6 +64,7 @@ pub fn running_instances(view: &View, id: &PathId) -> Vec<RunningInstance> {
             });
         }
     }
+
     running.sort_by_key(|instance| (!instance.is_ready, Reverse(instance.started)));
     running.truncate(MAX_INSTANCES);
     running
@@ -87,6 +88,7 @@ pub fn addresses(
             let is_plain = !address.is_encrypted && !route.options.redirects_to_https;
             let scheme = if is_plain { "http" } else { "https" };
             let mut entry = host_name(scheme, &address.host.to_string(), address.path.text(), gateway);
+
             let mut ports = Vec::new();
             for instance in instances {
                 if let Some(port @ 1..) =
@@ -98,6 +100,7 @@ pub fn addresses(
             if !ports.is_empty() {
                 entry["ports"] = json!(ports);
             }
+
             if !default_routes.contains_key(&address) {
                 entry["is_in_other_group"] = json!(true);
             }
@@ -105,12 +108,14 @@ pub fn addresses(
         }
     }
     entries.extend(vip_ports(spec, framework).iter().map(|port| vip_json(port, vips)));
+
     let mut published = Vec::new();
     for instance in instances {
         published.extend(
             spec.published_ports(&instance.host_ports).into_iter().map(|port| instance.port_json(port)),
         );
     }
+
     let is_starting = !instances.iter().any(|instance| instance.is_ready);
     json!({"addresses": entries, "published": published, "is_starting": is_starting})
 }

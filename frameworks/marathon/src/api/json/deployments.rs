@@ -65,6 +65,7 @@ impl View {
                 action["readinessCheckResults"] = json!(results);
                 action
             });
+
             let pods: BTreeSet<&PathId> = plan
                 .steps
                 .iter()
@@ -73,6 +74,7 @@ impl View {
                 .map(|action| &action.app)
                 .collect();
             let apps: Vec<&PathId> = deployment.apps.iter().filter(|app| !pods.contains(app)).collect();
+
             json!({
                 "id": id,
                 "version": deployment.version,

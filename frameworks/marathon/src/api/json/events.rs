@@ -89,6 +89,7 @@ impl Notice {
             }
             NoticeKind::Disconnected => vec![("scheduler_disconnected_event", json!({}))],
         };
+
         let with_type_and_time = |(name, mut event): (&'static str, Value)| {
             event["eventType"] = name.into();
             event["timestamp"] = time::format(self.at).into();

@@ -28,11 +28,13 @@ impl View {
             let children = self.apps_below(id).filter(|(app, ..)| is_child(app));
             apps = children.filter_map(|(app, ..)| self.app_json(now, app, app_embed)).collect();
         }
+
         let mut pods = Vec::new();
         if embed.pods {
             let children = self.pods_below(id).filter(|(pod, ..)| is_child(pod));
             pods = children.map(|(pod, app, goal)| self.pod_status_of(now, pod, app, goal)).collect();
         }
+
         let mut groups = Vec::new();
         if embed.groups {
             groups = self
@@ -41,6 +43,7 @@ impl View {
                 .map(|child| self.group_tree(now, child, embed, version))
                 .collect();
         }
+
         let settings = self.groups.get(id).map(|group| Group::clone(group)).unwrap_or_default();
         let mut group = json!({
             "id": id,

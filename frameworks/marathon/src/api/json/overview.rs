@@ -64,6 +64,7 @@ impl View {
         let apps = self.run_specs_below(&PathId::root()).filter(|(app, ..)| id.is_none_or(|id| id == *app));
         let rows: Vec<AppRow> = apps.map(|(id, app, goal)| self.row(now, id, app, goal, silent)).collect();
         let count = |state: &str| rows.iter().filter(|app| has_state(app, state)).count();
+
         let search_text = |app: &AppRow| format!("{}\n{}\n{}", app.id, app.image, app.state);
         let found =
             rows.iter().filter(|app| has_state(app, &query.state) && query.matches(|| search_text(app)));
@@ -72,6 +73,7 @@ impl View {
             // Apps without running instances come first, since clients may request the first rows only.
             found.sort_by_key(|app| app.running > 0);
         }
+
         let (offset, shown) = query.page(&found);
         let shown = shown
             .iter()
@@ -129,12 +131,14 @@ impl View {
         let (waiting, since) = app.missing.unwrap_or((0, now));
         let (delay, is_deploying) = (app.backoff.until.since(now), app.record.rollout.is_some());
         let lost = self.count_lost_residents(id, spec);
+
         // Instances on silent agents don't count as running.
         let on_silent_agents = self.silent_hosts(id, silent).len();
         let state = match self.app_state(now, id, app, goal, &counts) {
             "running" | "healthy" if on_silent_agents > 0 => UNKNOWN_STATE,
             state => state,
         };
+
         AppRow {
             id: id.to_string(),
             stack: spec.labels.get(STACK_LABEL).cloned().unwrap_or_default(),
@@ -172,6 +176,7 @@ impl View {
             let resources = &last.offer.resources;
             [resources.cpus().as_f64(), resources.mem().as_f64()]
         };
+
         let mut reasons: BTreeMap<&str, (usize, [f64; 2])> = BTreeMap::new();
         for (last, why) in &unfit {
             let (agents, largest) = reasons.entry(why.name()).or_default();
@@ -182,12 +187,14 @@ impl View {
         let reasons = reasons.iter().map(|(reason, (agents, [cpus, mem]))| {
             json!({"reason": reason, "agents": agents, "most_cpus": cpus, "most_mem": mem})
         });
+
         let listed: &[_] = if unfit.len() > MAX_AGENTS { &[] } else { &unfit[..] };
         let offers = listed.iter().map(|(last, why)| {
             let ([cpus, mem], agent) = (amounts(last), &last.offer.agent);
             let id = agent.id.as_str();
             json!({"agent_id": id, "hostname": agent.host, "reason": why.name(), "cpus": cpus, "mem": mem})
         });
+
         json!({
             "agents": explained.len(),
             "reasons": reasons.collect::<Vec<_>>(),

@@ -55,6 +55,7 @@ impl View {
         let networks = instance.addresses_by_network();
         let networks = networks
             .map(|(name, addresses)| with_given(json!({"addresses": addresses}), [("name", json!(name))]));
+
         let status = json!({
             "id": id.name(),
             "status": status,
@@ -161,6 +162,7 @@ fn container(
         check.map(CheckState::is_alive).or(instance.record.healthy)
     };
     let healthy = check.and_then(|(index, _)| is_alive(index));
+
     let checked_port = check.and_then(|(_, check)| check.port_index).map(|port| port as usize);
     let mut endpoints = Vec::new();
     if !has_ended {
@@ -169,6 +171,7 @@ fn container(
             endpoints.push(endpoint_status(instance, port, endpoint, healthy));
         }
     }
+
     let is_checked =
         check.is_some() && !has_ended && !matches!(state, TaskState::Staging | TaskState::Starting);
     let health = json!({
@@ -178,6 +181,7 @@ fn container(
         "lastChanged": since,
         "lastUpdated": since,
     });
+
     let status = json!({
         "name": definition.name,
         "status": state.name(),

@@ -56,6 +56,7 @@ impl View {
             |pod: &Pod| pod.containers.iter().zip(&instance.tasks).map(container).collect::<Value>();
         let checks = instance.checks.iter().filter(|check| check.has_result());
         let checks: Vec<Value> = checks.map(|check| health_result(id, check)).collect();
+
         let task = json!({
             "id": if spec.is_pod() { id.name() } else { id.to_string() },
             "appId": id.app,

@@ -70,6 +70,7 @@ pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> 
     app.expect_object();
     let id = id(app, group);
     let wiring = network::read(app, &id, &cluster.seen_by(&id));
+
     let default = Spec::default();
     let seconds = |name, default| {
         let number = app.get(name).whole::<u32>();
@@ -102,6 +103,7 @@ pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> 
         task_kill_grace_period_seconds: app.get("taskKillGracePeriodSeconds").whole(),
         ..default
     };
+
     spec.resource_limits = ResourceLimits::read(app, spec.cpus, spec.mem);
     spec.secrets = super::secrets::read(app, &id);
     super::pins::read(app, &mut spec);
@@ -111,6 +113,7 @@ pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> 
     spec.readiness_checks = checks::readiness(app, &spec);
     let count = app.get("instances");
     let instances = instances(app, &count, &mut spec.labels);
+
     rules::check(app, &id, &spec, instances, cluster);
     let fields = volumes::Fields {
         volumes: app.below("/container/volumes"),
@@ -121,6 +124,7 @@ pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> 
     volumes::check_resident(app, &fields, id.as_str().len(), &spec, instances);
     scheduling::ExternalVolume::check_paths(&app.get("container"), id.as_str());
     volumes::check_residency(&app.get("residency"), &spec);
+
     let definition = Definition { id, spec, instances };
     network::check_known(app, &count, &definition, cluster);
     definition

@@ -42,6 +42,7 @@ fn read_health(item: &Field<'_>, spec: &Spec) -> HealthCheck {
     ];
     let protocol = item.get("protocol").word(&words).unwrap_or_default();
     let by_agent = protocol.is_run_by_agent();
+
     let ip_protocols = [("IPv4", IpProtocol::V4), ("IPv6", IpProtocol::V6)];
     let mut check = HealthCheck {
         protocol,
@@ -53,10 +54,12 @@ fn read_health(item: &Field<'_>, spec: &Spec) -> HealthCheck {
     };
     check.ignore_http1xx = item.get("ignoreHttp1xx").boolean().unwrap_or(false);
     check.ip_protocol = item.get("ipProtocol").word(&ip_protocols);
+
     check_protocol(item, &check, spec);
     if check.interval_seconds == 0 && !by_agent {
         item.refuse_at("/intervalSeconds", "must be at least 1");
     }
+
     if protocol != HealthProtocol::Command && check.port.is_none() {
         let index = *check.port_index.get_or_insert(0);
         let port_count = spec.host_ports().count();
@@ -72,6 +75,7 @@ fn read_health(item: &Field<'_>, spec: &Spec) -> HealthCheck {
             );
         }
     }
+
     if !by_agent {
         check.ip_protocol = None;
     }
@@ -151,6 +155,7 @@ fn read_readiness(item: &Field<'_>, spec: &Spec) -> ReadinessCheck {
             .unwrap_or(default.http_status_codes_for_ready),
         preserve_last_response: item.get("preserveLastResponse").boolean().unwrap_or(false),
     };
+
     if !rules::is_label(&check.port_name) {
         item.below("/portName").invalid("error.pattern", "is not a valid port name");
     } else {
@@ -166,6 +171,7 @@ fn read_readiness(item: &Field<'_>, spec: &Spec) -> ReadinessCheck {
             Some(_) => {}
         }
     }
+
     let (timeout, interval) = (check.timeout_seconds, check.interval_seconds);
     if timeout == 0 {
         item.below("/timeoutSeconds").invalid("error.min", "must be at least 1");

@@ -22,9 +22,11 @@ pub(super) fn read(app: &Field<'_>, port_mappings: Option<Vec<PortMapping>>) -> 
     if !field.expect_object() {
         return None;
     }
+
     field.refuse_given(&["linuxInfo"], "linuxInfo is not supported yet; see docker.parameters");
     let volumes = field.get("volumes").objects();
     let volumes = volumes.iter().filter_map(read_volume).collect();
+
     let (r#type, docker) = (kind(&field), field.get("docker"));
     let docker = if docker.is_given() {
         Some(read_docker(&docker, r#type)?)
@@ -98,9 +100,11 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
         field.refuse("CSI volumes are not supported yet");
         return None;
     }
+
     let external = ExternalVolume::read(field);
     let required = |name, why| field.get(name).required(why);
     let container_path = required("containerPath", "the path in the container is needed").filled_text();
+
     if field.get("secret").is_given() {
         field.refuse_given(
             &["hostPath", "persistent", "image"],
@@ -118,6 +122,7 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
             file_mode: field.get("fileMode").file_mode(),
         });
     }
+
     field.refuse_given(&["fileMode"], "only a secret volume can have a fileMode");
     let persistent = volumes::read(&field.get("persistent"));
     let image = field.get("image").filled_text();
@@ -125,6 +130,7 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
         let why = "an image volume can have only containerPath, image and mode";
         field.refuse_given(&["hostPath", "persistent", "external"], why);
     }
+
     let is_bind_mount =
         persistent.is_none() && !field.get("external").is_given() && !field.get("image").is_given();
     let host_path = if is_bind_mount {
@@ -132,6 +138,7 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
     } else {
         None
     };
+
     let mode = required("mode", "RW or RO").word(&[("RW", VolumeMode::Rw), ("RO", VolumeMode::Ro)]);
     let volume = Volume {
         container_path: container_path?,

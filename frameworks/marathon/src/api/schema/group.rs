@@ -81,6 +81,7 @@ fn read(field: &Field<'_>, id: PathId, cluster: &Cluster) -> GroupDefinition {
     if enforce_role == Some(true) && id.parent().is_none_or(|parent| !parent.is_root()) {
         field.refuse_at("/enforceRole", "only a top-level group can set this");
     }
+
     let app = |item: &Field<'_>| {
         let app = definition(&item.as_app(), &id, cluster);
         if !app.id.is_root() && app.id.parent().as_ref() != Some(&id) {

@@ -36,6 +36,7 @@ fn read_interface(item: &Field<'_>, cluster: &Cluster) -> Network {
     if let Some(address) = &address {
         check_ipv4(&item.get("ipAddress"), address);
     }
+
     let kinds = [("dhcp", false), ("static", true)];
     let is_static = value(item, "bootproto").and_then(|_| item.get("bootproto").word(&kinds));
     match (is_static, &address) {
@@ -45,6 +46,7 @@ fn read_interface(item: &Field<'_>, cluster: &Cluster) -> Network {
         }
         _ => {}
     }
+
     let name = name.or_else(|| cluster.default_network.clone());
     if let (Some(name), Some(networks)) = (&name, &cluster.networks) {
         for key in ["netmask", "gateway"] {
@@ -54,6 +56,7 @@ fn read_interface(item: &Field<'_>, cluster: &Cluster) -> Network {
             }
         }
     }
+
     let labels = [(INTERFACE_NAME, value(item, "interfaceName")), (IP_ADDRESS, address)];
     let labels = labels.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?)));
     Network { mode: NetworkMode::Container, name, labels: labels.collect::<BTreeMap<_, _>>() }

@@ -77,6 +77,7 @@ impl KnownNetworks {
                 network.name
             )
         };
+
         let held = self.view.held_addresses.range(key(requested.start())..=key(requested.end()));
         for ((_, address), holder) in held.filter(|((_, address), _)| is_new(address)) {
             let Some(instance) = self.view.instances.get(&**holder) else { continue };
@@ -85,6 +86,7 @@ impl KnownNetworks {
                 return Err(conflict(address, &owner, &instance.record.agent.host));
             }
         }
+
         // Addresses that agents report as chosen, but that no instance of this scheduler holds.
         for agent in &network.agents {
             let chosen = agent.chosen.iter().filter_map(|address| address.parse::<Ipv4Addr>().ok());

@@ -178,9 +178,11 @@ fn old_network(
         User,
         None,
     }
+
     if address.is_given() && address.expect_object() {
         check_address(app, address);
     }
+
     let words = [("HOST", Old::Host), ("BRIDGE", Old::Bridge), ("USER", Old::User), ("NONE", Old::None)];
     let (mode, name) = (docker_network.word(&words), name(&address.get("networkName"), cluster));
     let network = |mode, name| Network { mode, name, labels: address.get("labels").map() };

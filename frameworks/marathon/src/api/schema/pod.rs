@@ -58,10 +58,12 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
     let (scheduling, scaling) = (object(pod, "scheduling"), object(pod, "scaling"));
     let (backoff, placement) = (object(&scheduling, "backoff"), object(&scheduling, "placement"));
     let id = id(pod, &PathId::root());
+
     let mut networks = network::of_pod(pod, &cluster.seen_by(&id));
     let implied = if networks.is_empty() { network::implied(&id, cluster) } else { None };
     let is_network_implied = implied.is_some();
     networks.extend(implied);
+
     let (parts, health_checks) = parts(pod, &PodContext { networks: &networks, is_network_implied });
     let (total, default) = (parts.total(), Spec::default());
     let mut spec = Spec {
@@ -91,10 +93,12 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
     super::pins::read(pod, &mut spec);
     spec.upgrade_strategy = upgrade_strategy(&scheduling.get("upgrade"), &spec);
     spec.unreachable_strategy = unreachable_strategy(&scheduling.get("unreachableStrategy"), &spec);
+
     // Read only to refuse other kinds.
     scaling.get("kind").word(&[("fixed", ())]);
     let count = scaling.get("instances");
     let instances = instances(pod, &count, &mut spec.labels);
+
     check_length(&pod.get("id"), &id, &spec);
     let is_total_too_large =
         [spec.cpus, spec.mem, spec.disk].iter().any(|sum| Milli::from_f64(sum.as_f64()).is_none());
@@ -103,6 +107,7 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
     }
     rules::check_labels(pod, &spec);
     rules::check_roles(pod, &placement.get("acceptedResourceRoles"), &id, &spec, cluster);
+
     let fields = volumes::Fields {
         volumes: pod.below("/volumes"),
         upgrade: scheduling.below("/upgrade"),
@@ -112,6 +117,7 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
     volumes::check_resident(pod, &fields, id.as_str().len(), &spec, instances);
     scheduling::ExternalVolume::check_paths(pod, id.as_str());
     pod.refuse_given(&["linuxInfo"], "linuxInfo is not supported yet");
+
     let definition = Definition { id, spec, instances };
     network::check_known(pod, &count, &definition, cluster);
     definition

@@ -54,6 +54,7 @@ pub(super) fn read(field: &Field<'_>, context: &PodContext<'_>) -> PodContainer 
         labels: field.get("labels").map(),
         lifecycle: read_lifecycle(&field.get("lifecycle")),
     };
+
     // A container named like a UUID would have task ids that look like those of an app.
     if container.name.parse::<Uuid>().is_ok() {
         name_field.refuse("must not be a UUID");
@@ -62,6 +63,7 @@ pub(super) fn read(field: &Field<'_>, context: &PodContext<'_>) -> PodContainer 
         field.refuse("a container needs a command (exec) or an image that has one");
     }
     rules::check_aliases(field, &container.labels);
+
     field.refuse_given(&["linuxInfo"], "linuxInfo is not supported yet");
     field.refuse_given(&["tty"], "terminals are not supported yet");
     if field.get("check").is_given() {
@@ -154,6 +156,7 @@ fn endpoint(field: &Field<'_>, context: &PodContext<'_>) -> Endpoint {
         labels: field.get("labels").map(),
         network_names: field.get("networkNames").texts().unwrap_or_default(),
     };
+
     if on_host && endpoint.container_port.is_some() {
         field.refuse_at("/containerPort", "is not allowed when using host-mode networking");
     } else if has_address && endpoint.container_port.is_none() {
@@ -163,6 +166,7 @@ fn endpoint(field: &Field<'_>, context: &PodContext<'_>) -> Endpoint {
             .get("containerPort")
             .ignore("has no effect in the host's network, the default for a pod without networks");
     }
+
     let protocols: BTreeSet<&String> = endpoint.protocol.iter().collect();
     if protocols.len() < endpoint.protocol.len() {
         field.refuse_at("/protocol", "Duplicate protocols within the same endpoint are not allowed");
@@ -196,16 +200,19 @@ pub(super) fn read_check(item: &Field<'_>, container: &PodContainer, first_port:
         field.refuse("Only one of http, tcp, or command may be specified");
         return None;
     }
+
     let mut check = HealthCheck { container: Some(container.name.clone()), ..checks::timing(field) };
     if check.timeout_seconds >= check.interval_seconds {
         let rule = format!("got {}, expected less than {}", check.timeout_seconds, check.interval_seconds);
         field.below("/timeoutSeconds").refuse_because(&rule, "this is intervalSeconds");
     }
+
     if exec.is_given() {
         check.protocol = HealthProtocol::Command;
         check.command = read_command(&exec.get("command")).map(Into::into);
         return Some(check);
     }
+
     let schemes = [("HTTP", HealthProtocol::MesosHttp), ("HTTPS", HealthProtocol::MesosHttps)];
     check.protocol = if http.is_given() {
         http.get("scheme").word(&schemes).unwrap_or(HealthProtocol::MesosHttp)
@@ -213,6 +220,7 @@ pub(super) fn read_check(item: &Field<'_>, container: &PodContainer, first_port:
         HealthProtocol::MesosTcp
     };
     check.path = http.get("path").filled_text();
+
     let endpoint = if http.is_given() { http.get("endpoint") } else { tcp.get("endpoint") };
     let endpoint_name = endpoint.required("the name of an endpoint is needed").text()?;
     let Some(index) = container.endpoints.iter().position(|endpoint| endpoint.name == endpoint_name) else {

@@ -56,6 +56,7 @@ pub(super) fn definitions(app: &Field<'_>) -> Vec<PortDefinition> {
             vec![PortDefinition { name: Some("default".to_owned()), ..PortDefinition::default() }]
         }
     };
+
     check_names(&field, definitions.iter().filter_map(|definition| definition.name.as_ref()));
     let mut seen = BTreeSet::new();
     if definitions.iter().any(|definition| definition.port > 0 && !seen.insert(definition.port)) {
@@ -114,6 +115,7 @@ pub(super) fn mappings(app: &Field<'_>, networks: &[Network]) -> Vec<PortMapping
     if !discovered.is_empty() && !field.items().is_empty() {
         field.refuse("container.portMappings and ipAddress.discovery.ports must not both be set");
     }
+
     let mut mappings: Vec<PortMapping> = match field.list_of_objects() {
         Some(items) => items.iter().map(mapping).collect(),
         None if !discovered.is_empty() => discovered.iter().map(discovered_port).collect(),
@@ -124,6 +126,7 @@ pub(super) fn mappings(app: &Field<'_>, networks: &[Network]) -> Vec<PortMapping
     if networks.iter().any(|network| network.mode == NetworkMode::Bridge) {
         mappings.iter_mut().for_each(|mapping| mapping.host_port = mapping.host_port.or(Some(0)));
     }
+
     check_names(&field, mappings.iter().filter_map(|mapping| mapping.name.as_ref()));
     check_host_ports(&field, &mappings);
     check_networks(&field, &mappings, networks);

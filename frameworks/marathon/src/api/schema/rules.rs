@@ -133,6 +133,7 @@ pub(super) fn check_roles(app: &Field<'_>, field: &Field<'_>, id: &PathId, spec:
         }
         return;
     }
+
     let group = id.top();
     let mut allowed = vec![cluster.role.as_str()];
     // A group's role is its path without the leading slash.
@@ -145,6 +146,7 @@ pub(super) fn check_roles(app: &Field<'_>, field: &Field<'_>, id: &PathId, spec:
         let why = format!("the role of the scheduler is {} (--mesos_role)", cluster.role);
         app.below("/role").refuse_because(&rule, &why);
     }
+
     let Some(accepted) = &spec.accepted_resource_roles else { return };
     // An app without a role may get that of its group.
     let app_roles = spec.role.as_ref().map_or(allowed, |role| vec![role.as_str()]);

@@ -23,6 +23,7 @@ pub(super) fn read(field: &Field<'_>) -> Option<PersistentVolume> {
         profile_name: field.get("profileName").filled_text(),
         constraints: field.get("constraints").items().iter().filter_map(read_constraint).collect(),
     };
+
     if volume.size == 0 {
         size.refuse("got 0, expected more than 0");
     }
@@ -86,6 +87,7 @@ pub(super) fn check_resident(
     if !spec.is_resident() {
         return;
     }
+
     let kind = if spec.is_pod() { "pod" } else { "app" };
     let mut names = BTreeSet::new();
     if !spec.persistent_volumes().all(|(name, _)| names.insert(name)) {
@@ -96,6 +98,7 @@ pub(super) fn check_resident(
             .volumes
             .refuse(&format!("the name of a persistent volume is too long, together with the {kind}'s id"));
     }
+
     let over_capacity = spec.upgrade_strategy.maximum_over_capacity;
     if over_capacity != Share::NONE {
         let rule = format!("got {:?}, expected 0.0", over_capacity.as_f64());
@@ -108,6 +111,7 @@ pub(super) fn check_resident(
         let subject = if spec.is_pod() { "pods with persistent volumes" } else { "resident tasks" };
         app.refuse(&format!("unreachableStrategy must be disabled for {subject}"));
     }
+
     if spec.accepted_resource_roles.iter().flatten().any(|role| role != "*") {
         fields
             .accepted_roles
