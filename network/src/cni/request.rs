@@ -24,15 +24,19 @@ pub(super) fn requests(
     let mappings = ports.iter().map(|port| {
         json!({"hostPort": port.host_port, "containerPort": port.container_port, "protocol": port.protocol.as_str()})
     });
-    let capability_args = [(PORT_MAPPINGS, mappings.collect()), (IPS, json!(addresses))];
+    let capability_args: [(&str, Value); 2] = [(PORT_MAPPINGS, mappings.collect()), (IPS, json!(addresses))];
 
-    let request = |plugin: &Value| {
+    let mut requests = Vec::new();
+    for plugin in &network.plugins {
         let mut request = base(network, version, plugin);
+
         // A plugin gets only the non-empty arguments for which it declares the capability.
-        let is_wanted = |(name, value): &&(&str, Value)| *value != json!([]) && has_capability(plugin, name);
-        let runtime_config =
-            capability_args.iter().filter(is_wanted).map(|(name, value)| ((*name).to_owned(), value.clone()));
-        let runtime_config: Map<String, Value> = runtime_config.collect();
+        let mut runtime_config = Map::new();
+        for (name, value) in &capability_args {
+            if *value != json!([]) && has_capability(plugin, name) {
+                runtime_config.insert((*name).to_owned(), value.clone());
+            }
+        }
         if !runtime_config.is_empty() {
             request["runtimeConfig"] = Value::Object(runtime_config);
         }
@@ -43,9 +47,9 @@ pub(super) fn requests(
         if !addresses.is_empty() && !any_has_capability(network, IPS) {
             as_object(&mut args["cni"])[IPS] = json!(addresses);
         }
-        request
-    };
-    network.plugins.iter().map(request).collect()
+        requests.push(request);
+    }
+    requests
 }
 
 /// The part of a plugin's configuration that all commands have.
