@@ -118,26 +118,24 @@ impl ResolvConf {
         deadline: Instant,
         failures: &mut BTreeSet<String>,
     ) -> Option<Message> {
-        let mut usable = None;
-        self.servers.retain(|server| {
-            if usable.is_some() {
-                return true;
-            }
-
-            let (has_responded, why) = match exchange(*server, name, kind, deadline) {
-                Ok(response) => match response.metadata.response_code {
-                    ResponseCode::NoError | ResponseCode::NXDomain => {
-                        usable = Some(response);
-                        return true;
+        let mut index = 0;
+        while let Some(&server) = self.servers.get(index) {
+            match exchange(server, name, kind, deadline) {
+                Ok(response) => {
+                    let code = response.metadata.response_code;
+                    if matches!(code, ResponseCode::NoError | ResponseCode::NXDomain) {
+                        return Some(response);
                     }
-                    code => (true, code.to_string()),
-                },
-                Err(error) => (false, error.to_string()),
-            };
-            failures.insert(format!("{}: {why}", server.ip()));
-            has_responded
-        });
-        usable
+                    failures.insert(format!("{}: {code}", server.ip()));
+                    index += 1;
+                }
+                Err(error) => {
+                    failures.insert(format!("{}: {error}", server.ip()));
+                    self.servers.remove(index);
+                }
+            }
+        }
+        None
     }
 }
 
