@@ -148,7 +148,8 @@ fn obstacles(
     }
 
     let device = address.and_then(device_with).unwrap_or_default();
-    let obstacle = |chain: &Chain| {
+    let mut obstacles = Vec::new();
+    for chain in &read_chains(Hook::Input) {
         let mut blocked = Vec::new();
         for ports in needed {
             let outcome = predict(chain, &sample_packet(ports, address, &device));
@@ -156,25 +157,36 @@ fn obstacles(
                 blocked.push((*ports, outcome));
             }
         }
-        let (first, _) = blocked.first()?;
+        obstacles.extend(explain_blocked(chain, &blocked, address));
+    }
+    obstacles
+}
 
-        let command =
-            |(ports, outcome): &(NeededPorts, Outcome)| opening_command(chain, ports, *outcome, address);
-        let commands: Vec<String> = blocked.iter().take(MAX_COMMANDS).map(command).collect();
-        let cause = format!(
-            "{} drops packets of the cluster's hosts to port {}/{}, so {}",
-            describe(chain),
-            first.range('-'),
-            first.protocol.as_str(),
-            first.effect
-        );
-        let ports = blocked
-            .iter()
-            .map(|(ports, outcome)| (format!("{}/{}", ports.first, ports.protocol.as_str()), *outcome))
-            .collect();
-        Some(Obstacle { cause, ports, command: commands.join("; "), program: chain.program() })
-    };
-    read_chains(Hook::Input).iter().filter_map(obstacle).collect()
+/// Describes the ports that a chain blocks, with the commands that open them; `None` if it blocks none.
+fn explain_blocked(
+    chain: &Chain,
+    blocked: &[(NeededPorts, Outcome)],
+    address: Option<Ipv4Addr>,
+) -> Option<Obstacle> {
+    let (first, _) = blocked.first()?;
+
+    let mut commands = Vec::new();
+    for (ports, outcome) in blocked.iter().take(MAX_COMMANDS) {
+        commands.push(opening_command(chain, ports, *outcome, address));
+    }
+
+    let cause = format!(
+        "{} drops packets of the cluster's hosts to port {}/{}, so {}",
+        describe(chain),
+        first.range('-'),
+        first.protocol.as_str(),
+        first.effect
+    );
+    let ports = blocked
+        .iter()
+        .map(|(ports, outcome)| (format!("{}/{}", ports.first, ports.protocol.as_str()), *outcome))
+        .collect();
+    Some(Obstacle { cause, ports, command: commands.join("; "), program: chain.program() })
 }
 
 /// The name of the interface that has an address; `None` for a loopback address.
