@@ -112,30 +112,10 @@ impl Comparison<'_> {
 
     /// A packet for each port range in the rules, and for each kind of peer that they tell apart.
     fn samples(&self) -> Vec<NeededPorts> {
-        let conditions = |field| {
-            self.decisions
-                .iter()
-                .flat_map(|decision| &decision.conditions)
-                .filter(move |condition| condition.field == field)
-        };
-
-        let mut ranges = BTreeSet::from([OTHER_PORTS]);
-        for (first, last) in conditions(Field::Port).flat_map(|condition| &condition.ranges) {
-            ranges.extend(u16::try_from(*first).ok().zip(u16::try_from(*last).ok()));
-        }
-
-        let mut kinds = BTreeSet::new();
-        let mut peers: Vec<Ipv4Addr> = self.settings.peers.keys().copied().collect();
-        peers.retain(|peer| {
-            let interface_rules = self.decisions.iter().filter(|decision| {
-                decision.conditions.iter().any(|condition| condition.field == self.directed(Field::Interface))
-            });
-            let packet = [(self.directed(Field::Source4), u128::from(peer.to_bits()))];
-            kinds.insert(interface_rules.map(|decision| decision.matches(&packet)).collect::<Vec<_>>())
-        });
+        let peers = self.distinct_peers();
 
         let mut samples = Vec::new();
-        for (first, last) in ranges.into_iter().take(MAX_RANGES) {
+        for (first, last) in self.port_ranges().into_iter().take(MAX_RANGES) {
             for protocol in [Protocol::Tcp, Protocol::Udp] {
                 if first != last || !self.is_exempt(first) {
                     samples.extend(peers.iter().map(|peer| NeededPorts {
@@ -149,6 +129,39 @@ impl Comparison<'_> {
             }
         }
         samples
+    }
+
+    /// The port ranges that the rules name, and one that stands for all other ports.
+    fn port_ranges(&self) -> BTreeSet<(u16, u16)> {
+        let mut ranges = BTreeSet::from([OTHER_PORTS]);
+        let conditions = self.decisions.iter().flat_map(|decision| &decision.conditions);
+        for condition in conditions.filter(|condition| condition.field == Field::Port) {
+            for (first, last) in &condition.ranges {
+                ranges.extend(u16::try_from(*first).ok().zip(u16::try_from(*last).ok()));
+            }
+        }
+        ranges
+    }
+
+    /// The first peer of each group that the rules with an interface condition treat alike.
+    fn distinct_peers(&self) -> Vec<Ipv4Addr> {
+        let interface = self.directed(Field::Interface);
+        let interface_rules: Vec<&Decision> = self
+            .decisions
+            .iter()
+            .filter(|decision| decision.conditions.iter().any(|condition| condition.field == interface))
+            .collect();
+
+        let mut seen = BTreeSet::new();
+        let mut peers = Vec::new();
+        for peer in self.settings.peers.keys() {
+            let packet = [(self.directed(Field::Source4), u128::from(peer.to_bits()))];
+            let matches: Vec<_> = interface_rules.iter().map(|decision| decision.matches(&packet)).collect();
+            if seen.insert(matches) {
+                peers.push(*peer);
+            }
+        }
+        peers
     }
 
     fn is_exempt(&self, port: u16) -> bool {
