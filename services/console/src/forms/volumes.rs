@@ -46,8 +46,14 @@ const HOST_MOUNTS: Mounts = Mounts { list: "volumes", source: "host", field: |vo
 struct Positions {
     named: Vec<usize>,
     host: Vec<usize>,
+    persistent: Vec<PersistentPosition>,
+}
+
+/// The positions of the entries of one persistent volume.
+struct PersistentPosition {
+    volume: usize,
     /// Marathon: a second entry, with the volume's name as its `hostPath`, mounts it outside the sandbox.
-    persistent: Vec<(usize, Option<usize>)>,
+    mount: Option<usize>,
 }
 
 impl Positions {
@@ -57,7 +63,7 @@ impl Positions {
         for (index, volume) in volumes.iter().enumerate() {
             if let Some(name) = volume.persistent_name() {
                 let mount = volumes.iter().position(|other| other.host_path == name.into());
-                positions.persistent.push((index, mount));
+                positions.persistent.push(PersistentPosition { volume: index, mount });
             } else if volume.external.get().is_some() {
                 positions.named.push(index);
             } else if !volume.secret.is_set() && !volume.image.is_set() {
@@ -65,27 +71,37 @@ impl Positions {
             }
         }
         // The entry that mounts a persistent volume looks like a host directory, but belongs to that volume's row.
-        positions.host.retain(|index| positions.persistent.iter().all(|(_, mount)| *mount != Some(*index)));
+        positions.host.retain(|index| positions.persistent.iter().all(|row| row.mount != Some(*index)));
         positions
     }
 }
 
 pub fn read(volumes: &[Volume], values: &mut Values) {
     let positions = Positions::of(volumes);
-    for (mounts, positions) in [(NAMED_MOUNTS, &positions.named), (HOST_MOUNTS, &positions.host)] {
-        for (row, at) in positions.iter().enumerate() {
-            let mut volume = volumes[*at].clone();
-            let input = |name: &str| format!("{}.{row}.{name}", mounts.list);
-            values.set(input(mounts.source), (mounts.field)(&mut volume).text());
-            values.set(input("inside"), volume.container_path.text());
-            values.set(input("mode"), volume.mode.text());
-        }
+    read_mounts(volumes, &NAMED_MOUNTS, &positions.named, values);
+    read_mounts(volumes, &HOST_MOUNTS, &positions.host, values);
+    read_persistent(volumes, &positions.persistent, values);
+}
+
+fn read_mounts(volumes: &[Volume], mounts: &Mounts, positions: &[usize], values: &mut Values) {
+    for (row, at) in positions.iter().enumerate() {
+        // The volume is cloned because `Mounts::field` needs mutable access.
+        let mut volume = volumes[*at].clone();
+        let input = |name: &str| format!("{}.{row}.{name}", mounts.list);
+        values.set(input(mounts.source), (mounts.field)(&mut volume).text());
+        values.set(input("inside"), volume.container_path.text());
+        values.set(input("mode"), volume.mode.text());
     }
-    for (row, (at, mount)) in positions.persistent.into_iter().enumerate() {
-        let inside = mount.map(|at| volumes[at].container_path.text());
-        values.set(format!("persistent.{row}.name"), volumes[at].container_path.text());
+}
+
+fn read_persistent(volumes: &[Volume], positions: &[PersistentPosition], values: &mut Values) {
+    for (row, position) in positions.iter().enumerate() {
+        let volume = &volumes[position.volume];
+        let inside = position.mount.map(|at| volumes[at].container_path.text());
+        let size = volume.persistent.get().map(|persistent| persistent.size.text());
+
+        values.set(format!("persistent.{row}.name"), volume.container_path.text());
         values.set(format!("persistent.{row}.inside"), inside.unwrap_or_default());
-        let size = volumes[at].persistent.get().map(|persistent| persistent.size.text());
         values.set(format!("persistent.{row}.size"), size.unwrap_or_default());
     }
 }
@@ -123,7 +139,7 @@ impl Entries<'_> {
     fn write_persistent(
         &mut self,
         typed: &Typed<'_>,
-        positions: &[(usize, Option<usize>)],
+        positions: &[PersistentPosition],
     ) -> Result<(), String> {
         const NAMES: [&str; 3] = ["name", "inside", "size"];
         if !typed.is_changed("persistent", NAMES) {
@@ -131,8 +147,11 @@ impl Entries<'_> {
         }
 
         // Clear the section's entries, then restore those whose rows were submitted.
-        for (volume, mount) in positions {
-            mount.iter().chain([volume]).for_each(|at| self.new[*at] = None);
+        for position in positions {
+            self.new[position.volume] = None;
+            if let Some(mount) = position.mount {
+                self.new[mount] = None;
+            }
         }
 
         for item in typed.items("persistent", NAMES) {
@@ -144,11 +163,11 @@ impl Entries<'_> {
                 size.parse().map_err(|_| format!("the size of {name} must be a whole number of MiB"))?;
 
             let existing = positions.get(item.at);
-            let volume = self.keep(existing.map(|(volume, _)| *volume));
+            let volume = self.keep(existing.map(|position| position.volume));
             volume.container_path = name.into();
             volume.persistent.edit().size = size.into();
             if !inside.is_empty() {
-                let mount = self.keep(existing.and_then(|(_, mount)| *mount));
+                let mount = self.keep(existing.and_then(|position| position.mount));
                 mount.container_path = inside.into();
                 mount.host_path = name.into();
             }
