@@ -311,36 +311,59 @@ impl Directory {
     /// `tasks.NAME` yields the addresses of the instances instead of the service's.
     pub(super) fn resolve(&self, member: &Member, name: &str) -> Option<Vec<Ipv4Addr>> {
         let visible = self.visible_to(member);
-        let find = |name: &str, lists_instances: bool| {
-            // Lower is better: the container's own stack wins, and then a running instance.
-            let distance = |service: &Visible<'_>| {
-                let matching = service
-                    .instances
-                    .iter()
-                    .filter(|(instance, _)| instance.names.iter().any(|alias| alias == name));
-                matching
-                    .map(|(instance, _)| {
-                        (instance.stack != member.stack, status(instance) == EndpointStatus::Down)
-                    })
-                    .min()
-            };
-            let nearest = visible.iter().filter_map(distance).min()?;
-
-            let mut addresses = Vec::new();
-            for service in visible.iter().filter(|service| distance(service) == Some(nearest)) {
-                let serving = serving(&service.instances);
-                let deciding = if serving.is_empty() { &service.instances } else { &serving };
-                if lists_instances || deciding.iter().any(|(instance, _)| instance.is_round_robin) {
-                    addresses.extend(serving.iter().map(|(_, address)| *address));
-                } else {
-                    addresses.push(service.named.unwrap_or(service.address));
-                }
-            }
-            Some(addresses)
-        };
-
-        find(name, false).or_else(|| find(name.strip_prefix("tasks.")?, true))
+        find_addresses(&visible, member, name, Lookup::Service)
+            .or_else(|| find_addresses(&visible, member, name.strip_prefix("tasks.")?, Lookup::Instances))
     }
+}
+
+/// Whose addresses a query asks for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Lookup {
+    Service,
+    Instances,
+}
+
+/// Ranks the services that share a name. Lower is better: the container's own stack wins, and then a running instance.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Distance {
+    is_in_other_stack: bool,
+    is_down: bool,
+}
+
+/// The distance of a service's nearest instance with this name; `None` if no instance has it.
+fn distance(service: &Visible<'_>, member: &Member, name: &str) -> Option<Distance> {
+    service
+        .instances
+        .iter()
+        .map(|(instance, _)| *instance)
+        .filter(|instance| instance.names.iter().any(|alias| alias == name))
+        .map(|instance| Distance {
+            is_in_other_stack: instance.stack != member.stack,
+            is_down: status(instance) == EndpointStatus::Down,
+        })
+        .min()
+}
+
+/// The addresses of the nearest services with this name; `None` if no service has it.
+fn find_addresses(
+    visible: &[Visible<'_>],
+    member: &Member,
+    name: &str,
+    lookup: Lookup,
+) -> Option<Vec<Ipv4Addr>> {
+    let nearest = visible.iter().filter_map(|service| distance(service, member, name)).min()?;
+
+    let mut addresses = Vec::new();
+    for service in visible.iter().filter(|service| distance(service, member, name) == Some(nearest)) {
+        let serving = serving(&service.instances);
+        let deciding = if serving.is_empty() { &service.instances } else { &serving };
+        if lookup == Lookup::Instances || deciding.iter().any(|(instance, _)| instance.is_round_robin) {
+            addresses.extend(serving.iter().map(|(_, address)| *address));
+        } else {
+            addresses.push(service.named.unwrap_or(service.address));
+        }
+    }
+    Some(addresses)
 }
 
 #[cfg(test)]
