@@ -52,7 +52,8 @@ fn changed(typed: &Typed<'_>) -> Result<Option<Vec<SecretUse>>, String> {
     }
 
     let mut targets = BTreeSet::new();
-    let uses = items.iter().map(|item| {
+    let mut uses = Vec::new();
+    for item in &items {
         let chosen = typed.text(&format!("secrets.{}.kind", item.at));
         let kind = [FILE, PULL_CONFIG].into_iter().find(|kind| *kind == chosen).unwrap_or(VARIABLE);
         let source = item.texts[0];
@@ -71,9 +72,9 @@ fn changed(typed: &Typed<'_>) -> Result<Option<Vec<SecretUse>>, String> {
             PULL_CONFIG => SecretTarget::PullConfig,
             _ => SecretTarget::Variable(target.to_owned()),
         };
-        Ok(SecretUse { source: source.to_owned(), target })
-    });
-    uses.collect::<Result<_, _>>().map(Some)
+        uses.push(SecretUse { source: source.to_owned(), target });
+    }
+    Ok(Some(uses))
 }
 
 /// The references `{"secret": NAME}` of an app, each with the name of its entry in `secrets`.
