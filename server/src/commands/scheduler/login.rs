@@ -32,26 +32,24 @@ pub fn client(flags: &Flags) -> Result<(HttpClient, Option<String>), CommandErro
     let secret_flag = &login_flags.mesos_authentication_secret;
     let principal = login_flags.mesos_authentication_principal.non_empty().map(str::to_owned);
 
-    let login = match (secret_file.path(), secret_flag.non_empty()) {
-        (None, None) => {
-            let login = Connection::new(flags).credential()?;
-            if login_flags.mesos_authentication.get()? && login.is_none() && token_file.non_empty().is_none()
-            {
-                let why = "there is no secret to authenticate with; give --mesos_authentication_principal and \
-                           --mesos_authentication_secret_file";
-                return Err(login_flags.mesos_authentication.invalid_value("true", why).into());
-            }
-            let principal = login.map(|login| login.principal().to_owned()).or(principal);
-            return Ok((Connection::new(flags).http()?, principal));
+    let secret_path = secret_file.path();
+    let secret = secret_flag.non_empty();
+    if secret_path.is_none() && secret.is_none() {
+        let login = Connection::new(flags).credential()?;
+        if login_flags.mesos_authentication.get()? && login.is_none() && token_file.non_empty().is_none() {
+            let why = "there is no secret to authenticate with; give --mesos_authentication_principal and \
+                       --mesos_authentication_secret_file";
+            return Err(login_flags.mesos_authentication.invalid_value("true", why).into());
         }
-        (Some(_), Some(_)) => {
-            return Err(usage(
-                "give --mesos_authentication_secret_file or --mesos_authentication_secret, not both",
-            ));
-        }
-        login => login,
-    };
+        let principal = login.map(|login| login.principal().to_owned()).or(principal);
+        return Ok((Connection::new(flags).http()?, principal));
+    }
 
+    if secret_path.is_some() && secret.is_some() {
+        return Err(usage(
+            "give --mesos_authentication_secret_file or --mesos_authentication_secret, not both",
+        ));
+    }
     if credential.non_empty().or(token_file.non_empty()).is_some() {
         return Err(usage(
             "give only one of --credential, --token_file, and --mesos_authentication_principal with a secret",
@@ -61,11 +59,9 @@ pub fn client(flags: &Flags) -> Result<(HttpClient, Option<String>), CommandErro
         return Err(usage("a secret for the master needs --mesos_authentication_principal, too"));
     };
 
-    let header = match login {
-        (Some(path), _) => {
-            AuthHeader::of_secret(secret_file.name(), path, principal.clone()).map_err(failed)?
-        }
-        (None, secret) => {
+    let header = match secret_path {
+        Some(path) => AuthHeader::of_secret(secret_file.name(), path, principal.clone()).map_err(failed)?,
+        None => {
             let refused = |why: String| secret_flag.invalid_value("…", why);
             let login = Credential::new(&principal, secret.unwrap_or_default()).map_err(refused)?;
             AuthHeader::fixed(&login)
