@@ -70,41 +70,40 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
     );
 
     let found = agent.and_then(|found| found.agents.into_iter().next().ok_or_else(unknown));
-    match found.and_then(|agent| Ok((agent, tasks?))) {
-        Ok((agent, tasks)) => {
-            let frame =
-                Frame::load(&request, NavItem::Agents, &agent.hostname, format!("GET {agent_path}")).await;
+    let (agent, tasks) = match (found, tasks) {
+        (Ok(agent), Ok(tasks)) => (agent, tasks),
+        (Err(why), _) | (_, Err(why)) => return error_page(&request, NavItem::Agents, "agent", &why),
+    };
 
-            // Older masters and agents have no such lists.
-            let volumes = volumes.unwrap_or_default().volumes;
-            let reserved = reserved.unwrap_or_default();
-            let mut agent_page = AgentPage {
-                reserved,
-                volumes,
-                ..AgentPage::new(frame, agent, &tasks, containers, time::now())
-            };
+    let frame = Frame::load(&request, NavItem::Agents, &agent.hostname, format!("GET {agent_path}")).await;
+    // Older masters and agents have no such lists.
+    let volumes = volumes.unwrap_or_default().volumes;
+    let reserved = reserved.unwrap_or_default();
+    let mut agent_page =
+        AgentPage { reserved, volumes, ..AgentPage::new(frame, agent, &tasks, containers, time::now()) };
 
-            let names = names.unwrap_or_default();
-            for row in &mut agent_page.tasks {
-                if let Some(name) = names.get(&row.id) {
-                    row.name = name;
-                }
-            }
-
-            if agent_page.maintenance == "moving" {
-                let path = format!("/v2/agents/{}/moves", encode(&id));
-                match async { request.marathon()?.get::<AgentMoves>(&path).await }.await {
-                    Ok(moves) => agent_page.moves = moves.instances,
-                    Err(why) => {
-                        agent_page.frame.add_missing("The instances to move can't be shown", &why);
-                    }
-                }
-            }
-
-            page(StatusCode::OK, &agent_page)
+    let names = names.unwrap_or_default();
+    for row in &mut agent_page.tasks {
+        if let Some(name) = names.get(&row.id) {
+            row.name = name;
         }
-        Err(why) => error_page(&request, NavItem::Agents, "agent", &why),
     }
+
+    if agent_page.maintenance == "moving" {
+        match fetch_moves(&request, &id).await {
+            Ok(moves) => agent_page.moves = moves.instances,
+            Err(why) => {
+                agent_page.frame.add_missing("The instances to move can't be shown", &why);
+            }
+        }
+    }
+
+    page(StatusCode::OK, &agent_page)
+}
+
+async fn fetch_moves(request: &PageRequest, agent_id: &str) -> Result<AgentMoves, RequestError> {
+    let path = format!("/v2/agents/{}/moves", encode(agent_id));
+    request.marathon()?.get::<AgentMoves>(&path).await
 }
 
 /// Releases a reservation or destroys a volume. The master checks the user's permission.
