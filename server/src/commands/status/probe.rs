@@ -189,22 +189,27 @@ async fn probe(handle: Handle, server: IpAddr, component: Component, path: &'sta
         let path = if is_server { LOCAL_PROBLEMS_PATH } else { PROBLEMS_PATH };
         let listing = fetch_json(handle.client(), &address, path).await.and_then(|body| {
             probe.version = body["version"].as_str().map(str::to_owned);
-            let peer = format!("that of the server {}", handle.address());
-            let skew =
-                body["time"].as_u64().and_then(|time| Problem::clock_skew(time, authority::now(), &peer));
-            let mut listing = parse_listing(body)?;
-            // The server's agent may have reported it already.
-            if let Listing::Listed(problems) = &mut listing
-                && let Some(skew) = skew
-                && problems.iter().all(|problem| problem.kind != skew.kind)
-            {
-                problems.push(skew);
-            }
-            Ok(listing)
+            listing_with_clock_skew(body, handle.address())
         });
         probe.listing = listing.unwrap_or_else(|error| Listing::Failed(format!("{error:#}")));
     }
     probe
+}
+
+/// Parses a component's problems, and adds one if its clock differs from that of this server.
+fn listing_with_clock_skew(body: Value, this_server: IpAddr) -> anyhow::Result<Listing> {
+    let peer = format!("that of the server {this_server}");
+    let skew = body["time"].as_u64().and_then(|time| Problem::clock_skew(time, authority::now(), &peer));
+
+    let mut listing = parse_listing(body)?;
+    // The server's agent may have reported the skew already.
+    if let Listing::Listed(problems) = &mut listing
+        && let Some(skew) = skew
+        && problems.iter().all(|problem| problem.kind != skew.kind)
+    {
+        problems.push(skew);
+    }
+    Ok(listing)
 }
 
 /// Fetches JSON. Returns `Value::Null` if the server's version lacks the route.
