@@ -25,28 +25,21 @@ async fn change_apps(request: &PageRequest, stack: &str, action: &str) -> Result
         let change = match action {
             "restart" if app.tasks.is_empty() => continue,
             "restart" => {
-                marathon
-                    .change(
-                        Method::POST,
-                        &format!("{}/restart?force=true&awaitPorts=true", api_path(&app.id)),
-                        None,
-                    )
-                    .await?;
+                let path = format!("{}/restart?force=true&awaitPorts=true", api_path(&app.id));
+                marathon.change(Method::POST, &path, None).await?;
                 continue;
             }
             "stop" => stop_change(&app),
             "start" => start_change(&app),
             _ => return Err(super::unknown_action()),
         };
+        let Some(mut change) = change else { continue };
 
-        if let Some(change) = change {
-            let path = if app.pod.is_some() { pod_path(&app.id) } else { api_path(&app.id) };
-            let change =
-                if app.pod.is_some() { change_pod(marathon.get(&path).await?, &change) } else { change };
-            marathon
-                .change(Method::PUT, &format!("{path}?force=true&awaitPorts=true"), Some(&change))
-                .await?;
+        let path = if app.pod.is_some() { pod_path(&app.id) } else { api_path(&app.id) };
+        if app.pod.is_some() {
+            change = change_pod(marathon.get(&path).await?, &change);
         }
+        marathon.change(Method::PUT, &format!("{path}?force=true&awaitPorts=true"), Some(&change)).await?;
     }
     Ok(())
 }
