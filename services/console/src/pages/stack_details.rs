@@ -69,23 +69,34 @@ pub async fn apps(request: &PageRequest, stack: &str) -> Result<Vec<WithJson<App
     Ok(request.marathon()?.get::<WithJson<StackApps>>(StackApps::PATH).await?.typed.of_stack(stack))
 }
 
+/// One row for each port that an app publishes, with the hosts that serve it.
+fn port_rows(app: &WithJson<App>) -> Vec<PortRow> {
+    let mut ports = BTreeSet::<Published>::new();
+    for instance in &app.tasks {
+        ports.extend(ports_of(app, Some(instance)));
+    }
+    // `None` adds the ports that the definition gives without any instance.
+    ports.extend(ports_of(app, None));
+
+    let mut rows = Vec::new();
+    for port in ports {
+        let serving = app.tasks.iter().filter(|instance| ports_of(app, Some(instance)).contains(&port));
+        let hosts = serving.map(|instance| instance.host.as_str()).collect::<Vec<_>>().join(", ");
+        let hosts = match port.address {
+            None => "every agent".to_owned(),
+            Some(address) if address.is_unspecified() || hosts.is_empty() => hosts,
+            Some(address) => format!("{address} of {hosts}"),
+        };
+        rows.push(PortRow { app: app.id.clone(), port, hosts });
+    }
+    rows
+}
+
 impl Details {
     pub fn new(apps: &[WithJson<App>], record: &StackRecord) -> Details {
         let mut ports = Vec::new();
         for app in apps {
-            // `None` adds the ports that the definition gives without any instance.
-            let instances = app.tasks.iter().map(Some).chain([None]);
-            for port in instances.flat_map(|instance| ports_of(app, instance)).collect::<BTreeSet<_>>() {
-                let serving =
-                    app.tasks.iter().filter(|instance| ports_of(app, Some(instance)).contains(&port));
-                let hosts = serving.map(|instance| instance.host.as_str()).collect::<Vec<_>>().join(", ");
-                let hosts = match port.address {
-                    None => "every agent".to_owned(),
-                    Some(address) if address.is_unspecified() || hosts.is_empty() => hosts,
-                    Some(address) => format!("{address} of {hosts}"),
-                };
-                ports.push(PortRow { app: app.id.clone(), port, hosts });
-            }
+            ports.extend(port_rows(app));
         }
 
         Details {
