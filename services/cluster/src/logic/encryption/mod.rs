@@ -195,21 +195,29 @@ impl State {
         peer.key = report.key.clone().or(peer.key);
 
         if !peer.is_ready && self.view.encryption.stage.is_committed() && report.fault.is_none() {
-            // Neither a host that is down nor another new agent holds it up.
-            peer.is_ready = self.members().all(|(address, other)| {
-                if address == host || !(other.is_ready || self.view.server(address.into()).is_some()) {
-                    return true;
-                }
-                match self.reports.current(address, now) {
-                    Some(theirs) => report.heard.contains(&address) && theirs.heard.contains(&host),
-                    None => self.reports.are_due(now),
-                }
-            });
+            peer.is_ready = self.has_required_tunnels(host, report, now);
         }
 
         if peer != *stored {
             self.change_view().encryption.peers.insert(host, peer);
         }
+    }
+
+    /// Whether a new host exchanges packets with all servers and ready hosts. Neither a host that is down nor another
+    /// new agent holds it up.
+    fn has_required_tunnels(&self, host: Ipv4Addr, report: &HostReport, now: u64) -> bool {
+        self.members().all(|(address, other)| {
+            let is_required =
+                address != host && (other.is_ready || self.view.server(address.into()).is_some());
+            if !is_required {
+                return true;
+            }
+
+            match self.reports.current(address, now) {
+                Some(theirs) => report.heard.contains(&address) && theirs.heard.contains(&host),
+                None => self.reports.are_due(now),
+            }
+        })
     }
 
     /// A host's current report, if that is about the current stage.
