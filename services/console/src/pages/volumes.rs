@@ -102,6 +102,7 @@ fn rows_of(list: &VolumeList, reserved: &Reservations, marathon_volumes: &Volume
         },
         ..Row::default()
     });
+    let mut rows: Vec<Row> = named_rows.collect();
 
     let mut app_volumes = BTreeMap::new();
     for app in &marathon_volumes.apps {
@@ -115,26 +116,25 @@ fn rows_of(list: &VolumeList, reserved: &Reservations, marathon_volumes: &Volume
         }
     }
 
-    let persistent_rows = reserved.reservations.iter().filter_map(|reservation| {
+    // Each reservation takes its entry out of `app_volumes`, so only volumes without a row remain for the next step.
+    for reservation in &reserved.reservations {
+        let Some(name) = &reservation.volume else { continue };
         let size = reservation.amounts.strip_prefix("disk:").and_then(|size| size.parse::<f64>().ok());
-        Some(Row {
-            name: reservation.volume.clone()?,
+        let users = match app_volumes.remove(name.as_str()) {
+            Some((_, users)) => users,
+            None => reservation.used_by.join(", "),
+        };
+        rows.push(Row {
+            name: name.clone(),
             copy: reservation.agent.clone(),
             link: agent_link(&reservation.agent),
             host: reservation.hostname.clone(),
             size: size.map(|size| format!("{} reserved", amounts::megabytes(size))).unwrap_or_default(),
-            users: app_volumes
-                .remove(reservation.volume.as_deref()?)
-                .map_or_else(|| reservation.used_by.join(", "), |(_, users)| users),
+            users,
             problem: outage(&reservation.agent),
             ..Row::default()
-        })
-    });
-
-    let statuses = list.backups.iter().flat_map(|backups| &backups.statuses);
-    let mut histories: BTreeMap<(String, String), &History> =
-        statuses.map(|status| ((status.volume.name.clone(), status.copy.clone()), &status.history)).collect();
-    let mut rows: Vec<Row> = named_rows.chain(persistent_rows).collect();
+        });
+    }
 
     // The master doesn't know the reservations of a lost agent.
     let lost = app_volumes.into_values().filter(|(volume, _)| list.down.contains(&volume.agent_id));
@@ -148,7 +148,18 @@ fn rows_of(list: &VolumeList, reserved: &Reservations, marathon_volumes: &Volume
         ..Row::default()
     }));
 
-    for row in &mut rows {
+    add_backups(&mut rows, list, now);
+    rows.sort_by_key(|row| row.problem.is_empty());
+    rows
+}
+
+/// Sets each row's last backup. A backup error is shown only in rows without another problem.
+fn add_backups(rows: &mut [Row], list: &VolumeList, now: f64) {
+    let statuses = list.backups.iter().flat_map(|backups| &backups.statuses);
+    let mut histories: BTreeMap<(String, String), &History> =
+        statuses.map(|status| ((status.volume.name.clone(), status.copy.clone()), &status.history)).collect();
+
+    for row in rows {
         let history = histories.remove(&(row.name.clone(), row.copy.clone())).cloned().unwrap_or_default();
         let ago = |at: u64| format!("{} ago", time::words((now - at as f64).max(0.0)));
         row.backup = history.succeeded.map_or_else(|| "never".to_owned(), ago);
@@ -156,9 +167,6 @@ fn rows_of(list: &VolumeList, reserved: &Reservations, marathon_volumes: &Volume
             row.problem = history.error.unwrap_or_default();
         }
     }
-
-    rows.sort_by_key(|row| row.problem.is_empty());
-    rows
 }
 
 #[cfg(test)]
