@@ -9,7 +9,7 @@ use background::JoinSet;
 use coordination::HostPort;
 use http::{HeaderMap, Uri};
 use model::overview::{AuditEntries, ListQuery};
-use sdk::http::HttpRequest;
+use sdk::http::{HttpClient, HttpRequest};
 use security::Caller;
 use security::access::Action;
 use serving::audit::{AuditLog, is_search};
@@ -58,19 +58,7 @@ async fn list(handle: &Handle, log: &AuditLog, query: &Query) -> Result<AuditEnt
         let address = HostPort { host: peer.to_string(), port: handle.ports().cluster };
         let request =
             HttpRequest { timeout: PEER_TIMEOUT, ..HttpRequest::get(format!("{PATH}?{peer_query}")) };
-        requests.spawn(async move {
-            let response = client
-                .send_request(&address, &request)
-                .await
-                .ok()
-                .filter(|response| response.status.is_success());
-            response.and_then(|response| serde_json::from_slice(&response.body).ok()).unwrap_or_else(|| {
-                AuditEntries {
-                    problem: Some(format!("the entries of the server {peer} are missing")),
-                    ..AuditEntries::default()
-                }
-            })
-        });
+        requests.spawn(fetch_entries(client, address, request));
     }
 
     let mut merged = log.list(&Query::parse(&peer_query)).await?;
@@ -84,4 +72,17 @@ async fn list(handle: &Handle, log: &AuditLog, query: &Query) -> Result<AuditEnt
     merged.has_more |= merged.entries.len() > end;
     merged.entries = merged.entries.into_iter().skip(offset).take(limit).collect();
     Ok(merged)
+}
+
+/// Asks another server for its entries. After a failure, the result only says that they are missing.
+async fn fetch_entries(client: HttpClient, peer: HostPort, request: HttpRequest) -> AuditEntries {
+    if let Ok(response) = client.send_request(&peer, &request).await
+        && response.status.is_success()
+        && let Ok(entries) = serde_json::from_slice(&response.body)
+    {
+        return entries;
+    }
+
+    let problem = format!("the entries of the server {} are missing", peer.host);
+    AuditEntries { problem: Some(problem), ..AuditEntries::default() }
 }
