@@ -97,7 +97,7 @@ fn is_reset(before: &Counts, after: &Counts) -> bool {
 
 fn difference(before: &Counts, after: &Counts) -> AppReport {
     let added = |before: u64, after: u64| u32::try_from(after.saturating_sub(before)).unwrap_or(u32::MAX);
-    let [informational, ok, redirects, client_errors, server_errors]: [u32; 5] =
+    let [informational, ok, redirects, mut client_errors, server_errors]: [u32; 5] =
         std::array::from_fn(|class| added(before.by_class[class], after.by_class[class]));
 
     let failures = after.failures.iter().map(|(cause, count)| Failure {
@@ -109,13 +109,14 @@ fn difference(before: &Counts, after: &Counts) -> AppReport {
     let failures: Vec<Failure> = failures.filter(|failure| failure.requests > 0).collect();
 
     // Each failure is also in a status class: 4xx if the client has left, and else 5xx.
-    let (abandoned, failed): (Vec<&Failure>, Vec<&Failure>) =
-        failures.iter().partition(|failure| failure.status == Some(CLIENT_CLOSED));
-    let without = |count: u32, failures: &[&Failure]| {
-        failures.iter().fold(count, |rest, failure| rest.saturating_sub(failure.requests))
-    };
-    let client_errors = without(client_errors, &abandoned);
-    let app_errors = without(server_errors, &failed);
+    let mut app_errors = server_errors;
+    for failure in &failures {
+        if failure.status == Some(CLIENT_CLOSED) {
+            client_errors = client_errors.saturating_sub(failure.requests);
+        } else {
+            app_errors = app_errors.saturating_sub(failure.requests);
+        }
+    }
 
     AppReport {
         successes: informational.saturating_add(ok).saturating_add(redirects),
