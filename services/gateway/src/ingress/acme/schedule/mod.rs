@@ -143,6 +143,16 @@ pub(super) struct Report {
     pub(super) retry_at: Option<u64>,
 }
 
+/// A name whose certificate may be ordered now. The smallest goes first, so the order of the fields is the priority.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct DueName<'a> {
+    lane: Lane,
+    lacks_certificate: bool,
+    failures: u32,
+    paused_until: u64,
+    name: &'a str,
+}
+
 /// The kinds of attempts, by priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Lane {
@@ -258,13 +268,18 @@ impl Schedule {
 
             let time = self.due_at(host).max(pause.until).max(openings[lane as usize]);
             if time <= now {
-                // The order of the fields is the priority.
-                ready.push((lane, host.certificate.is_none(), pause.failures, pause.until, host.name));
+                ready.push(DueName {
+                    lane,
+                    lacks_certificate: host.certificate.is_none(),
+                    failures: pause.failures,
+                    paused_until: pause.until,
+                    name: host.name,
+                });
             }
             wake_at = wake_at.min(time);
         }
 
-        if let Some((lane, .., name)) = ready.into_iter().min() {
+        if let Some(DueName { lane, name, .. }) = ready.into_iter().min() {
             self.orders.push_back(CountedOrder { time: now, name: name.to_owned(), lane });
             self.running.insert(validated_name(name).to_owned(), lane);
             return Step::Order(name.to_owned());
