@@ -162,12 +162,17 @@ impl TableBuilder {
         // An absent app must not block some paths of a host name that has passed to another team. Nor may its routes for
         // all hosts come before a new default route.
         self.apps.retain(|id, app| {
-            let mut names = app.versions.iter().flat_map(|version| &version.owned);
-            tasks.contains_key(id)
-                || !names.any(|name| {
-                    (has_new_default_route && *name == catch_all)
-                        || new_hosts.get(name).is_some_and(|team| **team != id.team)
-                })
+            if tasks.contains_key(id) {
+                return true;
+            }
+
+            for name in app.versions.iter().flat_map(|version| &version.owned) {
+                let hides_default_route = has_new_default_route && *name == catch_all;
+                if hides_default_route || new_hosts.get(name).is_some_and(|team| **team != id.team) {
+                    return false;
+                }
+            }
+            true
         });
     }
 
