@@ -15,8 +15,8 @@ use super::deploy::Replicas;
 use super::files::Reader;
 use super::mount_sources::{Source, Sources};
 use super::service::{Service, quoted, texts};
-use crate::Node;
 use crate::build::LargeDirectory;
+use crate::node::{Map, Node};
 use crate::stack::{Reference, SecretEntry, Volume};
 
 pub(super) const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
@@ -112,35 +112,34 @@ impl Mount<'_> {
     }
 }
 
+/// An item of `tmpfs`.
+struct TmpfsMount<'a> {
+    node: &'a Node,
+    target: &'a str,
+    options: &'a str,
+}
+
 /// Translates all mounts of a service: `tmpfs`, `volumes`, `configs`, `secrets`, and last the image's VOLUMEs.
 pub(super) fn read(service: &Service<'_>, index: usize, replicas: Replicas, storage: &mut Storage) -> Mounts {
     let node = service.node;
-    let tmpfs =
-        || texts(node, "tmpfs").map(|(text, item)| (text.split_once(':').unwrap_or((text, "")), item));
-    let targets = node.list("volumes").iter().filter_map(|mount| mount.text("target"));
-    let targets = targets.chain(tmpfs().map(|((target, _), _)| target));
-    let targets: BTreeSet<String> = targets.map(|target| target.trim_end_matches('/').to_owned()).collect();
+    let targets = mount_targets(node);
     let reader = Reader::new(targets.clone(), &service.context.project.directory);
     let mut builder =
         Builder { service, index, storage, reader, replicas, targets, mounts: Mounts::default() };
 
-    tmpfs().for_each(|((target, options), item)| builder.add_tmpfs(item, target, options));
-    node.list("volumes").iter().for_each(|mount| builder.add_mount(mount));
+    for tmpfs in tmpfs_mounts(node) {
+        builder.add_tmpfs(tmpfs.node, tmpfs.target, tmpfs.options);
+    }
+    for mount in node.list("volumes") {
+        builder.add_mount(mount);
+    }
 
     let project = service.context.project;
-    for (key, directory, definitions) in
-        [("configs", "", &project.configs), ("secrets", "/run/secrets", &project.secrets)]
-    {
-        for item in node.list(key) {
-            let source = item.text("source").unwrap_or_default();
-            let target = item.text("target").filter(|target| !target.is_empty()).unwrap_or(source);
-            let target =
-                if target.starts_with('/') { target.to_owned() } else { format!("{directory}/{target}") };
-            if let Some(definition) = definitions.get(source) {
-                builder.add_secret(item, definition, &target);
-                builder.targets.insert(target);
-            }
-        }
+    for item in node.list("configs") {
+        builder.add_config_or_secret(item, &project.configs, "");
+    }
+    for item in node.list("secrets") {
+        builder.add_config_or_secret(item, &project.secrets, "/run/secrets");
     }
 
     builder.describe_copies();
@@ -149,7 +148,35 @@ pub(super) fn read(service: &Service<'_>, index: usize, replicas: Replicas, stor
     builder.mounts
 }
 
+fn tmpfs_mounts(service: &Node) -> Vec<TmpfsMount<'_>> {
+    let mut mounts = Vec::new();
+    for (text, node) in texts(service, "tmpfs") {
+        let (target, options) = text.split_once(':').unwrap_or((text, ""));
+        mounts.push(TmpfsMount { node, target, options });
+    }
+    mounts
+}
+
+/// The mount points of a service's `volumes` and `tmpfs`, without trailing slashes.
+fn mount_targets(service: &Node) -> BTreeSet<String> {
+    let volumes = service.list("volumes").iter().filter_map(|mount| mount.text("target"));
+    let tmpfs = tmpfs_mounts(service).into_iter().map(|mount| mount.target);
+    volumes.chain(tmpfs).map(|target| target.trim_end_matches('/').to_owned()).collect()
+}
+
 impl Builder<'_> {
+    /// Translates one item of `configs` or `secrets`. A relative target is below `directory`.
+    fn add_config_or_secret(&mut self, item: &Node, definitions: &Map, directory: &str) {
+        let source = item.text("source").unwrap_or_default();
+        let Some(definition) = definitions.get(source) else { return };
+
+        let target = item.text("target").filter(|target| !target.is_empty()).unwrap_or(source);
+        let target =
+            if target.starts_with('/') { target.to_owned() } else { format!("{directory}/{target}") };
+        self.add_secret(item, definition, &target);
+        self.targets.insert(target);
+    }
+
     /// Translates one item of `volumes` by its type.
     fn add_mount(&mut self, node: &Node) {
         let service = self.service;
