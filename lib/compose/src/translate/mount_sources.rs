@@ -521,6 +521,20 @@ fn note_separation(service: &Service<'_>, inner: &Decided<'_>, all: &[Decided<'_
         return;
     }
 
+    let advice = sharing_advice(service, inner, outer, rest);
+    let upgrade =
+        if context.options.mounts.lacks_subpaths { "first upgrade all servers and agents; " } else { "" };
+    let message = format!(
+        "unlike on Docker, {} shares no new files with the mount of {} in {}; {upgrade}{advice}",
+        quoted(&inner.mount.name),
+        quoted(&outer.mount.name),
+        outer.bind.service
+    );
+    service.note(inner.bind.node, &message);
+}
+
+/// How to make two separate mounts share their files. `rest` is the path from `outer` to `inner`.
+fn sharing_advice(service: &Service<'_>, inner: &Decided<'_>, outer: &Decided<'_>, rest: &Path) -> String {
     let add_again = |decided: &Decided<'_>| {
         format!(
             "remove the mount of {} from {}, run `up`, and add it again",
@@ -528,8 +542,9 @@ fn note_separation(service: &Service<'_>, inner: &Decided<'_>, all: &[Decided<'_
             decided.bind.service
         )
     };
+
     let on_host = [inner, outer].into_iter().find(|decided| decided.place == MountPlace::Host);
-    let advice = match (&inner.place, below(&outer.place, rest), on_host) {
+    match (&inner.place, below(&outer.place, rest), on_host) {
         _ if is_global(service) => "with mode: global, use absolute host paths for both".to_owned(),
         (_, _, Some(host)) if host.mount.is_absolute => format!(
             "the data of {} is on its agent. Write it as that relative path to start from this machine's files instead",
@@ -548,7 +563,7 @@ fn note_separation(service: &Service<'_>, inner: &Decided<'_>, all: &[Decided<'_
                  `tepui run --user=root -v {old}:/old:ro -v {volume}:/new busybox cp -a {} {} && tepui volume delete {old}`, \
                  which replaces files of the same name, and `up`. If the volumes are on different agents, first bring them \
                  together with `tepui volume move`",
-                context.stack,
+                service.context.stack,
                 quoted(&Path::new("/old").join(from).join(entry).to_string_lossy()),
                 quoted(&Path::new("/new").join(subpath).to_string_lossy()),
             )
@@ -558,15 +573,5 @@ fn note_separation(service: &Service<'_>, inner: &Decided<'_>, all: &[Decided<'_
             "that one is a read-only copy. To see the files, mount {} there too",
             quoted(&inner.mount.name)
         ),
-    };
-
-    let upgrade =
-        if context.options.mounts.lacks_subpaths { "first upgrade all servers and agents; " } else { "" };
-    let message = format!(
-        "unlike on Docker, {} shares no new files with the mount of {} in {}; {upgrade}{advice}",
-        quoted(&inner.mount.name),
-        quoted(&outer.mount.name),
-        outer.bind.service
-    );
-    service.note(inner.bind.node, &message);
+    }
 }
