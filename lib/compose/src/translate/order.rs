@@ -103,11 +103,13 @@ fn set_phases(services: &mut Services<'_>) {
     let mut dependents: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let mut pending_dependencies = BTreeMap::new();
     for service in services.values() {
-        let node = service.node;
-        let dependencies = node.map("depends_on").filter(|(name, _)| services.contains_key(name));
-        // One pass registers the service with each dependency and counts them.
-        let count =
-            dependencies.map(|(name, _)| dependents.entry(name).or_default().push(service.name)).count();
+        let mut count = 0_usize;
+        for (name, _) in service.node.map("depends_on") {
+            if services.contains_key(name) {
+                dependents.entry(name).or_default().push(service.name);
+                count += 1;
+            }
+        }
         pending_dependencies.insert(service.name, count);
     }
 
@@ -118,15 +120,14 @@ fn set_phases(services: &mut Services<'_>) {
         let earliest_phase = services[name].phase + usize::from(services[name].is_job);
         let depth = services[name].depth + 1;
         for dependent in dependents.remove(name).unwrap_or_default() {
-            if let Some((service, count)) =
-                services.get_mut(dependent).zip(pending_dependencies.get_mut(dependent))
-            {
-                service.phase = service.phase.max(earliest_phase);
-                service.depth = service.depth.max(depth);
-                *count -= 1;
-                if *count == 0 {
-                    ready.push(dependent);
-                }
+            let Some(service) = services.get_mut(dependent) else { continue };
+            let Some(count) = pending_dependencies.get_mut(dependent) else { continue };
+
+            service.phase = service.phase.max(earliest_phase);
+            service.depth = service.depth.max(depth);
+            *count -= 1;
+            if *count == 0 {
+                ready.push(dependent);
             }
         }
     }
