@@ -103,21 +103,24 @@ fn gpus(service: &Service<'_>) -> i64 {
         requests.extend(node.get("runtime").filter(|runtime| runtime.as_str() == Some("nvidia")));
     }
 
-    let count = |request: &Node| {
-        if service.is_job {
-            service.refuse(request, "a one-shot job can't have GPUs; use `tepui run --gpus`");
-        }
-        // Without a count, or with -1 for all, the service gets one GPU for each listed ID, and at least one.
-        request.get("count").and_then(Node::as_i64).filter(|count| *count >= 0).unwrap_or_else(|| {
-            let count = request.list("device_ids").len().max(1);
-            service.warn(
-                request,
-                &format!("it gets {count} of the agent's GPUs, whichever are free; set a count"),
-            );
-            i64::try_from(count).unwrap_or(1)
-        })
-    };
-    requests.into_iter().map(count).fold(0, i64::saturating_add)
+    requests.into_iter().map(|request| count_gpus(service, request)).fold(0, i64::saturating_add)
+}
+
+/// The number of GPUs for one request. Refuses a job's request, and warns if the number is a guess.
+fn count_gpus(service: &Service<'_>, request: &Node) -> i64 {
+    if service.is_job {
+        service.refuse(request, "a one-shot job can't have GPUs; use `tepui run --gpus`");
+    }
+    if let Some(count) = request.get("count").and_then(Node::as_i64)
+        && count >= 0
+    {
+        return count;
+    }
+
+    // Without a count, or with -1 for all, the service gets one GPU for each listed ID, and at least one.
+    let count = request.list("device_ids").len().max(1);
+    service.warn(request, &format!("it gets {count} of the agent's GPUs, whichever are free; set a count"));
+    i64::try_from(count).unwrap_or(1)
 }
 
 /// One remark about all services without a memory limit, with their indexes.
