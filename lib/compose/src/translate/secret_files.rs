@@ -129,16 +129,7 @@ impl Builder<'_> {
 
         files.sort_by(|a, b| a.target.cmp(&b.target));
         for Content { target, bytes, is_executable, own_access } in files {
-            // The entry is named after the last component of the mount point, without the suffix of a copied single file.
-            let name = target
-                .trim_end_matches(SINGLE_FILE)
-                .trim_end_matches('/')
-                .rsplit('/')
-                .next()
-                .unwrap_or_default()
-                .chars()
-                .take(MAX_ENTRY_NAME);
-            let name: String = name.map(|c| if is_name_char(c) { c } else { '_' }).collect();
+            let name = entry_name(&target);
             let source = self.storage.add_entry(SecretEntry {
                 prefix: format!("/{}/stack-{name}", self.service.context.stack),
                 content: bytes,
@@ -147,16 +138,27 @@ impl Builder<'_> {
             });
 
             // An explicit `mode` wins over the file's own mode and owner, and those over the defaults.
-            let keeps_access = self.service.has(Behaviour::FileOwners) && access.mode.is_none();
-            let own_access = if keeps_access { own_access } else { None };
-            let default_mode = if is_executable { 0o555 } else { 0o444 };
-            let mode = access.mode.or(own_access.map(|(mode, _)| mode)).unwrap_or(default_mode);
-            let mode = format!("{mode:04o}");
+            let mut mode = access.mode.unwrap_or(if is_executable { 0o555 } else { 0o444 });
+            let mut owner = access.owner;
+            if self.service.has(Behaviour::FileOwners)
+                && access.mode.is_none()
+                && let Some((file_mode, file_owner)) = own_access
+            {
+                mode = file_mode;
+                owner = owner.or(Some(file_owner));
+            }
 
-            self.mounts.owners.extend(
-                access.owner.or(own_access.map(|(_, owner)| owner)).map(|owner| (target.clone(), owner)),
-            );
-            self.mounts.files.insert(target, SecretFile { source, mode });
+            if let Some(owner) = owner {
+                self.mounts.owners.insert(target.clone(), owner);
+            }
+            self.mounts.files.insert(target, SecretFile { source, mode: format!("{mode:04o}") });
         }
     }
+}
+
+/// Names a secret entry after the last component of its mount point, without the suffix of a copied single file.
+fn entry_name(target: &str) -> String {
+    let path = target.trim_end_matches(SINGLE_FILE).trim_end_matches('/');
+    let name = path.rsplit('/').next().unwrap_or_default();
+    name.chars().take(MAX_ENTRY_NAME).map(|c| if is_name_char(c) { c } else { '_' }).collect()
 }
