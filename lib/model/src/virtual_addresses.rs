@@ -97,25 +97,32 @@ pub fn of_task(
         }
     }
 
-    // The older form is a label of the task, such as `VIP_PORT0` = `tcp://11.1.2.3:80`.
-    let from_task_labels = labels_of(labels).filter_map(|(key, text)| {
-        let index =
-            strip_start(key, TASK_LABEL)?.parse::<usize>().ok().filter(|index| *index < ports.len())?;
-        let (protocol, text) = text.trim().split_once("://")?;
-        let is_udp = match protocol {
-            "tcp" => false,
-            "udp" => true,
-            _ => return None,
-        };
-        let (name, port) = parse(text, framework)?;
-        Some((VirtualPort { name, port, is_udp }, index))
-    });
-    virtual_ports.extend(from_task_labels);
+    for (key, text) in labels_of(labels) {
+        if let Some(suffix) = strip_start(key, TASK_LABEL)
+            && let Ok(index) = suffix.parse::<usize>()
+            && index < ports.len()
+            && let Some(port) = parse_task_label(text, framework)
+        {
+            virtual_ports.push((port, index));
+        }
+    }
 
     // Two labels may name the same port.
     virtual_ports.sort_unstable();
     virtual_ports.dedup();
     virtual_ports
+}
+
+/// Parses the value of the older form, a label of the task such as `VIP_PORT0` = `tcp://11.1.2.3:80`.
+fn parse_task_label(text: &str, framework: &str) -> Option<VirtualPort> {
+    let (protocol, address) = text.trim().split_once("://")?;
+    let is_udp = match protocol {
+        "tcp" => false,
+        "udp" => true,
+        _ => return None,
+    };
+    let (name, port) = parse(address, framework)?;
+    Some(VirtualPort { name, port, is_udp })
 }
 
 /// Whether a task may have virtual ports. Cheaper than [`of_task`].
