@@ -58,22 +58,31 @@ async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
     let mut start = [0; 12];
     stream.read_exact(&mut start).await?;
 
-    if start == *V2_SIGNATURE {
-        let mut fixed = [0; 4];
-        stream.read_exact(&mut fixed).await?;
-        let [command, family, length @ ..] = fixed;
-        let mut block = vec![0; u16::from_be_bytes(length).into()];
-        stream.read_exact(&mut block).await?;
-        // Command 0x20 is LOCAL and 0x21 is PROXY. The address families are 0: unspecified, 1: IPv4, 2: IPv6, 3: Unix.
-        return match (command, family >> 4) {
-            (0x20, _) | (0x21, 0 | 3) => Ok(None),
-            (0x21, 1) => binary_source::<4>(&block).map(Some).ok_or_else(invalid),
-            (0x21, 2) => binary_source::<16>(&block).map(Some).ok_or_else(invalid),
-            _ => Err(invalid()),
-        };
-    }
+    if start == *V2_SIGNATURE { read_version_2(stream).await } else { read_version_1(stream, &start).await }
+}
 
-    // Version 1 is a line of text. It is read byte by byte, so that none of the client's data is consumed.
+/// Reads the binary header after its signature.
+async fn read_version_2(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<SocketAddr>> {
+    let mut fixed = [0; 4];
+    stream.read_exact(&mut fixed).await?;
+    let [command, family, length @ ..] = fixed;
+    let mut block = vec![0; u16::from_be_bytes(length).into()];
+    stream.read_exact(&mut block).await?;
+
+    // Command 0x20 is LOCAL and 0x21 is PROXY. The address families are 0: unspecified, 1: IPv4, 2: IPv6, 3: Unix.
+    match (command, family >> 4) {
+        (0x20, _) | (0x21, 0 | 3) => Ok(None),
+        (0x21, 1) => binary_source::<4>(&block).map(Some).ok_or_else(invalid),
+        (0x21, 2) => binary_source::<16>(&block).map(Some).ok_or_else(invalid),
+        _ => Err(invalid()),
+    }
+}
+
+/// Reads the line of text that begins with `start`. It is read byte by byte, so that none of the client's data is consumed.
+async fn read_version_1(
+    stream: &mut (impl AsyncRead + Unpin),
+    start: &[u8],
+) -> io::Result<Option<SocketAddr>> {
     let mut line = start.to_vec();
     while !line.ends_with(b"\r\n") {
         if !line.starts_with(b"PROXY ") || line.len() >= MAX_LINE {
@@ -85,12 +94,11 @@ async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
     let fields: Vec<&str> = str::from_utf8(&line).map_err(|_| invalid())?.trim_end().split(' ').collect();
     match fields[..] {
         ["PROXY", "UNKNOWN", ..] => Ok(None),
-        ["PROXY", "TCP4" | "TCP6", ip, _, port, _] => ip
-            .parse::<IpAddr>()
-            .ok()
-            .zip(port.parse().ok())
-            .map(|source| Some(source.into()))
-            .ok_or_else(invalid),
+        ["PROXY", "TCP4" | "TCP6", ip, _, port, _] => {
+            let ip: IpAddr = ip.parse().map_err(|_| invalid())?;
+            let port: u16 = port.parse().map_err(|_| invalid())?;
+            Ok(Some(SocketAddr::new(ip, port)))
+        }
         _ => Err(invalid()),
     }
 }
