@@ -320,31 +320,38 @@ impl Round<'_> {
 
     /// Asks some members in the order in which the passes would meet them.
     fn ask_some(&mut self, members: &[MemberId]) {
-        let allowance = |round: &mut Self, member: MemberId| {
-            let role = round.allocator.roles.members[member].role;
-            round.allowance(role)
-        };
+        // A single member needs no sorting.
+        if let [member] = members {
+            return self.ask_if_free(*member);
+        }
 
+        // Members with an unmet guarantee sort first, then by DRF order.
         let mut sorted = Vec::new();
-        // A single member needs no sorting. Members with an unmet guarantee sort first, then by DRF order.
-        if members.len() > 1 {
-            for member in members {
-                let allowance = allowance(self, *member);
-                if self.allocator.select(self.agent, *member, &allowance.scalars, self.now).is_ok() {
-                    let path = self.allocator.roles.path_of_member(*member);
-                    sorted.push((!self.has_claim(&allowance), path, *member));
-                }
+        for &member in members {
+            let allowance = self.member_allowance(member);
+            if self.allocator.select(self.agent, member, &allowance.scalars, self.now).is_ok() {
+                let path = self.allocator.roles.path_of_member(member);
+                sorted.push((!self.has_claim(&allowance), path, member));
             }
-            sorted.sort_unstable();
         }
+        sorted.sort_unstable();
 
-        let sole_member = if let [member] = members { Some(*member) } else { None };
-        for member in sorted.into_iter().map(|(.., member)| member).chain(sole_member) {
-            if !self.free().is_empty() {
-                let allowance = allowance(self, member);
-                self.ask(member, &allowance);
-            }
+        for (.., member) in sorted {
+            self.ask_if_free(member);
         }
+    }
+
+    /// Asks a member if the agent still has free resources. The allowance is computed anew, since each grant may shrink it.
+    fn ask_if_free(&mut self, member: MemberId) {
+        if !self.free().is_empty() {
+            let allowance = self.member_allowance(member);
+            self.ask(member, &allowance);
+        }
+    }
+
+    fn member_allowance(&mut self, member: MemberId) -> Allowance {
+        let role = self.allocator.roles.members[member].role;
+        self.allowance(role)
     }
 
     /// The allowance of a role. Notes whether it is less than the agent has.
