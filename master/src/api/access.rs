@@ -206,17 +206,27 @@ fn may(policy: &AccessPolicy, caller: &Caller, query: &Query, now: u64) -> Resul
     let Decision { allowed, reason } = allows(policy, &subject, action, &object);
     answer["allowed"] = allowed.into();
 
-    // A login from a team admin's invitation is limited to that team. If the user has tokens, but none of them covers the
-    // path, a new login is needed.
-    let logins =
-        policy.grants.tokens.current(now).filter(|(_, token)| Some(&token.name) == subject.name.as_ref());
-    // The maximum of booleans is `Some(false)` only if there are some and all are false.
-    if logins.map(|(_, token)| token.path().covers(&object.path)).max() == Some(false) {
+    if needs_new_login(policy, &subject, &object.path, now) {
         answer["needs_new_login"] = true.into();
     }
 
     answer["reason"] = policy.explain(reason, action, &object).into();
     Ok(answer)
+}
+
+/// Whether the user has tokens, but none that covers the path. A login from a team admin's invitation is limited to that team.
+fn needs_new_login(policy: &AccessPolicy, subject: &Subject, path: &Path, now: u64) -> bool {
+    let mut has_token = false;
+    for (_, token) in policy.grants.tokens.current(now) {
+        if Some(&token.name) != subject.name.as_ref() {
+            continue;
+        }
+        if token.path().covers(path) {
+            return false;
+        }
+        has_token = true;
+    }
+    has_token
 }
 
 /// A client that has the grants of one holder, besides those of everyone.
