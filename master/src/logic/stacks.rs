@@ -53,6 +53,7 @@ pub(super) fn on_clock_jump(state: &mut State, before_jump: Moment) {
 
 /// Handles a request for a stack. A renewal is answered at once and not stored; other changes are answered when stored.
 pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, mut request: StackRequest) {
+    // `decide` consumes the request, so what the later steps need is read first.
     let name = request.name.clone();
     let is_renewal = matches!(request.change, StackChange::Renew);
     let is_deletion = matches!(request.change, StackChange::Delete(_));
@@ -63,30 +64,35 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, mut request: St
         _ => None,
     };
 
-    match decide(&state.stacks, state.now.wall, user, request) {
-        Err(error) => state.answer(call.id, Err(error)),
+    let mut record = match decide(&state.stacks, state.now.wall, user, request) {
         Ok(Some(record)) if is_renewal => {
             state.stacks.insert(name, record);
-            state.answer(call.id, Ok(()));
+            return state.answer(call.id, Ok(()));
         }
-        Ok(mut record) => {
-            if let (Some(record), Some(content)) = (&mut record, &content)
-                && let Err(error) = releases::store_newest(state, record, content)
-            {
-                return state.answer(call.id, Err(error));
-            }
-            if let Some(deleted) = find_evicted(&state.stacks, &name) {
-                write(state, deleted, None, None);
-            }
-            if is_start && let Some(record) = &mut record {
-                state.claims.table.keep_names(record);
-            }
-            if is_deletion {
-                super::volumes::backups::on_stack_deleted(state, &Path::of(&name));
-            }
-            write(state, name, record, Some(call.id));
-        }
+        Ok(record) => record,
+        Err(error) => return state.answer(call.id, Err(error)),
+    };
+
+    // Storing a release can still fail, so it precedes the other changes.
+    if let Some(record) = &mut record
+        && let Some(content) = &content
+        && let Err(error) = releases::store_newest(state, record, content)
+    {
+        return state.answer(call.id, Err(error));
     }
+
+    // Eviction precedes the write, because it makes room only for a stack that isn't in the table yet.
+    if let Some(deleted) = find_evicted(&state.stacks, &name) {
+        write(state, deleted, None, None);
+    }
+
+    if is_start && let Some(record) = &mut record {
+        state.claims.table.keep_names(record);
+    }
+    if is_deletion {
+        super::volumes::backups::on_stack_deleted(state, &Path::of(&name));
+    }
+    write(state, name, record, Some(call.id));
 }
 
 /// The record that makes room for a new stack at the limit: one that only has the images of a deleted stack.
