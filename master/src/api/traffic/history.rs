@@ -54,6 +54,13 @@ struct AppHistory {
     last_failure: String,
 }
 
+impl AppHistory {
+    /// The recorded steps that are fewer than `count` steps older than `current`, oldest first.
+    fn last_steps(&self, count: u32, current: u32) -> impl DoubleEndedIterator<Item = &Step> {
+        self.steps.iter().filter(move |step| step.number + count > current)
+    }
+}
+
 #[derive(Debug)]
 struct Step {
     number: u32,
@@ -106,35 +113,38 @@ impl TrafficHistory {
     pub fn app_traffic(&self, now: Instant, path: &str, servers: &[IpAddr]) -> AppTraffic {
         let time = self.time(now);
         let current = time / TRAFFIC_STEP;
-        let app = self.apps.get(path);
-        let last_steps = |count: u32| {
-            let steps = app.into_iter().flat_map(|app| &app.steps);
-            steps.filter(move |step| step.number + count > current)
-        };
+        let no_history = AppHistory::default();
+        let app = self.apps.get(path).unwrap_or(&no_history);
 
-        let period = |count: u32| {
-            let mut sum = Counts::default();
-            last_steps(count).for_each(|step| sum.add(&step.counts));
-            let start = (current + 1).saturating_sub(count) * TRAFFIC_STEP;
-            Traffic {
-                seconds: time - start + 1,
-                missing: self.missing(start, time, servers),
-                ..self.traffic(&sum)
-            }
-        };
-        let point = |step: &Step| Traffic {
-            age: current.saturating_sub(step.number) * TRAFFIC_STEP,
-            seconds: (time.saturating_sub(step.number * TRAFFIC_STEP) + 1).min(TRAFFIC_STEP),
-            ..self.traffic(&step.counts)
-        };
+        let recent = self.sum_period(app, RECENT_STEPS, time, servers);
+        let hour = self.sum_period(app, TRAFFIC_POINTS, time, servers);
+        let last_failure = if hour.failures.is_empty() { String::new() } else { app.last_failure.clone() };
 
-        let hour = period(TRAFFIC_POINTS);
-        let last_failure = match app {
-            Some(app) if !hour.failures.is_empty() => app.last_failure.clone(),
-            _ => String::new(),
-        };
-        let points = last_steps(TRAFFIC_POINTS).rev().map(point).collect();
-        AppTraffic { recent: period(RECENT_STEPS), hour, points, last_failure }
+        let mut points = Vec::new();
+        for step in app.last_steps(TRAFFIC_POINTS, current).rev() {
+            points.push(Traffic {
+                age: current.saturating_sub(step.number) * TRAFFIC_STEP,
+                seconds: (time.saturating_sub(step.number * TRAFFIC_STEP) + 1).min(TRAFFIC_STEP),
+                ..self.traffic(&step.counts)
+            });
+        }
+        AppTraffic { recent, hour, points, last_failure }
+    }
+
+    /// Sums an app's requests in the last `step_count` steps, including the unfinished one at `time`.
+    fn sum_period(&self, app: &AppHistory, step_count: u32, time: u32, servers: &[IpAddr]) -> Traffic {
+        let current = time / TRAFFIC_STEP;
+        let mut sum = Counts::default();
+        for step in app.last_steps(step_count, current) {
+            sum.add(&step.counts);
+        }
+
+        let start = (current + 1).saturating_sub(step_count) * TRAFFIC_STEP;
+        Traffic {
+            seconds: time - start + 1,
+            missing: self.missing(start, time, servers),
+            ..self.traffic(&sum)
+        }
     }
 
     fn time(&self, now: Instant) -> u32 {
