@@ -9,7 +9,7 @@ use model::volumes::backups::{BackupOverview, Target};
 use model::volumes::operations::{MAX_PARTS, Plan, Source};
 use model::volumes::transfers::{Progress, Replacement, Step, Transfer, VolumeRef};
 use security::Caller;
-use security::access::{AccessRecord, Action, Object, Path};
+use security::access::{AccessRecord, Action, Object, Path, Rights};
 use serde_json::json;
 use serving::audit;
 
@@ -93,35 +93,7 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
         _ => format!("client-{}", transfer.job),
     };
 
-    let permissions = match &transfer.step {
-        Step::List => vec![(Action::ViewRole, Object::role(&volume.role))],
-        Step::Scan | Step::Verify => vec![(Action::ManageServers, Object::cluster())],
-        Step::Fetch { from, .. } if !from.is_valid() => return Err(bad_request("The source is invalid")),
-        Step::Fetch { from, .. } => to_edit(from).into_iter().chain(to_edit(&volume)).collect(),
-        Step::CopyOrphan { role } if model::Role::new(role.as_str()).is_err() => {
-            return Err(bad_request("The role is invalid"));
-        }
-        // The roles of another cluster say nothing about the owners here.
-        Step::CopyOrphan { .. } => {
-            to_edit(&volume).into_iter().chain([(Action::EditApp, Object::cluster())]).collect()
-        }
-        Step::Forget { id: Some(id), .. }
-            if id.len() != BACKUP_ID || !id.bytes().all(|digit| digit.is_ascii_hexdigit()) =>
-        {
-            return Err(bad_request("The id of the backup is invalid"));
-        }
-        Step::Send
-        | Step::Receive
-        | Step::Retire { .. }
-        | Step::Succeed { .. }
-        | Step::Prepare { .. }
-        | Step::Maintain
-        | Step::Survey => {
-            return Err(bad_request("Only the master takes this step"));
-        }
-        _ => Vec::from(to_edit(&volume)),
-    };
-
+    let permissions = required_permissions(&transfer.step, &volume)?;
     let policy = api.policy();
     let rights = policy.rights(caller.subject());
     let allowed = permissions.iter().try_for_each(|(action, object)| rights.require(*action, object));
@@ -155,12 +127,51 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
     }
     audit::set_is_change(progress.is_new && !is_list);
 
+    redact_progress(&mut progress, &volume, &rights, &policy.grants);
+    Ok(json_response(&json!(progress)))
+}
+
+/// The permissions that a step requires. Fails if the step is invalid, or reserved for the master.
+fn required_permissions(step: &Step, volume: &VolumeRef) -> Result<Vec<(Action, Object)>, ErrorResponse> {
+    let permissions = match step {
+        Step::List => vec![(Action::ViewRole, Object::role(&volume.role))],
+        Step::Scan | Step::Verify => vec![(Action::ManageServers, Object::cluster())],
+        Step::Fetch { from, .. } if !from.is_valid() => return Err(bad_request("The source is invalid")),
+        Step::Fetch { from, .. } => to_edit(from).into_iter().chain(to_edit(volume)).collect(),
+        Step::CopyOrphan { role } if model::Role::new(role.as_str()).is_err() => {
+            return Err(bad_request("The role is invalid"));
+        }
+        // The roles of another cluster say nothing about the owners here.
+        Step::CopyOrphan { .. } => {
+            to_edit(volume).into_iter().chain([(Action::EditApp, Object::cluster())]).collect()
+        }
+        Step::Forget { id: Some(id), .. }
+            if id.len() != BACKUP_ID || !id.bytes().all(|digit| digit.is_ascii_hexdigit()) =>
+        {
+            return Err(bad_request("The id of the backup is invalid"));
+        }
+        Step::Send
+        | Step::Receive
+        | Step::Retire { .. }
+        | Step::Succeed { .. }
+        | Step::Prepare { .. }
+        | Step::Maintain
+        | Step::Survey => {
+            return Err(bad_request("Only the master takes this step"));
+        }
+        _ => Vec::from(to_edit(volume)),
+    };
+    Ok(permissions)
+}
+
+/// Removes the backups, companion volumes and backup lines that the caller may not see.
+fn redact_progress(progress: &mut Progress, volume: &VolumeRef, rights: &Rights, grants: &AccessRecord) {
     if !rights.may(Action::EditApp, &Object::cluster()) {
         // Hides the backups of a deleted team. A restore needs the full id, so a later team of the same name can't use them.
         let team = Path::of_role(&volume.role, None).top_level();
         let time = |millis| Timestamp::ZERO + Duration::from_millis(millis);
         for backups in [&mut progress.backups, &mut progress.other_backups] {
-            backups.retain(|backup| !policy.grants.is_of_deleted_team(&team, time(backup.time_ms)));
+            backups.retain(|backup| !grants.is_of_deleted_team(&team, time(backup.time_ms)));
             for backup in backups {
                 backup
                     .companions
@@ -168,13 +179,12 @@ pub(super) async fn transfer(api: &Api, mut transfer: Transfer, caller: Caller) 
             }
         }
     }
+
     if !rights.may(Action::ViewServers, &Object::cluster())
         && let Some(lines) = &mut progress.lines
     {
         lines.clear();
     }
-
-    Ok(json_response(&json!(progress)))
 }
 
 /// Schedules a purge instead of running it, for callers who are not admins. The response says when it is due.
