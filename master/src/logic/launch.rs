@@ -94,14 +94,13 @@ pub(super) fn group(state: &mut State, framework: &FrameworkId, offer: &mut Offe
         task.executor.get_or_insert_with(|| launch.executor.clone());
     }
     let context = LaunchContext { state, framework: row, agent: &agent.facts, offer };
-    let admitted = admit_group(context, &mut launch)
-        .and_then(|validated| Ok((validated, volumes::check_launch(context, &launch.task_group.tasks)?)));
-    let ((resources, executor), demands) = match admitted {
-        Ok(validated) => validated,
-        Err(update) => {
-            let tasks = launch.task_group.tasks.iter();
-            return tasks.for_each(|info| fail_task(state, framework, info, update.clone()));
-        }
+    let (resources, executor) = match admit_group(context, &mut launch) {
+        Ok(admitted) => admitted,
+        Err(update) => return fail_group(state, framework, &launch, &update),
+    };
+    let demands = match volumes::check_launch(context, &launch.task_group.tasks) {
+        Ok(demands) => demands,
+        Err(update) => return fail_group(state, framework, &launch, &update),
     };
 
     let row = row.clone();
@@ -113,6 +112,13 @@ pub(super) fn group(state: &mut State, framework: &FrameworkId, offer: &mut Offe
     let tasks = launch.task_group.tasks.into_iter().zip(resources).collect();
     let launch = ExecutorLaunch { info: launch.executor, executor, tasks, group: true };
     into_executor(state, &row, offer, launch);
+}
+
+/// Fails all tasks of a refused group with the same status.
+fn fail_group(state: &mut State, framework: &FrameworkId, launch: &LaunchGroup, update: &StatusUpdate) {
+    for info in &launch.task_group.tasks {
+        fail_task(state, framework, info, update.clone());
+    }
 }
 
 /// Authorizes and validates a task, and resolves its secrets. The error is the task's status.
