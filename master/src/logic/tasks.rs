@@ -154,31 +154,24 @@ pub(super) fn acknowledge(state: &mut State, key: TaskKey, agent: &AgentId, uuid
         return state.counters.increment(CounterName::InvalidAcknowledgements);
     }
 
-    // If this is the awaited acknowledgement: whether its update was terminal, and the task's launch id.
-    let acknowledged = state
-        .tasks
-        .get(&key)
-        .filter(|task| task.agent == *agent && task.unacknowledged.as_ref() == Some(&uuid))
-        .map(|task| (task.sent_state.is_terminal(), task.launch));
-    state.counters.increment(match acknowledged {
-        Some(_) => CounterName::ValidAcknowledgements,
-        None => CounterName::InvalidAcknowledgements,
-    });
+    let task = state.tasks.get(&key);
+    let awaiting = task.filter(|task| task.agent == *agent && task.unacknowledged.as_ref() == Some(&uuid));
+    let Some(task) = awaiting else {
+        state.counters.increment(CounterName::InvalidAcknowledgements);
+        // An acknowledgement that isn't the expected one has no launch id: the agent finds the update by its UUID.
+        return send_acknowledgement(state, agent, &LaunchKey { task: key, id: None }, uuid.into());
+    };
+    let is_terminal = task.sent_state.is_terminal();
+    let launch_id = task.launch;
 
-    match acknowledged {
-        // The acknowledged update was terminal.
-        Some((true, _)) => {
-            if let Some(task) = state.drop_task(&key) {
-                state.complete(Task { is_end_acknowledged: true, ..task });
-            }
-        }
-        Some((false, _)) => _ = state.tasks.update(&key, |task| task.unacknowledged = None),
-        None => {}
+    state.counters.increment(CounterName::ValidAcknowledgements);
+    if !is_terminal {
+        state.tasks.update(&key, |task| task.unacknowledged = None);
+    } else if let Some(task) = state.drop_task(&key) {
+        state.complete(Task { is_end_acknowledged: true, ..task });
     }
 
-    // An acknowledgement that isn't the expected one has no launch id: the agent finds the update by its UUID.
-    let launch = LaunchKey { task: key, id: acknowledged.and_then(|(_, launch)| launch) };
-    send_acknowledgement(state, agent, &launch, uuid.into());
+    send_acknowledgement(state, agent, &LaunchKey { task: key, id: launch_id }, uuid.into());
 }
 
 /// Handles a framework's request to kill a task.
