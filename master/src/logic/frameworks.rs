@@ -35,13 +35,7 @@ pub(super) fn subscribe(
     caller: &Caller,
     request: Subscription,
 ) {
-    let spec = subscription::check(state, *request.info, &request.suppressed_roles)
-        .map_err(SubscriptionError::Invalid);
-    let spec = spec.and_then(|spec| permissions::check_subscription(state, caller, spec));
-    let spec = spec.and_then(|spec| {
-        subscription::with_constraints(state, spec, request.constraints).map_err(SubscriptionError::Invalid)
-    });
-    let spec = match spec {
+    let spec = match admit_subscription(state, caller, request) {
         Ok(spec) => spec,
         Err(why) => {
             tracing::info!("subscription of {} refused: {why}", caller.name);
@@ -74,6 +68,18 @@ pub(super) fn subscribe(
     state.counters.framework(&id, |counters| *counters.calls.entry(call::Type::Subscribe).or_default() += 1);
     let event = if is_known { OperatorEvent::FrameworkUpdated } else { OperatorEvent::FrameworkAdded };
     state.publish_framework(&id, event);
+}
+
+/// Validates and authorizes a subscription, and adds its offer constraints.
+fn admit_subscription(
+    state: &State,
+    caller: &Caller,
+    request: Subscription,
+) -> Result<FrameworkSpec, SubscriptionError> {
+    let spec = subscription::check(state, *request.info, &request.suppressed_roles)
+        .map_err(SubscriptionError::Invalid)?;
+    let spec = permissions::check_subscription(state, caller, spec)?;
+    subscription::with_constraints(state, spec, request.constraints).map_err(SubscriptionError::Invalid)
 }
 
 fn insert(state: &mut State, id: &FrameworkId, spec: FrameworkSpec, recovered: bool) {
