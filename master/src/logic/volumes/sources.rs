@@ -61,50 +61,59 @@ impl VolumeTable {
 
     /// All copies that can be backed up: the present named volumes, and the persistent volumes of these agents.
     pub fn sources<'a>(&self, agents: impl Iterator<Item = &'a Agent>) -> Vec<BackupSource> {
-        let source = |agent: &str, volume: VolumeRef, copy: &str, users: BTreeSet<String>| {
-            let (schedule, since) = self.schedule_of(&volume).unzip();
-            let member = Member { volume, copy: copy.to_owned(), schedule, ..Member::default() };
-            let scheduled = since.unwrap_or_default();
-            BackupSource { agent: agent.to_owned(), member, scheduled, users, is_in_use: false }
-        };
-
-        let named_source = |record: &VolumeRecord| {
-            let volume = VolumeRef { role: record.role().to_owned(), name: record.path.clone() };
-            let users = record.tied_workloads().cloned().collect();
-            let mut named = source(&record.agent_id, volume, &record.id, users);
-            named.is_in_use = record.containers > 0;
-            // A copy that came back from the trash beside the current one doesn't continue their common history.
-            let is_side_copy = record.workloads.is_empty()
-                && self.map.copies(&record.path).iter().any(|other| !other.workloads.is_empty());
-            if !is_side_copy {
-                named.member.replaces.clone_from(&record.replaces);
-            }
-            named
-        };
-
-        let mut sources: Vec<BackupSource> = self
-            .map
-            .all()
-            .filter(|candidate| candidate.state == Presence::Present)
-            .map(named_source)
-            .collect();
-
+        let mut sources = Vec::new();
+        for record in self.map.all().filter(|record| record.state == Presence::Present) {
+            sources.push(self.named_source(record));
+        }
         for agent in agents {
             for resource in agent.total.volumes() {
-                let name = resource.volume_id().unwrap_or_default().to_owned();
-                let volume = VolumeRef { role: resource.reserved_for().to_string(), name };
-                let users = volume.instance().map(|(app, _)| app).into_iter().collect();
-                let mut persistent = source(agent.facts.id.as_str(), volume, agent.facts.id.as_str(), users);
-                let mut used = agent.used.values().flat_map(model::Resources::volumes);
-                persistent.member.is_idle =
-                    !used.any(|candidate| candidate.volume_id() == resource.volume_id());
-                persistent.is_in_use = !persistent.member.is_idle;
-                persistent.member.former_names = self.former_names(&persistent.member.volume);
-                sources.push(persistent);
+                sources.push(self.persistent_source(agent, resource));
             }
         }
 
         sources.retain(|source| source.member.volume.is_valid());
         sources
+    }
+
+    fn named_source(&self, record: &VolumeRecord) -> BackupSource {
+        let volume = VolumeRef { role: record.role().to_owned(), name: record.path.clone() };
+        let users = record.tied_workloads().cloned().collect();
+        let mut named = self.new_source(&record.agent_id, volume, &record.id, users);
+        named.is_in_use = record.containers > 0;
+
+        // A copy that came back from the trash beside the current one doesn't continue their common history.
+        let is_side_copy = record.workloads.is_empty()
+            && self.map.copies(&record.path).iter().any(|other| !other.workloads.is_empty());
+        if !is_side_copy {
+            named.member.replaces.clone_from(&record.replaces);
+        }
+        named
+    }
+
+    fn persistent_source(&self, agent: &Agent, resource: &model::Resource) -> BackupSource {
+        let name = resource.volume_id().unwrap_or_default().to_owned();
+        let volume = VolumeRef { role: resource.reserved_for().to_string(), name };
+        let users = volume.instance().map(|(app, _)| app).into_iter().collect();
+        let mut persistent = self.new_source(agent.facts.id.as_str(), volume, agent.facts.id.as_str(), users);
+
+        let mut used = agent.used.values().flat_map(model::Resources::volumes);
+        persistent.member.is_idle = !used.any(|candidate| candidate.volume_id() == resource.volume_id());
+        persistent.is_in_use = !persistent.member.is_idle;
+        persistent.member.former_names = self.former_names(&persistent.member.volume);
+        persistent
+    }
+
+    /// A source with its volume's schedule, not yet marked as in use.
+    fn new_source(
+        &self,
+        agent: &str,
+        volume: VolumeRef,
+        copy: &str,
+        users: BTreeSet<String>,
+    ) -> BackupSource {
+        let (schedule, since) = self.schedule_of(&volume).unzip();
+        let member = Member { volume, copy: copy.to_owned(), schedule, ..Member::default() };
+        let scheduled = since.unwrap_or_default();
+        BackupSource { agent: agent.to_owned(), member, scheduled, users, is_in_use: false }
     }
 }
