@@ -37,13 +37,8 @@ pub(in crate::logic) fn of_framework(
 
     let kind = operation.r#type();
     let requester = Requester::Framework { framework: row, role: &offer.role };
-    // The conversions are applied twice: unallocated to the agent's total, and allocated to the role to the offer.
-    let converted = validate(state, agent, requester, &mut operation).and_then(|steps| {
-        let offer_steps = Conversion::of(&operation, Some(&offer.role)).map_err(Refusal::Invalid)?;
-        let remaining = offer.resources.converted(&offer_steps).map_err(Refusal::Missing)?;
-        Ok((remaining, agent.total.converted(&steps).map_err(Refusal::Missing)?, offer_steps))
-    });
-    let (remaining, total, steps) = match converted {
+    let converted = convert_offer(state, agent, requester, offer, &mut operation);
+    let ConvertedOffer { remaining, total, steps } = match converted {
         Ok(converted) => converted,
         Err(refusal) => {
             let why = match refusal {
@@ -81,9 +76,38 @@ pub(in crate::logic) fn of_framework(
         offer.resources.subtract_up_to(&step.given);
         let freed = step.given.filter(|resource| resource.volume_id().is_none());
         state.use_resources(&offer.agent, framework, &freed);
-        state.operations.get_mut(&key).into_iter().for_each(|row| row.held = freed.clone());
+        if let Some(row) = state.operations.get_mut(&key) {
+            row.held = freed;
+        }
     }
     state.allocator.request_round();
+}
+
+/// The result of a framework's operation, before it is applied to the state.
+struct ConvertedOffer {
+    /// The offer's resources after the operation.
+    remaining: Resources,
+    /// The agent's total after the operation.
+    total: Resources,
+    /// The conversions, allocated to the offer's role.
+    steps: Vec<Conversion>,
+}
+
+/// Validates a framework's operation, and computes its result.
+fn convert_offer(
+    state: &State,
+    agent: &Agent,
+    requester: Requester<'_>,
+    offer: &Offer,
+    operation: &mut Operation,
+) -> Result<ConvertedOffer, Refusal> {
+    // The conversions are applied twice: unallocated to the agent's total, and allocated to the role to the offer.
+    let agent_steps = validate(state, agent, requester, operation)?;
+    let steps = Conversion::of(operation, Some(&offer.role)).map_err(Refusal::Invalid)?;
+
+    let remaining = offer.resources.converted(&steps).map_err(Refusal::Missing)?;
+    let total = agent.total.converted(&agent_steps).map_err(Refusal::Missing)?;
+    Ok(ConvertedOffer { remaining, total, steps })
 }
 
 /// Sends the status of a refused operation. Mesos: only if the operation has an id.
