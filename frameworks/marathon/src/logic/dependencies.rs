@@ -66,6 +66,34 @@ enum Visit {
     Done,
 }
 
+/// A node on the path of the depth-first search.
+struct Frame {
+    node: Node,
+    /// The node's successors that are still to be visited.
+    unvisited: Vec<Node>,
+}
+
+impl Frame {
+    fn new(after: &After<'_>, node: Node) -> Frame {
+        let unvisited = match &node {
+            Node::App(app) => after.dependencies(app).into_iter().map(Node::Target).collect(),
+            Node::Target(target) => after.apps_at(target).into_iter().map(Node::App).collect(),
+        };
+        Frame { node, unvisited }
+    }
+}
+
+/// The apps of the cycle that leads from `start` along the rest of `path`, and back to `start`.
+fn apps_in_cycle(path: &[Frame], start: &Node) -> Vec<PathId> {
+    let mut apps = Vec::new();
+    for frame in path.iter().skip_while(|frame| frame.node != *start) {
+        if let Node::App(app) = &frame.node {
+            apps.push(app.clone());
+        }
+    }
+    apps
+}
+
 impl State {
     /// All dependencies of an app, with those of its groups.
     pub(super) fn dependencies_of(&self, app: &PathId) -> Vec<PathId> {
@@ -97,42 +125,30 @@ impl State {
         let after = After { state: self, goals, groups };
         let mut visits: BTreeMap<Node, Visit> = BTreeMap::new();
         let changed = goals.keys().cloned().chain(groups.keys().flat_map(|group| after.apps_at(group)));
-        for app in changed {
-            // The nodes on the path from `app`, each with its dependencies that are still to be visited.
-            let mut path = vec![(Node::App(app), None::<Vec<Node>>)];
-            while let Some((node, unvisited)) = path.last_mut() {
-                let unvisited = match unvisited {
-                    Some(unvisited) => unvisited,
-                    None if visits.contains_key(node) => {
-                        path.pop();
-                        continue;
-                    }
-                    None => {
-                        visits.insert(node.clone(), Visit::Open);
-                        unvisited.insert(match node {
-                            Node::App(app) => after.dependencies(app).into_iter().map(Node::Target).collect(),
-                            Node::Target(target) => {
-                                after.apps_at(target).into_iter().map(Node::App).collect()
-                            }
-                        })
-                    }
-                };
+        for root in changed.map(Node::App) {
+            if visits.contains_key(&root) {
+                continue;
+            }
 
-                let Some(next) = unvisited.pop() else {
-                    visits.insert(node.clone(), Visit::Done);
+            visits.insert(root.clone(), Visit::Open);
+            let mut path = vec![Frame::new(&after, root)];
+            while let Some(frame) = path.last_mut() {
+                let Some(next) = frame.unvisited.pop() else {
+                    visits.insert(frame.node.clone(), Visit::Done);
                     path.pop();
                     continue;
                 };
 
-                if visits.get(&next) == Some(&Visit::Open) {
-                    let start = path.iter().position(|(node, _)| *node == next).unwrap_or(0);
-                    let apps = path[start..].iter().filter_map(|(node, _)| match node {
-                        Node::App(app) => Some(app.clone()),
-                        Node::Target(_) => None,
-                    });
-                    return Err(RequestError::DependencyCycle(apps.collect()));
+                match visits.get(&next) {
+                    Some(Visit::Open) => {
+                        return Err(RequestError::DependencyCycle(apps_in_cycle(&path, &next)));
+                    }
+                    Some(Visit::Done) => {}
+                    None => {
+                        visits.insert(next.clone(), Visit::Open);
+                        path.push(Frame::new(&after, next));
+                    }
                 }
-                path.push((next, None));
             }
         }
         Ok(())
