@@ -20,6 +20,14 @@ const MAX_AGENTS: usize = 60;
 /// Maximum number of apps in the current step of a deployment.
 const MAX_ACTIONS: usize = 10;
 
+/// The number of agents that don't fit for one reason, and the most that any of them offers.
+#[derive(Default)]
+struct ReasonSummary {
+    agents: usize,
+    most_cpus: f64,
+    most_mem: f64,
+}
+
 fn needs_attention(app: &AppRow) -> bool {
     app.state == UNKNOWN_STATE || problem_kind(&app.state).is_some()
 }
@@ -172,34 +180,38 @@ impl View {
         let explained = self.check_offers(now, id);
         let unfit = explained.iter().filter_map(|(last, why)| Some((*last, (*why)?)));
         let unfit: Vec<(&LastOffer, Unfit)> = unfit.collect();
-        let amounts = |last: &LastOffer| {
-            let resources = &last.offer.resources;
-            [resources.cpus().as_f64(), resources.mem().as_f64()]
-        };
 
-        let mut reasons: BTreeMap<&str, (usize, [f64; 2])> = BTreeMap::new();
+        let mut summaries: BTreeMap<&str, ReasonSummary> = BTreeMap::new();
+        let mut offers = Vec::new();
         for (last, why) in &unfit {
-            let (agents, largest) = reasons.entry(why.name()).or_default();
-            let [cpus, mem] = amounts(last);
-            *agents += 1;
-            *largest = [largest[0].max(cpus), largest[1].max(mem)];
+            let cpus = last.offer.resources.cpus().as_f64();
+            let mem = last.offer.resources.mem().as_f64();
+            let summary = summaries.entry(why.name()).or_default();
+            summary.agents += 1;
+            summary.most_cpus = summary.most_cpus.max(cpus);
+            summary.most_mem = summary.most_mem.max(mem);
+
+            if unfit.len() <= MAX_AGENTS {
+                offers.push(json!({
+                    "agent_id": last.offer.agent.id.as_str(),
+                    "hostname": last.offer.agent.host,
+                    "reason": why.name(),
+                    "cpus": cpus,
+                    "mem": mem,
+                }));
+            }
         }
-        let reasons = reasons.iter().map(|(reason, (agents, [cpus, mem]))| {
-            json!({"reason": reason, "agents": agents, "most_cpus": cpus, "most_mem": mem})
-        });
 
-        let listed: &[_] = if unfit.len() > MAX_AGENTS { &[] } else { &unfit[..] };
-        let offers = listed.iter().map(|(last, why)| {
-            let ([cpus, mem], agent) = (amounts(last), &last.offer.agent);
-            let id = agent.id.as_str();
-            json!({"agent_id": id, "hostname": agent.host, "reason": why.name(), "cpus": cpus, "mem": mem})
-        });
-
-        json!({
-            "agents": explained.len(),
-            "reasons": reasons.collect::<Vec<_>>(),
-            "offers": offers.collect::<Vec<_>>(),
-        })
+        let mut reasons = Vec::new();
+        for (reason, summary) in summaries {
+            reasons.push(json!({
+                "reason": reason,
+                "agents": summary.agents,
+                "most_cpus": summary.most_cpus,
+                "most_mem": summary.most_mem,
+            }));
+        }
+        json!({"agents": explained.len(), "reasons": reasons, "offers": offers})
     }
 
     /// The progress of the deployment that changes an app.
