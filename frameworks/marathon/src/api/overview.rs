@@ -37,6 +37,27 @@ impl Api {
         request.view().cut_off_problems(&agents.into_iter().map(|agent| agent.id).collect())
     }
 
+    /// What a command needs to know to give an app at `path` a default route.
+    fn ingress_info(&self, request: &ApiRequest, path: &str) -> IngressInfo {
+        let owner = Path::of(path).top_level();
+        let teams = request.grants.team_paths();
+        let unfiltered_view = request.leader.event_loop.view();
+        let mut taken_ports = self.config.ingress_ports.clone();
+        taken_ports.retain(|port| {
+            let key = label_key(*port);
+            unfiltered_view
+                .run_specs_below(&PathId::root())
+                .any(|(_, _, goal)| goal.spec.labels.contains_key(&key))
+        });
+
+        IngressInfo {
+            ports: self.config.ingress_ports.clone(),
+            taken_ports,
+            has_teams: !teams.is_empty(),
+            is_team: request.rights.shows(&owner) && teams.contains(&owner),
+        }
+    }
+
     /// `GET /overview/addresses?id=/web`, of apps and pods. With `stopped=GROUP`, gateways get the host names of the apps
     /// without instances. With `default_route=PATH`, commands get an [`IngressInfo`].
     pub(super) async fn addresses(&self, request: &ApiRequest) -> Result<Response, Refusal> {
@@ -45,28 +66,15 @@ impl Api {
         }
 
         if let Some(path) = request.parameters.get("default_route") {
-            let owner = Path::of(path).top_level();
-            let teams = request.grants.team_paths();
-            let whole = request.leader.event_loop.view();
-            let mut taken_ports = self.config.ingress_ports.clone();
-            taken_ports.retain(|port| {
-                let key = label_key(*port);
-                whole.run_specs_below(&PathId::root()).any(|(_, _, goal)| goal.spec.labels.contains_key(&key))
-            });
-
-            let info = IngressInfo {
-                ports: self.config.ingress_ports.clone(),
-                taken_ports,
-                has_teams: !teams.is_empty(),
-                is_team: request.rights.shows(&owner) && teams.contains(&owner),
-            };
+            let info = self.ingress_info(request, path);
             return Ok(ok(&json!(info)));
         }
 
         let id = PathId::new(request.parameters.get("id").unwrap_or_default().trim());
         let view = request.view();
         let (_, goal) = view.run_spec(&id).ok_or_else(|| Refusal::no_app(&id, None))?;
-        let (framework, gateway) = (&self.config.service.framework_name, self.config.gateway.get().copied());
+        let framework = &self.config.service.framework_name;
+        let gateway = self.config.gateway.get().copied();
         let vips = if vip_ports(&goal.spec, framework).is_empty() {
             VirtualAddresses::default()
         } else {
