@@ -141,19 +141,23 @@ impl State {
 
         // A status without an id comes from the master, which repeats the last known state.
         let is_repeated = status.acknowledge.is_empty();
-        let is_news = |i: usize| {
-            !is_repeated
-                || instance
-                    .checks
-                    .get(i)
-                    .is_none_or(|check| !check.has_result() || check.is_alive() != healthy)
-        };
-
         let container = instance.container_of(task);
-        let checks = instance.spec.health_checks.iter().enumerate();
-        let task_checks = checks.filter(|(_, check)| check.container.as_deref() == container);
-        let by_agent = task_checks.filter(|(i, _)| instance.is_checked_by_agent(*i) && is_news(*i));
-        for check in by_agent.map(|(i, _)| i).collect::<Vec<_>>() {
+        let mut reported_checks = Vec::new();
+        for (index, definition) in instance.spec.health_checks.iter().enumerate() {
+            if definition.container.as_deref() != container || !instance.is_checked_by_agent(index) {
+                continue;
+            }
+            let is_known = is_repeated
+                && instance
+                    .checks
+                    .get(index)
+                    .is_some_and(|check| check.has_result() && check.is_alive() == healthy);
+            if !is_known {
+                reported_checks.push(index);
+            }
+        }
+
+        for check in reported_checks {
             let message = status.message.as_str();
             let why = if message.is_empty() { "the agent's check failed" } else { message };
             let result = if healthy { Ok(()) } else { Err(why.to_owned()) };
