@@ -22,6 +22,23 @@ fn seconds(time: Time) -> f64 {
     Timestamp::from(time).as_secs_f64()
 }
 
+/// The job `first` and all its descendants.
+fn family_of<'a>(
+    first: &'a JobName,
+    children: &BTreeMap<&'a JobName, Vec<&'a JobName>>,
+) -> BTreeSet<&'a JobName> {
+    let mut family = BTreeSet::from([first]);
+    let mut to_visit = vec![first];
+    while let Some(name) = to_visit.pop() {
+        for &child in children.get(&name).into_iter().flatten() {
+            if family.insert(child) {
+                to_visit.push(child);
+            }
+        }
+    }
+    family
+}
+
 impl JobState {
     /// The name of its stack; empty if it belongs to none.
     fn stack(&self) -> &str {
@@ -162,13 +179,9 @@ impl View {
             return Vec::new();
         };
 
-        let (mut family, mut to_visit) = (BTreeSet::from([first]), vec![first]);
-        while let Some(name) = to_visit.pop() {
-            let unvisited = children.get(&name).into_iter().flatten().filter(|child| family.insert(**child));
-            to_visit.extend(unvisited.copied());
-        }
-
-        let (mut ends, mut rows): (BTreeMap<&JobName, Time>, Vec<ChainedJob>) = Default::default();
+        let family = family_of(first, &children);
+        let mut ends: BTreeMap<&JobName, Time> = BTreeMap::new();
+        let mut rows = Vec::new();
         while rows.len() < MAX_CHAIN {
             // The next job whose parents have ended. Parents outside of this list don't count.
             // A job starts when its last parent ends, and the first one when it is due.
