@@ -50,6 +50,7 @@ use http::StatusCode;
 use hyper::body::Bytes;
 use model::overview::Reservation;
 use model::overview::VolumeState;
+use model::volumes::operations::Plan;
 use model::volumes::{ListedVolume, Presence, VolumeList, VolumeRecord};
 use sdk::http::HttpRequest;
 use security::access::Path;
@@ -254,11 +255,10 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
     let mut volumes: Vec<Volume> =
         rows.iter().filter_map(|row| describe_existing(row, &app_volumes, &frameworks)).collect();
     let list = Records::fetch(master).await?.list;
-    for volume in volumes
-        .iter_mut()
-        .filter(|volume| volume.state == VolumeState::InUse && list.down.contains(&volume.agent_id))
-    {
-        volume.state = VolumeState::Unreachable;
+    for volume in &mut volumes {
+        if volume.state == VolumeState::InUse && list.down.contains(&volume.agent_id) {
+            volume.state = VolumeState::Unreachable;
+        }
     }
     for host in list.unlisted.values() {
         print::note(visible(&format!("the named volumes of {host} are not known yet")));
@@ -283,22 +283,30 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
     }
 
     for operation in list.operations.iter().flatten() {
-        let state = if operation.plan.is_move() { VolumeState::Moving } else { VolumeState::Restoring };
-        let is_old = |volume: &Volume| {
-            let mut old = operation.plan.parts.iter().filter_map(|part| Some((part, part.old.as_ref()?)));
-            old.any(|(part, old)| part.volume.name == volume.volume && old.agent_id == volume.agent_id)
-        };
-        for volume in volumes.iter_mut().filter(|volume| {
-            [VolumeState::InUse, VolumeState::Unused, VolumeState::Waiting].contains(&volume.state)
-        }) {
-            if is_old(volume) {
-                volume.state = state;
-            }
-        }
+        mark_old_copies(&mut volumes, &operation.plan);
     }
 
     volumes.sort_by(|a, b| (&a.host, &a.volume, &a.id).cmp(&(&b.host, &b.volume, &b.id)));
     Ok(volumes)
+}
+
+/// Shows the copies that an operation replaces as moving or restoring.
+fn mark_old_copies(volumes: &mut [Volume], plan: &Plan) {
+    let state = if plan.is_move() { VolumeState::Moving } else { VolumeState::Restoring };
+    for volume in volumes {
+        if ![VolumeState::InUse, VolumeState::Unused, VolumeState::Waiting].contains(&volume.state) {
+            continue;
+        }
+        for part in &plan.parts {
+            if let Some(old) = &part.old
+                && part.volume.name == volume.volume
+                && old.agent_id == volume.agent_id
+            {
+                volume.state = state;
+                break;
+            }
+        }
+    }
 }
 
 fn describe_named(row: ListedVolume, down: &BTreeSet<String>) -> Volume {
