@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use api::PathId;
-use client::Volumes;
+use client::{AppVolumes, Volumes};
 use command_line::flags::Flags;
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
@@ -248,26 +248,34 @@ async fn find_missing(session: &Session<'_>, target: &str) -> anyhow::Result<Vec
     // Each app gets as many lost instances as it lacks, those with the newest backups first.
     statuses.sort_unstable_by_key(|status| std::cmp::Reverse(status.history.succeeded));
     for app in session.marathon.get::<Volumes>("/v2/volumes").await?.apps {
-        let state_of =
-            |id: &str| app.volumes.iter().find(|row| row.persistence_id == id).map(|row| row.state);
         let live =
             app.volumes.iter().filter(|row| ![VolumeState::Lost, VolumeState::Replaced].contains(&row.state));
         let live = live.map(|row| &row.instance).collect::<BTreeSet<_>>().len() as u64;
         let lacking = session.marathon.app(&PathId::new(&app.id)).await?.instances.saturating_sub(live);
-
-        let mut seen = BTreeSet::new();
-        let awaited = statuses.iter().filter(|BackupStatus { volume, history, .. }| {
-            let is_gone =
-                state_of(&volume.name).map_or(history.is_foreign, |state| state == VolumeState::Lost);
-            let instance = volume.instance().filter(|(owner, _)| *owner == app.id);
-            is_gone
-                && !history.is_replaced
-                && !history.is_given_up
-                && instance.is_some_and(|(_, uuid)| seen.insert(uuid.to_owned()))
-        });
-        names.extend(awaited.take(usize::try_from(lacking)?).map(|status| status.volume.name.clone()));
+        names.extend(find_lost_instances(&app, &statuses).into_iter().take(usize::try_from(lacking)?));
     }
     Ok(names)
+}
+
+/// The name of one volume for each lost instance of the app that awaits a restore, in the order of `statuses`.
+fn find_lost_instances(app: &AppVolumes, statuses: &[&BackupStatus]) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let mut names = Vec::new();
+    for BackupStatus { volume, history, .. } in statuses {
+        let Some((owner, uuid)) = volume.instance() else { continue };
+        if owner != app.id || history.is_replaced || history.is_given_up {
+            continue;
+        }
+
+        let is_gone = match app.volumes.iter().find(|row| row.persistence_id == volume.name) {
+            Some(row) => row.state == VolumeState::Lost,
+            None => history.is_foreign,
+        };
+        if is_gone && seen.insert(uuid) {
+            names.push(volume.name.clone());
+        }
+    }
+    names
 }
 
 /// Waits until a restored cluster has found the backups that followed its state. Returns false if that takes too long.
