@@ -129,31 +129,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 is_changed = Box::pin(attachment.run(&volumes, &selected)).await?;
             }
             _ if volume.kind == Kind::Named => {
-                let name = visible(&volume.volume);
-                ensure!(
-                    volume.state == VolumeState::Trashed,
-                    "{name} is not in the trash; --backup replaces its data with a backup, if `tepui \
-                     volume backups {name}` lists one"
-                );
-                ensure!(
-                    !volume.is_kept || volume.id.eq_ignore_ascii_case(volume_of(matches)),
-                    "the trash has only a replaced copy of {name}, which `tepui volume restore {}` brings back; \
-                     --backup restores a backup, if `tepui volume backups {name}` lists one",
-                    visible(&volume.id)
-                );
-                ensure!(app.is_none(), "{name} is a named volume, which belongs to no app; omit the app");
-
-                let agent = master.agent(&volume.agent_id).await?;
-                change_trash(&agent, &format!("action=restore&id={}", encode(&volume.id))).await?;
-                super::named::await_report(&master, &volume.agent_id, &volume.volume, true).await?;
+                restore_named(&master, volume, volume_of(matches), app.as_ref()).await?;
                 note_other_copies(&volumes, volume);
             }
             Some(app) => {
-                for sibling in volumes
-                    .iter()
-                    .filter(|other| other.reservation.is_some() && other.reservation == volume.reservation)
-                {
-                    Box::pin(unseal(&master, sibling)).await;
+                for other in &volumes {
+                    if other.reservation.is_some() && other.reservation == volume.reservation {
+                        Box::pin(unseal(&master, other)).await;
+                    }
                 }
                 Restore { master: &master, marathon: &marathon, app, instance }.run(&volumes, volume).await?;
             }
@@ -178,6 +161,33 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         None => format!("{} on {} gets its data back when it is created again", volume.volume, volume.host),
     };
     finish(print::result(as_json, &json!({"restored": volume}), &visible(&text)))
+}
+
+/// Takes a named volume out of the trash. `target` is the name or ID that the user gave.
+async fn restore_named(
+    master: &Master,
+    volume: &Volume,
+    target: &str,
+    app: Option<&PathId>,
+) -> anyhow::Result<()> {
+    let name = visible(&volume.volume);
+    ensure!(
+        volume.state == VolumeState::Trashed,
+        "{name} is not in the trash; --backup replaces its data with a backup, if `tepui \
+         volume backups {name}` lists one"
+    );
+    ensure!(
+        !volume.is_kept || volume.id.eq_ignore_ascii_case(target),
+        "the trash has only a replaced copy of {name}, which `tepui volume restore {}` brings back; \
+         --backup restores a backup, if `tepui volume backups {name}` lists one",
+        visible(&volume.id)
+    );
+    ensure!(app.is_none(), "{name} is a named volume, which belongs to no app; omit the app");
+
+    let agent = master.agent(&volume.agent_id).await?;
+    change_trash(&agent, &format!("action=restore&id={}", encode(&volume.id))).await?;
+    super::named::await_report(master, &volume.agent_id, &volume.volume, true).await?;
+    Ok(())
 }
 
 /// The volume that `target` names. A name means a deleted named volume rather than the copies that it had replaced.
