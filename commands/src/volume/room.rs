@@ -33,20 +33,19 @@ pub(super) fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) ->
         "{host} is drained or deactivated, and starts no tasks; choose another agent, or run `tepui agents reactivate {host}`"
     );
 
-    let mut needs = [
-        ("cpus", 0.0),
-        ("mem", 0.0),
-        ("gpus", 0.0),
-        ("disk", moved.iter().map(|volume| volume.size).sum::<f64>()),
-    ];
+    let mut cpus = 0.0;
+    let mut mem = 0.0;
+    let mut gpus = 0.0;
+    let mut disk: f64 = moved.iter().map(|volume| volume.size).sum();
     for app in apps {
         let count_on = |id: &str| app.tasks.iter().filter(|task| task.slave_id == id).count();
         // The other instances of a resident app have their own volumes.
         let max_instances = if moved.iter().all(|volume| volume.record.is_none()) { 1 } else { usize::MAX };
         let count = count_on(&first.agent_id).min(max_instances);
-        for ((_, sum), per_instance) in needs.iter_mut().zip([app.cpus, app.mem, app.gpus, app.disk]) {
-            *sum += per_instance * count as f64;
-        }
+        cpus += app.cpus * count as f64;
+        mem += app.mem * count as f64;
+        gpus += app.gpus * count as f64;
+        disk += app.disk * count as f64;
 
         let id = visible(&app.id);
         let is_unique = app.constraints.iter().any(|constraint| *constraint == ["hostname", "UNIQUE"]);
@@ -63,7 +62,7 @@ pub(super) fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) ->
         }
     }
 
-    for (name, needed) in needs {
+    for (name, needed) in [("cpus", cpus), ("mem", mem), ("gpus", gpus), ("disk", disk)] {
         let free = agent.room(name, &Vec::from_iter(apps.iter().map(|app| app.role.as_str())));
         ensure!(
             needed <= free + TOLERANCE,
