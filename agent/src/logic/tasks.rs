@@ -281,7 +281,7 @@ impl State {
             _ => {}
         }
 
-        // The default executor exited first, and nobody had asked to kill the task, so the agent killed it.
+        // The default executor exited first, and nobody had asked to kill the task.
         if let Some(executor) = container.parent.as_ref().and_then(|id| self.containers.get(id))
             && executor.has_ended()
             && !was_killed

@@ -24,7 +24,7 @@ pub(super) fn of_image(service: &Service<'_>, mounts: &Mounts) -> BTreeSet<Strin
         None => deployed(service),
     };
 
-    let targets = mount_targets(service, mounts);
+    let targets = explicit_mounts(service, mounts);
     declared
         .iter()
         .filter_map(|path| mount_point(path))
@@ -46,7 +46,7 @@ impl MountTarget<'_> {
     }
 }
 
-fn mount_targets<'a>(service: &'a Service<'_>, mounts: &'a Mounts) -> Vec<MountTarget<'a>> {
+fn explicit_mounts<'a>(service: &'a Service<'_>, mounts: &'a Mounts) -> Vec<MountTarget<'a>> {
     let mut targets = Vec::new();
     for mount in service.node.list("volumes") {
         if let Some(target) = mount.text("target") {

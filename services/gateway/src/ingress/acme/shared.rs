@@ -21,7 +21,7 @@ use super::seal::SealingKey;
 use super::storage::Storage;
 use crate::ingress::certificates::now;
 
-/// Polls also keep this gateway's locks.
+/// Each poll renews this gateway's locks, so the interval must stay below their lifetime.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Poll interval of a gateway without ACME, and of one that has been failing for [`OUTAGE_TIME`].
 const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(15);
