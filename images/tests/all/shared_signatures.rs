@@ -67,7 +67,9 @@ async fn wait_for_request(server: &Server, blob: &Digest) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn peers_forward_signatures_during_and_after_their_pull() {
+    testkit::require_root();
     let image = tiny_image("shared");
     let digest = image.digest();
     let layer = sha256(&image.layers[0]);

@@ -46,7 +46,9 @@ impl Setup {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn only_a_signature_by_a_trusted_key_admits_an_image() {
+    testkit::require_root();
     let image = tiny_image("signed");
     let digest = image.digest();
     for place in ["signature tag", "referrers tag", "referrers API"] {
@@ -77,7 +79,9 @@ async fn only_a_signature_by_a_trusted_key_admits_an_image() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn the_index_or_the_chosen_manifest_may_be_signed() {
+    testkit::require_root();
     let setup = Setup::new().await;
     for tag in ["index", "manifest"] {
         let image = tiny_image(tag);
@@ -92,7 +96,9 @@ async fn the_index_or_the_chosen_manifest_may_be_signed() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn stored_images_are_checked_by_each_pull() {
+    testkit::require_root();
     let setup = Setup::new().await;
     let Setup { registry, store, name, .. } = &setup;
     let image = tiny_image("stored");
@@ -135,7 +141,9 @@ async fn stored_images_are_checked_by_each_pull() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_moved_tag_does_not_inherit_the_signature() {
+    testkit::require_root();
     let setup = Setup::new().await;
     let signed = tiny_image("signed");
     setup.registry.change(|content| {
@@ -150,7 +158,9 @@ async fn a_moved_tag_does_not_inherit_the_signature() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn an_outage_is_not_reported_as_a_missing_signature() {
+    testkit::require_root();
     let setup = Setup::new().await;
     let image = tiny_image("signed");
     let fail = |status| setup.registry.change(|content| content.failing = Some(("/referrers/", status)));
@@ -169,7 +179,9 @@ async fn an_outage_is_not_reported_as_a_missing_signature() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn at_most_32_referrers_are_read() {
+    testkit::require_root();
     let image = tiny_image("attested");
     for has_referrers_api in [false, true] {
         let setup = Setup::new().await;
@@ -189,7 +201,9 @@ async fn at_most_32_referrers_are_read() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn the_rule_of_the_registry_applies_to_its_mirror() {
+    testkit::require_root();
     let dir = in_memory();
     let [origin, mirror] = [SigningRegistry::start(), SigningRegistry::start()];
     let key = Key::generate();
