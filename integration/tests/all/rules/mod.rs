@@ -179,8 +179,8 @@ fn every_test_is_run() {
 fn exactly_the_crates_with_examples_have_doc_tests() {
     let sources = sources();
     let has_example = |text: &str| {
-        let fences =
-            text.lines().map(str::trim).filter(|line| line.starts_with("//") && line.contains("```"));
+        let lines = text.lines().map(str::trim);
+        let fences = lines.filter(|line| line.starts_with("/// ```") || line.starts_with("//! ```"));
         fences.step_by(2).any(|opening| !opening.ends_with("```text"))
     };
 
