@@ -20,6 +20,10 @@ pub const PIPED_OUTPUT_LABEL: &str = "tepui.piped_output";
 pub const STACK_FORMAT_LABEL: &str = "tepui.stack.format";
 /// Makes `/` the default working directory of a task with an image, as in Docker. Mesos uses the sandbox.
 pub const ROOT_WORKDIR_LABEL: &str = "tepui.root_workdir";
+/// With the value `true`, a task with an image has `/.dockerenv`, by which programs detect a container.
+pub const DOCKERENV_LABEL: &str = "tepui.dockerenv";
+/// With the value `true`, a DOCKER task ignores the user of its command and its framework, as on Mesos.
+pub const IMAGE_USER_LABEL: &str = "tepui.image_user";
 /// The mount points of the only read-only volumes that receive the host's later mounts, as a JSON array.
 pub const PROPAGATION_LABEL: &str = "tepui.propagation";
 /// When instances that exit are restarted: `always`, `on-failure` or `no`, optionally with `:ATTEMPTS`.
