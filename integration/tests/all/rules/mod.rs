@@ -206,7 +206,10 @@ fn the_main_path_names_tests_that_exist() {
     let listing = Command::new(std::env::current_exe().unwrap()).arg("--list").output().unwrap();
     let listing = String::from_utf8(listing.stdout).unwrap();
     for path in paths {
-        assert!(listing.lines().any(|line| line.strip_suffix(": test") == Some(path)), "{path} is no test");
+        assert!(
+            listing.lines().any(|line| line.strip_suffix(": test") == Some(path)),
+            "the test {path} does not exist"
+        );
     }
 }
 
