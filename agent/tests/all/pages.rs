@@ -255,6 +255,20 @@ async fn statistics_cover_running_containers() {
                         "value": 2
                       }
                     ]
+                  },
+                  {
+                    "io_service_bytes": [
+                      {
+                        "op": "TOTAL",
+                        "value": 2
+                      }
+                    ],
+                    "io_serviced": [
+                      {
+                        "op": "TOTAL",
+                        "value": 2
+                      }
+                    ]
                   }
                 ]
               },

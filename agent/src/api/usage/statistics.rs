@@ -81,7 +81,22 @@ fn blkio(devices: &[runtime::DeviceIo]) -> blkio::Statistics {
         io_serviced: values(&device.operations),
         io_service_bytes: values(&device.bytes),
     });
-    blkio::Statistics { throttling: throttling.collect(), ..blkio::Statistics::default() }
+
+    // Mesos: the last entry has no device, and holds the totals of all of them.
+    let all_devices = throttling::Statistics {
+        device: None,
+        io_serviced: total_of(devices.iter().map(|device| device.operations)),
+        io_service_bytes: total_of(devices.iter().map(|device| device.bytes)),
+    };
+    blkio::Statistics {
+        throttling: throttling.chain([all_devices]).collect(),
+        ..blkio::Statistics::default()
+    }
+}
+
+fn total_of(counts: impl Iterator<Item = runtime::IoCounts>) -> Vec<blkio::Value> {
+    let total = counts.filter_map(|counts| counts.total).fold(0, u64::saturating_add);
+    vec![blkio::Value { op: Some(Operation::Total.into()), value: Some(total) }]
 }
 
 /// One value for each type of operation that has a count.
@@ -101,6 +116,17 @@ fn values(counts: &runtime::IoCounts) -> Vec<blkio::Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn block_io_ends_with_the_total_of_all_devices() {
+        let counts = |total| runtime::IoCounts { total: Some(total), ..Default::default() };
+        let device = runtime::DeviceIo { major: 8, minor: 0, bytes: counts(512), operations: counts(3) };
+
+        let last = blkio(&[device, runtime::DeviceIo { minor: 16, ..device }]).throttling.pop().unwrap();
+        assert_eq!(last.device, None);
+        assert_eq!(last.io_service_bytes, values(&counts(1024)));
+        assert_eq!(last.io_serviced, values(&counts(6)));
+    }
 
     #[test]
     fn unknown_statistics_are_not_reported_as_zero() {
