@@ -162,6 +162,11 @@ fn harmless_unsupported_settings_do_not_prevent_startup() {
 }
 
 #[test]
+fn limiting_swap_is_accepted() {
+    with(&[("cgroups_limit_swap", "true")]).unwrap();
+}
+
+#[test]
 fn registry_flags_accept_urls() {
     let images =
         with(&[("docker_registry", "http://r:5000/"), ("insecure_registries", "a, b")]).unwrap().images;

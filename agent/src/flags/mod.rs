@@ -65,6 +65,8 @@ model::flags! {
         cgroups_root: Option<String>,
         /// Limit the CPU time of tasks without a CPU limit to what they requested (CFS quota).
         cgroups_enable_cfs: bool,
+        /// Accepted for compatibility with Mesos: the memory limit always includes swap.
+        cgroups_limit_swap: bool,
         /// Include the number of processes and threads in container statistics.
         cgroups_cpu_enable_pids_and_tids_count: bool,
         /// CPUs and memory that containers get beyond what their tasks request, such as cpus:0.1;mem:32, which Mesos
@@ -275,8 +277,6 @@ model::flags! {
         enforce_container_ports: bool,
         /// Refused if true: not supported yet.
         xfs_kill_containers: bool,
-        /// Refused if true: not supported yet.
-        cgroups_limit_swap: bool,
     }
 
     /// Other flags of Mesos that would be unsafe to ignore, and are refused.

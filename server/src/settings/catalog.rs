@@ -89,7 +89,7 @@ pub const DERIVED: &[Derived] = &[
         "the server sets it, because its gateway and service discovery depend on the value",
     ),
     Derived(
-        "allowed_devices cgroups_limit_swap containerizer_path csi_plugin_config_dir default_container_image
+        "allowed_devices containerizer_path csi_plugin_config_dir default_container_image
          default_container_info docker_local_archives_dir enforce_container_ports hooks
          master_contender master_detector modules modules_dir plugin_conf plugin_dir registry_strict
          resource_provider_config_dir seccomp_profile_name secret_resolver whitelist xfs_kill_containers",
@@ -102,7 +102,7 @@ pub const AGENT: Part = Part {
     heading: "Agent (with --agent)",
     table: agent::Flags::table,
     accepted: "acls allow_privileged attributes audit_log bounding_capabilities cdi_spec_dirs
-        cgroups_cpu_enable_pids_and_tids_count cgroups_enable_cfs cgroups_root container_cpuset_cpus
+        cgroups_cpu_enable_pids_and_tids_count cgroups_enable_cfs cgroups_limit_swap cgroups_root container_cpuset_cpus
         container_cpuset_mems container_disk_watch_interval container_hugetlb container_io_max container_io_weight
         container_logger container_network_mtu container_network_ranges container_pids_max default_container_dns
         default_container_shm_size default_role disallow_sharing_agent_ipc_namespace
