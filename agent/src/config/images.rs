@@ -17,7 +17,7 @@ use crate::Flags;
 pub struct Images {
     /// Directory of layers, if not `images` in the work directory.
     pub store_dir: Option<PathBuf>,
-    /// Registry of image names without one.
+    /// Registry of image names without one, or a directory of archives.
     pub registry: Option<String>,
     /// Credentials: a file in the form of Docker's `config.json`, or its JSON.
     pub credentials: Option<String>,
@@ -86,15 +86,19 @@ pub(super) fn images(flags: &Flags) -> Result<Images, BadFlag> {
 }
 
 /// Parses `--docker_registry` into an address without a scheme. An `http://` registry is also added to `insecure`.
-/// Mesos also takes a directory of saved images; here directories have their own flag.
+/// Mesos: an absolute path is a directory of saved images.
 fn registry(flags: &Flags, text: &str, insecure: &mut Vec<String>) -> Result<String, BadFlag> {
+    if text.starts_with('/') {
+        return Ok(text.to_owned());
+    }
+
     let http_address = text.strip_prefix("http://");
     let address = http_address.or(text.strip_prefix("https://")).unwrap_or(text).trim_end_matches('/');
     // Parsed in the same way as a task's short image name.
     let is_usable = !address.is_empty() && ImageName::parse("name", address).is_ok();
-    if !is_usable || text.starts_with('/') {
-        let why = "expected a registry such as registry.example.com:5000; for images in a directory name them \
-                   oci:/directory or docker-archive:/file.tar";
+    if !is_usable {
+        let why =
+            "expected a registry such as registry.example.com:5000, or the absolute path of a directory";
         return Err(flags.docker_registry.invalid_value(&without_login(text), why));
     }
     if http_address.is_some() {

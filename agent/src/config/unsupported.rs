@@ -32,7 +32,7 @@ fn advice(name: &str, value: &str) -> &'static str {
             "not supported; leave the flag out and give each task its own container"
         }
         "docker_local_archives_dir" => {
-            "not supported; leave the flag out, and push the images to a registry or name them as oci:/dir:tag"
+            "not supported; leave the flag out and give the directory as --docker_registry"
         }
         "seccomp_profile_name" => "not supported; leave the flag out to use the built-in profile",
         "allowed_devices" => "not supported; leave the flag out and see docs/workloads/gpus.md for devices",

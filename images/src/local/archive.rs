@@ -233,8 +233,9 @@ impl<'a> Archive<'a> {
     /// The image with this name, or the only image if no name is given.
     fn choose<'e>(&self, entries: &'e [Entry], reference: &ArchiveRef) -> Result<&'e Entry, LocalError> {
         let tags = |entry: &'e Entry| entry.repo_tags.as_deref().unwrap_or_default();
-        let find_by_name =
-            |by_tag: bool| entries.iter().find(|e| tags(e).iter().any(|tag| reference.matches(tag, by_tag)));
+        let find_by_name = |is_partial: bool| {
+            entries.iter().find(|e| tags(e).iter().any(|tag| reference.matches(tag, is_partial)))
+        };
         // An image may be listed once for each of its names.
         let is_one_image =
             entries.iter().all(|e| (&e.config, &e.layers) == (&entries[0].config, &entries[0].layers));

@@ -18,7 +18,7 @@ pub struct LayoutRef {
 /// An image in an archive file.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ArchiveRef {
-    /// Absolute path of the tar; it has no colon.
+    /// Absolute path of the tar.
     pub file: PathBuf,
     /// The image in the archive: a tag, or a name with or without a tag. Not needed if there is only one.
     pub image: Option<String>,
@@ -83,32 +83,53 @@ impl fmt::Display for LayoutRef {
 }
 
 impl ArchiveRef {
-    /// The first colon ends the path, as in skopeo.
+    /// The first colon ends the path, as in skopeo. If no image name follows it, a later `.tar:` does, since the files
+    /// of [`ArchiveRef::in_directory`] have tags and ports in their names.
     pub(super) fn parse(text: &str, is_layout: bool) -> Result<Self, &'static str> {
-        let (file, image) = match text.split_once(':') {
-            Some((file, image)) => (file, Some(image)),
-            None => (text, None),
-        };
-        if !Path::new(file).is_absolute() || file.contains('\0') {
+        if !Path::new(text).is_absolute() || text.contains('\0') {
             return Err("an archive requires an absolute path, as in docker-archive:/srv/busybox.tar");
         }
-        let is_valid_image =
-            |image: &str| is_tag(image) || canonical(image).is_some() || (is_layout && is_ref_name(image));
-        if image.is_some_and(|image| !is_valid_image(image)) {
-            return Err("the archive path must be followed by a tag or name:tag");
+        let Some(first_colon) = text.find(':') else {
+            return Ok(Self { file: text.into(), image: None, is_layout });
+        };
+
+        let later_colons = text.match_indices(".tar:").map(|(start, _)| start + ".tar".len());
+        for colon in std::iter::once(first_colon).chain(later_colons) {
+            let image = &text[colon + 1..];
+            if is_tag(image) || canonical(image).is_some() || (is_layout && is_ref_name(image)) {
+                return Ok(Self { file: text[..colon].into(), image: Some(image.to_owned()), is_layout });
+            }
         }
-        Ok(Self { file: file.into(), image: image.map(str::to_owned), is_layout })
+        Err("the archive path must be followed by a tag or name:tag")
     }
 
-    /// Whether a tag listed in an archive (`busybox:1.36`) is the requested image. A match by name takes precedence
-    /// over one by tag alone, so callers set `by_tag` only if no name matches.
-    pub(crate) fn matches(&self, listed: &str, by_tag: bool) -> bool {
+    /// The archive in `dir` of the image `name`, which was parsed from `text` and so can't lead out of `dir`.
+    /// Mesos: the file has the name as written, without defaults, and a digest takes the place of the tag.
+    pub(crate) fn in_directory(dir: &Path, text: &str, name: &RegistryRef) -> Self {
+        let file = match text.split_once('@') {
+            Some((tagged, digest)) => format!("{}@{digest}.tar", split_tag(tagged).0),
+            None => format!("{text}.tar"),
+        };
+
+        // With its registry and tag, the name can't be mistaken for a part of the path when it is parsed again.
+        let tag = name.tag.as_deref().unwrap_or("latest");
+        let image = format!("{}/{}:{tag}", name.registry, name.repository);
+        Self { file: dir.join(file), image: Some(image), is_layout: false }
+    }
+
+    /// Whether a tag listed in an archive (`busybox:1.36`) is the requested image. Callers set `is_partial` only if no
+    /// whole name matches. Then the tag alone is enough or, as in Mesos, the name without its registry.
+    pub(crate) fn matches(&self, listed: &str, is_partial: bool) -> bool {
         let Some(requested) = &self.image else { return false };
-        if by_tag {
-            return is_tag(requested)
-                && canonical(listed).is_some_and(|name| name.tag.as_ref() == Some(requested));
+        if !is_partial {
+            return is_same_name(requested, listed);
         }
-        is_same_name(requested, listed)
+
+        if is_tag(requested) {
+            return canonical(listed).is_some_and(|name| name.tag.as_ref() == Some(requested));
+        }
+        canonical(requested)
+            .is_some_and(|name| is_same_name(&format!("{}:{}", name.repository, name.target()), listed))
     }
 }
 
@@ -134,9 +155,9 @@ mod tests {
 
     #[test]
     fn archive_image_is_selected_by_name_or_tag() {
-        let matches = |wanted: &str, listed: &str, by_tag| {
+        let matches = |wanted: &str, listed: &str, is_partial| {
             let name = ArchiveRef::parse(&format!("/f.tar:{wanted}"), false).unwrap();
-            name.matches(listed, by_tag)
+            name.matches(listed, is_partial)
         };
         for (wanted, listed) in [
             ("busybox:1.36", "busybox:1.36"),
@@ -150,6 +171,31 @@ mod tests {
         assert!(
             !matches("busybox:1.37", "busybox:1.36", true) && !matches("other:1.36", "busybox:1.36", false)
         );
+    }
+
+    #[test]
+    fn archives_in_a_directory_are_named_as_in_mesos() {
+        let by_digest = format!("app@sha256:{}", "a".repeat(64));
+        let pinned = by_digest.replace('@', ":v1@");
+        for (text, stem, listed) in [
+            ("alpine", "alpine", "alpine:latest"),
+            ("alpine:3.20", "alpine:3.20", "alpine:3.20"),
+            ("5000/app:v1", "5000/app:v1", "5000/app:v1"),
+            ("app.tar:v1", "app.tar:v1", "app.tar:v1"),
+            ("r.example:5000/app", "r.example:5000/app", "r.example:5000/app:latest"),
+            ("r.example/app:v1", "r.example/app:v1", "app:v1"),
+            (pinned.as_str(), by_digest.as_str(), "app:v1"),
+        ] {
+            let name = RegistryRef::parse(text, DEFAULT_REGISTRY).unwrap();
+            let archive = ArchiveRef::in_directory(Path::new("/Images/"), text, &name);
+            assert_eq!(archive.file, PathBuf::from(format!("/Images/{stem}.tar")));
+            assert!(archive.matches(listed, false) || archive.matches(listed, true), "{text}");
+            assert!(!archive.matches("other.example/app:v1", true), "{text}");
+
+            // The store's records hold the name as text.
+            let stored = archive.to_string();
+            assert_eq!(stored.parse::<crate::ImageName>(), Ok(crate::ImageName::Archive(archive)));
+        }
     }
 
     #[test]

@@ -16,7 +16,7 @@ pub struct StoreConfig {
     /// Credentials for registries.
     pub docker_config: Option<DockerConfig>,
     /// Registry of names that have none: `host[:port]`, or a URL as in Mesos' `--docker_registry`. One with `http://`
-    /// counts as listed in `insecure_registries`.
+    /// counts as listed in `insecure_registries`. An absolute path is a directory of archives that replaces registries.
     pub default_registry: String,
     /// Registries (`host[:port]`) that may be used without TLS, besides those on the loopback.
     pub insecure_registries: Vec<String>,
@@ -63,7 +63,12 @@ impl StoreConfig {
         ImageName::parse(text, &self.clone().with_plain_default().default_registry)
     }
 
-    /// Reduces the default registry to a host if it is a URL.
+    /// The directory of archives, if the default registry is one.
+    pub(crate) fn archive_dir(&self) -> Option<PathBuf> {
+        self.default_registry.starts_with('/').then(|| PathBuf::from(&self.default_registry))
+    }
+
+    /// Reduces the default registry to a host if it is a URL. A directory leaves Docker Hub.
     pub(crate) fn with_plain_default(mut self) -> Self {
         let configured = std::mem::take(&mut self.default_registry);
         let (scheme, rest) = configured.split_once("://").unwrap_or(("", &configured));
@@ -71,7 +76,8 @@ impl StoreConfig {
         if scheme == "http" {
             self.insecure_registries.push(host.clone());
         }
-        self.default_registry = if host.is_empty() { DEFAULT_REGISTRY.into() } else { host };
+        self.default_registry =
+            if host.is_empty() || host.starts_with('/') { DEFAULT_REGISTRY.into() } else { host };
         self
     }
 }
@@ -93,6 +99,7 @@ mod tests {
             ("r.example:5000".into(), vec!["r.example:5000".to_owned()])
         );
         assert_eq!(plain("r.example"), ("r.example".into(), vec![]));
+        assert_eq!(plain("/images"), (DEFAULT_REGISTRY.into(), vec![]));
         assert_eq!(plain(""), (DEFAULT_REGISTRY.into(), vec![]));
     }
 }

@@ -73,7 +73,7 @@ use crate::local::FileIdentity;
 use crate::peer::{self, ImageId, Peers, Served, SharedImage, Tracker, Traffic};
 use crate::progress::Progress;
 use crate::pull::{InFlightPulls, PullError, PullOptions, Resolved};
-use crate::reference::{ImageName, NameError};
+use crate::reference::{ArchiveRef, ImageName, NameError};
 use crate::registry::{Access, Registries};
 use crate::signature::ImagePolicy;
 use crate::snapshot::{Inheritance, OverlaySnapshotter, Snapshot, Snapshotter};
@@ -89,6 +89,8 @@ pub(crate) struct StoreState {
     pub(crate) root: Root,
     pub(crate) limits: Limits,
     pub(crate) local_dirs: Option<Vec<PathBuf>>,
+    /// The directory of archives that replaces registries.
+    archive_dir: Option<PathBuf>,
     pub(crate) policy: Option<ImagePolicy>,
     pub(crate) registries: Registries,
     pub(crate) flights: InFlightPulls,
@@ -156,6 +158,7 @@ impl ImageStore {
             known_archives: Mutex::default(),
             limits: config.limits.clone(),
             local_dirs: config.local_dirs.clone(),
+            archive_dir: config.archive_dir(),
             policy: config.policy.clone(),
             registries: Registries::new(config, Access::Pull),
             staging,
@@ -169,7 +172,16 @@ impl ImageStore {
 
     /// Parses an image name with this store's default registry.
     pub fn name(&self, text: &str) -> Result<ImageName, NameError> {
-        ImageName::parse(text, &self.state.registries.default)
+        let name = ImageName::parse(text, &self.state.registries.default)?;
+
+        // Mesos: the directory also serves names that have a registry.
+        if let Some(dir) = &self.state.archive_dir
+            && let ImageName::Registry(reference) = &name
+            && reference.registry != crate::CLUSTER_REGISTRY
+        {
+            return Ok(ImageName::Archive(ArchiveRef::in_directory(dir, text, reference)));
+        }
+        Ok(name)
     }
 
     /// Makes sure that the image is in the store. An image that is already there needs no request, unless

@@ -148,6 +148,8 @@ fn local_images_must_be_in_allowed_directories() {
         ]
     };
     cluster.options().agent.push(format!("--local_image_dirs={}", allowed.display()));
+    cluster.options().agent.push(format!("--docker_registry={}", allowed.display()));
+    cluster.options().agent.push("--cgroups_limit_swap".to_owned());
     cluster.start_master();
     cluster.start_agent();
     cluster.agent_id();
@@ -165,6 +167,17 @@ fn local_images_must_be_in_allowed_directories() {
         assert!(["TASK_FAILED", "TASK_ERROR"].contains(&state.as_str()), "{name}: {state} {message}");
         assert!(message.contains("local_image_dirs"), "{name}: {message}");
     }
+
+    // Plain names are archives in the directory of --docker_registry, under the same rule.
+    fs::copy(allowed.join("image.tar"), allowed.join("local:v1.tar")).or_fail("a copy");
+    assert_finishes(&mut scheduler, "plain", "local:v1");
+    for (id, name, why) in
+        [("linked", "link/image", "local_image_dirs"), ("missing", "local:v2", "local:v2.tar")]
+    {
+        let (state, message) = run_to_end(&mut scheduler, id, name, |_| ());
+        assert!(message.contains(why), "{name}: {state} {message}");
+    }
+
     // Without the flag, local images may lie anywhere.
     cluster.kill_agent();
     cluster.options().agent.clear();

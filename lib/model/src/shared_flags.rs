@@ -40,7 +40,7 @@ crate::shared_flags! {
 
     // Agent and `tepui image`: registries.
 
-    /// Registry for image names that don't name one. Default: Docker Hub.
+    /// Registry for image names that don't name one, or a directory with all images as NAME.tar. Default: Docker Hub.
     pub DockerRegistry: Option<String>,
     /// Registry credentials: a file in the format of Docker's config.json, or its JSON. Default: ~/.docker/config.json.
     pub DockerConfig: Option<String>,

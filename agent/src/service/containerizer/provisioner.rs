@@ -203,7 +203,7 @@ impl Provisioner {
         prefer_stored: bool,
     ) -> Result<Resolution, LaunchFailure> {
         let (name, options) = self.pull_options(confinement, wanted, fence)?;
-        Ok(resolution::of(&wanted.name, self.store.resolve(name, options, prefer_stored).await))
+        Ok(resolution::of(&name, self.store.resolve(name.clone(), options, prefer_stored).await))
     }
 
     /// Parses an image's name, checks that the workload may use it, and builds the options of its pull with the credentials.

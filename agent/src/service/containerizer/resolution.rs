@@ -2,19 +2,23 @@
 
 use std::error::Error as _;
 
-use images::{PullError, Resolved};
+use images::{ImageName, PullError, Resolved};
 use model::error_chain;
-use model::image_pull::{ImageInfo, Resolution, is_local};
+use model::image_pull::{ImageInfo, Resolution};
 use serde_json::json;
 
 /// Converts the store's result to the master's message, which may have both an image and a failure. A local image has
 /// an empty digest, and an image whose metadata is too large is replaced by an error message.
-pub(super) fn of(name: &str, outcome: Result<Resolved, PullError>) -> Resolution {
+pub(super) fn of(name: &ImageName, outcome: Result<Resolved, PullError>) -> Resolution {
     let (image, failure) = match outcome {
         Err(error) => (None, Some(error)),
         Ok(Resolved { digest, config, failure }) => {
             let image = ImageInfo {
-                digest: if is_local(name) { String::new() } else { digest.to_string() },
+                digest: if matches!(name, ImageName::Registry(_)) {
+                    digest.to_string()
+                } else {
+                    String::new()
+                },
                 platform: config.platform,
                 volumes: config.volumes,
                 healthcheck: serde_json::from_value(config.healthcheck).ok(),
