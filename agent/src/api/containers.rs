@@ -46,13 +46,13 @@ pub(super) fn agent_ending() -> ErrorResponse {
     ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, "This agent is shutting down")
 }
 
-/// Waits for the exit of a container, without a timeout, and returns its exit status if known. Mesos: 404 for an
+/// Waits for the exit of a container, without a timeout, and returns that exit if known. Mesos: 404 for an
 /// unknown container.
 pub(super) async fn wait(
     api: &Api,
     id: ContainerId,
     connection: &ConnectionHandle,
-) -> Result<Option<i32>, ErrorResponse> {
+) -> Result<Option<ContainerExit>, ErrorResponse> {
     let ending = tokio::select! {
         known = api.context.reader.ending(id.clone()) => known,
         () = connection.server_ends() => None,
@@ -60,7 +60,7 @@ pub(super) async fn wait(
     match ending.ok_or_else(agent_ending)? {
         Ending::Ended(exit) => {
             api.context.reader.send(Event::ExitReported { container: id }).await;
-            Ok(exit.map(ContainerExit::wait_status))
+            Ok(exit)
         }
         Ending::Unknown | Ending::Pending => Err(unknown(&id)),
     }

@@ -17,7 +17,7 @@ use super::{
     Api, Body, ErrorResponse, bad_request, clusterd, containers, empty, encoded, launch, need_post,
     process_io, show, usage,
 };
-use crate::logic::View;
+use crate::logic::{ContainerExit, View, wait_response};
 
 /// Handles a call.
 pub(super) async fn handle(
@@ -115,8 +115,8 @@ async fn respond(
             launch::launch(api, launch, caller, connection).await
         }
         Type::WaitContainer | Type::WaitNestedContainer => {
-            let exit_status = containers::wait(api, target(api, &call, &caller).await?, connection).await?;
-            Ok(encoded(media, &ended(kind, exit_status)))
+            let exit = containers::wait(api, target(api, &call, &caller).await?, connection).await?;
+            Ok(encoded(media, &ended(kind, exit)))
         }
         Type::KillContainer | Type::KillNestedContainer => {
             let id = target(api, &call, &caller).await?;
@@ -194,13 +194,20 @@ fn empty_response(kind: Type) -> Message {
 }
 
 /// Response to WAIT_CONTAINER, or to its older name WAIT_NESTED_CONTAINER.
-fn ended(kind: Type, exit_status: Option<i32>) -> Message {
+fn ended(kind: Type, exit: Option<ContainerExit>) -> Message {
+    let outcome = exit.map(wait_response).unwrap_or_default();
+
     let mut message = empty_response(kind);
     if kind == Type::WaitContainer {
-        message.wait_container = Some(response::WaitContainer { exit_status, ..Default::default() });
+        message.wait_container = Some(outcome);
     } else {
-        message.wait_nested_container =
-            Some(response::WaitNestedContainer { exit_status, ..Default::default() });
+        message.wait_nested_container = Some(response::WaitNestedContainer {
+            exit_status: outcome.exit_status,
+            state: outcome.state,
+            reason: outcome.reason,
+            limitation: outcome.limitation,
+            message: outcome.message,
+        });
     }
     message
 }

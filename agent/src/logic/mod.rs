@@ -67,6 +67,7 @@ pub use state::{
     Executor, ExecutorKind, ExecutorStage, Framework, LaunchId, LaunchKey, Settings, Stage, State, Task,
     TaskKey,
 };
+pub(crate) use status::wait_response;
 pub use stored_logs::{RunLogs, SelectedLogs};
 pub use subscriptions::ExecutorCallError;
 pub use tables::FoundSandbox;

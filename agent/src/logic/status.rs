@@ -3,6 +3,7 @@
 use api::labels::{PULL_FAILED_LABEL, SHORTAGE_LABEL};
 use model::{Resources, TaskState};
 use wire::v1;
+use wire::v1::agent::response::WaitContainer;
 use wire::v1::task_status::{Reason, Source};
 
 use super::event::{
@@ -147,6 +148,24 @@ pub(super) fn of_executor_end(
         // Same message as in Mesos.
         _ => StatusDraft::agent(TaskState::Failed, Reason::ExecutorTerminated, "Executor terminated"),
     }
+}
+
+/// Describes an exit to a client that waits for it. Mesos: an OOM kill adds a state, a reason and the limitation.
+pub(crate) fn wait_response(exit: ContainerExit) -> WaitContainer {
+    let mut response = WaitContainer { exit_status: Some(exit.wait_status()), ..Default::default() };
+    let draft = of_exit(exit, &v1::TaskInfo::default(), &Resources::default());
+    if draft.reason != Some(Reason::ContainerLimitationMemory) {
+        return response;
+    }
+
+    response.set_state(v1::TaskState::TaskFailed);
+    response.set_reason(Reason::ContainerLimitationMemory);
+    // Keepers of earlier versions don't record the limit.
+    if exit.shortage != Some(Shortage::Memory(None)) {
+        response.limitation = Some(v1::TaskResourceLimitation { resources: draft.limitation });
+        response.message = draft.message;
+    }
+    response
 }
 
 /// The status after an OOM kill. `limit` is the container's limit in bytes, which is above the task's if the agent adds an

@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::SocketAddr;
 
-use agent::logic::{Event, LaunchFailure, LaunchFailureKind, RunId};
+use agent::logic::{ContainerExit, Event, ExitStatus, LaunchFailure, LaunchFailureKind, RunId, Shortage};
 use serde_json::{Value, json};
 
 use crate::common::{Answer, eventually, framework, get, post, task};
@@ -47,7 +47,7 @@ async fn a_standalone_container_is_launched_shown_and_removed() {
     assert_eq!(call(at, "KILL_CONTAINER", signal).await.status, 200);
     assert_eq!(call(at, "KILL_CONTAINER", id.clone()).await.status, 200);
     let wait = call(at, "WAIT_CONTAINER", id.clone()).await;
-    assert_eq!(wait.json()["wait_container"]["exit_status"], 15, "{}", wait.text());
+    assert_eq!(wait.json()["wait_container"], json!({"exit_status": 15}), "{}", wait.text());
     assert_eq!(call(at, "WAIT_CONTAINER", id.clone()).await.status, 404);
     assert_eq!(call(at, "REMOVE_CONTAINER", id).await.status, 200);
     let expected = ["signal 15", "kill 0ns", "release alone", "destroy", "delete sandbox of alone"];
@@ -84,6 +84,38 @@ async fn nested_container_is_listed_under_its_parent() {
     let output = call(at, "ATTACH_CONTAINER_OUTPUT", json!({"container_id": id("c")})).await;
     let why = "I/O switchboard server was disabled for this container";
     assert_eq!((output.status, output.text().as_str()), (500, why));
+    agent.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn waiting_for_a_nested_container_reports_its_oom_kill() {
+    let mut set = TestAgent::new().await;
+    let agent = set.agent().await;
+    let at = agent.address();
+    set.master.register().await;
+    set.master.run(&framework("F", true), task("t", "sleep 9")).await;
+    let outer = set.fake.start(0).await;
+
+    for (number, kind) in [(1, "WAIT_CONTAINER"), (2, "WAIT_NESTED_CONTAINER")] {
+        let id = json!({"value": format!("c{number}"), "parent": {"value": outer.as_str()}});
+        let launch = json!({"container_id": id, "command": {"value": "sleep 9"}});
+        let launching = tokio::spawn(call(at, "LAUNCH_NESTED_CONTAINER", launch));
+        let container = set.fake.start(number).await;
+        assert_eq!(launching.await.unwrap().status, 200);
+
+        let shortage = Some(Shortage::Memory(Some(32 << 20)));
+        let exit = ContainerExit { status: ExitStatus::Signal(9), shortage, killed: None };
+        let (_, reports) = set.fake.launched(number).await;
+        reports.send(Event::ContainerExited { container, exit });
+
+        let answer = call(at, kind, json!({"container_id": id})).await.json();
+        let outcome = &answer[kind.to_lowercase()];
+        assert_eq!(outcome["exit_status"], 9, "{answer}");
+        assert_eq!(outcome["state"], "TASK_FAILED");
+        assert_eq!(outcome["reason"], "REASON_CONTAINER_LIMITATION_MEMORY");
+        let limit = &outcome["limitation"]["resources"][0];
+        assert_eq!((limit["name"].as_str(), limit["scalar"]["value"].as_f64()), (Some("mem"), Some(32.0)));
+    }
     agent.stop().await.unwrap();
 }
 
