@@ -291,7 +291,7 @@ model::flags! {
         containerizer_path: Option<String>,
         /// Refused: each task names its own image.
         default_container_image: Option<String>,
-        /// Refused: images come from a registry or an OCI layout.
+        /// Refused: give the directory as --docker_registry.
         docker_local_archives_dir: Option<String>,
         secret_resolver: shared::RefusedModule,
         modules: shared::RefusedModule,
