@@ -51,7 +51,12 @@ impl State {
     pub(super) fn on_resolved(&mut self, order: &PullOrder, image: ImageInfo, out: &mut Vec<Effect>) {
         let PullOrder { app: id, config, image: requested, .. } = order;
         let spec = self.apps.get(id).and_then(|app| app.specs.get(config));
-        if spec.is_some_and(|spec| spec.lacks_digest(&requested.name)) {
+
+        // An agent that reads its images from a directory never reports a digest, so its answer repeats.
+        if let Some(spec) = spec
+            && spec.lacks_digest(&requested.name)
+            && spec.pins.images.get(&requested.name) != Some(&image)
+        {
             self.edit_in_place(id, *config, out, |spec| spec.set_image(requested.name.clone(), image));
         }
     }

@@ -134,6 +134,18 @@ fn definition_that_is_sent_back_deploys_nothing() {
 }
 
 #[test]
+fn repeated_answer_without_a_digest_is_not_stored_again() {
+    let mut scheduler = deployed(false, None);
+    let mut answer = || {
+        let order = scheduler.view().missing_digests().pop().unwrap();
+        scheduler.step(Event::Check(CheckEvent::Resolved(order.into(), info("").into())))
+    };
+
+    answer();
+    assert!(answer().is_empty());
+}
+
+#[test]
 fn unresolved_tag_gets_the_digest_of_the_first_instance() {
     let mut scheduler = deployed(false, None);
     let order = scheduler.view().missing_digests().pop().unwrap();
