@@ -2,7 +2,7 @@
 
 use marathon::api::change::{Update, restart_app, update_app};
 use marathon::api::pins::lookups;
-use marathon::logic::{Change, CheckEvent, Event, PathId, Request};
+use marathon::logic::{Change, CheckEvent, Effect, Event, PathId, Request};
 use marathon::messages::task_info;
 use model::TaskState;
 use model::image_pull::{ImageInfo, Resolution};
@@ -142,7 +142,7 @@ fn repeated_answer_without_a_digest_is_not_stored_again() {
     };
 
     answer();
-    assert!(answer().is_empty());
+    assert!(!answer().iter().any(|effect| matches!(effect, Effect::Store(_))));
 }
 
 #[test]
