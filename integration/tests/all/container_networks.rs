@@ -112,6 +112,24 @@ fn mesos_compose_services_run() {
         assert_eq!(end["state"], "TASK_FINISHED", "{end}");
         assert_eq!(setup.output(scheduler.id(), id), expected);
     }
+
+    // Older frameworks name the same volume with `volume_driver` and a relative host path.
+    let older = json!({"container_path": "/data", "mode": "RW", "host_path": "data"});
+    let newer = json!({"container_path": "/data", "mode": "RW", "source": source});
+    for (id, driver, volume, command, expected) in [
+        ("writer", "local", &older, "touch /data/kept", "TASK_FINISHED"),
+        ("reader", "local", &newer, "test -f /data/kept", "TASK_FINISHED"),
+        ("plugin", "rexray", &older, "true", "TASK_ERROR"),
+    ] {
+        scheduler.start(|offer| {
+            let mut task = task(id, offer, shell(command));
+            let docker = json!({"image": setup.image, "volume_driver": driver});
+            task["container"] = json!({"type": "DOCKER", "docker": docker, "volumes": [volume]});
+            task
+        });
+        let end = scheduler.wait_for_end(id);
+        assert_eq!(end["state"], expected, "{end}");
+    }
 }
 
 #[test]

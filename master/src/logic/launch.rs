@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::docker::resolve_network;
+use model::docker::{resolve_network, resolve_volume_driver};
 use model::{AgentId, FrameworkId, Resources, TaskState, cluster_images};
 use security::access::Path;
 use wire::link;
@@ -131,11 +131,17 @@ fn admit_task(
         tracing::info!(framework_id = %framework, task = %task.value.escape_default(), "task refused: {why}");
         StatusUpdate::new(TaskState::Error, Reason::TaskInvalid, why)
     };
-    let executor_container = info.executor.iter_mut().flat_map(|executor| &mut executor.container);
-    for container in info.container.iter_mut().chain(executor_container) {
+
+    let executor = info.executor.iter_mut().map(|executor| (&mut executor.container, &executor.resources));
+    for (container, resources) in std::iter::once((&mut info.container, &info.resources)).chain(executor) {
+        let Some(container) = container else { continue };
         resolve_network(container, |name| has_network(context, name))
             .map_err(|why| invalid(&info.task_id, why.to_string()))?;
+        resolve_volume_driver(container, resources).map_err(|why| {
+            invalid(&info.task_id, format!("The task's docker.volume_driver can't be used: {why}"))
+        })?;
     }
+
     let workload = Workload { context, executor: info.executor.as_ref(), tasks: std::slice::from_ref(info) };
     authorize(&workload).map_err(|why| {
         tracing::info!(framework_id = %framework, "task refused: {}", why.escape_debug());

@@ -6,6 +6,7 @@ mod network;
 mod parameters;
 mod unsupported;
 mod values;
+mod volume_driver;
 
 use wire::v1;
 use wire::v1::capability_info::Capability;
@@ -18,6 +19,7 @@ pub use mounts::Tmpfs;
 pub use network::{NetworkError, built_in as built_in_network, resolve_network};
 pub use parameters::{ContainerFields, LimitOptions, NameResolution, ParameterError, Parameters, split};
 pub use values::{ExtraHost, signal};
+pub use volume_driver::resolve_volume_driver;
 
 /// The Docker parameters that schedulers convert to fields of Mesos. [`Parameters`] has all of them.
 #[derive(Clone, PartialEq, Debug, Default)]
