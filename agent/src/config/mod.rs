@@ -27,7 +27,6 @@ mod container_limits;
 mod devices;
 mod dirs;
 mod disk_space;
-mod docker;
 mod executors;
 mod fetcher;
 mod host_access;

@@ -4,7 +4,7 @@
 //! ignored; without, `value` is the program and `arguments` all of its arguments; without a value, the ENTRYPOINT is
 //! the program, followed by the task's arguments or else by CMD; without an ENTRYPOINT, CMD, of which only the program
 //! is used when the task has arguments. In containers of type DOCKER, value and arguments together replace the whole CMD,
-//! as with `docker run`, unless the arguments start with the value's own name, and a shell execs an [init](super::init).
+//! as with `docker run`, unless the arguments start with the value's own name, and a shell execs an [init](super::docker::init).
 //! The environment of the image comes first and is overridden by that of the agent and of the task.
 
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ pub(crate) fn merge(
             "The command is empty: a shell command needs a 'value' (or set 'shell' to false to run the \
              image's default command)",
         )?;
-        let with_init = if is_docker { super::init::exec_last(value) } else { None };
+        let with_init = if is_docker { super::docker::init::exec_last(value) } else { None };
         let argv = ["/bin/sh", "-c", with_init.as_deref().unwrap_or(value)].map(str::to_owned).to_vec();
         return Ok(Command { program: None, argv });
     }

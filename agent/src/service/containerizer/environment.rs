@@ -9,6 +9,7 @@ use model::time::format_duration;
 use runtime::Network;
 use wire::v1;
 
+use super::docker;
 use super::start::Prepared;
 use crate::config::Config;
 use crate::logic::{Launch, Program};
@@ -52,7 +53,9 @@ pub(super) fn variables(
         }
         Program::Client { .. } => vec![("MESOS_SANDBOX", sandbox_inside.to_string_lossy().into_owned())],
     };
-    variables.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+
+    let variables = variables.into_iter().chain(docker::name_variable(launch));
+    variables.map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 /// The variables of all executors, including command executors.

@@ -1,20 +1,19 @@
 //! The last step: the runtime starts the container's keeper and command.
 
-use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use model::project_files::{OWNERS_LABEL, Owner, Owners};
 use model::secrets::FileMode;
-use model::services::STACK_LABEL;
 use model::volumes::read_label;
 use runtime::{ContainerSpec, LaunchError, Network, Runtime, SecretOwner, Volume, VolumeSource};
 
+use super::docker::{self, declared};
 use super::keeper::KeeperConnection;
 use super::outcome::{blocking, failed, failure_of, invalid};
 use super::start::{Prepared, Start};
 use super::volumes::{self, Mounts};
-use super::{declared, mount_points, parameters, policy, process, spec};
+use super::{mount_points, parameters, policy, spec};
 use crate::cdi::Edits;
 use crate::config::Config;
 use crate::logic::{Event, LaunchFailure};
@@ -35,18 +34,16 @@ pub(super) async fn launch(
 ) -> Result<KeeperConnection, LaunchFailure> {
     let enforces_nnp = config.enforces_nnp;
     let allows_privileged = config.privileges.allow_privileged;
+    let image = prepared.image.map(|(image, _)| image);
 
     // This comes first, so that the policy can narrow it.
-    let mut config = Cow::Borrowed(config);
-    if process::is_docker(start.task.container.as_ref()) && !start.launch.program.is_nested() {
-        config.to_mut().add_docker_isolation(&runtime.host().available);
-    }
+    let config = docker::config_for(config, &start.launch, image, &runtime.host().available);
     let mut config = policy::config_for(&config, &start.confinement);
-    // Like the operator's variables, those of devices override the image's, but not the task's.
+    // The variables of devices override the image's, but not the task's.
     for (name, value) in edits.env {
         config.to_mut().environment.entry(name).or_insert(value);
     }
-    let is_service = is_compose_service(start);
+    let is_service = docker::is_compose_service(start);
     if is_service && start.confinement.may_be_host_root() && start.confinement.restrictions().is_none() {
         config.to_mut().use_docker_privileges();
     }
@@ -73,8 +70,7 @@ pub(super) async fn launch(
     add_secret_permissions(&mut spec, start);
     // Mesos writes the output of checks to the task's log, and Docker doesn't.
     spec.captures_check_output = is_service;
-    declared::apply(&config, &start.task, prepared.image.map(|(image, _)| image), &mut spec)
-        .map_err(invalid)?;
+    declared::apply(&config, &start.task, image, &mut spec).map_err(invalid)?;
 
     start.reports.send(Event::ContainerPrepared { container: start.container().clone() });
     let launch = move || {
@@ -87,12 +83,6 @@ pub(super) async fn launch(
     })?;
     KeeperConnection::new(handle.into_stream())
         .map_err(|error| failed(format!("Failed to connect to the container's keeper: {error}")))
-}
-
-/// Whether the container is a Docker container of a Compose stack, which gets Docker's behaviour instead of Mesos'.
-fn is_compose_service(start: &Start) -> bool {
-    let mut labels = start.task.labels.iter().flat_map(|list| &list.labels);
-    process::is_docker(start.task.container.as_ref()) && labels.any(|label| label.key == STACK_LABEL)
 }
 
 fn add_mounts(spec: &mut ContainerSpec, mounts: Mounts, is_service: bool) {

@@ -13,6 +13,7 @@ use wire::v1;
 use wire::v1::container_info::{DockerInfo, MesosInfo, Type};
 
 use super::command::{self, Command};
+use super::docker::is_docker;
 use crate::config::Config;
 use crate::logic::Program;
 
@@ -98,11 +99,6 @@ pub(crate) fn join_request(
 /// Drops a request's user if the agent doesn't switch users. Mesos: `--no-switch_user` holds for all processes.
 pub(super) fn permitted(config: &Config, request: JoinRequest) -> JoinRequest {
     if config.switch_user { request } else { JoinRequest { user: None, ..request } }
-}
-
-/// Whether a container has the type DOCKER.
-pub(super) fn is_docker(container: Option<&v1::ContainerInfo>) -> bool {
-    container.is_some_and(|container| container.r#type() == Type::Docker)
 }
 
 /// The size of a terminal, 80 by 24 by default.

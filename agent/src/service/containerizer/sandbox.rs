@@ -11,9 +11,9 @@ use std::sync::Arc;
 
 use runtime::HostUser;
 
-use super::declared;
 use super::image::wanted_image;
 use super::outcome::{self, invalid};
+use super::user::first_user;
 use crate::config::Config;
 use crate::logic::{ContainerState, Launch, LaunchFailure, Program, Recovered, RunId};
 use crate::service::checkpoint::{CheckpointError, failed, remove_if_present, remove_run};
@@ -62,7 +62,7 @@ fn find_user(config: &Config, launch: &Launch) -> Result<(), LaunchFailure> {
     if !matches!(wanted_image(&launch.task()), Ok(None)) {
         return Ok(());
     }
-    match declared::first_user(config, launch, None).map_err(invalid)? {
+    match first_user(config, launch, None).map_err(invalid)? {
         Some(user) if HostUser::find(&user).is_none() => Err(invalid(format!("No such user '{user}'"))),
         _ => Ok(()),
     }

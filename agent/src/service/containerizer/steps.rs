@@ -14,13 +14,15 @@ use model::{ContainerId, error_chain};
 use runtime::{Rootfs, Runtime, Volume};
 
 use super::devices::{self, DeviceManager};
+use super::docker::declared;
 use super::fetch::{self, FileFetcher};
 use super::image::WantedImages;
 use super::keeper::KeeperConnection;
 use super::outcome::{SharedMetrics, blocking, failed, invalid, killed};
 use super::provisioner::{Provisioned, Provisioner};
 use super::start::{Prepared, Start};
-use super::{declared, dirs, fence, launch, network, policy, sandbox, spec, volumes};
+use super::user::{fetch_user, first_user};
+use super::{dirs, fence, launch, network, policy, sandbox, spec, volumes};
 use crate::config::Config;
 use crate::logic::{LaunchFailure, Program};
 use crate::service::disk::TeamDisks;
@@ -140,7 +142,7 @@ impl Steps {
         let fetches_first = fetch::precedes_pull(start);
         if fetches_first {
             begin(Step::Fetch)?;
-            let user = declared::user_before_pull(&self.config, start);
+            let user = fetch_user(&self.config, start, None);
             let fence = fence::of(&self.network, &start.confinement).await?;
             let credentials = Box::pin(self.fetcher.fetch(start, &sandbox, user, fence)).await?;
             wanted_images.set_fetched(credentials.as_ref());
@@ -165,7 +167,7 @@ impl Steps {
         begin(Step::Fetch)?;
         if !fetches_first && !start.uris().is_empty() {
             let image_config = image.as_ref().map(|(config, _)| config);
-            let user = declared::first_user(&self.config, &start.launch, image_config).map_err(invalid)?;
+            let user = fetch_user(&self.config, start, image_config);
             let fence = fence::of(&self.network, &start.confinement).await?;
             self.fetcher.fetch(start, &sandbox, user, fence).await?;
         }
@@ -221,7 +223,7 @@ impl Steps {
         }
 
         let config = image.map(|(config, _)| config);
-        let user = declared::first_user(&self.config, &start.launch, config).map_err(invalid)?;
+        let user = first_user(&self.config, &start.launch, config).map_err(invalid)?;
         let facts = volumes::ImageFacts {
             layers: image.map(|(_, rootfs)| volumes::layers_of(rootfs)).unwrap_or_default(),
             declared: declared::volumes(&self.config, &start.task, config),

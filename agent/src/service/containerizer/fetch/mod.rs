@@ -18,8 +18,8 @@ use locking::lock;
 use model::image_pull::may_hold_credentials;
 
 use super::dirs::create_private;
+use super::docker::is_docker;
 use super::outcome::{SharedMetrics, blocking, failed};
-use super::process::is_docker;
 use super::sandbox::Sandbox;
 use super::start::Start;
 use crate::config::Config;

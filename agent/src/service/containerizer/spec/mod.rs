@@ -14,7 +14,8 @@ use wire::v1::linux_info::IpcMode;
 
 use super::limits::{limits, rlimits};
 use super::start::Prepared;
-use super::{checks, command, declared, environment, parameters, privileges, process};
+use super::user::first_user;
+use super::{checks, command, docker, environment, parameters, privileges, process};
 use crate::config::{Config, Logger, Overhead};
 use crate::logic::{Launch, Program, SandboxName};
 use crate::rotation;
@@ -128,7 +129,7 @@ fn add_process(
 
     let agent_variables = environment::variables(config, launch, prepared, sandbox_in_container);
     let operator_variables: Vec<(String, String)> = config.environment.clone().into_iter().collect();
-    spec.user = declared::first_user(config, launch, image_config)?;
+    spec.user = first_user(config, launch, image_config)?;
 
     if let Program::Shared(_) = launch.program {
         // The container sees no sandbox, not even its own: a symlink there could mislead the agent, which creates the
@@ -151,13 +152,11 @@ fn add_process(
     let image_variables = image.map(|image| image.env.as_slice()).unwrap_or_default();
     spec.env = command::overlay([image_variables, &agent_variables, &operator_variables, &env]);
 
-    let is_docker = process::is_docker(task.container.as_ref());
+    let is_docker = docker::is_docker(task.container.as_ref());
     // Whether a real image supplies the command. With `--entrypoint`, `image` is set even if the task has no image.
     let runs_image =
         image_config.and(image).is_some_and(|image| command::is_of_image(&command, image, is_docker));
-    let mut labels = task.labels.iter().flat_map(|labels| &labels.labels);
-    let asks_for_root = labels.any(|label| label.key == ::api::labels::ROOT_WORKDIR_LABEL);
-    let starts_in_root = runs_image || (asks_for_root && image_config.is_some());
+    let starts_in_root = runs_image || (docker::asks_for_root_workdir(task) && image_config.is_some());
     spec.cwd = cwd.unwrap_or_else(|| {
         working_directory(image, if starts_in_root { Path::new("/") } else { sandbox_in_container })
     });
@@ -176,6 +175,7 @@ fn add_process(
 
     if let Some((image_config, rootfs)) = prepared.image {
         spec.rootfs = rootfs.clone();
+        spec.has_dockerenv = docker::asks_for_dockerenv(task);
         // Docker creates the directory that --workdir names.
         spec.directories = image_config.volumes.iter().map(PathBuf::from).chain(workdir).collect();
     } else if let Program::GroupTask { .. } = launch.program {
@@ -323,6 +323,9 @@ pub(super) mod tests;
 
 #[cfg(test)]
 mod client_tests;
+
+#[cfg(test)]
+mod docker_tests;
 
 #[cfg(test)]
 mod executor_tests;

@@ -20,10 +20,10 @@ use rustix::fs::{Mode, OFlags, mkdirat, openat};
 use rustix::io::Errno;
 use wire::v1::TaskInfo;
 
+use super::docker::{created_in, is_skipped};
 use super::host_paths::{HostPathError, find};
 use super::outcome::{failed, invalid};
 use super::policy;
-use super::process::is_docker;
 use super::spec::unsupported;
 use super::start::Start;
 use crate::config::{Config, HostVolumes};
@@ -105,19 +105,6 @@ pub(super) fn resolve(
 
     persistent.add_own(&mut mounts);
     Ok(mounts)
-}
-
-/// The directories in which missing host paths are created. `docker run -v` creates them anywhere.
-fn created_in<'a>(allowed: &'a HostVolumes, task: &TaskInfo) -> &'a [PathBuf] {
-    if is_docker(task.container.as_ref()) { &allowed.dirs } else { &allowed.created_in }
-}
-
-/// Whether a path is a time zone file that the host lacks. Many Compose files mount these, and creating a directory in
-/// their place would break programs of the host.
-fn is_skipped(path: &Path, task: &TaskInfo) -> bool {
-    matches!(path.to_str(), Some("/etc/localtime" | "/etc/timezone"))
-        && is_docker(task.container.as_ref())
-        && !path.exists()
 }
 
 /// The host paths for which [`resolve`] would fail. Creates nothing, and blocks.

@@ -10,7 +10,7 @@ use model::volumes::read_label;
 use runtime::Volume;
 use wire::v1;
 
-use super::super::process::is_docker;
+use super::super::docker::is_docker;
 
 /// The targets of those among the task's `volumes`.
 pub(in super::super) fn propagated(task: &v1::TaskInfo, volumes: &[Volume]) -> Vec<PathBuf> {

@@ -8,14 +8,14 @@ const INIT_NAMES: [&str; 8] =
 /// The same for s6-overlay and the init of a distribution. Elsewhere, `init` is often a setup script.
 const INIT_PATHS: [&str; 4] = ["/init", "/s6-init", "/sbin/init", "/usr/sbin/init"];
 
-pub(super) fn is_init(program: &str) -> bool {
+pub(in super::super) fn is_init(program: &str) -> bool {
     INIT_PATHS.contains(&program) || INIT_NAMES.iter().any(|name| Path::new(program).ends_with(name))
 }
 
 /// If the last command of a shell line is an init, returns the line with `exec` before that command.
 ///
 /// Docker: the shell is PID 1. Most shells exec their last command by themselves, but not all.
-pub(super) fn exec_last(line: &str) -> Option<String> {
+pub(in super::super) fn exec_last(line: &str) -> Option<String> {
     let line = line.trim_end_matches([';', ' ', '\t', '\n']);
     let mut rest = line[start_of_last_command(line)?..].trim_start();
     // Skip leading `NAME=value` words: `exec` has to follow them.

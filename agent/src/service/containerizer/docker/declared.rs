@@ -1,4 +1,4 @@
-//! What an image declares or assumes, and gets in a container of type DOCKER: USER, STOPSIGNAL, writable VOLUMEs, PID 1
+//! What an image declares or assumes, and gets in a container of type DOCKER: STOPSIGNAL, writable VOLUMEs, PID 1
 //! and `HOSTNAME`. The task's own settings take precedence. Mesos ignores all of these for the type MESOS.
 //!
 //! HEALTHCHECK and lasting VOLUMEs need a scheduler, so `tepui apply` puts them into the definitions of a stack.
@@ -8,58 +8,15 @@ use std::path::{Path, PathBuf};
 use images::ImageConfig;
 use model::docker::signal;
 use model::replicas::mount_point;
-use model::user::of_task;
 use runtime::{ContainerKind, ContainerSpec, Network, Volume, VolumeSource};
 use wire::v1;
 
-use super::process::is_docker;
-use super::start::Start;
-use super::{init, parameters};
+use super::super::parameters;
+use super::{init, is_docker};
 use crate::config::Config;
-use crate::logic::Launch;
-
-/// The user of a container's first process; none for the agent's own user.
-///
-/// Mesos: the command's user, else the framework's; the image's is ignored. Containers of type DOCKER prefer the image's
-/// to the framework's, as Docker does. An empty name means no user, never root.
-pub(super) fn first_user(
-    config: &Config,
-    launch: &Launch,
-    image: Option<&ImageConfig>,
-) -> Result<Option<String>, String> {
-    if !config.switch_user {
-        return Ok(None);
-    }
-    let task = parameters::apply(&launch.task())?;
-    let task_user = task.command.as_ref().and_then(|command| command.user.as_deref());
-    let as_docker = config.images.use_user || is_docker(task.container.as_ref());
-    let image_user = match image {
-        Some(image) if as_docker && !config.images.ignore_runtime => image.user.as_deref(),
-        _ => None,
-    };
-    // The first non-empty name wins: the task's, the image's, the framework's.
-    let user = of_task(task_user, of_task(image_user, &launch.framework.user));
-    if user.is_empty() {
-        return Err("No user to run the task as: set user in its CommandInfo or in FrameworkInfo".to_owned());
-    }
-    // Root needs no name: an image may have no user named root.
-    Ok((user != "root").then(|| user.to_owned()))
-}
-
-/// The user whose permissions apply while the image's USER is unknown. As in Mesos, that is the command's or framework's
-/// user (`None` for root), if the workload may run as it; otherwise `nobody`.
-pub(super) fn user_before_pull(config: &Config, start: &Start) -> Option<String> {
-    let is_allowed = |user: &Option<String>| {
-        !config.switch_user || start.confinement.check_user(user.as_deref().unwrap_or("root")).is_ok()
-    };
-    first_user(config, &start.launch, None)
-        .ok()
-        .filter(is_allowed)
-        .unwrap_or_else(|| Some("nobody".to_owned()))
-}
 
 /// Adds the init, stop signal, writable VOLUMEs and `HOSTNAME` to a spec that has its command, host name and volumes.
-pub(super) fn apply(
+pub(in super::super) fn apply(
     config: &Config,
     task: &v1::TaskInfo,
     image: Option<&ImageConfig>,
@@ -121,12 +78,16 @@ fn add_hostname_variable(spec: &mut ContainerSpec) {
 }
 
 /// Whether the image's declarations apply to a task: it is of type DOCKER, and `--docker_ignore_runtime` is off.
-fn is_honoured(config: &Config, task: &v1::TaskInfo) -> bool {
+pub(super) fn is_honoured(config: &Config, task: &v1::TaskInfo) -> bool {
     is_docker(task.container.as_ref()) && !config.images.ignore_runtime
 }
 
 /// The mount points of the image's VOLUMEs.
-pub(super) fn volumes(config: &Config, task: &v1::TaskInfo, image: Option<&ImageConfig>) -> Vec<PathBuf> {
+pub(in super::super) fn volumes(
+    config: &Config,
+    task: &v1::TaskInfo,
+    image: Option<&ImageConfig>,
+) -> Vec<PathBuf> {
     if !is_honoured(config, task) {
         return Vec::new();
     }
@@ -141,8 +102,8 @@ fn writable(target: PathBuf) -> Volume {
 
 #[cfg(test)]
 mod tests {
-    use super::super::spec::tests::defaults;
     use super::*;
+    use crate::service::containerizer::spec::tests::defaults;
 
     fn spec_of(kind: &str, program: &str, parameters: &str) -> ContainerSpec {
         let json = format!(r#"{{"type":"{kind}","docker":{{"image":"a","parameters":[{parameters}]}}}}"#);

@@ -1,8 +1,8 @@
-//! The configuration as it applies to containers of type DOCKER.
+//! The isolation and privileges of containers of type DOCKER.
 
 use runtime::{Capability, Controller, Isolation};
 
-use super::{Config, HostAccess};
+use crate::config::{Config, HostAccess};
 
 /// The controllers behind Docker's defaults and the supported parameters.
 const CONTROLLERS: [Controller; 5] =
