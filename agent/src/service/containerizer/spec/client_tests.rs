@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::Resources;
 
-use super::tests::{defaults, launch_of, task, with_linux};
+use super::tests::{defaults, launch_of, overlay, task, with_linux};
 use super::*;
 use crate::logic::RunId;
 
@@ -69,4 +69,29 @@ fn api_containers_get_only_the_sandbox_variable() {
     let prepared = prepared(Network::Host);
     let variables = environment::variables(&defaults(), &launch, &prepared, prepared.sandbox);
     assert_eq!(variables, [("MESOS_SANDBOX".to_owned(), "/srv/containers/alone".to_owned())]);
+}
+
+#[test]
+fn an_image_has_its_own_shm_without_an_ipc_namespace() {
+    let image = (ImageConfig::default(), overlay());
+    let top = Arc::new(RunId::of_client("top".into()));
+    for (isolates_ipc, image, mode, expected) in [
+        (false, Some(&image), None, true),
+        (false, Some(&image), Some(IpcMode::ShareParent), false),
+        (false, None, None, false),
+        (true, Some(&image), None, false),
+    ] {
+        let mut config = Config { shares_ipc: true, ..defaults() };
+        config.isolation.ipc = isolates_ipc;
+        let mut task = task("cpus:1");
+        task.container.get_or_insert_default().linux_info.get_or_insert_default().ipc_mode =
+            mode.map(i32::from);
+
+        for parent in [None, Some(SandboxName::of_run(top.clone()))] {
+            let program = Program::Client { parent, task: Arc::new(task.clone()) };
+            let launch = launch_of(program, Resources::from_wire(&task.resources).unwrap());
+            let spec = spec(&config, &launch, &Prepared { image, ..prepared(Network::Host) }).unwrap();
+            assert_eq!(spec.has_own_shm, expected, "{isolates_ipc} {mode:?}");
+        }
+    }
 }

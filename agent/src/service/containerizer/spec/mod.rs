@@ -94,9 +94,7 @@ pub(super) fn spec(
     privileges::grant(config, task, &mut spec)?;
     add_user_namespace(config, &mut spec)?;
     spec.rlimits = rlimits(task)?;
-    if let Some(bytes) = shm_bytes(config, task)? {
-        spec.shm_bytes = bytes;
-    }
+    add_shm(config, task, &mut spec)?;
 
     spec.kill_grace = launch.grace;
     spec.max_completion = task.max_completion_time.as_ref().map(|t| nanoseconds(t.nanoseconds));
@@ -304,6 +302,21 @@ fn add_user_namespace(config: &Config, spec: &mut ContainerSpec) -> Result<(), S
     spec.rootfs = Rootfs::Empty;
     spec.hidden = None;
     spec.user = None;
+    Ok(())
+}
+
+/// Decides whose /dev/shm a container has, and its size. Mesos: without `namespaces/ipc`, a container with an image still
+/// has its own, with the kernel's default size of half the host's memory.
+fn add_shm(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSpec) -> Result<(), String> {
+    let asks_to_share = linux_info(task).is_some_and(|linux| linux.ipc_mode() == IpcMode::ShareParent);
+    spec.has_own_shm = spec.rootfs.is_image() && !spec.isolation.ipc && !asks_to_share;
+
+    if let Some(bytes) = shm_bytes(config, task)? {
+        spec.shm_bytes = bytes;
+    } else if spec.has_own_shm {
+        let host = rustix::system::sysinfo();
+        spec.shm_bytes = host.totalram * u64::from(host.mem_unit) / 2;
+    }
     Ok(())
 }
 
