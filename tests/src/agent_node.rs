@@ -146,6 +146,7 @@ pub fn settings(index: usize, process: u64, total: &Resources) -> Settings {
         executor_registration_timeout: Duration::from_secs(10),
         executor_reregistration_timeout: Duration::from_secs(2),
         shutdown_grace: Duration::from_secs(5),
+        docker_stop_timeout: Duration::ZERO,
         last_acknowledgements: Duration::from_secs(5),
         gc_delay: Duration::from_secs(7 * 24 * 3600),
         gc_disk_headroom: 0.1,

@@ -173,6 +173,8 @@ pub struct Config {
     pub registration_backoff: Duration,
     /// Grace period of tasks and executors when they, their framework or the agent are shut down. Mesos: 5 s.
     pub shutdown_grace: Duration,
+    /// Minimum grace period of DOCKER tasks without a kill policy. Mesos: 0 s.
+    pub docker_stop_timeout: Duration,
     pub executors: Executors,
     /// How long an agent that shuts down for good waits for acknowledgements of its tasks' last updates.
     pub last_acknowledgements: Duration,
@@ -304,6 +306,7 @@ impl Config {
             logger: disk_space::logger(flags)?,
             registration_backoff: flags.registration_backoff_factor.get()?,
             shutdown_grace: flags.executor_shutdown_grace_period.get()?,
+            docker_stop_timeout: flags.docker_stop_timeout.get()?,
             executors: executors::executors(flags)?,
             last_acknowledgements: Duration::from_secs(5),
             heartbeat_interval: flags.http_heartbeat_interval.get()?.max(Duration::from_secs(1)),

@@ -176,6 +176,8 @@ model::flags! {
         registration_backoff_factor: Duration = "1secs",
         /// Time that tasks and executors get to exit when they, their framework or the agent are shut down.
         executor_shutdown_grace_period: Duration = "5secs",
+        /// Time that DOCKER tasks without a kill policy get to exit, if longer than --executor_shutdown_grace_period.
+        docker_stop_timeout: Duration = "0secs",
         /// Interval between heartbeats to clients that read the output of containers.
         http_heartbeat_interval: Duration = "30secs",
         /// Handling of running tasks after a restart. reconnect: keep them; cleanup: kill them and exit.

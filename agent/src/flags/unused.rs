@@ -33,7 +33,6 @@ pub const IGNORED: &[&str] = &[
     "docker_remove_delay",
     "docker_sandbox_directory",
     "docker_socket",
-    "docker_stop_timeout",
     "docker_volume_checkpoint_dir",
     "docker_volume_chown",
     "domain_socket_location",

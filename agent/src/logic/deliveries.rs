@@ -11,7 +11,7 @@ use wire::v1::executor::event::{self, Type as EventType};
 use super::containers::Owner;
 use super::effect::{Effect, Launch, Program, RunId};
 use super::executor::size_of;
-use super::kills::{DEFAULT_GRACE, kill_policy};
+use super::kills::grace_of;
 use super::state::{
     ContainerSize, Delivery, Executor, ExecutorKind, ExecutorStage, LaunchKey, Stage, State, Task, TaskKey,
 };
@@ -68,7 +68,7 @@ impl State {
             paths: vec![task.object(&framework.info).path],
             program: Program::Task(task.info.clone()),
             resources: task.resources.clone(),
-            grace: kill_policy(&task.info).unwrap_or(DEFAULT_GRACE),
+            grace: grace_of(&task.info, &self.settings),
             epoch: task.epoch,
         })
     }
@@ -171,6 +171,7 @@ impl State {
     /// Starts a task's container, nested in the default executor's.
     fn launch_within(&mut self, parent: &Arc<RunId>, executor: &Arc<v1::ExecutorInfo>, key: &TaskKey) {
         let Some(framework) = self.frameworks.get(&key.0).map(|f| f.info.clone()) else { return };
+        let Some(grace) = self.task(key).map(|task| grace_of(&task.info, &self.settings)) else { return };
         let Some(task) = self.task_mut(key) else { return };
         task.stage = Stage::Launching;
         let program = Program::GroupTask {
@@ -184,7 +185,7 @@ impl State {
             framework,
             program,
             resources: task.resources.clone(),
-            grace: kill_policy(&task.info).unwrap_or(DEFAULT_GRACE),
+            grace,
             epoch: task.epoch,
         };
         // The task's launch id is also the id of its container.

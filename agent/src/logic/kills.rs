@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use model::{ContainerId, FrameworkId, TaskState, scheduler_name};
 use security::Caller;
+use wire::v1::container_info::Type as ContainerType;
 use wire::v1::framework_info::capability::Type as Capability;
 use wire::v1::task_status::Reason;
 use wire::{link, v1};
 
 use super::effect::Effect;
-use super::state::{Framework, Kill, LaunchKey, Stage, State, TaskKey};
+use super::state::{Framework, Kill, LaunchKey, Settings, Stage, State, TaskKey};
 use super::status::StatusDraft;
 use super::tasks::killed_before_delivery;
 
@@ -48,8 +49,7 @@ impl State {
         }
     }
 
-    /// Kills a task. Mesos: the grace period of the call, else of the task's kill policy, else 3 s; a repeated kill
-    /// overrides the running one.
+    /// Kills a task. Mesos: the grace period of the call, else the task's; a repeated kill overrides the running one.
     pub(super) fn kill(&mut self, key: &TaskKey, grace: Option<Duration>, by: String) {
         let Some(task) = self.task_mut(key).filter(|t| t.stage != Stage::Ended) else { return };
         // A repeated kill replaces the grace period, but keeps the first requester.
@@ -73,7 +73,7 @@ impl State {
             self.report_killing(key);
         }
         let requested_grace = task.kill.as_ref().and_then(|kill| kill.grace);
-        let grace = requested_grace.or_else(|| kill_policy(&task.info)).unwrap_or(DEFAULT_GRACE);
+        let grace = requested_grace.unwrap_or_else(|| grace_of(&task.info, &self.settings));
         self.effects.push(Effect::Kill { container, grace });
     }
 
@@ -137,8 +137,17 @@ impl State {
     }
 }
 
+/// The grace period of a task. Mesos: the Docker executor's default is the larger of two flags.
+pub(super) fn grace_of(task: &v1::TaskInfo, settings: &Settings) -> Duration {
+    let default = match task.container.as_ref().map(v1::ContainerInfo::r#type) {
+        Some(ContainerType::Docker) => settings.shutdown_grace.max(settings.docker_stop_timeout),
+        Some(ContainerType::Mesos) | None => DEFAULT_GRACE,
+    };
+    kill_policy(task).unwrap_or(default)
+}
+
 /// The grace period of a task's own kill policy, else its Docker parameter `stop-timeout`.
-pub(super) fn kill_policy(task: &v1::TaskInfo) -> Option<Duration> {
+fn kill_policy(task: &v1::TaskInfo) -> Option<Duration> {
     match task.kill_policy.as_ref().and_then(|policy| policy.grace_period.as_ref()) {
         Some(grace) => u64::try_from(grace.nanoseconds).ok().map(Duration::from_nanos),
         None => model::docker::Parameters::of(task.container.as_ref()).ok()?.stop_timeout,

@@ -61,6 +61,8 @@ pub struct Settings {
     pub executor_reregistration_timeout: Duration,
     /// Grace period of executors and tasks when they, their framework or the agent are shut down. Mesos: 5 s.
     pub shutdown_grace: Duration,
+    /// Minimum grace period of DOCKER tasks without a kill policy. Mesos: 0 s.
+    pub docker_stop_timeout: Duration,
     /// How long an agent that shuts down waits for acknowledgements of its tasks' last updates.
     pub last_acknowledgements: Duration,
     /// Maximum time that the sandbox of a finished task is kept. Mesos: 1 week.

@@ -436,6 +436,7 @@ async fn settings(config: &Config, recovered: &Recovered) -> Settings {
         executor_registration_timeout: config.executors.registration_timeout,
         executor_reregistration_timeout: config.executors.reregistration_timeout,
         shutdown_grace: config.shutdown_grace,
+        docker_stop_timeout: config.docker_stop_timeout,
         last_acknowledgements: config.last_acknowledgements,
         gc_delay: config.gc_delay,
         gc_disk_headroom: config.gc_disk_headroom,

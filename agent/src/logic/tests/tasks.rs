@@ -256,6 +256,25 @@ fn kill_stops_a_running_task() {
 }
 
 #[test]
+fn docker_tasks_get_the_longer_grace_period_of_two_flags() {
+    for (stop_timeout, nanoseconds, expected) in [(0, None, 5), (20, None, 20), (20, Some(1_000_000_000), 1)]
+    {
+        let mut world = World::registered();
+        world.state.settings.docker_stop_timeout = Duration::from_secs(stop_timeout);
+        let mut task = task("t");
+        task.container.get_or_insert_default().set_type(v1::container_info::Type::Docker);
+        let grace_period = nanoseconds.map(|nanoseconds| v1::DurationInfo { nanoseconds });
+        task.kill_policy = Some(v1::KillPolicy { grace_period });
+        world.run(&framework("F", true), task);
+        world.started();
+        world.take_log();
+
+        world.kill("t", None);
+        assert_eq!(world.take_log(), format!("kill t grace {expected}s\n"));
+    }
+}
+
+#[test]
 fn grace_period_follows_the_kill_policies() {
     let policy = |seconds: i64| v1::KillPolicy {
         grace_period: Some(v1::DurationInfo { nanoseconds: seconds * 1_000_000_000 }),

@@ -65,6 +65,7 @@ pub(crate) fn settings() -> Settings {
         executor_registration_timeout: Duration::from_secs(60),
         executor_reregistration_timeout: Duration::from_secs(2),
         shutdown_grace: Duration::from_secs(5),
+        docker_stop_timeout: Duration::ZERO,
         last_acknowledgements: Duration::from_secs(5),
         gc_delay: Duration::from_secs(1000),
         gc_disk_headroom: 0.1,
