@@ -120,6 +120,7 @@ pub(super) async fn check_ports(api: &Api, query: &Query) -> Result<Response<Bod
     // The report also tells the client what this agent supports. This version always keeps the files of data directories.
     report.keeps_files = true;
     report.mounts_subpaths = true;
+    report.creates_dockerenv = true;
     report.platform = images::host_platform();
     Ok(with_type(StatusCode::OK, media::JSON, serde_json::json!(report).to_string().into_bytes().into()))
 }

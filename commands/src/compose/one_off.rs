@@ -15,8 +15,14 @@ use wire::v1::volume::Mode;
 use wire::v1::{ContainerInfo, NetworkInfo};
 
 /// The labels that affect a container. Others would give it the service's names and traffic.
-const KEPT_LABELS: [&str; 5] =
-    [NETWORKS_LABEL, compose::stack::LABEL, COPIED_LABEL, OWNERS_LABEL, api::labels::PROPAGATION_LABEL];
+const KEPT_LABELS: [&str; 6] = [
+    NETWORKS_LABEL,
+    compose::stack::LABEL,
+    COPIED_LABEL,
+    OWNERS_LABEL,
+    api::labels::PROPAGATION_LABEL,
+    api::labels::DOCKERENV_LABEL,
+];
 
 /// The service as a job, which has all fields that a single run needs.
 pub(super) fn as_job(service: &Object) -> JobDefinition {

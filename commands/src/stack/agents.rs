@@ -36,6 +36,8 @@ pub(super) struct AgentState {
     pub separation_problem: Option<String>,
     /// See [`PortReport::mounts_subpaths`]; `None` if it is unreachable.
     pub mounts_subpaths: Option<bool>,
+    /// See [`PortReport::creates_dockerenv`]; `None` if it is unreachable.
+    pub creates_dockerenv: Option<bool>,
 }
 
 impl AgentState {
@@ -105,6 +107,8 @@ async fn ask(master: &Master, agent: &Agent, records: &Records) -> AgentState {
         matches!(ports, Err(client::Error::Refused { status, .. }) if status == http::StatusCode::NOT_FOUND);
     state.mounts_subpaths =
         ports.as_ref().ok().map(|report| report.mounts_subpaths).or(state.is_old.then_some(false));
+    state.creates_dockerenv =
+        ports.as_ref().ok().map(|report| report.creates_dockerenv).or(state.is_old.then_some(false));
     state.separation_problem = match &ports {
         Ok(report) if report.separates_networks => None,
         Ok(report) if !report.separation_problem.is_empty() => Some(report.separation_problem.clone()),

@@ -18,6 +18,7 @@ pub(crate) mod capacity;
 mod default_route;
 pub mod delete;
 pub mod diff;
+mod dockerenv;
 mod dry_run;
 mod earlier_rules;
 pub(crate) mod edited_files;

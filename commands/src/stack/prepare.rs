@@ -21,6 +21,7 @@ use super::access;
 use super::agents::{self, AgentState};
 use super::build::{Building, Work};
 use super::default_route::{Assignment, shadowing};
+use super::dockerenv;
 use super::dry_run::{self, Located};
 use super::files::{self, Source};
 use super::hosts::Hosts;
@@ -65,6 +66,8 @@ pub(super) struct Options {
     pub lacks_subpaths: bool,
     /// See [`translate::MountFacts::is_literal`].
     pub has_literal_mounts: bool,
+    /// See [`dockerenv::may_introduce`].
+    pub may_introduce_dockerenv: bool,
 }
 
 /// The settings that the command line overrides.
@@ -316,7 +319,14 @@ async fn validate(
     record.settings.rollback_target = None;
     let lacks_subpaths =
         !records.list.mounts_subpaths || agents.iter().any(|state| state.mounts_subpaths == Some(false));
-    let mut options = Options { is_old_cluster, lacks_subpaths, ..options.with_stored(record.settings) };
+    let may_introduce_dockerenv =
+        !is_old_cluster && dockerenv::may_introduce(&record, &records.list, &agents);
+    let mut options = Options {
+        is_old_cluster,
+        lacks_subpaths,
+        may_introduce_dockerenv,
+        ..options.with_stored(record.settings)
+    };
     snapshot.volumes = records.all().map(|record| record.path.clone()).collect();
     let (mut plan, mut findings) =
         Box::pin(choose_mounts(clients, source, &mut options, &mut snapshot, &agents, &records)).await?;
@@ -451,6 +461,11 @@ async fn draft(
         super::pull_secret::add(&mut stack, &secret);
     }
 
+    let mut settings = options.settings.clone();
+    if source.is_compose() {
+        dockerenv::apply(&mut stack, &mut settings, snapshot, options.may_introduce_dockerenv);
+    }
+
     snapshot.check_jobs(&stack, options.prune)?;
     plan::check_ownership(&stack, snapshot, options.adopt, &mut findings);
     plan::keep_counts(&mut stack, snapshot);
@@ -494,11 +509,11 @@ async fn draft(
         lacks_agent: placed.lacks_agent,
         secrets,
         passwords,
+        settings,
         default_routes: assignment.ports,
         is_compose: source.is_compose(),
         ..Plan::default()
     };
-    plan.settings.clone_from(&options.settings);
     plan.settings.hosts.extend(placed.hosts);
     plan.settings.addresses = addresses;
     plan.settings.pulled.extend(images.moved_for_jobs());

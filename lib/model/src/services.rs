@@ -138,6 +138,8 @@ pub struct PortReport {
     pub separation_problem: String,
     /// Whether the agent mounts a [subpath](crate::named_volumes::NamedVolume::subpath) of a volume.
     pub mounts_subpaths: bool,
+    /// Whether the agent creates `/.dockerenv` for the tasks that ask for it.
+    pub creates_dockerenv: bool,
 }
 
 #[cfg(test)]

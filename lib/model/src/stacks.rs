@@ -16,6 +16,10 @@ pub const MAX_HISTORY: usize = 20;
 /// Maximum number of host paths that an agent is asked about at once.
 pub const MAX_LOCATED_PATHS: usize = 1000;
 
+/// The entry of [`StackSettings::legacy`] that says whether a stack has `/.dockerenv`: `true` or `false`. Earlier masters and
+/// clients would drop a new field.
+pub const DOCKERENV_KEY: &str = "/dockerenv";
+
 /// What an agent's host has at a path, from least to most.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -132,7 +136,7 @@ pub struct StackSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub build_registry: Option<String>,
     /// For each service under the rules of an earlier release, a hash of the keys that those ignore. Under `/` and the name
-    /// of a newer behaviour, the ids of the apps and jobs that may lack it, separated by commas.
+    /// of a newer behaviour, the ids of the apps and jobs that may lack it, separated by commas. Also [`DOCKERENV_KEY`].
     pub legacy: BTreeMap<String, String>,
     /// The paths of the stack's own named volumes.
     pub volumes: BTreeSet<String>,
@@ -156,6 +160,13 @@ pub struct StackSettings {
     /// `None` until a version that separates services has applied the stack.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub separation: Option<Separation>,
+}
+
+impl StackSettings {
+    /// Whether there are volumes, hosts or images, for which the record of a deleted stack stays.
+    pub fn outlasts_stack(&self) -> bool {
+        !self.volumes.is_empty() || !self.hosts.is_empty() || !self.images.is_empty()
+    }
 }
 
 /// How far the services of a stack are separated by their [Compose networks](crate::stack_networks).

@@ -6,8 +6,8 @@ use model::history::is_commit;
 use model::limits::Usage;
 use model::problems::Problem;
 use model::stacks::{
-    LEASE_TIME, Lease, MAX_HISTORY, NOT_FINISHED, Origin, StackChange, StackRecord, StackRequest,
-    StackResult, StackSettings,
+    DOCKERENV_KEY, LEASE_TIME, Lease, MAX_HISTORY, NOT_FINISHED, Origin, StackChange, StackRecord,
+    StackRequest, StackResult, StackSettings,
 };
 use model::{CowMap, Moment, Timestamp};
 use security::access::Path;
@@ -302,7 +302,13 @@ fn renew_or_take_lease(
 
 /// The settings that outlive a deleted stack: its volumes, images and hosts, and what belongs to those.
 fn surviving_settings(settings: StackSettings) -> StackSettings {
-    let StackSettings { volumes, images, mut pulled, hosts, mut addresses, mut mounts, .. } = settings;
+    if !settings.outlasts_stack() {
+        return StackSettings::default();
+    }
+
+    let StackSettings { mut legacy, volumes, images, mut pulled, hosts, mut addresses, mut mounts, .. } =
+        settings;
+    legacy.retain(|key, _| key == DOCKERENV_KEY);
     if volumes.is_empty() && hosts.is_empty() {
         addresses.clear();
         mounts.clear();
@@ -310,7 +316,7 @@ fn surviving_settings(settings: StackSettings) -> StackSettings {
     if images.is_empty() {
         pulled.clear();
     }
-    StackSettings { volumes, pulled, images, hosts, addresses, mounts, ..StackSettings::default() }
+    StackSettings { legacy, volumes, pulled, images, hosts, addresses, mounts, ..StackSettings::default() }
 }
 
 /// An empty record for a new stack, if its name is valid and its top-level path has room or can make it.
@@ -408,6 +414,23 @@ mod tests {
         assert_eq!(history[..3], ["ben  deleted", "user24 0000024 applied", "user23 0000023 not finished"]);
         assert_eq!(history[19..], ["user6 0000006 applied"]);
         assert_eq!(record.last_result, None);
+    }
+
+    #[test]
+    fn the_choice_of_dockerenv_outlasts_a_deletion_but_keeps_no_record() {
+        let table = &mut StackTable::new();
+        let legacy = [DOCKERENV_KEY, "web"].map(|key| (key.to_owned(), "true".to_owned())).into();
+        let settings = StackSettings { legacy, ..StackSettings::default() };
+        let begin = StackChange::Begin { origin: Origin::default(), settings };
+        for change in [StackChange::Acquire, begin, StackChange::Delete(["/shop/data".to_owned()].into())] {
+            assert!(send(table, 0.0, "anna", change));
+        }
+        assert!(table.get("shop").unwrap().settings.legacy.keys().eq([DOCKERENV_KEY]));
+
+        for change in [StackChange::Acquire, StackChange::Delete([].into())] {
+            assert!(send(table, 1.0, "anna", change));
+        }
+        assert!(table.is_empty());
     }
 
     /// Applies an event, and completes the writes that it starts.

@@ -1,6 +1,6 @@
 //! Converts launches to Mesos' `TaskInfo`.
 
-use api::labels::{PROPAGATION_LABEL, ROOT_WORKDIR_LABEL};
+use api::labels::{DOCKERENV_LABEL, IMAGE_USER_LABEL, PROPAGATION_LABEL, ROOT_WORKDIR_LABEL};
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
 use model::services::{EXTERNAL_NETWORK_LABEL, STACK_LABEL};
 use model::stack_networks::NETWORKS_LABEL;
@@ -61,12 +61,14 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     info
 }
 
-/// The labels of a stack's job that affect its container.
+/// The labels of a job that affect its container.
 fn service_labels(launch: &Launch) -> impl Iterator<Item = (String, String)> {
     let copy = |key: &str| Some((key.to_owned(), launch.spec.about.labels.get(key)?.clone()));
     [
         model::task_input::LABEL.0,
         ROOT_WORKDIR_LABEL,
+        DOCKERENV_LABEL,
+        IMAGE_USER_LABEL,
         PROPAGATION_LABEL,
         STACK_LABEL,
         COPIED_LABEL,

@@ -162,6 +162,7 @@ impl<'a> Workloads<'a> {
         cluster.run("EDIT=0 tepui apply -f earlier && EDIT=0 tepui diff -f earlier");
         // The update makes the host path private, and each mount keeps its mode and data.
         cluster.run(propagation);
+        cluster.run("tepui exec /earlier/tool test ! -e /.dockerenv");
         let refusal = cluster.run("! tepui exec /earlier/worker touch /scratch/file 2>&1");
         assert!(refusal.contains("Read-only file system"), "{refusal}");
         let files = cluster.run("tepui exec /earlier/worker cat /spool/file /data/file /inner/file");
