@@ -99,7 +99,7 @@ async fn runtime_options(world: &mut World) {
     let arguments = [
         ("user", "0:0"),
         ("group-add", "998"),
-        ("sysctl", "kernel.shmmax=12345"),
+        ("sysctl", "kernel/shmmax=12345"),
         ("oom-score-adj", "7"),
         ("add-host", "db:192.0.2.5"),
         ("dns", "192.0.2.53"),

@@ -492,6 +492,17 @@ mod tests {
     }
 
     #[test]
+    fn each_sysctl_has_one_spelling() {
+        for (text, expected) in [
+            ("net/core/somaxconn=1", "net.core.somaxconn"),
+            ("net/ipv4/conf/eth0.1/forwarding=1", "net/ipv4/conf/eth0.1/forwarding"),
+            ("net.ipv4.conf.eth0/1.forwarding=1", "net/ipv4/conf/eth0.1/forwarding"),
+        ] {
+            assert_eq!(parse(&[("sysctl", text)]).unwrap().sysctls[expected], "1");
+        }
+    }
+
+    #[test]
     fn defaults_of_docker_change_nothing() {
         let pairs = [
             ("volume-driver", "local"),
@@ -511,6 +522,10 @@ mod tests {
             ("publish", "80:80", "port mappings"),
             ("colour", "red", "not an option of docker run"),
             ("sysctl", "vm.swappiness=1", "expected"),
+            ("sysctl", "vm/swappiness=1", "expected"),
+            ("sysctl", "net/../vm/swappiness=1", "expected"),
+            ("sysctl", "net.//.vm.swappiness=1", "expected"),
+            ("sysctl", "net//core/somaxconn=1", "expected"),
             ("sysctl", "net.core/../../vm/swappiness=1", "expected"),
             ("dns-search", "a\nnameserver 10.0.0.1", "expected"),
             ("add-host", "db", "expected"),

@@ -81,10 +81,28 @@ pub fn signal(text: &str) -> Option<i32> {
 /// Parses `name=value`. Sysctls outside of the container's namespaces would change the host.
 pub(super) fn sysctl(text: &str) -> Option<(String, String)> {
     let (name, value) = text.split_once('=')?;
-    let name = word(name.trim())?;
-    let is_namespaced = NAMESPACED_SYSCTLS.iter().any(|prefix| name.starts_with(prefix));
-    let is_valid = is_namespaced && !name.split('.').any(str::is_empty) && !value.contains(['\n', '\0']);
-    is_valid.then(|| (name, value.trim().to_owned()))
+    let segments = sysctl_segments(name.trim())?;
+    let dotted = segments.join(".");
+    if !NAMESPACED_SYSCTLS.iter().any(|prefix| dotted.starts_with(prefix)) || value.contains(['\n', '\0']) {
+        return None;
+    }
+
+    // Policies compare names, so each sysctl gets one spelling.
+    let needs_slashes = segments.iter().any(|segment| segment.contains('.'));
+    let name = if needs_slashes { segments.join("/") } else { dotted };
+    Some((name, value.trim().to_owned()))
+}
+
+/// The path of a sysctl below `/proc/sys`. As in sysctl.d(5), the first dot or slash is the separator, and the other
+/// character stands for a dot. Only interfaces have one in their name, such as `eth0.1`.
+fn sysctl_segments(name: &str) -> Option<Vec<String>> {
+    let separator = name.chars().find(|c| matches!(c, '.' | '/'))?;
+    let segments: Vec<String> =
+        name.split(separator).map(|segment| word(&segment.replace('/', "."))).collect::<Option<_>>()?;
+
+    let is_network = segments.first()? == "net";
+    let is_valid = |segment: &String| !segment.starts_with('.') && (is_network || !segment.contains('.'));
+    segments.iter().all(is_valid).then_some(segments)
 }
 
 /// Parses a decimal number as thousandths.

@@ -138,6 +138,8 @@ fn each_privilege_requires_its_policy_rule() {
         ("mount", "type=bind,source=/etc,target=/etc", &[HostPaths]),
         ("sysctl", "net.core.somaxconn=1024", &[]),
         ("sysctl", "kernel.msgmax=65536", &[Privileged]),
+        ("sysctl", "kernel/msgmax=65536", &[Privileged]),
+        ("sysctl", "net/core/somaxconn=1024", &[]),
         ("group-add", "998", &[]),
         ("link", "db", &[Privileged]),
     ] {
