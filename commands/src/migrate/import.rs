@@ -16,6 +16,7 @@ use http::Method;
 use serde_json::json;
 
 use super::DockerDefaultsFlag;
+use super::docker_labels;
 use super::exported::{Exported, ExportedGroup, Workload, has_persistent_volumes};
 use super::inspect::{Inspector, Row, Schedulers, Subject, Verdict, set_count};
 use super::old::Source;
@@ -119,9 +120,13 @@ async fn import(marathon: &Marathon, exported: Exported, options: Options) -> an
     let mut workloads: Vec<&Workload> = exported.workloads.values().collect();
     workloads.sort_by_key(|workload| matches!(workload.definition, Definition::Pod(_)));
     let is_new = |workload: &&&Workload| !existing_ids.contains(workload.definition.id());
-    let subject = |workload: &&Workload| Subject {
-        definition: workload.definition.clone(),
-        adds_docker_defaults: options.adds_docker_defaults,
+    let subject = |workload: &&Workload| {
+        let mut definition = workload.definition.clone();
+        // `--no-docker_defaults` restores tepui's own exports, which must run unchanged.
+        if options.adds_docker_defaults {
+            docker_labels::add(&mut definition, None);
+        }
+        Subject { definition, adds_docker_defaults: options.adds_docker_defaults }
     };
 
     let mut rows = Vec::new();

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 pub(crate) use super::DockerDefaultsFlag;
 use super::docker_defaults;
+use super::docker_labels;
 use super::inspect::{Inspector, Row, Schedulers, Subject, Verdict};
 use super::jobs::{ChronosApi, is_marked, of_response, parents_first};
 
@@ -34,10 +35,13 @@ async fn inspect(
     });
 
     let subject = |job: JobDefinition| {
+        let deployed = existing.get(job.name.as_str());
         // Sending tepui's own list back must not widen privileges.
-        let lacks_defaults =
-            existing.get(job.name.as_str()).is_some_and(|current| docker_defaults::add(current).is_some());
-        let definition = Definition::Job(job.into());
+        let lacks_defaults = deployed.is_some_and(|current| docker_defaults::add(current).is_some());
+        let mut definition = Definition::Job(job.into());
+        if adds_defaults {
+            docker_labels::add(&mut definition, deployed);
+        }
         Subject { definition, adds_docker_defaults: adds_defaults && !lacks_defaults }
     };
     let inspector = Inspector::of_scheduler(Schedulers { chronos: Some(chronos), marathon: None }).await;

@@ -9,6 +9,7 @@ mod check;
 mod clusters;
 mod demand;
 mod docker_defaults;
+mod docker_labels;
 mod exported;
 pub mod import;
 pub(crate) mod import_jobs;

@@ -5,6 +5,7 @@ use api::definition::Definition;
 
 use super::super::apps::RECORD_LABEL;
 use super::super::docker_defaults;
+use super::super::docker_labels;
 use super::super::inspect::{Inspector, Verdict};
 use super::super::jobs::next_run;
 use super::host_paths;
@@ -23,6 +24,7 @@ pub(super) async fn compare(
         Some(widened) if docker_defaults::add(new).is_none() => widened,
         _ => old.clone(),
     };
+    docker_labels::add(&mut moved, Some(new));
     host_paths::copy_pin(new, &mut moved);
     if let Some(record) = new.label(RECORD_LABEL) {
         moved.set_label(RECORD_LABEL, record);

@@ -24,7 +24,7 @@ use super::mounts::Mounts;
 use super::old::Source;
 use super::selection::{Inventory, Selection};
 use super::standing::{Standing, runs};
-use super::{Side, placement};
+use super::{Side, docker_labels, placement};
 pub(super) use entry::{Consent, Entry};
 
 pub(super) struct Planner<'a> {
@@ -204,10 +204,9 @@ impl<'a> Planner<'a> {
     /// The definition that would run: the one that tepui has, or else the old one.
     fn subject(&self, entry: &Entry) -> Subject {
         let Some(mut definition) = entry.new.clone() else {
-            return Subject {
-                definition: entry.old.clone(),
-                adds_docker_defaults: self.consent.adds_docker_defaults,
-            };
+            let mut definition = entry.old.clone();
+            docker_labels::add(&mut definition, None);
+            return Subject { definition, adds_docker_defaults: self.consent.adds_docker_defaults };
         };
         set_count(&mut definition, entry.old.count().number().unwrap_or(1));
         Subject { definition, adds_docker_defaults: false }
