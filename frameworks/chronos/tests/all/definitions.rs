@@ -158,6 +158,21 @@ fn tasks_match_the_job_definition() {
 }
 
 #[test]
+fn a_docker_job_that_is_sent_back_keeps_its_user() {
+    for user in [None, Some("root"), Some("web")] {
+        let mut chronos = Scheduler::new();
+        let container = json!({"type": "DOCKER", "image": "a"});
+        chronos.put(
+            "a",
+            json!({"schedule": "R/2030-01-01T00:00:00Z/P1D", "container": container, "runAsUser": user}),
+        );
+
+        let task = task_info(&launch(chronos.show("a"), None));
+        assert_eq!(task.command.unwrap().user.as_deref(), user);
+    }
+}
+
+#[test]
 fn host_ports_are_mapped_into_containers() {
     let networks = json!([
         {"name": "one", "portMappings": [{"containerPort": 80}]},

@@ -133,6 +133,10 @@ impl View {
             shown
         });
 
+        // If a client sent the job back, the scheduler's user would replace the image's.
+        let is_docker = task.container.as_ref().is_some_and(|container| container.docker);
+        let default_user = if is_docker { "" } else { self.settings.user.as_str() };
+
         let seconds = task.max_completion_time.map_or(0, |time| time.as_secs());
         let mut shown = json!({
             "command": task.command,
@@ -141,7 +145,7 @@ impl View {
             "cpus": milli::to_json(task.cpus),
             "mem": milli::to_json(task.mem),
             "disk": milli::to_json(task.disk),
-            "runAsUser": task.user.as_ref().unwrap_or(&self.settings.user),
+            "runAsUser": task.user.as_deref().unwrap_or(default_user),
             "environmentVariables": env.collect::<Vec<_>>(),
             "fetch": fetch.collect::<Vec<_>>(),
             "uris": task.fetch.iter().map(|file| &file.uri).collect::<Vec<_>>(),
