@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs Docker Engine with its socket and data in DIRECTORY, until the standard input is closed.
+# Runs Docker Engine with its socket and data in DIRECTORY, and the shell lines of the standard input, until that is closed.
 # Run it only in the sandbox of confine.sh: it mounts over /etc, and Docker rewrites the firewall.
 # Usage: daemon.sh DIRECTORY [FLAG of dockerd ...]
 set -euo pipefail
@@ -12,5 +12,5 @@ rm -rf /etc/docker /etc/resolv.conf
 # Without a name server, Docker would forward queries to public ones.
 echo 'nameserver 127.0.0.1' >/etc/resolv.conf
 env --ignore-environment "PATH=$PATH" dockerd --data-root="$directory/data" --host="unix://$directory/socket" "$@" &
-cat
+bash -s
 kill $!

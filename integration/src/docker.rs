@@ -2,6 +2,7 @@
 //! for builds.
 
 use std::fs::{self, File};
+use std::io::Write as _;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -72,6 +73,13 @@ impl Docker {
             client.arg("version").output().ok()?.status.success().then_some(())
         });
         docker
+    }
+
+    /// Starts a command in the daemon's sandbox, which is the host of its containers.
+    #[track_caller]
+    pub fn start_on_host(&self, command: &str) {
+        let mut input = self.sandbox.stdin.as_ref().or_fail("the sandbox's input");
+        writeln!(input, "{command} &").or_fail(command);
     }
 
     /// The words of a command that runs Docker Compose with this daemon.

@@ -27,6 +27,7 @@ services:
     init: false
     labels: {example.tier: test}
     env_file: [app.env]
+    tmpfs: ["/owned:uid=33,gid=44,mode=700"]
     environment:
       APP_BOTH: environment
       APP_EMPTY: ""
@@ -37,6 +38,7 @@ services:
       PROBES: |
         first process=test $$$$ = 1 && echo command || echo init
         low port=httpd -p 80 && echo bound
+        tmpfs=stat -c '%u %g %a' /owned
   declared:
     image: $REGISTRY/declaring
     configs: [{source: probe, target: /probe.sh}]
@@ -53,16 +55,26 @@ services:
     user: "0"
     healthcheck: {disable: true}
     tmpfs: [/state]
+    tty: true
     environment:
       APP_IMAGE: replaced
-      PROBES: volume=ls /state
+      PROBES: |
+        volume=ls /state
+        output=for path in /proc/1/fd/1 /dev/console; do echo "$$path: logged" >$$path && echo written; done
+  locked_out:
+    <<: *probe
+    image: $REGISTRY/declaring
+    healthcheck: {disable: true}
+    tmpfs: ["/state:ro"]
+    working_dir: /closed
+    cap_drop: [ALL]
   limited:
     <<: *probe
     read_only: true
     tmpfs: ["/scratch:size=2m,mode=0750"]
     shm_size: 8m
     ulimits: {nofile: {soft: 500, hard: 600}, core: 0}
-    sysctls: {net.core.somaxconn: 333}
+    sysctls: {net.core.somaxconn: 333, net/ipv4/ip_default_ttl: 55}
     cap_drop: [ALL]
     cap_add: [CHOWN, NET_ADMIN]
     security_opt: ["no-new-privileges:true", "seccomp=unconfined"]
@@ -76,7 +88,7 @@ services:
         tmpfs=stat -f -c '%T %b' /scratch; stat -c %a /scratch
         shm=stat -f -c %b /dev/shm
         ulimits=ulimit -Sn; ulimit -Hn; ulimit -Hc
-        sysctl=cat /proc/sys/net/core/somaxconn
+        sysctl=cat /proc/sys/net/core/somaxconn /proc/sys/net/ipv4/ip_default_ttl
         restrictions=grep -E '^(CapEff|CapBnd|NoNewPrivs|Seccomp|Cpus_allowed_list):' /proc/self/status
         pids=limit pids.max pids/pids.max
         cpu=limit cpu.max cpu/cpu.cfs_quota_us
@@ -155,8 +167,11 @@ services:
     <<: *probe
     network_mode: none
     ipc: host
+    volumes: ["/srv/sys:/sys:ro", "/srv/media:/media:ro"]
     environment:
-      PROBES: addresses=ip -o -4 address | wc -l
+      PROBES: |
+        addresses=ip -o -4 address | wc -l
+        volume at /sys=cat /sys/mark
   bridged:
     <<: *probe
     network_mode: bridge

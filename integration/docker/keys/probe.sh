@@ -24,6 +24,9 @@ see umask umask
 see environment 'env | grep -E "^(APP_.*|HOME|PATH|TERM|HOST|PORT)=" | sort'
 see writable 'writable / /state /scratch /dev/shm'
 see devices 'ls /dev/null /dev/zero /dev/full /dev/random /dev/urandom /dev/tty /dev/ptmx /dev/stdout /dev/extra'
+see marker 'ls /.dockerenv'
+see mtab 'grep -q " /proc " /etc/mtab && echo lists the mounts'
+if [ "$(cut -d ' ' -f 5 /proc/$$/stat)" = $$ ]; then echo 'process group: leader'; fi
 echo "$PROBES" | while IFS='=' read -r name script; do
     [ -z "$name" ] || see "$name" "$script"
 done

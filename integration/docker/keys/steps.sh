@@ -22,6 +22,8 @@ echo hunter2 >password
 printf 'APP_FILE="quoted value"\r\nAPP_BOTH=file\r\n' >app.env
 push busybox
 push declaring
+signals=${PWD%/*}
+await 'host directories' prepared cat "$signals.state"
 
 step up -d
 for service in $(compose config --services | sort); do
@@ -33,6 +35,9 @@ see 'IPC namespaces' ipc_namespaces
 see 'project directory' cat data/file
 see 'host path' ls "$HOST_DIRECTORY/created"
 see 'shared volume' inside client 'ls /state'
+touch "$signals.mount"
+await 'later mount on the host' mounted cat "$signals.state"
+see 'later mount below a read-only path' inside offline 'find /media'
 
 for name in named_service NAMED_SERVICE keys-container box nickname api.example.test linked; do
     await "name $name" served inside client "timeout 3 wget -qO- $name"
@@ -55,8 +60,11 @@ step -p neighbour down
 
 see 'exec defaults' inside process 'id -u; pwd; env | grep APP_BOTH; exit 7'
 see 'exec without a working directory' inside interactive pwd
+see 'exec as root' compose exec -T -u root process id -u </dev/null
 see 'exec flags' compose exec -T -u web -w /tmp -e APP_A=1 plain sh -c 'id -u; pwd; env | grep ^APP_; cat' <<<input
 see 'run with mounts' compose run --rm -T --entrypoint 'sh -c' -e APP_A=1 mounting \
     'cat /data/file /run/secrets/password -; env | grep APP_A; wget -qO- nickname; exit 3' <<<input
 see 'run in a profile' compose run --rm -T --entrypoint id -u web optional -u
+step down
+see 'marker after down' compose run --rm -T --entrypoint ls plain /.dockerenv </dev/null
 step down --volumes

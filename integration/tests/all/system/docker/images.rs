@@ -8,7 +8,7 @@ pub fn declaring(version: &str) -> Image {
     let layer = Layer::new().owned_dir("state", 0o750, 33).owned("state/seed", 0o640, 33, "seed\n");
     let check = json!({"Test": ["CMD-SHELL", "echo checked"], "Interval": 500_000_000});
     busybox()
-        .layer(layer.file("version", version))
+        .layer(layer.file("version", version).owned_dir("closed", 0o700, 0))
         .config("Env", json!(["PATH=/bin", "APP_IMAGE=declared"]))
         .config("User", json!("web"))
         .config("WorkingDir", json!("/var"))

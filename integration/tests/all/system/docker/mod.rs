@@ -58,9 +58,12 @@ impl Comparison {
     /// Starts Docker, and compares a scenario with it.
     #[track_caller]
     fn run(&self, scenario: &str, variables: &str) {
-        let docker =
-            Docker::start(&self.site.network.host(DOCKER_HOST), &["--insecure-registry", &self.registry]);
-        self.compare(&docker, scenario, variables);
+        self.compare(&self.start_docker(), scenario, variables);
+    }
+
+    #[track_caller]
+    fn start_docker(&self) -> Docker {
+        Docker::start(&self.site.network.host(DOCKER_HOST), &["--insecure-registry", &self.registry])
     }
 
     /// Runs a scenario on both sides, each in a copy of its directory, with additional variables.
@@ -118,7 +121,17 @@ fn differences(scenario: &str, docker: &CommandOutput, tepui: &CommandOutput) ->
 #[test]
 #[ignore = "needs root, Docker"]
 fn compose_keys_have_the_same_effects_as_under_docker() {
-    Comparison::start(1, &[("declaring", images::declaring("1"))]).run("keys", "");
+    let comparison = Comparison::start(1, &[("declaring", images::declaring("1"))]);
+    let docker = comparison.start_docker();
+
+    let script = scripts().join("keys/host.sh");
+    let command =
+        |side: &str| format!("'{}' '{}'", script.display(), comparison.site.user.path(side).display());
+    docker.start_on_host(&command("docker"));
+    let host = comparison.hosts[0].spawn(&command("tepui"));
+
+    comparison.compare(&docker, "keys", "");
+    assert_eq!(host.wait().code, 0);
 }
 
 #[test]
