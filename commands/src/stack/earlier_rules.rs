@@ -175,8 +175,9 @@ mod tests {
 
     const STDIN: &str = "stdin_open: true";
     /// Each spelling of each added behaviour.
-    const REQUESTS: [(&str, Behaviour); 3] = [
+    const REQUESTS: [(&str, Behaviour); 4] = [
         (STDIN, Behaviour::OpenStdin),
+        ("tmpfs: '/run:uid=7'", Behaviour::TmpfsOwner),
         ("tmpfs: '/run:size=1m,ro'", Behaviour::ReadOnlyTmpfs),
         ("volumes: [{type: tmpfs, target: /run, read_only: true}]", Behaviour::ReadOnlyTmpfs),
     ];

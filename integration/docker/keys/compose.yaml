@@ -71,7 +71,7 @@ services:
   limited:
     <<: *probe
     read_only: true
-    tmpfs: ["/scratch:size=2m,mode=0750"]
+    tmpfs: ["/scratch:size=2m,mode=0750,uid=1000,gid=7"]
     shm_size: 8m
     ulimits: {nofile: {soft: 500, hard: 600}, core: 0}
     sysctls: {net.core.somaxconn: 333, net/ipv4/ip_default_ttl: 55}
@@ -85,7 +85,7 @@ services:
     oom_score_adj: 900
     environment:
       PROBES: |
-        tmpfs=stat -f -c '%T %b' /scratch; stat -c %a /scratch
+        tmpfs=stat -f -c '%T %b' /scratch; stat -c %a:%u:%g /scratch
         shm=stat -f -c %b /dev/shm
         ulimits=ulimit -Sn; ulimit -Hn; ulimit -Hc
         sysctl=cat /proc/sys/net/core/somaxconn /proc/sys/net/ipv4/ip_default_ttl

@@ -64,7 +64,7 @@ const SERVICE_KEYS: &[Row] = &[
     works("security_opt", TEXTS)
         .remark("a warning for AppArmor and seccomp profiles, and a note for SELinux labels"),
     works("dns dns_search", OneOrList(&Text)),
-    works("tmpfs", OneOrList(&Text)).remark("a warning for options such as `uid`"),
+    works("tmpfs", OneOrList(&Text)).remark("a warning for options such as `suid`"),
     works("labels sysctls", LABELS),
     works("environment", Before(short::environment, &Any)).remark("a warning for Swarm's templates"),
     works("command entrypoint", COMMAND),

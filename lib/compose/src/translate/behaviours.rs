@@ -44,6 +44,8 @@ pub enum Behaviour {
     OpenStdin,
     /// A tmpfs can be read-only.
     ReadOnlyTmpfs,
+    /// A tmpfs has its `uid` and `gid`, and with them its `mode`.
+    TmpfsOwner,
     /// Without a working directory, the command starts in `/` instead of the sandbox.
     RootWorkdir,
     /// A read-only host path receives the host's later mounts only if its `propagation` asks for them.
@@ -70,6 +72,7 @@ impl Behaviour {
             | Self::OpenStdin
             | Self::RootWorkdir
             | Self::Propagation
+            | Self::TmpfsOwner
             | Self::ReadOnlyTmpfs => Earlier::SecondFormat,
         }
     }
@@ -89,7 +92,7 @@ pub struct Addition {
 }
 
 /// The behaviours that were added after the last format.
-pub const ADDITIONS: [Addition; 4] = [
+pub const ADDITIONS: [Addition; 5] = [
     Addition {
         behaviour: Behaviour::OpenStdin,
         name: Some("open-stdin"),
@@ -113,6 +116,12 @@ pub const ADDITIONS: [Addition; 4] = [
         name: None,
         is_requested: |service| service.list("volumes").iter().any(|mount| mount.flag("read_only")),
         is_applied: super::propagation::is_applied,
+    },
+    Addition {
+        behaviour: Behaviour::TmpfsOwner,
+        name: Some("tmpfs-owner"),
+        is_requested: |service| texts(service, "tmpfs").any(|(text, _)| super::tmpfs::has_owner(text)),
+        is_applied: |deployed| parameter_values(deployed, "tmpfs").any(super::tmpfs::has_owner),
     },
 ];
 

@@ -15,6 +15,7 @@ use super::deploy::Replicas;
 use super::files::Reader;
 use super::mount_sources::{Source, Sources};
 use super::service::{Service, quoted, texts};
+use super::tmpfs::{apply_read_only, is_owner_option};
 use crate::build::LargeDirectory;
 use crate::node::{Map, Node};
 use crate::stack::{Reference, SecretEntry, Volume};
@@ -245,24 +246,32 @@ impl Builder<'_> {
     /// Adds a tmpfs with the supported ones of its comma-separated options, and warns about the others.
     pub fn add_tmpfs(&mut self, node: &Node, target: &str, options: &str) {
         let options = if self.service.has(Behaviour::ReadOnlyTmpfs) {
-            super::tmpfs::apply_read_only(options)
+            apply_read_only(options)
         } else {
             options.to_owned()
         };
+
+        // An `ro` that is still there marks a service which also predates owners.
+        let applies_owner = self.service.has(Behaviour::TmpfsOwner)
+            && !options.split(',').any(|option| option.trim() == "ro");
         let is_supported = |option: &&str| {
             let name = option.split('=').next().unwrap_or_default();
             matches!(name, "" | "size" | "mode" | "exec" | "noexec" | "rw" | "nosuid" | "nodev")
+                || (applies_owner && is_owner_option(option))
         };
         let (mut supported, unsupported): (Vec<&str>, Vec<&str>) =
             options.split(',').map(str::trim).partition(is_supported);
         if unsupported == ["ro"] {
             self.service.warn_until_update(node, "the tmpfs option ro");
+        } else if !unsupported.is_empty() && unsupported.iter().copied().all(is_owner_option) {
+            self.service.warn_until_update(node, "the owner of a tmpfs");
         } else if !unsupported.is_empty() {
             self.service
                 .warn(node, &format!("the tmpfs options {} have no effect", quoted(&unsupported.join(","))));
         }
-        // `uid` and `gid` have no effect, so root owns the tmpfs. Drop `mode`: the intended owner needs the default to write.
-        if unsupported.iter().any(|option| option.starts_with("uid=") || option.starts_with("gid=")) {
+
+        // Without `uid` and `gid`, root owns the tmpfs. Drop `mode`: the intended owner needs the default to write.
+        if unsupported.iter().copied().any(is_owner_option) {
             supported.retain(|option| !option.starts_with("mode="));
         }
         self.mounts.tmpfs.push(format!("{target}:{}", supported.join(",")).trim_end_matches(':').to_owned());

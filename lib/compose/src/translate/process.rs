@@ -71,6 +71,7 @@ mod tests {
             ("stdin_open: true", Behaviour::OpenStdin),
             ("command: sh", Behaviour::RootWorkdir),
             ("tmpfs: '/a:ro'", Behaviour::ReadOnlyTmpfs),
+            ("tmpfs: '/a:uid=7,mode=700'", Behaviour::TmpfsOwner),
             (
                 "volumes: [{type: tmpfs, target: /a, read_only: true, tmpfs: {mode: 365}}]",
                 Behaviour::ReadOnlyTmpfs,

@@ -26,6 +26,15 @@ pub(super) fn is_read_only(parameter: &str) -> bool {
     parameter.ends_with(READ_ONLY)
 }
 
+/// Whether a tmpfs of the form `TARGET:OPTIONS` is writable and has the option `uid` or `gid`.
+pub(super) fn has_owner(tmpfs: &str) -> bool {
+    tmpfs.split_once(':').is_some_and(|(_, options)| apply_read_only(options).split(',').any(is_owner_option))
+}
+
+pub(super) fn is_owner_option(option: &str) -> bool {
+    matches!(option.trim().split_once('='), Some(("uid" | "gid", _)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

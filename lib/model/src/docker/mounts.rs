@@ -21,6 +21,10 @@ pub struct Tmpfs {
     pub max_bytes: Option<u64>,
     /// Permission bits.
     pub mode: u32,
+    /// The owner's id in the container.
+    pub uid: u32,
+    /// The group's id in the container.
+    pub gid: u32,
     /// Whether programs in it can be executed.
     pub executable: bool,
 }
@@ -30,6 +34,10 @@ impl fmt::Display for Tmpfs {
         write!(f, "{}:mode={:o}", self.path, self.mode)?;
         if let Some(bytes) = self.max_bytes {
             write!(f, ",size={bytes}")?;
+        }
+        // Earlier agents refuse these options.
+        if self.uid != 0 || self.gid != 0 {
+            write!(f, ",uid={},gid={}", self.uid, self.gid)?;
         }
         if self.executable { f.write_str(",exec") } else { Ok(()) }
     }
@@ -71,13 +79,16 @@ pub(super) fn volume(text: &str) -> Option<Volume> {
 /// Parses `/path`, optionally followed by options: `/path:size=64m,mode=1777,exec`.
 pub(super) fn tmpfs(text: &str) -> Option<Tmpfs> {
     let (path, options) = text.split_once(':').unwrap_or((text, ""));
-    let mut tmpfs = Tmpfs { path: path.to_owned(), max_bytes: None, mode: TMPFS_MODE, executable: false };
+    let mut tmpfs =
+        Tmpfs { path: path.to_owned(), max_bytes: None, mode: TMPFS_MODE, uid: 0, gid: 0, executable: false };
     for option in options.split(',').map(str::trim).filter(|option| !option.is_empty()) {
         match option.split_once('=').unwrap_or((option, "")) {
             ("size", size) => tmpfs.max_bytes = Some(bytes(size).filter(|size| *size > 0)?),
             ("mode", mode) => {
                 tmpfs.mode = u32::from_str_radix(mode, 8).ok().filter(|mode| *mode <= TMPFS_MODE)?;
             }
+            ("uid", id) => tmpfs.uid = id.parse().ok()?,
+            ("gid", id) => tmpfs.gid = id.parse().ok()?,
             ("exec", "") => tmpfs.executable = true,
             ("noexec", "") => tmpfs.executable = false,
             // These are always set.
@@ -156,12 +167,17 @@ mod tests {
     #[test]
     fn tmpfs_mounts_are_parsed() {
         let of = |max_bytes, mode, executable| {
-            Some(Tmpfs { path: "/run".to_owned(), max_bytes, mode, executable })
+            Some(Tmpfs { path: "/run".to_owned(), max_bytes, mode, uid: 0, gid: 0, executable })
         };
         for (text, expected) in [
             ("/run", of(None, 0o1777, false)),
             ("/run:rw,noexec,nosuid,size=65536k", of(Some(64 << 20), 0o1777, false)),
             ("/run:mode=700,exec,size=1g", of(Some(1 << 30), 0o700, true)),
+            (
+                "/run:uid=7,gid=8,mode=700",
+                of(None, 0o700, false).map(|mount| Tmpfs { uid: 7, gid: 8, ..mount }),
+            ),
+            ("/run:uid=web", None),
             ("run", None),
             ("/run:size=0", None),
             ("/run:size=large", None),

@@ -51,6 +51,8 @@ pub(super) fn volumes(task: &v1::TaskInfo) -> Result<Vec<WantedVolume>, String> 
         let source = VolumeSource::Memory(MemoryDir {
             max_bytes: tmpfs.max_bytes,
             mode: tmpfs.mode,
+            uid: tmpfs.uid,
+            gid: tmpfs.gid,
             executable: tmpfs.executable,
         });
         let volume = Volume { target: tmpfs.path.as_str().into(), source, read_only: false };
@@ -224,12 +226,12 @@ mod tests {
         let parameter =
             |key: &str, value: &str| v1::Parameter { key: key.to_owned(), value: value.to_owned() };
         let docker = v1::container_info::DockerInfo {
-            parameters: vec![parameter("tmpfs", "/run:size=1m"), parameter("volume", "/h:/c:ro")],
+            parameters: vec![parameter("tmpfs", "/run:size=1m,uid=7,gid=8"), parameter("volume", "/h:/c:ro")],
             ..Default::default()
         };
         let container = v1::ContainerInfo { docker: Some(docker), ..Default::default() };
         let task = v1::TaskInfo { container: Some(container), ..Default::default() };
-        let memory = MemoryDir { max_bytes: Some(1 << 20), mode: 0o1777, executable: false };
+        let memory = MemoryDir { max_bytes: Some(1 << 20), mode: 0o1777, uid: 7, gid: 8, executable: false };
         let expected = [
             Volume { target: "/c".into(), source: VolumeSource::Host("/h".into()), read_only: true },
             Volume { target: "/run".into(), source: VolumeSource::Memory(memory), read_only: false },
