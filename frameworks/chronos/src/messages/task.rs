@@ -4,6 +4,7 @@ use api::labels::{DOCKERENV_LABEL, IMAGE_USER_LABEL, PROPAGATION_LABEL, ROOT_WOR
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
 use model::services::{EXTERNAL_NETWORK_LABEL, STACK_LABEL};
 use model::stack_networks::NETWORKS_LABEL;
+use scheduling::container::split_parameters;
 use scheduling::milli::decimal;
 use scheduling::{has_port_variables, task_labels};
 use sdk::launch::{Command, CommandTask, TaskDescription};
@@ -21,7 +22,8 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let task = &launch.spec.task;
     let job_container = task.container.as_ref();
     let parameters = job_container.into_iter().flat_map(|container| &container.parameters);
-    let (options, agent_parameters) = model::docker::split(parameters.map(Parameter::as_pair));
+    let (options, agent_parameters) =
+        split_parameters(parameters.map(Parameter::as_pair), &launch.spec.about.labels);
 
     let line = task.command.trim();
     let is_downloaded = DOWNLOAD_SCHEMES.iter().any(|scheme| line.starts_with(scheme)) && !line.contains(' ');

@@ -173,6 +173,21 @@ fn a_docker_job_that_is_sent_back_keeps_its_user() {
 }
 
 #[test]
+fn the_agent_gets_the_labels_and_the_user_parameter_of_a_migrated_job() {
+    let mut fields = full();
+    fields["labels"] = json!({"tepui.image_user": "true", "tepui.dockerenv": "true"});
+    fields["container"]["parameters"] = json!([{"key": "user", "value": "7"}]);
+    let task = task_info(&launch(fields, None));
+
+    let labels = task.labels.unwrap().labels;
+    for key in ["tepui.image_user", "tepui.dockerenv"] {
+        assert!(labels.iter().any(|label| label.key == key), "{key}");
+    }
+    let parameters = task.container.unwrap().docker.unwrap().parameters;
+    assert!(parameters.iter().any(|parameter| parameter.key == "user" && parameter.value == "7"));
+}
+
+#[test]
 fn host_ports_are_mapped_into_containers() {
     let networks = json!([
         {"name": "one", "portMappings": [{"containerPort": 80}]},

@@ -4,6 +4,7 @@ use api::labels::DEFINITION_LABEL;
 use model::endpoints::READINESS_GATE;
 use model::services::{ONE_HOST_LABEL, SOLE_INSTANCE_LABEL};
 use routing::claims::CREATED_LABEL;
+use scheduling::container::split_parameters;
 use scheduling::task_labels;
 use sdk::launch::{Command, CommandTask, TaskDescription, labels};
 use wire::v1;
@@ -20,7 +21,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let (ports, docker) = (ports(launch), spec.docker());
     let image = docker.map(|docker| launch.spec.launched_image(&docker.image, docker.force_pull_image));
     let parameters = docker.into_iter().flat_map(|docker| &docker.parameters);
-    let (mut options, agent_parameters) = model::docker::split(parameters.map(Parameter::as_pair));
+    let (mut options, agent_parameters) = split_parameters(parameters.map(Parameter::as_pair), &spec.labels);
     let environment = variables(launch, std::mem::take(&mut options.env));
 
     // Mesos: a task has only one health check, so it gets the first that the agent can run.

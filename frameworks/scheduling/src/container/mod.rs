@@ -6,12 +6,30 @@ mod messages;
 
 use std::collections::BTreeMap;
 
+use api::labels::IMAGE_USER_LABEL;
+use model::docker::RunOptions;
 use model::secrets::FileMode;
 use serde::{Deserialize, Serialize};
+use wire::v1;
 
 use crate::ExternalVolume;
 
 pub use messages::{DockerSettings, container_info};
+
+/// Like [`model::docker::split`]. With [`IMAGE_USER_LABEL`] the agent ignores the command's user, so it also gets the
+/// parameter `user`, which Mesos passes to Docker.
+pub fn split_parameters<'a>(
+    parameters: impl IntoIterator<Item = (&'a str, &'a str)>,
+    labels: &BTreeMap<String, String>,
+) -> (RunOptions, Vec<v1::Parameter>) {
+    let (options, mut for_agent) = model::docker::split(parameters);
+    if labels.contains_key(IMAGE_USER_LABEL)
+        && let Some(user) = &options.user
+    {
+        for_agent.push(v1::Parameter { key: "user".to_owned(), value: user.clone() });
+    }
+    (options, for_agent)
+}
 
 /// A file that is downloaded into the sandbox before the task starts.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
