@@ -66,9 +66,9 @@ mod tests {
     use super::*;
     use crate::stack::fixtures::{snapshot, stack};
 
-    /// Whether an app that mounts `/shared/files`, and a job, get the file.
+    /// Whether an app that mounts `/files`, and a job, get the file.
     fn has_file(settings: &mut StackSettings, cluster: &Snapshot, may_introduce: bool) -> bool {
-        let volume = json!({"containerPath": "/files", "mode": "RW", "external": {"name": "/shared/files"}});
+        let volume = json!({"containerPath": "/files", "mode": "RW", "external": {"name": "/files"}});
         let mut shop = stack(json!([
             {"id": "/shop/web", "container": {"volumes": [volume]}},
             {"name": "shop-setup", "schedule": "R0//P1D", "command": "true"},
@@ -92,7 +92,7 @@ mod tests {
             (Snapshot::default(), false, false),
             (with_volume("/shopping/data"), true, true),
             (with_volume("/shop/unmounted"), true, false),
-            (with_volume("/shared/files"), true, false),
+            (with_volume("/files"), true, false),
             (snapshot(json!([{"id": "/shop/renamed"}])), true, false),
             (snapshot(json!([{"id": "/shop/web", "labels": {}}])), true, false),
             (snapshot(json!([{"id": "/shop/web", "labels": labels}])), false, true),

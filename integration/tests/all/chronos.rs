@@ -107,7 +107,7 @@ fn image_job_works_through_all_api_versions() {
     needs!("curl");
     let cluster = Cluster::start();
     let layout = cluster.path("layout");
-    busybox().write(&layout);
+    busybox().config("User", json!("web")).write(&layout);
     let chronos = Chronos::start(&cluster, &[]);
     let at = chronos.address();
     let curl = |arguments: &[&str]| {
@@ -116,7 +116,7 @@ fn image_job_works_through_all_api_versions() {
         String::from_utf8_lossy(&output.stdout).into_owned()
     };
     let job = json!({
-        "name": "image", "command": "/bin/busybox echo $GREETING", "schedule": FAR_FUTURE, "mem": 32,
+        "name": "image", "command": "test $GREETING-$(id -u) = hello-33", "schedule": FAR_FUTURE, "mem": 32,
         "environmentVariables": [{"name": "GREETING", "value": "hello"}],
         "container": {"type": "DOCKER", "image": format!("oci:{}", layout.display())},
     });
@@ -124,6 +124,8 @@ fn image_job_works_through_all_api_versions() {
     let json = ["-H", "Content-Type: application/json", "-d"];
     let created = curl(&[&json[..], &[&job.to_string(), &path("/scheduler/iso8601")]].concat());
     assert_eq!(created, " 204");
+    // The image's user survives a round trip.
+    chronos.put(&get(at, "/v1/scheduler/job/image").expect(200).json());
     let after = json!({"name": "after", "command": "true", "parents": ["image"], "mem": 32}).to_string();
     let created = curl(&[&json[..], &[&after, &path("/v1/scheduler/dependency")]].concat());
     assert_eq!(created, " 204");
