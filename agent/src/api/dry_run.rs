@@ -20,11 +20,16 @@ pub(super) async fn check(api: &Api, caller: &Caller, body: &[u8]) -> Result<Res
     // A client that may deploy at a path learns the same by trying.
     let permission = |needs: &Needs| (Action::EditApp, Object::named(&needs.path, Path::of(&needs.path)));
     api.permit(caller, workloads.iter().map(permission).collect())?;
-    let policy = api.context.policy.now();
+
+    // The scheduler's principal is unknown here, so only the ACL files count that would confine any of them.
+    let mut acls = api.context.policy.task_acls();
+    acls.retain(|acls| acls.forbids_root_to_all());
+
+    let grants = api.context.policy.now().grants;
     let config = api.config.clone();
     let refusals_for = move |needs: &Needs| {
         let paths = [Path::of(&needs.path)];
-        refusals(&config, &Confinement::new(policy.grants.clone(), policy.acls.clone(), &paths, None), needs)
+        refusals(&config, &Confinement::new(grants.clone(), acls.clone(), &paths, None), needs)
     };
     let refusals_per_workload: Vec<Vec<Refusal>> =
         blocking(move || workloads.iter().map(refusals_for).collect()).await?;

@@ -64,13 +64,15 @@ impl AgentPolicy {
         if self.is_unreadable.load(Ordering::Relaxed) {
             return Err("This agent can't read the master's workload policies; upgrade the agent".to_owned());
         }
-        let AccessPolicy { acls, grants } = self.now();
-        let mut enforced_acls = Vec::new();
-        if self.switch_user {
-            enforced_acls.extend(acls);
-            enforced_acls.extend(self.master_acls.borrow().clone());
+        Ok(Confinement::new(self.now().grants, self.task_acls(), paths, principal))
+    }
+
+    /// The ACL files whose `run_tasks` rules apply to processes.
+    pub(crate) fn task_acls(&self) -> Vec<Arc<Acls>> {
+        if !self.switch_user {
+            return Vec::new();
         }
-        Ok(Confinement::new(grants, enforced_acls, paths, principal))
+        self.now().acls.into_iter().chain(self.master_acls.borrow().clone()).collect()
     }
 
     /// Applies and stores the `run_tasks` rules that the master has sent. They change only with a master's flags.

@@ -173,6 +173,12 @@ fn container_with(image: &str) -> Value {
     to_json(&with_image(task("t", ""), image).container.unwrap())
 }
 
+/// A list of one volume: a secret file that reads `hush`.
+fn secret_at(target: &str) -> Value {
+    let source = json!({"type": "SECRET", "secret": {"type": "VALUE", "value": {"data": "aHVzaA=="}}});
+    json!([{"container_path": target, "mode": "RO", "source": source}])
+}
+
 #[track_caller]
 fn assert_has(text: &str, parts: &[&str]) {
     assert!(parts.iter().all(|part| text.contains(part)), "{text}");
@@ -273,8 +279,18 @@ async fn nested(world: &mut World) {
         container[key] = value;
         container
     };
+    let is_covered = json!({"value": "[ $(cat /proc/uptime) = hush ]"});
+    assert_eq!(
+        launch(world, child_of(&other), is_covered, with("volumes", secret_at("/proc/uptime"))).await,
+        "0"
+    );
+    let refused =
+        launch(world, child_of(&other), show.clone(), with("volumes", secret_at("//proc/version"))).await;
+    assert_has(&refused, &["400", "only statistics"]);
+
     for (container, rule) in [
         (Value::Null, "no-image"),
+        (with("volumes", secret_at("/proc/uptime")), "no-image"),
         (
             with("volumes", json!([{"container_path": "/host", "host_path": "/etc", "mode": "RO"}])),
             "host-paths",
@@ -376,6 +392,10 @@ async fn run_tasks(world: &mut World) {
         assert_has(&exec(world, &member["parent"], id(user)).await, &["run_tasks"]);
     }
     let image = container_with(&hostile);
+    let mut covering = image.clone();
+    covering["volumes"] = secret_at("/proc/uptime");
+    assert_has(&launch(world, child_of(&member), id("web"), covering).await, &["/proc/uptime", "run_tasks"]);
+
     let mut capable = image.clone();
     capable["linux_info"] = json!({"effective_capabilities": {"capabilities": ["SETUID"]}});
     for container in [child_of(&member), json!({"value": "standalone"})] {

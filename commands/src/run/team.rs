@@ -12,7 +12,7 @@ use sdk::launch::TaskDescription;
 use security::access::{PATH_LABEL, Path, PathPolicy, Role, Rule};
 use wire::v1::container_info::Type;
 use wire::v1::network_info::PortMapping;
-use wire::v1::{AgentId, NetworkInfo};
+use wire::v1::{AgentId, NetworkInfo, TaskInfo};
 
 use super::options::RunOptions;
 use super::{container, publish};
@@ -31,11 +31,13 @@ struct Team {
     policy: PathPolicy,
 }
 
-/// Completes and checks the task, if a policy applies to it.
+/// Validates the task's mount targets. Completes and checks the task, if a policy applies to it.
 pub(super) async fn apply_policy(
     options: &mut RunOptions,
     detector: &dyn LeaderDetector,
 ) -> anyhow::Result<()> {
+    model::mount_targets::check_task(&example_task(options))?;
+
     if let Ok(Some(path)) = tokio::time::timeout(POLICY_TIMEOUT, path_of_volumes(options, detector)).await {
         options.task.labels.push((PATH_LABEL.to_owned(), path.to_string()));
     }
@@ -184,12 +186,21 @@ fn join(options: &mut RunOptions, team: &Team) -> anyhow::Result<()> {
         task.resources.add_one(&Resource::scalar("mem", IMAGE_MEMORY));
     }
 
-    // The policy checks a complete task, so this copy gets placeholder ports and an empty agent id.
-    let mut example = options.task.clone();
-    publish::apply(&vec![PortMapping::default(); options.ports.len()], &mut example);
-    let example = example.into_task_info(&AgentId::default(), &options.task.base.resources);
+    let example = example_task(options);
     restrictions.check_task(&example)?;
     Ok(restrictions.check_memory(None, &[example])?)
+}
+
+/// The task as it would be launched, with placeholder ports and an empty agent id.
+fn example_task(options: &RunOptions) -> TaskInfo {
+    let mut task = options.task.clone();
+    publish::apply(&vec![PortMapping::default(); options.ports.len()], &mut task);
+
+    let mut task = task.into_task_info(&AgentId::default(), &options.task.base.resources);
+    for secret in &options.secrets {
+        secret.add_to(&mut task);
+    }
+    task
 }
 
 /// Puts a task without `--network` into this network, also if `--publish` implies the bridge.

@@ -24,7 +24,9 @@ pub(super) async fn check(master: &Master, plan: &Plan, agents: &[AgentState], f
     let (objects, needs): (Vec<_>, Vec<_>) = replaced
         .map(|(object, _)| (object, Needs::of_privileges(&object.definition)))
         .filter(|(_, needs)| {
-            needs.privileged || needs.parameters.iter().any(|(key, _)| GUARDED.contains(&key.as_str()))
+            needs.privileged
+                || !needs.system_mounts.is_empty()
+                || needs.parameters.iter().any(|(key, _)| GUARDED.contains(&key.as_str()))
         })
         .unzip();
     if objects.is_empty() {

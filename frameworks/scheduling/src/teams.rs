@@ -2,6 +2,7 @@
 
 use model::docker::{NetworkError, Parameters, resolve_network};
 use model::limits::Usage;
+use model::mount_targets::{self, InvalidTarget};
 use model::named_volumes::{NamedVolume, VolumeError, named_source};
 use model::networks::wanted;
 use model::problems::Problem;
@@ -17,7 +18,7 @@ pub const MAX_TEAM_BYTES: usize = 32 << 20;
 /// Maximum number of instances of a team's apps and pods. Each has a record, however few resources it uses.
 pub const MAX_TEAM_INSTANCES: u64 = 10_000;
 
-/// Error: the master would refuse to launch a workload.
+/// Error: the master or every agent would refuse to launch a workload.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Forbidden {
     #[error(transparent)]
@@ -28,11 +29,19 @@ pub enum Forbidden {
     NetworkSettings(#[from] NetworkError),
     #[error(transparent)]
     Volume(#[from] VolumeError),
+    #[error(transparent)]
+    MountTarget(#[from] InvalidTarget),
 }
 
 impl LaunchInfo {
-    /// Applies the checks of workload policies that the master makes when this is launched at a path.
+    /// Validates the mount targets, and applies the checks of workload policies that the master makes when this is launched
+    /// at a path.
     pub fn check_policy(&self, grants: &AccessRecord, path: &Path) -> Result<(), Forbidden> {
+        self.tasks.iter().try_for_each(mount_targets::check_task)?;
+        if grants.policies.is_empty() {
+            return Ok(());
+        }
+
         // The master also turns Docker's parameters into a network first.
         let is_listed = |name: &str| {
             grants.policies.values().flat_map(|policy| &policy.networks).any(|network| network == name)

@@ -128,6 +128,8 @@ services:
       - ./missing:/missing
       - ./app.env:/etc/app.env:ro
       - $HOST_DIRECTORY/created:/host
+      - /sys:/sys:ro
+      - ./password:/proc/uptime:ro
       - {type: tmpfs, target: /scratch, tmpfs: {size: 1m}}
     configs: [{source: probe, target: /probe.sh}, inline]
     secrets: [password, {source: token, target: /etc/token}]
@@ -139,6 +141,7 @@ services:
         writable file=echo more >>/data/file; cat /data/file
         configs and secrets=cat /inline /run/secrets/password /etc/token
         device=head -c 3 /dev/extra | wc -c
+        system paths=cat /proc/uptime; stat -f -c %T /sys
   named_service:
     <<: *probe
     container_name: keys-container

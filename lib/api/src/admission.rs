@@ -1,6 +1,9 @@
 //! `POST /api/admission` of an agent: whether it would refuse to start a workload. The agent answers with the checks of a
 //! real launch, so clients need no copy of its rules.
 
+use std::path::PathBuf;
+
+use model::mount_targets::{Mount, is_system_path};
 use serde::{Deserialize, Serialize};
 
 use crate::definition::Definition;
@@ -23,6 +26,8 @@ pub struct Needs {
     /// Options of `docker run`.
     pub parameters: Vec<(String, String)>,
     pub host_paths: Vec<String>,
+    /// The targets of its mounts at `/dev`, and in `/sys` or `/proc`.
+    pub system_mounts: Vec<PathBuf>,
     /// The files to fetch.
     pub uris: Vec<String>,
     pub user: String,
@@ -48,7 +53,20 @@ impl Needs {
             is_docker: definition.is_docker(),
             privileged: docker.is_some_and(|docker| docker.privileged.get() == Some(&true)),
             parameters: parameters.map(|parameter| (parameter.key.text(), parameter.value.text())).collect(),
+            system_mounts: system_mounts(definition),
             ..Needs::default()
         }
     }
+}
+
+fn system_mounts(definition: &Definition) -> Vec<PathBuf> {
+    let pairs =
+        definition.parameters().iter().map(|parameter| (parameter.key.as_str(), parameter.value.as_str()));
+    let mut targets: Vec<PathBuf> =
+        Mount::from_parameters(pairs).into_iter().map(|mount| mount.target).collect();
+    targets.extend(definition.volumes().iter().map(|volume| PathBuf::from(volume.container_path.as_str())));
+    targets.extend(definition.secret_files().into_keys().map(PathBuf::from));
+
+    targets.retain(|target| is_system_path(target));
+    targets
 }

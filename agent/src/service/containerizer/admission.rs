@@ -33,6 +33,12 @@ pub(crate) fn refusals(config: &Config, confinement: &Confinement, needs: &Needs
         .extend(runtime::check_rlimits(&rlimits).err().map(|failure| final_refusal(failure.message)));
     found_refusals.extend(volumes::refused_host_paths(&config, &task));
     found_refusals.extend(fetch::refused_uris(&config, &task));
+    found_refusals.extend(
+        needs
+            .system_mounts
+            .iter()
+            .find_map(|target| policy::check_system_mount(&config, confinement, target).err()),
+    );
 
     if needs.image.is_empty() && !needs.user.is_empty() && HostUser::find(&needs.user).is_none() {
         found_refusals
@@ -80,7 +86,8 @@ fn task_of(needs: &Needs) -> v1::TaskInfo {
         |(key, value): &(String, String)| v1::Parameter { key: key.clone(), value: value.clone() };
     let volume = |path: &String| v1::Volume {
         host_path: Some(path.clone()),
-        container_path: path.clone(),
+        // The request has no targets, and the path itself might be a system path.
+        container_path: format!("/host{path}"),
         mode: v1::volume::Mode::Ro.into(),
         ..Default::default()
     };
@@ -140,6 +147,21 @@ mod tests {
         assert_eq!(flags(&config, &needs), [&privileges[..], &["host_path_volume_dirs"], &fetch].concat());
         config.host_access = HostAccess::ALL.into();
         assert_eq!(flags(&config, &needs), fetch);
+    }
+
+    #[test]
+    fn a_system_mount_is_refused_where_root_on_the_host_is() {
+        let needs = Needs { system_mounts: vec!["/sys".into()], ..Needs::default() };
+        let mut config = defaults();
+        assert!(flags(&config, &needs).is_empty());
+
+        let acls = Arc::new(security::access::Acls::parse(r#"{"permissive": false}"#).unwrap().0);
+        assert!(acls.forbids_root_to_all());
+        let confinement = Confinement::new(Arc::default(), [acls], &[], None);
+        assert_eq!(refusals(&config, &confinement, &needs)[0].flag, "acls");
+
+        config.user_namespace = Some(config.user_ids);
+        assert_eq!(flags(&config, &needs), ["isolation"]);
     }
 
     #[test]

@@ -71,6 +71,7 @@ pub(super) async fn launch(
     // Mesos writes the output of checks to the task's log, and Docker doesn't.
     spec.captures_check_output = is_service;
     declared::apply(&config, &start.task, image, &mut spec).map_err(invalid)?;
+    policy::allow_system_mounts(&config, &start.confinement, &mut spec).map_err(invalid)?;
 
     start.reports.send(Event::ContainerPrepared { container: start.container().clone() });
     let launch = move || {

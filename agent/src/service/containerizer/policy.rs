@@ -4,8 +4,11 @@
 //! numeric ids of a user.
 
 use std::borrow::Cow;
+use std::path::Path;
 
-use runtime::{Capability, ContainerKind, ContainerSpec, Controller, Isolation, Missing};
+use ::api::admission::Refusal;
+use model::mount_targets::{Mount, is_system_path};
+use runtime::{Capability, ContainerKind, ContainerSpec, Controller, Isolation, Missing, VolumeSource};
 use security::access::{Restrictions, Rule, Violation};
 
 use crate::config::Config;
@@ -114,6 +117,54 @@ pub(super) fn confine(spec: &mut ContainerSpec, confinement: &Confinement) -> Re
     }
     // Whenever any user is forbidden, root is among them.
     if spec.forbidden_users.is_empty() { Ok(()) } else { keep_from_root(spec) }
+}
+
+/// Checks the volumes at `/dev`, and in `/sys` or `/proc`, and lets the runtime mount them. The spec must have all its volumes.
+pub(super) fn allow_system_mounts(
+    config: &Config,
+    confinement: &Confinement,
+    spec: &mut ContainerSpec,
+) -> Result<(), String> {
+    for volume in spec.volumes.iter().filter(|volume| is_system_path(&volume.target)) {
+        let host_path = match &volume.source {
+            VolumeSource::Host(path) => Some(path.clone()),
+            _ => None,
+        };
+        let mount = Mount { target: volume.target.clone(), host_path };
+        mount.check().map_err(|why| format!("The container is refused: {why}"))?;
+
+        check_system_mount(config, confinement, &mount.target).map_err(|refusal| refusal.text)?;
+        spec.may_cover_system = true;
+    }
+    Ok(())
+}
+
+/// Requires that a workload with a volume at this system path may be root on the host.
+pub(super) fn check_system_mount(
+    config: &Config,
+    confinement: &Confinement,
+    target: &Path,
+) -> Result<(), Refusal> {
+    if let Some(restrictions) = confinement.restrictions() {
+        restrictions
+            .check_mount_target(target)
+            .map_err(|why| Refusal { text: refusal(&why), flag: String::new() })?;
+    }
+
+    let refuse = |flag: &str, why: &str| {
+        let text = format!(
+            "A volume at {} needs root on the host, but {why}; choose another path",
+            target.display()
+        );
+        Refusal { text, flag: flag.to_owned() }
+    };
+    if !confinement.may_be_host_root() {
+        return Err(refuse("acls", "run_tasks in the ACL file forbids root"));
+    }
+    if config.user_namespace.is_some() {
+        return Err(refuse("isolation", "this agent's --isolation has namespaces/user"));
+    }
+    Ok(())
 }
 
 /// Closes the ways in which a command that starts as another user gets root's privileges.

@@ -9,7 +9,7 @@ use model::problems::Problem;
 use model::resources::{Amount, Ranges};
 use model::{AgentId, Resource, TaskId};
 use scheduling::records::encode;
-use scheduling::teams::{TeamUsage, limited_path, limited_team};
+use scheduling::teams::{Forbidden, TeamUsage, limited_path, limited_team};
 use scheduling::{Agent, LaunchInfo};
 use security::access::{AccessRecord, Action, Object, Path, Rights};
 use serde_json::Value;
@@ -114,14 +114,15 @@ impl Admission<'_> {
         Ok(())
     }
 
-    /// Refuses a job whose launch or role would break the workload policy of its path.
+    /// Refuses a job whose launch or role would break the workload policy of its path, or that has an invalid mount target.
     fn check_policy(&self, name: &JobName, spec: &Spec) -> Result<(), Refusal> {
-        if self.grants.policies.is_empty() {
-            return Ok(());
-        }
         let path = Path::of(&spec.path(name));
         let refuse = |why: String| Refusal::new(403, format!("{path}: {why}"));
-        example_launch(name, spec).check_policy(self.grants, &path).map_err(|why| refuse(why.to_string()))?;
+        example_launch(name, spec).check_policy(self.grants, &path).map_err(|why| match why {
+            Forbidden::MountTarget(why) => Refusal::bad(format!("{path}: {why}")),
+            why => refuse(why.to_string()),
+        })?;
+
         let Some(restrictions) = self.grants.restrictions_at(&path) else { return Ok(()) };
         let role = self.view.settings.role_of(spec);
         restrictions

@@ -89,6 +89,24 @@ fn jobs_that_violate_their_policy_are_refused() {
 }
 
 #[test]
+fn mount_targets_are_validated_in_a_cluster_without_policies() {
+    let chronos = Scheduler::new();
+    let rights = AccessPolicy::default().rights(Subject::named("ops"));
+    let admit = |target: &str| {
+        let volumes = json!([{"hostPath": "/srv", "containerPath": target}]);
+        let body = with_container(json!({"image": "tools", "volumes": volumes}));
+        let (name, mut definition) =
+            read_job(&body, &Defaults::default(), Time::from_millis(chronos.now)).unwrap();
+        let admission =
+            Admission { view: &chronos.view(), grants: &AccessRecord::default(), rights: &rights };
+        admission.admit(&name, &mut definition, &body).map_err(|why| why.message)
+    };
+
+    admit("/sys").unwrap();
+    assert!(admit("/proc/sys").unwrap_err().contains("can't be mounted at '/proc/sys'"));
+}
+
+#[test]
 fn a_job_older_than_its_policy_can_be_disabled_but_not_run_or_moved() {
     let mut chronos = Scheduler::new();
     chronos.put("old", json!({"group": "/shop", "schedule": "@daily"}));

@@ -48,8 +48,10 @@ impl Admission<'_> {
             if self.reduced_spec(id, target).is_some() {
                 continue;
             }
-            check_policy(self.view, self.grants, id, &target.spec)
-                .map_err(|forbidden| Refusal::new(403, format!("{id}: {forbidden}")).about(id))?;
+            check_policy(self.view, self.grants, id, &target.spec).map_err(|forbidden| {
+                let status = if matches!(forbidden, Forbidden::MountTarget(_)) { 422 } else { 403 };
+                Refusal::new(status, format!("{id}: {forbidden}")).about(id)
+            })?;
             self.check_role(id, &target.spec).map_err(|refusal| refusal.about(id))?;
             growing.push(id);
         }
@@ -185,9 +187,6 @@ pub fn limit_problems(view: &View, grants: &AccessRecord) -> Vec<Problem> {
 
 /// Checks a definition against the workload policies, on the messages that would launch it.
 pub fn check_policy(view: &View, grants: &AccessRecord, id: &PathId, spec: &Spec) -> Result<(), Forbidden> {
-    if grants.policies.is_empty() {
-        return Ok(());
-    }
     let path = Path::of(id.as_str());
     example_launch(id, spec, &view.settings).check_policy(grants, &path)?;
     let Some(restrictions) = grants.restrictions_at(&path) else { return Ok(()) };

@@ -48,6 +48,20 @@ impl Acls {
         names.map(String::as_str)
     }
 
+    /// Whether the `run_tasks` rules let no principal run tasks as root.
+    pub fn forbids_root_to_all(&self) -> bool {
+        let mut principals = vec![None];
+        for rule in self.rules.get(&Action::RunTask).into_iter().flatten() {
+            if let Entity::Some(names) = &rule.principals {
+                principals.extend(names.iter().map(|name| Some(name.as_str())));
+            }
+        }
+
+        principals
+            .into_iter()
+            .all(|principal| self.forbids(principal, Action::RunTask, Some("root")).is_some())
+    }
+
     /// The reason why the file forbids an action, if it does. Mesos: the first rule that matches both the principal and
     /// the object decides.
     pub(super) fn forbids(

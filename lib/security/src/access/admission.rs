@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use model::Resources;
 use model::docker::{DeviceOption, Parameters, RunOptions};
+use model::mount_targets::{Mount, is_system_path};
 use model::named_volumes::check_driver;
 use model::networks::{BUILT_IN_NETWORK, wanted};
 use model::services::{Publication, is_reserved_port};
@@ -214,6 +215,7 @@ impl Restrictions<'_> {
         if let Some(container) = container {
             container.docker.iter().try_for_each(|docker| self.check_docker(docker, parent))?;
             container.volumes.iter().try_for_each(|volume| self.check_volume(volume))?;
+            Mount::all_of(container).iter().try_for_each(|mount| self.check_mount_target(&mount.target))?;
             container.linux_info.iter().try_for_each(|linux| self.check_linux(linux, parent))?;
             let mut limits = container.rlimit_info.iter().flat_map(|info| &info.rlimits);
             limits.try_for_each(|limit| self.check_rlimit(limit))?;
@@ -350,6 +352,18 @@ impl Restrictions<'_> {
         ulimits.iter().try_for_each(|limit| self.check_rlimit(limit))?;
         capabilities.into_iter().try_for_each(|capability| self.check_capability(capability))?;
         volumes.iter().try_for_each(|volume| self.check_volume(volume))
+    }
+
+    /// Requires the rules that make a workload root on the host, for a volume at `/dev`, or in `/sys` or `/proc`.
+    pub fn check_mount_target(&self, target: &std::path::Path) -> Result<(), Violation> {
+        if !is_system_path(target) {
+            return Ok(());
+        }
+
+        let target = quoted(&target.to_string_lossy());
+        let violation = format!("the container has a volume at {target} and so needs root on the host");
+        self.require(Rule::NoImage, &violation)?;
+        self.require(Rule::HostUsers, &violation)
     }
 
     fn check_volume(&self, volume: &v1::Volume) -> Result<(), Violation> {

@@ -208,6 +208,15 @@ fn each_rule_holds_for_every_scheduler_until_an_admin_relaxes_it() {
     }
     cluster.cli("ops", "policy set /shop --allow=other-networks").expect(0);
     assert_refused(&cluster.run("anna", "--network=bank", "true"), "bank");
+
+    for (target, status, why) in [("//sys/", 403, "root on the host"), ("/proc/sys", 422, "can't be mounted")]
+    {
+        let tmpfs = json!({"container": {"docker": {"parameters": [{"key": "tmpfs", "value": target}]}}});
+        let app = merged(&cluster.app("/shop/covering", "true"), &tmpfs);
+        let reply = cluster.submit("anna", &app);
+        assert!(reply.status == status && reply.text().contains(why), "{} {}", reply.status, reply.text());
+        assert_refused(&cluster.run("anna", &format!("--tmpfs={target}"), "true"), why);
+    }
 }
 
 #[test]

@@ -45,6 +45,18 @@ fn assert_needs(fields: &Value, rules: &[Rule]) {
 }
 
 #[test]
+fn volumes_at_system_paths_need_root_on_the_host() {
+    let secret = |target: &str| json!({"volumes": [{"mode": "RO", "container_path": target, "source": {"type": "SECRET"}}]});
+    assert_needs(&secret("/proc//meminfo"), &[NoImage, HostUsers]);
+    assert_needs(&secret("/dev/key"), &[]);
+
+    let parameter = |key: &str, value: &str| docker(&json!({"parameters": [{"key": key, "value": value}]}));
+    assert_needs(&parameter("tmpfs", "/./dev/"), &[NoImage, HostUsers]);
+    assert_needs(&parameter("volume", "/sys:/sys:ro"), &[HostPaths, NoImage, HostUsers]);
+    assert_needs(&parameter("volume", "/sys:/host/sys:ro"), &[HostPaths]);
+}
+
+#[test]
 fn containers_need_an_image_and_a_listed_network() {
     assert_eq!(needed_rules(&json!({})), [NoImage, HostUsers, HostNetwork]);
     assert_needs(&json!({}), &[]);
