@@ -380,6 +380,10 @@ async fn run_tasks(world: &mut World) {
     image_task.container = Some(from_json(&json!({"type": "DOCKER", "docker": {"image": hostile}})));
     world.master.run(&v1::FrameworkInfo { user: "web".to_owned(), ..framework("F", true) }, image_task).await;
     assert_has(&lines(&world.master.until_end().await).pop().unwrap(), &["as user '0'", "run_tasks[0]"]);
+    let mut labelled = as_user("labelled", "web", "true");
+    labelled.container = Some(from_json(&json!({"type": "DOCKER", "docker": {"image": hostile}})));
+    labelled.labels = Some(from_json(&json!({"labels": [{"key": "tepui.image_user", "value": "true"}]})));
+    assert_has(&finish(world, &labelled).await, &["as user '0'", "run_tasks[0]"]);
     finish(world, &as_user("bare", "1234", "id -G")).await;
     assert_eq!(world.output("bare", "stdout"), "1234\n");
 

@@ -1,5 +1,7 @@
 //! Apps and jobs of type DOCKER behave as under Mesos' Docker containerizer, with a real registry.
 
+use std::os::unix::fs::MetadataExt;
+
 use integration::files::{FileServer, gzip, tar};
 use integration::images::{Layer, busybox};
 use integration::marathon::ids;
@@ -96,9 +98,12 @@ fn jobs_use_the_entrypoint_and_an_init_in_cmd_is_pid_1() {
 fn docker_tasks_are_confined_whatever_the_isolators() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
-    let image = registry.push("tool", &busybox()).name;
-    let options =
-        Options::default().agent("--isolation=filesystem/linux,docker/runtime").agent("--allow_privileged");
+    let image = registry.push("tool", &busybox().config("Env", json!(["PATH=/bin", "FROM=image"]))).name;
+    let options = Options::default()
+        .agent("--isolation=filesystem/linux,docker/runtime")
+        .agent("--allow_privileged")
+        .agent(r#"--executor_environment_variables={"FROM":"flag"}"#)
+        .agent("--docker_stop_timeout=1mins");
     let cluster = Cluster::start_with(options);
     let marathon = start_marathon(&cluster);
 
@@ -125,6 +130,29 @@ fn docker_tasks_are_confined_whatever_the_isolators() {
         marathon.send("POST", "/v2/apps", &app).expect(201);
         wait_for_output(&cluster, &marathon, id, &expected);
     }
+
+    let host_shm = std::fs::metadata("/dev/shm").or_fail("/dev/shm").dev();
+    let look = format!(
+        "trap 'sleep 6; echo stopped; exit' TERM; [ $(stat -c %d /dev/shm) = {host_shm} ] || \
+         echo $FROM $(id -u) $PWD $(ls /.dockerenv) ${{MESOS_CONTAINER_NAME%$MESOS_CONTAINER_ID}}; sleep 1000 & wait"
+    );
+    for (id, kind, expected) in [
+        ("as-docker", "DOCKER", "image 0 / /.dockerenv mesos-\n"),
+        ("as-mesos", "MESOS", "flag 33 / /.dockerenv\n"),
+    ] {
+        let mut app = app(id, &look, kind, &image);
+        app["user"] = json!("33");
+        app["labels"] =
+            json!({"tepui.image_user": "true", "tepui.root_workdir": "true", "tepui.dockerenv": "true"});
+        marathon.send("POST", "/v2/apps", &app).expect(201);
+        wait_for_output(&cluster, &marathon, id, expected);
+    }
+
+    let task = ids(&json!(marathon.wait_running("as-docker", 1))).remove(0);
+    marathon.send("PUT", "/v2/apps/as-docker?force=true", &json!({"instances": 0})).expect(200);
+    eventually("the task outlasts the default grace period", || {
+        cluster.cli(&["task", "logs", &task]).wait().stdout.contains("stopped\n").then_some(())
+    });
 
     let greedy =
         app("greedy", "dd if=/dev/zero of=/dev/null bs=200M count=1 && sleep 1000", "DOCKER", &image);

@@ -1,5 +1,6 @@
 //! Tasks from RunTask to their end.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use expect_test::expect;
@@ -260,7 +261,7 @@ fn docker_tasks_get_the_longer_grace_period_of_two_flags() {
     for (stop_timeout, nanoseconds, expected) in [(0, None, 5), (20, None, 20), (20, Some(1_000_000_000), 1)]
     {
         let mut world = World::registered();
-        world.state.settings.docker_stop_timeout = Duration::from_secs(stop_timeout);
+        Arc::make_mut(&mut world.state.settings).docker_stop_timeout = Duration::from_secs(stop_timeout);
         let mut task = task("t");
         task.container.get_or_insert_default().set_type(v1::container_info::Type::Docker);
         let grace_period = nanoseconds.map(|nanoseconds| v1::DurationInfo { nanoseconds });
