@@ -39,6 +39,9 @@ pub enum JoinError {
     /// The request can't be fulfilled, with a message for users.
     #[error("{0}")]
     Refused(String),
+    /// The request names another user in a container that isn't root, and lacks `may_change_user`.
+    #[error("The container doesn't run as root, so another user needs permission")]
+    OtherUser,
     /// This container can't be joined at all, with a message for users.
     #[error("{0}")]
     Unsupported(String),

@@ -8,7 +8,7 @@ use std::fs;
 use http::StatusCode;
 use model::ContainerId;
 use security::Caller;
-use security::access::{Path, Restrictions, Rule};
+use security::access::{Action, Path, Restrictions, Rule};
 use wire::v1;
 
 use super::{Api, ErrorResponse, bad_request};
@@ -66,6 +66,27 @@ pub(super) fn admit(
     }
 
     Ok(confinement)
+}
+
+/// Requires that the caller could have deployed a container as `user`. Returns the uids that the name must not resolve to.
+///
+/// For a task, a session needs the same role as a deployment, so only `run_tasks` is left. It has to allow the caller as well
+/// as the framework: credentials for this agent don't show that a scheduler would deploy for their holder.
+pub(super) fn admit_other_user(
+    api: &Api,
+    view: &View,
+    caller: &Caller,
+    container: &ContainerId,
+    user: &str,
+) -> Result<Vec<u32>, ErrorResponse> {
+    let workload = view.workload_of(container);
+    let mut principals = vec![caller.principal.as_deref()];
+    match &workload {
+        Some(workload) => principals.push(workload.framework.principal.as_deref()),
+        None => api.check_action(caller, Action::LaunchStandalone)?,
+    }
+
+    Confinement::check_deployers(&api.policy().task_acls(), &principals, user).map_err(forbidden)
 }
 
 /// Removes the addresses that a restricted executor reports for its tasks, so that the agent adds the real ones.

@@ -65,6 +65,23 @@ impl Confinement {
         self.acls.iter().try_for_each(|acls| check(acls, self.principal.as_deref(), user))
     }
 
+    /// Checks by name that each of the ACL files lets each principal run tasks as a user. Returns the uids that are forbidden
+    /// to any of them.
+    pub(crate) fn check_deployers(
+        acls: &[Arc<Acls>],
+        principals: &[Option<&str>],
+        user: &str,
+    ) -> Result<Vec<u32>, String> {
+        let mut forbidden = BTreeSet::new();
+        for &principal in principals {
+            acls.iter().try_for_each(|acls| check(acls, principal, user))?;
+
+            let confinement = Confinement::new(Arc::default(), acls.iter().cloned(), &[], principal);
+            forbidden.extend(confinement.forbidden_users());
+        }
+        Ok(forbidden.into_iter().collect())
+    }
+
     /// The uids that no name may resolve to: 0, and the host's uids of the other users that the rules forbid by name.
     pub(crate) fn forbidden_users(&self) -> Vec<u32> {
         if self.acls.is_empty() {
@@ -97,4 +114,31 @@ fn check(acls: &Arc<Acls>, principal: Option<&str>, user: &str) -> Result<(), St
             policy.explain(denied.reason, Action::RunTask, &object)
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_user_must_be_allowed_to_caller_and_framework() {
+        let json = r#"{"permissive": false, "run_tasks": [
+            {"principals": {"values": ["marathon", "ops"]}, "users": {"values": ["root", "web"]}},
+            {"principals": {"values": ["anna"]}, "users": {"values": ["web", "db"]}}
+        ]}"#;
+        let acls = [Arc::new(Acls::parse(json).unwrap().0)];
+        assert!(!acls[0].forbids_root_to_all());
+        let exec = |caller: Option<&str>, user: &str| {
+            Confinement::check_deployers(&acls, &[caller, Some("marathon")], user)
+        };
+
+        assert_eq!(exec(Some("ops"), "0"), Ok(Vec::new()));
+        // An image may give this name the uid 0.
+        assert_eq!(exec(Some("anna"), "web"), Ok(vec![0]));
+
+        assert!(exec(Some("anna"), "00:5").unwrap_err().contains("'anna'"));
+        assert!(exec(Some("anna"), "db").unwrap_err().contains("'marathon'"));
+        assert!(exec(Some("support"), "web").is_err());
+        assert!(exec(None, "root").is_err());
+    }
 }

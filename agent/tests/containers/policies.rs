@@ -221,6 +221,8 @@ async fn group(world: &mut World) {
     assert_eq!(exec(world, &b, json!({"value": script})).await, format!("{ROOT}\n33\nhello\n0:0\n"));
     let script = "touch /part/made && busybox stat -c %u /part/made";
     assert_eq!(exec(world, &b, json!({"value": script})).await, "33\n");
+    let as_root = json!({"value": format!("{SHOW_ROOT}; id -u"), "user": "root"});
+    assert_eq!(exec(world, &b, as_root).await, format!("{ROOT}\n0\n"));
     // The executor's own container has none of the host's files.
     assert_has(&exec(world, &b["parent"], json!({"value": "true"})).await, &["400", "/bin/sh"]);
 
@@ -392,6 +394,10 @@ async fn run_tasks(world: &mut World) {
     let member = wait_for(world, |status| status.state() == v1::TaskState::TaskRunning).await;
     let id = |user: &str| json!({"value": "id -u", "user": user});
     assert_eq!(exec(world, &member, id("")).await, "33\n");
+    assert_eq!(exec(world, &member, id("1234")).await, "1234\n");
+    for user in ["root", "nobody", "alias", "web:0"] {
+        assert_has(&exec(world, &member, id(user)).await, &["run_tasks"]);
+    }
     for user in ["", "root", "33:0"] {
         assert_has(&exec(world, &member["parent"], id(user)).await, &["run_tasks"]);
     }

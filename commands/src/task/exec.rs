@@ -23,7 +23,7 @@ model::flags! {
         interactive: bool,
         /// Give the command a terminal.
         tty: bool,
-        /// User to run the command as, in a task that runs as root. Default: the task's user.
+        /// User to run the command as. Default: the task's user.
         user: Option<String>,
         /// Directory in which the command starts. Default: where the task started.
         workdir: Option<String>,

@@ -62,6 +62,7 @@ see 'exec defaults' inside process 'id -u; pwd; env | grep APP_BOTH; exit 7'
 see 'exec without a working directory' inside interactive pwd
 see 'exec as root' compose exec -T -u root process id -u </dev/null
 see 'exec flags' compose exec -T -u web -w /tmp -e APP_A=1 plain sh -c 'id -u; pwd; env | grep ^APP_; cat' <<<input
+see 'exec as root' compose exec -T -u root process sh -c 'id -u; grep CapEff /proc/self/status' </dev/null
 see 'run with mounts' compose run --rm -T --entrypoint 'sh -c' -e APP_A=1 mounting \
     'cat /data/file /run/secrets/password -; env | grep APP_A; wget -qO- nickname; exit 3' <<<input
 see 'run in a profile' compose run --rm -T --entrypoint id -u web optional -u

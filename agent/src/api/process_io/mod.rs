@@ -47,7 +47,7 @@ fn no_switchboard() -> ErrorResponse {
 /// Response when a command can't join a container. Mesos: 400 for anything that can't be launched.
 fn not_joined(error: &JoinError) -> ErrorResponse {
     match error {
-        JoinError::NotRunning | JoinError::Refused(_) => bad_request(error),
+        JoinError::NotRunning | JoinError::Refused(_) | JoinError::OtherUser => bad_request(error),
         JoinError::Unsupported(why) => ErrorResponse::new(StatusCode::NOT_IMPLEMENTED, why),
     }
 }

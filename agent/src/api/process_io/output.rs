@@ -14,11 +14,12 @@ use wire::query::Query;
 use wire::v1::CommandInfo;
 use wire::v1::agent::call;
 
-use super::super::admission::{NewProcess, admit};
+use super::super::admission::{NewProcess, admit, admit_other_user};
 use super::super::containers::{self, unknown};
 use super::super::{Api, Body, ErrorResponse, bad_request, blocking, empty, required};
 use super::follow::{Offsets, TaskOutput, follow};
 use super::{data_message, heartbeat_message, no_switchboard, not_joined};
+use crate::joined::JoinError;
 use crate::service::{Output, join_request};
 
 /// LAUNCH_NESTED_CONTAINER_SESSION: runs a command in a container. The command exits with the connection.
@@ -48,10 +49,18 @@ pub(in crate::api) async fn launch_session(
     let process = NewProcess { parent: Some(&parent), command: Some(&command), is_session: true };
     let confinement = admit(api, &view, caller, &process)?;
     // Only the user needs a policy check: a session inherits everything else from its parent.
-    let mut command = join_request(&command, call.container.as_ref()).map_err(bad_request)?;
-    command.forbidden_users = confinement.forbidden_users();
+    let mut request = join_request(&command, call.container.as_ref()).map_err(bad_request)?;
+    request.forbidden_users = confinement.forbidden_users();
 
-    let output = api.context.sessions.run(&parent, &call.container_id.value, command).await;
+    // Only the keeper can tell whether a name is another user than the container's, so it is asked first.
+    let name = &call.container_id.value;
+    let mut output = api.context.sessions.run(&parent, name, request.clone()).await;
+    if matches!(output, Err(JoinError::OtherUser)) {
+        request.forbidden_users = admit_other_user(api, &view, caller, &parent, command.user())?;
+        request.may_change_user = true;
+        output = api.context.sessions.run(&parent, name, request).await;
+    }
+
     match output.map_err(|error| not_joined(&error))? {
         Some(output) => Ok(respond(api, format, output, connection)),
         // A session with this id is starting.

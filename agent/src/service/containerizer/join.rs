@@ -8,7 +8,7 @@ use runtime::protocol::{
     self, Command, JoinRequest, Report, VERSION_WITH_DETACH, VERSION_WITH_MEMORY_LIMIT,
     VERSION_WITH_SESSIONS, VERSION_WITH_SIGNALS,
 };
-use runtime::{Exit, Failure};
+use runtime::{Exit, Failure, FailureKind, Stage};
 use tokio::io::AsyncWriteExt;
 
 use super::container::Container;
@@ -45,8 +45,11 @@ impl JoinedProcess for KeeperConnection {
 
 /// Runs a command in a container.
 pub(super) async fn join(container: &Container, command: JoinRequest) -> Result<Joined, JoinError> {
+    let may_change_user = command.may_change_user;
     let mut keeper = request(container, &Command::Join(command)).await?;
-    let Report::Joined { pid } = response(&mut keeper, START_TIMEOUT).await? else {
+    let report = response(&mut keeper, START_TIMEOUT).await;
+
+    let Report::Joined { pid } = report.map_err(|error| explain(error, may_change_user))? else {
         return Err(JoinError::NotRunning);
     };
     let ends = std::mem::take(&mut keeper.descriptors);
@@ -120,6 +123,23 @@ fn check_version(hello: &Report, command: &Command) -> Result<(), JoinError> {
     }
 }
 
+fn refusal(failure: Failure) -> JoinError {
+    match failure {
+        Failure { stage: Stage::Prepare, kind: FailureKind::User, .. } => JoinError::OtherUser,
+        Failure { message, .. } => JoinError::Refused(message),
+    }
+}
+
+/// Recognises a keeper of an earlier release, which ignores `may_change_user`.
+fn explain(error: JoinError, may_change_user: bool) -> JoinError {
+    if may_change_user && error == JoinError::OtherUser {
+        let why = "The container was started by an earlier version of the agent, which allows another user only in a \
+                   container that runs as root; start the task again";
+        return JoinError::Unsupported(why.to_owned());
+    }
+    error
+}
+
 fn too_long() -> JoinError {
     let max_kb = protocol::MAX_FRAME >> 10;
     JoinError::Refused(format!("The command is longer than {max_kb} kB with its arguments and environment"))
@@ -135,7 +155,7 @@ async fn response(keeper: &mut KeeperConnection, timeout: Duration) -> Result<Re
         loop {
             match keeper.report().await {
                 Ok(Report::Started { .. } | Report::Killing { .. } | Report::Checked(_)) => {}
-                Ok(Report::Refused(Failure { message, .. })) => return Err(JoinError::Refused(message)),
+                Ok(Report::Refused(failure)) => return Err(refusal(failure)),
                 Ok(report) => return Ok(report),
                 Err(_) => return Err(JoinError::NotRunning),
             }
@@ -160,6 +180,15 @@ mod tests {
         let signal = Command::Signal { signal: 10 };
         let hello = Report::Hello { version: VERSION_WITH_SIGNALS - 1, keeper_pid: 1 };
         assert!(check_version(&hello, &signal).is_err());
+    }
+
+    #[test]
+    fn an_earlier_keeper_that_refuses_a_permitted_user_is_explained() {
+        let refused = |stage| refusal(Failure { stage, kind: FailureKind::User, message: "no".to_owned() });
+
+        assert!(explain(refused(Stage::Prepare), true).to_string().contains("earlier version"));
+        assert_eq!(explain(refused(Stage::Prepare), false), JoinError::OtherUser);
+        assert_eq!(explain(refused(Stage::User), true), JoinError::Refused("no".to_owned()));
     }
 
     #[test]

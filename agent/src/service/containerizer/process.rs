@@ -36,6 +36,7 @@ pub(super) fn process(
         // An image may have no user named root.
         user: user.map(|user| if user == "root" { "0" } else { user }.to_owned()),
         forbidden_users: Vec::new(),
+        may_change_user: false,
         terminal: tty.map(|tty| window_size(tty.window_size)),
         detach: false,
     })
