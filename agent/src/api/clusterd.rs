@@ -127,7 +127,7 @@ async fn raise_memory_limit(
 
     api.context.containers.raise_memory_limit(&id, to_bytes(limit)).await.map_err(|error| match error {
         JoinError::NotRunning => unknown(&id),
-        JoinError::Refused(why) => bad_request(why),
+        JoinError::Refused(_) | JoinError::OtherUser => bad_request(error),
         JoinError::Unsupported(why) => ErrorResponse::new(StatusCode::NOT_IMPLEMENTED, &why),
     })?;
     tracing::info!(container = %id, "memory limit set to {} MB by {}", limit.as_f64(), caller.name);
