@@ -113,7 +113,10 @@ impl Runtime {
         make_dir(&directory, &spec.id)?;
         let config = self.config.clone();
         let layout = self.host.layout.clone();
-        let request = LaunchRequest { config, layout, spec: spec.clone(), parents, outer_cgroup };
+        let mut request = LaunchRequest { config, layout, spec: spec.clone(), parents, outer_cgroup };
+        // Mesos: on v2 an image comes with a cgroup namespace, without which programs don't find their limits.
+        request.spec.isolation.cgroup |= spec.rootfs.is_image() && !request.layout.is_hybrid();
+
         self.spawn(&request, &directory).map_err(|source| {
             let _ = fs::remove_dir_all(directory.path());
             LaunchError::Spawn { id: spec.id.clone(), source }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use super::{Error, files};
+use crate::kernel::mount_table::{self, unescape};
 use crate::spec::Controller;
 
 /// Conventional mount point of cgroups.
@@ -48,9 +49,9 @@ pub(super) struct V1Mount {
 impl Layout {
     /// Detects the layout of this host.
     pub fn host() -> Result<Self, Error> {
-        let path = Path::new("/proc/self/mountinfo");
-        let mountinfo = files::read(path)?;
-        Self::detect(Path::new(MOUNT_ROOT), &mountinfo)
+        let table = std::fs::read(mount_table::PATH)
+            .map_err(|source| Error::Read { path: mount_table::PATH.into(), source })?;
+        Self::detect(Path::new(MOUNT_ROOT), &String::from_utf8_lossy(&table))
     }
 
     /// Parses the layout from `mountinfo` (the text of `/proc/self/mountinfo`), considering mounts at and below `root`.
@@ -187,29 +188,7 @@ fn parse(line: &str) -> Option<Mount> {
     let mut after = after.split(' ');
     let kind = after.next()?.to_owned();
     let options = after.nth(1).unwrap_or_default().to_owned();
-    Some(Mount { point: unescape(point), kind, options })
-}
-
-/// Decodes a path: the kernel writes space, tab, newline and backslash as three octal digits.
-fn unescape(text: &str) -> PathBuf {
-    use std::os::unix::ffi::OsStringExt;
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let Some((first, tail)) = rest.split_first() {
-        let octal = tail.get(..3).filter(|digits| digits.iter().all(|digit| (b'0'..=b'7').contains(digit)));
-        match octal {
-            Some(digits) if *first == b'\\' => {
-                let value = digits.iter().fold(0u16, |value, digit| value * 8 + u16::from(digit - b'0'));
-                bytes.push(u8::try_from(value).unwrap_or(b'?'));
-                rest = &tail[3..];
-            }
-            _ => {
-                bytes.push(*first);
-                rest = tail;
-            }
-        }
-    }
-    std::ffi::OsString::from_vec(bytes).into()
+    Some(Mount { point: unescape(point.as_bytes()), kind, options })
 }
 
 #[cfg(test)]
@@ -273,8 +252,8 @@ mod tests {
 
     #[test]
     fn escaped_mount_points_are_read() {
-        assert_eq!(unescape(r"/a\040b\134c"), Path::new(r"/a b\c"));
-        assert_eq!(unescape(r"/a\04"), Path::new(r"/a\04"));
+        assert_eq!(unescape(br"/a\040b\134c"), Path::new(r"/a b\c"));
+        assert_eq!(unescape(br"/a\04"), Path::new(r"/a\04"));
     }
 
     #[test]

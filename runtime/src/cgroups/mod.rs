@@ -151,6 +151,17 @@ impl Cgroups {
         self.root.join(&self.id).join(NESTED).to_string_lossy().into_owned()
     }
 
+    /// The cgroups of the container whose limits this one shares.
+    fn outer(&self) -> Option<Self> {
+        if !self.root.ends_with(NESTED) {
+            return None;
+        }
+
+        let outer = self.root.parent()?;
+        let id = outer.file_name()?.to_string_lossy().into_owned();
+        Some(Self { layout: self.layout.clone(), root: outer.parent()?.to_owned(), id })
+    }
+
     /// Whether any cgroup of the container exists.
     #[must_use]
     pub fn exists(&self) -> bool {

@@ -75,6 +75,15 @@ impl Cgroups {
         Ok(false)
     }
 
+    /// A memory limit that the container shares with an outer one, and that was reached.
+    pub(crate) fn reached_shared_memory_limit(&self) -> Result<Option<u64>, Error> {
+        let Some(outer) = self.outer() else { return Ok(None) };
+        match outer.memory_limit()? {
+            Some(limit) if outer.reached_memory_limit()? => Ok(Some(limit)),
+            _ => outer.reached_shared_memory_limit(),
+        }
+    }
+
     /// How often a fork in the container failed because of its limit of processes and threads.
     pub fn refused_threads(&self) -> Result<u64, Error> {
         let Some(dir) = self.controller_path("pids") else { return Ok(0) };

@@ -2,10 +2,9 @@
 //! explicitly.
 use std::path::{Component, Path};
 
-use rustix::mount::MountAttrFlags;
+use oci_spec::runtime::Mount;
 
 use super::lies_in;
-use crate::kernel::{NODEV_NOSUID_NOEXEC, NOEXEC, NOSUID, RDONLY};
 use crate::outcome::{Failure, Stage};
 use crate::spec::ContainerSpec;
 
@@ -31,22 +30,15 @@ pub(crate) const MASKED: [&str; 13] = [
 pub(crate) const READONLY: [&str; 5] =
     ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
-/// Links in `/dev`, with their targets.
-pub(crate) const LINKS: [(&str, &str); 6] = [
-    ("fd", "/proc/self/fd"),
-    ("kcore", "/proc/kcore"),
-    ("ptmx", "pts/ptmx"),
-    ("stderr", "/proc/self/fd/2"),
-    ("stdin", "/proc/self/fd/0"),
-    ("stdout", "/proc/self/fd/1"),
-];
+/// The links that libcontainer creates in `/dev`.
+pub(crate) const LINKS: [&str; 6] = ["fd", "kcore", "ptmx", "stderr", "stdin", "stdout"];
 
 /// Entries of `/dev` that belong to the container and aren't copied from the host.
 pub(crate) const CONTAINER_ENTRIES: [&str; 6] = ["console", "fd", "mqueue", "ptmx", "pts", "shm"];
 
-/// Whether a path is one of these names in `/dev`.
-pub(crate) fn is_in_dev<const N: usize>(path: &Path, names: [&str; N]) -> bool {
-    path.strip_prefix("/dev").is_ok_and(|name| names.iter().any(|candidate| name == Path::new(candidate)))
+/// Whether a path is one of the [`LINKS`].
+pub(crate) fn is_link(path: &Path) -> bool {
+    path.strip_prefix("/dev").is_ok_and(|name| LINKS.iter().any(|link| name == Path::new(link)))
 }
 
 /// The group of terminals, with the same id on every distribution.
@@ -55,53 +47,54 @@ const TTY_GROUP: u32 = 5;
 /// Mount points that must be real directories of the image before anything is mounted or linked there.
 pub(crate) const MOUNT_POINTS: [&str; 3] = ["dev", "proc", "sys"];
 
-/// A filesystem that is mounted for a container.
-pub(crate) struct Filesystem {
-    /// Mount point, relative to the root.
-    pub at: &'static str,
-    pub kind: &'static str,
-    pub options: Vec<(&'static str, String)>,
-    pub forbidden: MountAttrFlags,
+/// Whether an absolute path is at or below one of the [`MOUNT_POINTS`].
+pub(crate) fn is_system(path: &Path) -> bool {
+    MOUNT_POINTS.iter().any(|name| lies_in(path, &Path::new("/").join(name)))
+}
+
+/// Whether a volume at this path needs [`ContainerSpec::may_cover_system`].
+pub(crate) fn covers_system(path: &Path) -> bool {
+    path == Path::new("/dev") || (is_system(path) && !path.starts_with("/dev"))
+}
+
+/// An entry of the OCI spec, with its options separated by commas.
+pub(crate) fn mount(target: impl AsRef<Path>, kind: &str, options: &str) -> Mount {
+    let mut mount = Mount::default();
+    mount
+        .set_destination(target.as_ref().components().collect())
+        .set_typ(Some(kind.to_owned()))
+        .set_source(Some(kind.into()))
+        .set_options(Some(options.split(',').map(str::to_owned).collect()));
+    mount
 }
 
 /// The filesystems of a container in the order in which they are mounted. `/dev` starts empty, so that no node of the
 /// image or the host is visible. The mounting process is root of the host, so root of a user namespace has to be named
 /// in the options.
-pub(crate) fn filesystems(spec: &ContainerSpec) -> Vec<Filesystem> {
-    let new = |at, kind, options: &[(&'static str, String)], forbidden| Filesystem {
-        at,
-        kind,
-        options: options.to_vec(),
-        forbidden,
-    };
-    let option = |name, value: &str| (name, value.to_owned());
+pub(crate) fn filesystems(spec: &ContainerSpec) -> Vec<Mount> {
+    const DATA_ONLY: &str = "nosuid,noexec,nodev";
 
-    let root = spec.user_namespace.map_or(0, |ids| ids.base).to_string();
-    let (uid, gid) = (option("uid", &root), option("gid", &root));
-    let mut terminals = vec![option("mode", "0620"), option("ptmxmode", "0666")];
+    let root = spec.user_namespace.map_or(0, |ids| ids.base);
+    let owner = format!("uid={root},gid={root}");
     // A small user namespace may lack the terminals' group.
     let group = spec.user_namespace.map_or(Some(TTY_GROUP), |ids| ids.on_host(TTY_GROUP));
-    terminals.extend(group.map(|group| option("gid", &group.to_string())));
+    let group = group.map_or(String::new(), |group| format!(",gid={group}"));
 
-    let dev_flags = NOSUID | NOEXEC;
-    let dev = [option("mode", "0755"), option("size", "64m"), uid.clone(), gid.clone()];
     let mut mounts = vec![
-        new("proc", "proc", &[], NODEV_NOSUID_NOEXEC),
-        new("dev", "tmpfs", &dev, dev_flags | MountAttrFlags::MOUNT_ATTR_STRICTATIME),
-        new("dev/pts", "devpts", &terminals, dev_flags),
+        mount("/proc", "proc", DATA_ONLY),
+        mount("/dev", "tmpfs", &format!("nosuid,noexec,strictatime,mode=0755,size=64m,{owner}")),
+        mount("/dev/pts", "devpts", &format!("nosuid,noexec,mode=0620,ptmxmode=0666{group}")),
     ];
-
-    // `/dev/shm` and `/dev/mqueue` go with an IPC namespace. The `/dev/shm` of the host or another container is bind-mounted.
+    if !spec.shares_shm() {
+        let options = format!("{DATA_ONLY},mode=1777,size={},{owner}", spec.shm_bytes);
+        mounts.push(mount("/dev/shm", "tmpfs", &options));
+    }
     if spec.isolation.ipc {
-        if spec.shares_ipc_with.is_none() {
-            let shm = [option("mode", "1777"), option("size", &spec.shm_bytes.to_string()), uid, gid];
-            mounts.push(new("dev/shm", "tmpfs", &shm, NODEV_NOSUID_NOEXEC));
-        }
-        mounts.push(new("dev/mqueue", "mqueue", &[], NODEV_NOSUID_NOEXEC));
+        mounts.push(mount("/dev/mqueue", "mqueue", DATA_ONLY));
     }
 
-    let sysfs_flags = if spec.exposes_host { NODEV_NOSUID_NOEXEC } else { NODEV_NOSUID_NOEXEC | RDONLY };
-    mounts.push(new("sys", "sysfs", &[], sysfs_flags));
+    let access = if spec.exposes_host { "rw" } else { "ro" };
+    mounts.push(mount("/sys", "sysfs", &format!("{DATA_ONLY},{access}")));
     mounts
 }
 
@@ -129,7 +122,7 @@ pub(crate) fn check_sandbox(spec: &ContainerSpec) -> Result<(), Failure> {
     }
     let Some(sandbox) = &spec.sandbox else { return Ok(()) };
     let target = &sandbox.target;
-    let reserved = ["/proc", "/sys", "/dev"].iter().any(|reserved| lies_in(target, Path::new(reserved)));
+    let reserved = is_system(target);
     let has_parent_component = target.components().any(|part| part == Component::ParentDir);
     // The root counts as a component, so this also refuses `/` itself.
     if target.is_absolute() && target.components().count() >= 2 && !reserved && !has_parent_component {
@@ -145,17 +138,20 @@ pub(crate) fn check_sandbox(spec: &ContainerSpec) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kernel::NODEV;
     use crate::spec::{ContainerId, IdRange, Rootfs};
 
     fn shown(spec: &ContainerSpec) -> Vec<String> {
-        let describe = |filesystem: Filesystem| {
-            let options: Vec<_> =
-                filesystem.options.iter().map(|(name, value)| format!(" {name}={value}")).collect();
-            let writable = if filesystem.forbidden.contains(RDONLY) { "" } else { " rw" };
-            assert!(filesystem.forbidden.contains(NOSUID | NOEXEC));
-            assert_eq!(filesystem.forbidden.contains(NODEV), !["dev", "dev/pts"].contains(&filesystem.at));
-            format!("{} {}{}{writable}", filesystem.at, filesystem.kind, options.concat())
+        let describe = |mount: Mount| {
+            let at = mount.destination().strip_prefix("/").unwrap().to_str().unwrap();
+            let all = mount.options().as_ref().unwrap();
+            let has = |flag: &str| all.iter().any(|option| option == flag);
+            assert!(has("nosuid") && has("noexec"));
+            assert_eq!(has("nodev"), !["dev", "dev/pts"].contains(&at));
+
+            let mut words = vec![at, mount.typ().as_ref().unwrap()];
+            words.extend(all.iter().map(String::as_str).filter(|option| option.contains('=')));
+            words.extend((!has("ro")).then_some("rw"));
+            words.join(" ")
         };
         filesystems(spec).into_iter().map(describe).collect()
     }
@@ -206,5 +202,7 @@ mod tests {
         assert_eq!(shown(&spec), [&all[..3], &all[5..]].concat());
         spec.make_privileged();
         assert_eq!(shown(&spec)[3], "sys sysfs rw");
+        spec.has_own_shm = true;
+        assert_eq!(shown(&spec)[3..], [all[3], "sys sysfs rw"]);
     }
 }

@@ -1,4 +1,4 @@
-//! Forks a container's first process, the [`Builder`], with its pipes and its sockets to the keeper.
+//! Forks a container's [`Builder`], with the command's pipes and the sockets to the keeper.
 use std::os::fd::{AsFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
 
@@ -13,17 +13,16 @@ use crate::launch_request::LaunchRequest;
 use crate::network::NetworkHooks;
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::setup::parents::Parent;
-use crate::setup::{Builder, CGROUP_JOIN_FAILED, NotifySocket};
+use crate::setup::{Builder, CGROUP_JOIN_FAILED};
 
 /// The keeper's handles of a container whose builder runs.
 pub(crate) struct StartingContainer {
-    pub first: Child,
+    pub builder: Child,
     pub stream: UnixStream,
     /// Receives the reports of PID 1, and the command's terminal.
     pub report: OwnedFd,
     pub outputs: OutputFiles,
     pub input: Input,
-    pub notify_socket: NotifySocket,
     /// A duplicate of the command's standard error, to which check commands write.
     pub errors: Option<OwnedFd>,
 }
@@ -46,29 +45,22 @@ pub(super) fn spawn(
     let (outputs, mut ends) = output::open(&request.spec).or_failure(Stage::Output, pipes_error)?;
     let (input, stdin_end) = input::open(request.spec.stdin).or_failure(Stage::Output, pipes_error)?;
     ends.stdin = stdin_end;
-    let notify_socket = NotifySocket::new(request.config.directory(&request.spec.id).path())?;
 
     let cgroup = cgroups.open_for_clone().or_failure(Stage::Cgroup, CGROUP_JOIN_FAILED)?;
-    let has_pid_namespace = request.spec.isolation.pid;
-    // A parent in another pid namespace appears as pid 0.
-    let keeper_pid = if has_pid_namespace { 0 } else { rustix::process::getpid().as_raw_nonzero().get() };
-    let forked = linux::fork_into(cgroup.as_fd(), has_pid_namespace);
-    let Some(first) = forked.or_failure(Stage::Prepare, "failed to create the container's first process")?
+    let keeper_pid = rustix::process::getpid().as_raw_nonzero().get();
+    let forked = linux::fork_into(cgroup.as_fd());
+    let Some(builder) =
+        forked.or_failure(Stage::Prepare, "failed to create the container's first process")?
     else {
         // This is the child, which never returns.
         linux::close_in_clone(keeper_fds);
         drop((cgroup, keeper_end, report, outputs, input));
-        Builder { request, cgroups, hooks, notify_socket: &notify_socket, keeper_pid }.run(
-            parents,
-            builder_end,
-            report_end,
-            ends,
-        )
+        Builder { request, cgroups, hooks, keeper_pid }.run(parents, builder_end, report_end, ends)
     };
 
     drop((builder_end, report_end));
     let has_command_checks = request.spec.checks().any(|check| matches!(check.probe, Probe::Command(_)));
     let errors = if has_command_checks { ends.stderr } else { None };
     keeper_end.set_nonblocking(true).or_failure(Stage::Prepare, "failed to create a socket")?;
-    Ok(StartingContainer { notify_socket, first, stream: keeper_end, report, outputs, input, errors })
+    Ok(StartingContainer { builder, stream: keeper_end, report, outputs, input, errors })
 }

@@ -78,10 +78,8 @@ pub(crate) fn command_in(
         .or_failure(Stage::Prepare, "can't create a child cgroup in the container")?;
 
     let keeper_pid = rustix::process::getpid().as_raw_nonzero().get();
-    let forked = cgroup
-        .open_for_clone()
-        .map_err(io::Error::other)
-        .and_then(|dir| linux::fork_into(dir.as_fd(), false));
+    let forked =
+        cgroup.open_for_clone().map_err(io::Error::other).and_then(|dir| linux::fork_into(dir.as_fd()));
 
     // `None` is the child, which never returns.
     match forked {

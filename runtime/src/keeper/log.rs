@@ -11,8 +11,6 @@ use tracing::{Event, Level, Metadata, Subscriber};
 
 /// Longest line in bytes.
 const MAX_LINE: usize = 4096;
-/// libcontainer is built without libseccomp and says so at each start. The filter is loaded by `isolators::seccomp`.
-const NO_LIBSECCOMP_WARNING: &str = "seccomp not available";
 
 struct Log(OwnedFd);
 
@@ -24,7 +22,9 @@ pub(crate) fn start(file: OwnedFd) {
 
 impl Subscriber for Log {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        *metadata.level() <= Level::WARN
+        // At each start libcontainer warns of what the keeper does in its place: seccomp, and reaping.
+        let level = if metadata.target().starts_with("libcontainer") { Level::ERROR } else { Level::WARN };
+        *metadata.level() <= level
     }
 
     fn max_level_hint(&self) -> Option<tracing::level_filters::LevelFilter> {
@@ -44,9 +44,6 @@ impl Subscriber for Log {
         let mut line = Line(format!("{} ", crate::keeper::unix_ms()));
         let _ = write!(line.0, "{} {}:", event.metadata().level(), event.metadata().target());
         event.record(&mut line);
-        if line.0.contains(NO_LIBSECCOMP_WARNING) {
-            return;
-        }
         let end = line.0.floor_char_boundary(MAX_LINE);
         let mut text = line.0[..end].replace('\n', " ");
         text.push('\n');

@@ -4,7 +4,7 @@
 //! In order it
 //! 1. is forked from its caller's [`crate::zygote`] with its descriptors ([`launch_request`]);
 //! 2. opens its socket ([`clients`]), makes the cgroups, opens containers whose network or IPC it uses ([`parents`]),
-//!    and forks the builder ([`first_process`]), which sets the container up ([`crate::setup`]) and becomes PID 1;
+//!    and forks the builder ([`first_process`]), which has libcontainer create the container ([`crate::setup`]);
 //! 3. handles events and requests ([`event_loop`]), runs callers' commands ([`sessions`]) and checks ([`checks`]);
 //! 4. writes the exit record, cleans up, reports the end and exits ([`finish`]).
 //!

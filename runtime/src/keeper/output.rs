@@ -54,17 +54,17 @@ pub(crate) fn open(spec: &ContainerSpec) -> io::Result<(OutputFiles, StdioPipes)
         return Ok((OutputFiles::default(), ends));
     }
 
+    // This stands in for `/proc/1/fd` of tepui's init. A command that is PID 1 itself has its real descriptors there.
+    if spec.shows_init() {
+        ends.directory = Some(Linux.tmpfs_for(2)?);
+    }
+
     let rotation =
         spec.rotation.unwrap_or(Rotation { stdout: UNROTATED, stderr: UNROTATED, keeps_offsets: false });
     // With a terminal there are no pipes: all output goes to the stdout file, once the terminal exists.
     if let (Stdin::Terminal(_), Some(path)) = (spec.stdin, &spec.stdout) {
         let files = vec![OutputFile::of_spec(spec, path, rotation.stdout, None)?];
         return Ok((OutputFiles { times: times(spec, path)?, files }, ends));
-    }
-
-    // FIFOs stand in for `/proc/1/fd` of tepui's init. A command that is PID 1 itself has its real descriptors there.
-    if spec.isolation.pid && !spec.own_init {
-        ends.directory = Some(Linux.tmpfs_for(2)?);
     }
 
     let mut files = Vec::new();

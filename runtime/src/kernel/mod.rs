@@ -11,6 +11,7 @@ use rustix::mount::MountAttrFlags;
 pub mod bpf;
 pub mod heap;
 pub(crate) mod linux;
+pub(crate) mod mount_table;
 mod open;
 pub mod priority;
 #[cfg(test)]
@@ -19,7 +20,7 @@ pub(crate) mod probe;
 pub(crate) mod recording;
 pub mod resolver;
 
-pub(crate) use open::{O_DIRECTORY, O_PATH, chown, file_type, find, open_dir, openat2};
+pub(crate) use open::{O_DIRECTORY, O_PATH, chown, file_type, find, is_mount, open_dir, openat2};
 
 /// Restrictions of a mount.
 pub(crate) const RDONLY: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_RDONLY;

@@ -4,7 +4,10 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
-use rustix::fs::{AtFlags, CWD, FileType, Gid, Mode, OFlags, ResolveFlags, Uid, chownat, fstat};
+use rustix::fs::{
+    AtFlags, CWD, FileType, Gid, Mode, OFlags, ResolveFlags, StatxAttributes, StatxFlags, Uid, chownat,
+    fstat, statx,
+};
 use rustix::io::Errno;
 use rustix::path::Arg;
 
@@ -44,6 +47,12 @@ pub(crate) fn open_dir(path: &Path) -> io::Result<OwnedFd> {
 /// The type of an open file.
 pub(crate) fn file_type(file: impl AsFd) -> Result<FileType, Errno> {
     Ok(FileType::from_raw_mode(fstat(file)?.st_mode))
+}
+
+/// Whether something is mounted on this file.
+pub(crate) fn is_mount(file: &OwnedFd) -> io::Result<bool> {
+    let stat = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::empty())?;
+    Ok(stat.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
 }
 
 /// Changes the owner of a file in a directory, or with an empty name that of an open file. Doesn't follow links.

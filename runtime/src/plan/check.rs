@@ -88,16 +88,20 @@ fn capabilities(spec: &ContainerSpec) -> Result<(), Failure> {
 /// A sysctl must belong to a namespace that only this container is in.
 fn sysctl(spec: &ContainerSpec, name: &str) -> Result<(), Failure> {
     let isolation = &spec.isolation;
-    let is_ipc = ["fs.mqueue.", "kernel.msg", "kernel.sem", "kernel.shm"]
+    let path = super::sysctl_path(name);
+    if volumes::climbs(Path::new(&path)) {
+        return Err(refused(format!("{name:?} is not the name of a sysctl")));
+    }
+
+    let is_ipc = ["fs/mqueue/", "kernel/msg", "kernel/sem", "kernel/shm"]
         .iter()
-        .any(|prefix| name.starts_with(prefix));
-    let (kind, has_private_namespace) = match name {
-        _ if name.contains('/') => return Err(refused(format!("{name:?} is not the name of a sysctl"))),
+        .any(|prefix| path.starts_with(prefix));
+    let (kind, has_private_namespace) = match path.as_str() {
         _ if is_ipc => ("IPC", isolation.ipc && spec.shares_ipc_with.is_none()),
-        _ if name.starts_with("net.") => {
+        _ if path.starts_with("net/") => {
             ("network", matches!(isolation.network, Network::None | Network::Attached(_)))
         }
-        "kernel.domainname" => ("UTS", isolation.uts && isolation.network.parent().is_none()),
+        "kernel/domainname" => ("UTS", isolation.uts && isolation.network.parent().is_none()),
         _ => return Err(refused(format!("the sysctl {name} would change the whole host"))),
     };
     if has_private_namespace {

@@ -2,7 +2,7 @@
 use std::path::Path;
 
 use super::volumes::climbs;
-use crate::isolators::filesystem::CONTAINER_ENTRIES;
+use crate::isolators::filesystem::{CONTAINER_ENTRIES, is_link};
 use crate::isolators::lies_in;
 use crate::outcome::{Failure, Stage};
 use crate::spec::ContainerSpec;
@@ -24,10 +24,13 @@ pub(super) fn check(spec: &ContainerSpec) -> Result<(), Failure> {
 
 /// Why a device node can't be at `path`, if it can't.
 fn misplaced_node(spec: &ContainerSpec, path: &Path) -> Option<&'static str> {
+    // Docker takes devices beside a volume with all of the host's `/dev`, and allows access to them there.
+    let mut volumes = spec.volumes.iter().filter(|volume| volume.target != Path::new("/dev"));
     if !lies_in(path, Path::new("/dev")) {
         Some("device nodes must be below /dev")
-    } else if spec.volumes.iter().any(|volume| lies_in(path, &spec.volume_path(volume))) {
-        // The node would be created in the volume, and outlive the container.
+    } else if path.ancestors().any(is_link) {
+        Some("the container has its own files there")
+    } else if volumes.any(|volume| lies_in(path, &spec.volume_path(volume))) {
         Some("a volume is mounted there")
     } else {
         misplaced_file(path)
@@ -58,8 +61,17 @@ mod tests {
         let source = VolumeSource::Host("/srv".into());
         spec.volumes = vec![Volume { target: "/dev/data".into(), source, read_only: false }];
         assert_eq!(misplaced_node(&spec, Path::new("/dev/dri/card0")), None);
-        for path in ["/dev", "/dev/", "/fuse", "dev/a", "/dev/../a", "/dev/shm/a", "/dev/data", "/dev/data/a"]
-        {
+        for path in [
+            "/dev",
+            "/dev/",
+            "/fuse",
+            "dev/a",
+            "/dev/../a",
+            "/dev/shm/a",
+            "/dev/stdin",
+            "/dev/data",
+            "/dev/data/a",
+        ] {
             assert!(misplaced_node(&spec, Path::new(path)).is_some(), "{path}");
         }
         assert_eq!(misplaced_file(Path::new("/usr/lib/libcuda.so")), None);

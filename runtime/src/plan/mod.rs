@@ -1,22 +1,15 @@
 //! Plans what the processes in a container get, without accessing the host, and refuses invalid specs.
-//!
-//! Privileges are planned as the OCI runtime spec for libcontainer's init, which applies them to every process that
-//! enters the container. Fields that the init reads and that are not set here
-//! have a harmless default: the directory `/`, no hooks.
 use std::collections::BTreeSet;
 
-use oci_spec::runtime::{Linux, Process, Spec, User};
 use serde::{Deserialize, Serialize};
-
-use crate::isolators::capabilities;
-use crate::outcome::Failure;
-use crate::spec::ContainerSpec;
 
 mod check;
 mod devices;
+mod oci;
 mod volumes;
 
 pub(crate) use check::{check, check_cwd};
+pub(crate) use oci::{ROOTFS, oci_spec};
 
 /// Used when the environment has no PATH.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -67,33 +60,13 @@ fn name_of(variable: &[u8]) -> &[u8] {
     variable.split(|byte| *byte == b'=').next().unwrap_or_default()
 }
 
-/// User, umask, capabilities and no-new-privileges of a process in the container. The keeper itself handles arguments,
-/// environment, working directory and supplementary groups.
-fn process(spec: &ContainerSpec, identity: &ExecUser) -> Result<Process, Failure> {
-    let mut user = User::default();
-    user.set_uid(identity.uid).set_gid(identity.gid).set_umask(Some(0o022));
-    let mut process = Process::default();
-    process
-        .set_user(user)
-        // Without HOME the C library would look up the user in the container, with modules from there.
-        .set_env(Some(vec!["HOME=/".to_owned()]))
-        .set_capabilities(capabilities::sets(spec)?)
-        .set_rlimits(None)
-        .set_no_new_privileges(Some(spec.isolation.no_new_privileges));
-    Ok(process)
-}
-
-/// The spec for libcontainer's init.
-///
-/// # Errors
-/// libcontainer doesn't support one of the capabilities.
-pub(crate) fn oci_spec(spec: &ContainerSpec, identity: &ExecUser) -> Result<Spec, Failure> {
-    let mut linux = Linux::default();
-    // The namespaces exist already: the mounts need them, and the seccomp filter forbids creating any.
-    linux.set_namespaces(None);
-    let mut oci = Spec::default();
-    oci.set_process(Some(process(spec, identity)?)).set_linux(Some(linux)).set_annotations(None);
-    Ok(oci)
+/// A sysctl's path below `/proc/sys`. As for runc and sysctl(8), the first dot or slash of a name is its separator, and
+/// the other character stands for a dot.
+pub(crate) fn sysctl_path(name: &str) -> String {
+    if name.matches(['.', '/']).next() == Some("/") {
+        return name.to_owned();
+    }
+    name.split('.').map(|part| part.replace('/', ".")).collect::<Vec<_>>().join("/")
 }
 
 #[cfg(test)]

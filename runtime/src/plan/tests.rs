@@ -1,11 +1,13 @@
 //! Tests plans against expected text, and which parts of a spec have an effect.
 use std::path::Path;
 
-use expect_test::{Expect, expect};
+use ::oci_spec::runtime::Spec;
+use expect_test::expect;
 
 use super::*;
+use crate::isolators::capabilities;
 use crate::isolators::filesystem::protected;
-use crate::spec::{ContainerId, ContainerKind, Network, Rootfs, SandboxMount};
+use crate::spec::{ContainerId, ContainerKind, ContainerSpec, Network, Rootfs, SandboxMount};
 
 fn spec() -> ContainerSpec {
     let mut spec = ContainerSpec::new(ContainerId::new("c1").unwrap(), vec!["sh".into()]);
@@ -17,81 +19,55 @@ fn spec() -> ContainerSpec {
 }
 
 fn planned(spec: &ContainerSpec) -> Spec {
-    let identity = ExecUser { uid: 33, gid: 34, groups: vec![34, 77], home: "/var/www".into() };
-    oci_spec(spec, &identity).unwrap()
-}
-
-/// Compares the parts that the init reads, with sets in order.
-fn check(spec: &ContainerSpec, want: Expect) {
-    let mut value = serde_json::to_value(planned(spec)).unwrap();
-    if let Some(sets) = value["process"]["capabilities"].as_object_mut() {
-        for set in sets.values_mut().filter_map(serde_json::Value::as_array_mut) {
-            set.sort_by_key(ToString::to_string);
-        }
-    }
-    let mut text = String::new();
-    for (name, value) in value["process"].as_object().into_iter().flatten() {
-        text.push_str(&format!("{name}: {value}\n"));
-    }
-    want.assert_eq(&text);
+    oci_spec(spec, Path::new("/run/tepui"), Vec::new(), Vec::new())
 }
 
 #[test]
-fn plan_with_full_isolation_matches_the_snapshot() {
-    check(
-        &spec(),
-        expect![[r#"
-            args: ["sh"]
-            capabilities: {"ambient":[],"bounding":["CAP_AUDIT_WRITE","CAP_CHOWN","CAP_DAC_OVERRIDE","CAP_FOWNER","CAP_FSETID","CAP_KILL","CAP_NET_BIND_SERVICE","CAP_SETFCAP","CAP_SETGID","CAP_SETPCAP","CAP_SETUID","CAP_SYS_CHROOT"],"effective":["CAP_AUDIT_WRITE","CAP_CHOWN","CAP_DAC_OVERRIDE","CAP_FOWNER","CAP_FSETID","CAP_KILL","CAP_NET_BIND_SERVICE","CAP_SETFCAP","CAP_SETGID","CAP_SETPCAP","CAP_SETUID","CAP_SYS_CHROOT"],"inheritable":[],"permitted":["CAP_AUDIT_WRITE","CAP_CHOWN","CAP_DAC_OVERRIDE","CAP_FOWNER","CAP_FSETID","CAP_KILL","CAP_NET_BIND_SERVICE","CAP_SETFCAP","CAP_SETGID","CAP_SETPCAP","CAP_SETUID","CAP_SYS_CHROOT"]}
-            cwd: "/"
-            env: ["HOME=/"]
-            noNewPrivileges: true
-            terminal: false
-            user: {"gid":34,"uid":33,"umask":18}
-        "#]],
-    );
+fn plan_matches_the_snapshot() {
+    let mut oci = planned(&spec());
+    oci.set_mounts(None);
+    expect![[r#"{"ociVersion":"1.0.2-dev","root":{"path":"/rootfs","readonly":false},"process":{"terminal":false,"user":{"uid":0,"gid":0},"args":["sh"],"env":["HOME=/"],"cwd":"/"},"linux":{"cgroupsPath":"/","namespaces":[{"type":"mount"},{"type":"pid"}],"devices":[],"maskedPaths":["/proc/acpi","/proc/asound","/proc/interrupts","/proc/kcore","/proc/keys","/proc/key-users","/proc/latency_stats","/proc/sched_debug","/proc/scsi","/proc/timer_list","/proc/timer_stats","/sys/devices/virtual/powercap","/sys/firmware"],"readonlyPaths":["/proc/bus","/proc/fs","/proc/irq","/proc/sys","/proc/sysrq-trigger"]}}"#]].assert_eq(&serde_json::to_string(&oci).unwrap());
 }
 
 #[test]
-fn plan_without_isolation_matches_the_snapshot() {
+fn only_the_mount_namespace_is_not_optional() {
     let mut spec = spec();
-    spec.isolation = crate::spec::Isolation {
-        controllers: [].into(),
-        pid: false,
-        ipc: false,
-        uts: false,
-        cgroup: false,
-        network: Network::Host,
-        seccomp: false,
-        socketcall: false,
-        capabilities: false,
-        no_new_privileges: false,
-    };
-    spec.rootfs = Rootfs::Host;
-    check(
-        &spec,
-        expect![[r#"
-            args: ["sh"]
-            capabilities: null
-            cwd: "/"
-            env: ["HOME=/"]
-            noNewPrivileges: false
-            terminal: false
-            user: {"gid":34,"uid":33,"umask":18}
-        "#]],
-    );
+    spec.isolation.pid = false;
+    let oci = serde_json::to_value(planned(&spec)).unwrap();
+    assert_eq!(oci["linux"]["namespaces"], serde_json::json!([{ "type": "mount" }]));
 }
 
 #[test]
 fn plan_does_not_rely_on_libcontainer_defaults() {
     let oci = planned(&spec());
     let (process, linux) = (oci.process().as_ref().unwrap(), oci.linux().as_ref().unwrap());
-    assert!(linux.namespaces().is_none() && linux.seccomp().is_none() && oci.hooks().is_none());
+    assert!(linux.resources().is_none() && linux.seccomp().is_none() && oci.hooks().is_none());
     // Otherwise libcontainer calls the C library, which loads modules of the image for the lookup.
     assert!(process.env().as_ref().unwrap().iter().any(|entry| entry.starts_with("HOME=/")));
     let empty = |set: &Option<_>| set.as_ref().is_some_and(std::collections::HashSet::is_empty);
-    let capabilities = process.capabilities().as_ref().unwrap();
+    let capabilities = capabilities::sets(&spec()).unwrap().unwrap();
     assert!(empty(capabilities.inheritable()) && empty(capabilities.ambient()));
+}
+
+#[test]
+fn sysctls_are_checked_in_both_spellings() {
+    for name in ["net/ipv4/conf/eth0.1/forwarding", "net.ipv4.conf.eth0/1.forwarding"] {
+        assert_eq!(sysctl_path(name), "net/ipv4/conf/eth0.1/forwarding");
+    }
+
+    let mut spec = spec();
+    spec.isolation.network = Network::None;
+    for (name, is_allowed) in [
+        ("net/core/somaxconn", true),
+        ("kernel/shmmax", true),
+        ("kernel/core_pattern", false),
+        ("net/../kernel/core_pattern", false),
+        ("net.//.kernel.core_pattern", false),
+        ("/kernel/core_pattern", false),
+    ] {
+        spec.sysctls = [(name.to_owned(), "1".to_owned())].into();
+        assert_eq!(check(&spec).is_ok(), is_allowed, "{name}");
+    }
 }
 
 #[test]
@@ -99,25 +75,22 @@ fn initial_capabilities_are_kept_for_every_user() {
     let mut spec = spec();
     let chown: crate::spec::Capability = "CHOWN".parse().unwrap();
     spec.effective = Some([chown].into());
-    let oci = planned(&spec);
-    let all = oci.process().as_ref().unwrap().capabilities().clone().unwrap();
+    let all = capabilities::sets(&spec).unwrap().unwrap();
     assert_eq!(all.bounding().as_ref().unwrap().len(), 12);
     for set in [all.permitted(), all.effective(), all.inheritable(), all.ambient()] {
         let names: Vec<String> = set.as_ref().unwrap().iter().map(ToString::to_string).collect();
         assert_eq!(names, ["CHOWN"]);
     }
     spec.effective = Some(["NET_RAW".parse().unwrap()].into());
-    assert!(super::check(&spec).unwrap_err().message.contains("CAP_NET_RAW"));
+    assert!(check(&spec).unwrap_err().message.contains("CAP_NET_RAW"));
 }
 
 #[test]
 fn a_privileged_command_sees_the_host_unchanged() {
     let mut spec = spec();
     spec.make_privileged();
-    assert!(super::check(&spec).is_ok());
-    let oci = planned(&spec);
-    let process = oci.process().as_ref().unwrap();
-    assert!(process.capabilities().is_none() && process.no_new_privileges() == Some(false));
+    assert!(check(&spec).is_ok());
+    assert!(capabilities::sets(&spec).unwrap().is_none() && !spec.isolation.no_new_privileges);
     assert!(!spec.isolation.seccomp);
     assert_eq!(protected(&spec, Path::new("/run/tepui")), (Vec::new(), Vec::new()));
 }
@@ -151,7 +124,7 @@ fn a_container_without_a_command_has_nothing_to_run() {
         let mut spec = spec();
         (spec.kind, spec.argv) = (ContainerKind::Shared, Vec::new());
         change(&mut spec);
-        super::check(&spec).map_err(|failure| failure.message)
+        check(&spec).map_err(|failure| failure.message)
     };
     assert_eq!(refused(|_| {}), Ok(()));
     let changes: [fn(&mut ContainerSpec); 3] = [

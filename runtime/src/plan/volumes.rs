@@ -2,8 +2,7 @@
 use std::collections::BTreeSet;
 use std::path::{Component, Path};
 
-use crate::isolators::filesystem::{LINKS, is_in_dev};
-use crate::isolators::lies_in;
+use crate::isolators::filesystem::{covers_system, is_link};
 use crate::outcome::{Failure, Stage};
 use crate::spec::{ContainerSpec, Volume, VolumeSource};
 
@@ -25,7 +24,6 @@ pub(super) fn check(spec: &ContainerSpec) -> Result<(), Failure> {
 
 /// Why a volume can't be mounted at `path`, if it can't.
 fn misplaced(spec: &ContainerSpec, volume: &Volume, path: &Path) -> Option<&'static str> {
-    let reserved = ["/proc", "/sys"].iter().any(|reserved| lies_in(path, Path::new(reserved)));
     if climbs(&volume.target) {
         Some("the path has a .. in it")
     } else if !path.is_absolute() {
@@ -34,9 +32,9 @@ fn misplaced(spec: &ContainerSpec, volume: &Volume, path: &Path) -> Option<&'sta
         Some("that is the container's root")
     } else if Some(path) == spec.sandbox_path() {
         Some("that is the sandbox itself")
-    } else if reserved || path == Path::new("/dev") {
+    } else if covers_system(path) && !spec.may_cover_system {
         Some("the container has filesystems of its own there")
-    } else if is_in_dev(path, LINKS.map(|(name, _)| name)) {
+    } else if is_link(path) {
         Some("the container has a link of its own there")
     } else if volume.target.is_absolute() && may_mislead(spec) {
         Some(

@@ -103,10 +103,12 @@ pub struct JoinRequest {
     /// Working directory; `None`: that of the container's own command, or `/` if `user` has no access to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cwd: Option<PathBuf>,
-    /// As [`crate::ContainerSpec::user`]; `None`: as the container's own command. Another user is only allowed in a
-    /// container that runs as root.
+    /// As [`crate::ContainerSpec::user`]; `None`: as the container's own command.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
+    /// The caller's policy allows another `user`. Otherwise that takes a container that runs as root.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_change_user: bool,
     /// As [`crate::ContainerSpec::forbidden_users`]; also checked if `user` is `None`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forbidden_users: Vec<u32>,

@@ -71,6 +71,7 @@ fn protocol_v1_matches_golden_frames() {
 #[test]
 fn protocol_v2_matches_golden_frames() {
     let whole = JoinRequest {
+        may_change_user: false,
         argv: vec!["sh".into()],
         program: Some("/bin/sh".into()),
         env: vec![("A".into(), "b".into())],

@@ -1,41 +1,33 @@
-//! The builder: a container's first process, from its fork until it executes the init as PID 1.
+//! The builder: a short-lived process that prepares a container, and has libcontainer create it.
 //!
-//! It is created in the container's cgroup, and usually as the first process of its pid namespace, so killing the
-//! container also aborts a start. As root of the host it joins and makes namespaces, mounts file systems and checks the
-//! image; libcontainer does the rest ([`super::privileges`]). The mounts are made in a private namespace, so none of them is
-//! left on the host when the builder exits.
-//!
-//! ```text
-//! keeper  --clone3--> builder   joins the v1 cgroups, where there are any; mounts, checks, isolates itself
-//!         <--Ok------ builder   ready to execute the command
-//!         <--closed-- builder   it has executed the init
-//!         <--Err----- builder   a step failed; the builder exits
-//! ```
-use std::convert::Infallible;
+//! It is created in the container's cgroup, so killing the container also aborts a start. As root of the host it joins
+//! and makes namespaces, connects the network, checks the image, and mounts it with its volumes in a [`Bundle`]. The
+//! mounts are made in a private namespace, so none of them is left on the host when the builder exits.
 use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use nix::sched::CloneFlags;
 
-use super::devices::DeviceNode;
-use super::directories::{self, Top};
-use super::drivers::DriverInstaller;
+use super::bundle::{Bundle, DetachedMount};
+use super::first_process::{FirstProcess, LastMounts};
+use super::handshake::{self, StartMessage};
+use super::init_files::InitFiles;
 use super::parents::{self, Parent, SharedMounts};
-use super::privileges::NotifySocket;
 use super::process::{self, Action, ContainerProcess, Role, Stdio};
 use super::rootfs::{CGROUPS, RootfsMounter, ScratchDirs};
 use super::stdio::{self, StdioPipes};
 use super::userns::{self, UserNamespace};
-use super::volumes::{self, VolumeMounter};
+use super::volumes::{self, SystemVolumes, VolumeMounter};
 use super::{
-    devices, filesystems, host_files, init_environment, mount_points, network_files, protect, sandbox,
-    sysctls, user,
+    devices, drivers, filesystems, host_files, image_files, mount_points, network_files, sandbox, sysctls,
+    user, youki,
 };
 use crate::cgroups::Cgroups;
+use crate::config::ContainerDir;
 use crate::init;
-use crate::isolators::{filesystem, lies_in, namespaces, rlimits};
+use crate::isolators::{namespaces, rlimits};
 use crate::kernel::Mounts;
 use crate::kernel::linux::{self, Linux};
 use crate::launch_request::LaunchRequest;
@@ -44,21 +36,18 @@ use crate::outcome::{Failure, OrFailure, Stage};
 use crate::plan::{self, ExecUser};
 use crate::spec::{AttachedNetwork, ContainerKind, ContainerSpec, Network, Stdin};
 
-/// The builder's only message: the user that the command runs as, or why it can't run.
-pub(crate) type StartResult = Result<ExecUser, Failure>;
+const BUNDLE_FAILED: &str = "can't prepare the container's bundle";
 
 /// The inputs of a builder.
 pub(crate) struct Builder<'a> {
     pub request: &'a LaunchRequest,
     pub cgroups: &'a Cgroups,
     pub hooks: Option<&'a dyn NetworkHooks>,
-    pub notify_socket: &'a NotifySocket,
-    /// The keeper's pid, or 0 in another pid namespace.
     pub keeper_pid: i32,
 }
 
 impl Builder<'_> {
-    /// Turns this forked keeper into the container's first process, or sends the failure to `keeper` and exits.
+    /// Creates the container in this forked keeper, sends the result to `keeper` and exits.
     pub(crate) fn run(
         &self,
         parents: Vec<Parent>,
@@ -67,22 +56,26 @@ impl Builder<'_> {
         ends: StdioPipes,
     ) -> ! {
         linux::set_process_name(c"tepui-builder");
-        // Never freed: the process becomes the command, or exits.
+        // Never freed: the first process inherits them, and the builder exits.
         let keeper: &'static UnixStream = Box::leak(Box::new(keeper));
         let reports: &'static OwnedFd = Box::leak(Box::new(reports));
-        let Err(failure) = self.start(parents, keeper, reports, ends);
-        linux::exit_immediately(i32::from(process::send_result(keeper, &Err(failure)).is_err()))
+        match self.start(parents, keeper, reports, ends) {
+            Ok(pid) => {
+                linux::exit_immediately(handshake::send(keeper, &StartMessage::Created(pid)).is_err().into())
+            }
+            Err(failure) => handshake::fail(keeper, failure),
+        }
     }
 
-    /// Sets up namespaces, mounts and network, leaves the host's root, and executes the command. Returns only on failure.
+    /// Returns the pid of the first process.
     fn start(
         &self,
         parents: Vec<Parent>,
         keeper: &'static UnixStream,
         reports: &'static OwnedFd,
-        ends: StdioPipes,
-    ) -> Result<Infallible, Failure> {
-        let spec = &self.request.spec;
+        mut ends: StdioPipes,
+    ) -> Result<i32, Failure> {
+        let LaunchRequest { spec, config, .. } = self.request;
         process::leave_keeper(self.keeper_pid, self.cgroups, spec)?;
 
         let network_error = "can't set up the container's network (it needs CAP_NET_ADMIN)";
@@ -95,11 +88,14 @@ impl Builder<'_> {
 
         let shared = parents::join(&Linux, &parents)?;
         let joined = parents::kinds(&parents) | join_prepared(&spec.isolation.network)?;
-        let user_namespace = make_namespaces(spec, joined)?;
+        let users = make_namespaces(spec, joined)?.map(|users| &*Box::leak(Box::new(users)));
         drop(parents);
 
         let scratch = ScratchDirs::new(Path::new(CGROUPS));
-        let (identity, files, root) = self.mount(&scratch, user_namespace.as_ref(), ends, shared)?;
+        let (bundle, identity, volumes) = self.mount(&scratch, users, shared)?;
+        let init_files = init_files(spec, &identity, &scratch.files, ends.directory.take());
+        let stdio = Stdio::Files(stdio::open(spec, &identity, ends)?);
+
         if let Some(host_network) = host_network {
             network::connect(spec, self.hooks, &host_network).or_failure(Stage::Build, network_error)?;
         }
@@ -107,25 +103,33 @@ impl Builder<'_> {
 
         let process = ContainerProcess {
             action: action(spec, &identity)?,
-            stdio: if let Stdin::Terminal(size) = spec.stdin { Stdio::Terminal(size) } else { files },
+            stdio,
             role: Role::First { keeper },
             cwd: spec.cwd.clone(),
             reports: reports.as_fd(),
             limits: rlimits::raise(spec)?,
             identity,
         };
-        leave_host(root, user_namespace)?;
-        process.run(spec, self.notify_socket)
+        let devices = devices::all(spec, volumes.devices)?;
+        let oci = plan::oci_spec(spec, &config.runtime_dir, bundle.binds.clone(), devices);
+        let drivers_in_dev = drivers::open_for_dev(spec)?;
+        let log = File::open(config.directory(&spec.id).join(ContainerDir::LOG));
+        let log = log.or_failure(Stage::Build, "can't open the keeper's log")?;
+
+        // From here on no file of the host can be reached by a path.
+        let lifted = bundle.enter().or_failure(Stage::Rootfs, BUNDLE_FAILED)?;
+        let mounts = LastMounts { lifted, drivers_in_dev, volumes_in_dev: volumes.in_dev, init_files };
+        let first = FirstProcess { spec: spec.clone(), keeper, users, mounts, process };
+        userns::as_root(users, || youki::start(&oci, first, log))
     }
 
-    /// Mounts the root filesystem with everything in it. Returns the command's user, its standard streams, and the root.
+    /// Mounts the bundle. Also returns the command's user, and the volumes in `/dev`.
     fn mount(
         &self,
         scratch: &ScratchDirs,
         users: Option<&UserNamespace>,
-        mut ends: StdioPipes,
-        shared: SharedMounts,
-    ) -> Result<(ExecUser, Stdio, OwnedFd), Failure> {
+        mut shared: SharedMounts,
+    ) -> Result<(Bundle, ExecUser, SystemVolumes), Failure> {
         let spec = &self.request.spec;
         let mounts = &Linux;
         let create_mount_points = |root: BorrowedFd<'_>| create_mount_points(spec, root);
@@ -137,7 +141,8 @@ impl Builder<'_> {
         };
         rootfs_mounter.enter(&spec.rootfs)?;
 
-        let limit_dirs = filesystems::open_limits(mounts, spec, self.cgroups);
+        let mut bundle = Bundle::new(self.cgroups).or_failure(Stage::Rootfs, BUNDLE_FAILED)?;
+        let mut binds = self.standard_binds(shared.memory.take())?;
         let host_mounts = volumes::open(mounts, spec)?;
         let rootfs = rootfs_mounter.mount(&spec.rootfs)?;
         let root = rootfs.as_fd();
@@ -146,51 +151,41 @@ impl Builder<'_> {
         userns::check(spec.user_namespace, &identity)?;
         if spec.rootfs.is_image() {
             mount_points::check(root)?;
-            make_missing_dirs(spec, root, spec.user_namespace.and_then(|ids| ids.on_host(0)));
-        }
-
-        let drivers = DriverInstaller { mounts, spec, users, root };
-        drivers.install_in_image()?;
-        let output = ends.directory.take();
-        filesystems::mount(mounts, spec, root, &limit_dirs, output.as_ref(), shared.memory.as_ref())?;
-        drivers.install_in_dev()?;
-
-        // Prepare the files for name resolution before volumes are mounted, so that no link in a volume is replaced.
-        if spec.rootfs.is_image() {
+            image_files::add(spec, root, spec.user_namespace.and_then(|ids| ids.on_host(0)))?;
+            drivers::install_in_image(spec, root, users)?;
+            // Before volumes are mounted, so that no link in a volume is replaced.
             self.prepare_name_files(root, &shared)?;
         }
+
         let mounter =
             VolumeMounter { mounts, spec, users, identity: &identity, root, directory: &scratch.files };
-        let volume_devices = mounter.mount(host_mounts, || {
-            match &spec.isolation.network {
-                Network::Container(_) => network_files::bind_shared(mounts, &shared.files, root)?,
-                _ if network_files::are_needed(spec) => {
-                    network_files::bind(mounts, spec, root, &scratch.files)?;
-                }
-                _ => {}
-            }
-            show_sandbox(mounts, spec, root, users)
-        })?;
+        let mount_volumes = || {
+            mounter.mount(host_mounts, || {
+                bind_name_files(spec, root, &shared, &scratch.files)?;
+                show_sandbox(mounts, spec, root, users)
+            })
+        };
+        let mut volumes = if spec.volumes.is_empty() {
+            mount_volumes()?
+        } else {
+            volumes::with_empty_dev(&scratch.rootfs, mount_volumes)?
+        };
 
-        let mut nodes = hosts_devices(spec)?;
-        nodes.extend(volume_devices);
-        devices::make(root, &nodes, spec.user_namespace.map_or(0, |ids| ids.base))?;
-        // Only if tepui's init becomes PID 1, whose real `/proc/1/environ` is unreadable in the container.
-        if !spec.own_init && rustix::process::getpid().is_init() {
-            let owner = stdio::on_host(spec, &identity);
-            init_environment::show(mounts, root, &scratch.files, &environment(spec, &identity), owner);
+        binds.append(&mut volumes.binds);
+        for bind in binds {
+            bundle.bind(&bind).or_failure(Stage::Rootfs, BUNDLE_FAILED)?;
         }
+        Ok((bundle, identity, volumes))
+    }
 
-        let null = devices::find_null(root)?;
-        let (masked, read_only) = filesystem::protected(spec, &self.request.config.runtime_dir);
-        protect::protect(mounts, root, null.as_fd(), &masked, &read_only)?;
-        if spec.read_only_rootfs {
-            let result = mounts.make_read_only(root);
-            result.or_failure(Stage::Rootfs, "can't make the root filesystem read-only")?;
-        }
+    fn standard_binds(&self, parents_shm: Option<OwnedFd>) -> Result<Vec<DetachedMount>, Failure> {
+        let spec = &self.request.spec;
+        let limits = filesystems::limits(spec, self.cgroups);
+        let mut binds = limits.or_failure(Stage::Rootfs, "can't mount the container's /sys/fs/cgroup")?;
 
-        let files = stdio::open(spec, &identity, ends)?;
-        Ok((identity, Stdio::Files(files), rootfs))
+        let memory = filesystems::shared_memory(spec, parents_shm);
+        binds.extend(memory.or_failure(Stage::Rootfs, "can't mount the container's /dev/shm")?);
+        Ok(binds)
     }
 
     /// Makes an image ready for its files for name resolution.
@@ -203,6 +198,20 @@ impl Builder<'_> {
             _ => {}
         }
         Ok(())
+    }
+}
+
+/// Mounts the files for name resolution: a parent's, or new ones in `directory`.
+fn bind_name_files(
+    spec: &ContainerSpec,
+    root: BorrowedFd<'_>,
+    shared: &SharedMounts,
+    directory: &Path,
+) -> Result<(), Failure> {
+    match &spec.isolation.network {
+        Network::Container(_) => network_files::bind_shared(&Linux, &shared.files, root),
+        _ if network_files::are_needed(spec) => network_files::bind(&Linux, spec, root, directory),
+        _ => Ok(()),
     }
 }
 
@@ -234,19 +243,6 @@ fn make_namespaces(spec: &ContainerSpec, joined: CloneFlags) -> Result<Option<Us
     Ok(users)
 }
 
-/// Makes `root` the root and enters the user namespace. From here on no file of the host can be reached by a path.
-fn leave_host(root: OwnedFd, users: Option<UserNamespace>) -> Result<(), Failure> {
-    linux::change_root(root.as_fd())
-        .or_failure(Stage::Build, "failed to pivot into the container's root filesystem")?;
-    drop(root);
-    let Some(users) = users else { return Ok(()) };
-    users.enter().or_failure(Stage::Build, "failed to enter the container's user namespace")?;
-    // The copied mount namespace belongs to the container's user namespace: its users can add mounts, but not remove
-    // existing ones.
-    linux::create_namespaces(CloneFlags::CLONE_NEWNS)
-        .or_failure(Stage::Build, "failed to create a mount namespace in the container's user namespace")
-}
-
 /// Resolves the command's user and extra groups in the container's files, then in the host's, and refuses forbidden ones.
 fn identity(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<ExecUser, Failure> {
     // Without an image, the container's files are the host's.
@@ -266,24 +262,11 @@ fn identity(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<ExecUser, Fail
 /// Creates missing mount points of a root filesystem, and checks them.
 fn create_mount_points(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<(), Failure> {
     mount_points::check(root)?;
-    make_missing_dirs(spec, root, None);
+    image_files::add(spec, root, None)?;
     if spec.isolation.network != Network::None || !spec.names.is_empty() {
         host_files::prepare(root, host_files::FILES)?;
     }
     spec.sandbox.as_ref().map_or(Ok(()), |sandbox| sandbox::directory(root, &sandbox.target).map(drop))
-}
-
-/// Creates directories that commands need and images may lack, as Docker does: the working directory, data directories, and
-/// `/etc` for the files of name resolution. Obstacles are only logged here, and reported when the command starts.
-fn make_missing_dirs(spec: &ContainerSpec, root: BorrowedFd<'_>, owner: Option<u32>) {
-    let required = [Path::new("/etc"), spec.cwd.as_path()]
-        .into_iter()
-        .chain(spec.directories.iter().map(PathBuf::as_path));
-    for directory in required {
-        if let Err(obstacle) = directories::make(Top::root(root), directory, owner) {
-            tracing::warn!(?obstacle, directory = %directory.display(), "a directory of the image is missing");
-        }
-    }
 }
 
 /// Mounts the container's sandbox in its image. Without an image, hides the other sandboxes among the host's files.
@@ -304,15 +287,16 @@ fn show_sandbox(
     }
 }
 
-/// The container's devices, and the host's if it may see them, without those that a volume covers.
-fn hosts_devices(spec: &ContainerSpec) -> Result<Vec<DeviceNode>, Failure> {
-    let requested = &spec.device_edits.nodes;
-    let mut devices = if spec.exposes_host { devices::list(Path::new("/dev"))? } else { Vec::new() };
-    let covered = spec.volumes.iter().map(|volume| spec.volume_path(volume));
-    let covered: Vec<PathBuf> = covered.chain(requested.iter().map(|device| device.path.clone())).collect();
-    devices.retain(|device| !covered.iter().any(|path| lies_in(&device.path, path)));
-    devices.extend(requested.iter().map(DeviceNode::from));
-    Ok(devices)
+fn init_files(
+    spec: &ContainerSpec,
+    identity: &ExecUser,
+    directory: &Path,
+    output: Option<OwnedFd>,
+) -> InitFiles {
+    if !spec.shows_init() {
+        return InitFiles::default();
+    }
+    InitFiles::new(directory, &environment(spec, identity), stdio::on_host(spec, identity), output)
 }
 
 fn environment(spec: &ContainerSpec, identity: &ExecUser) -> Vec<Vec<u8>> {

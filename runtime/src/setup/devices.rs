@@ -1,32 +1,20 @@
-//! Creates the device nodes and links in a container's `/dev`.
-//!
-//! libcontainer creates the nodes. It creates links only together with its mounts, before a volume could take the place
-//! of one, so those are created here.
+//! Lists the device nodes that libcontainer creates in a container's `/dev`.
 use std::fs;
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use libcontainer::rootfs::Device as DeviceCreator;
 use libcontainer::rootfs::utils::default_devices;
 use oci_spec::runtime::{LinuxDevice, LinuxDeviceType};
-use rustix::fs::{
-    Access, AtFlags, FileType, Mode, ResolveFlags, accessat, fstat, major, minor, statat, symlinkat,
-};
-use rustix::io::Errno;
-use rustix::process::{chroot, fchdir};
+use rustix::fs::{FileType, Mode, major, minor};
 
-use super::directories::{self, Top};
-use crate::isolators::filesystem::{CONTAINER_ENTRIES, LINKS};
-use crate::kernel::{O_DIRECTORY, O_PATH, chown, open_dir, openat2};
+use crate::isolators::filesystem::CONTAINER_ENTRIES;
+use crate::isolators::lies_in;
 use crate::outcome::{Failure, OrFailure, Stage};
-use crate::spec::Device;
+use crate::spec::{ContainerSpec, Device};
 
 /// Major and minor number of `/dev/null`.
 const NULL: (u32, u32) = (1, 3);
-
-const INSIDE: ResolveFlags = ResolveFlags::IN_ROOT.union(ResolveFlags::NO_SYMLINKS);
 
 /// A device node to be created in a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +38,11 @@ impl DeviceNode {
         let is_device = metadata.file_type().is_block_device() || metadata.file_type().is_char_device();
         let owner = (metadata.uid(), metadata.gid());
         is_device.then(|| Self { path, mode: metadata.mode(), number: metadata.rdev(), owner })
+    }
+
+    fn is_null(&self) -> bool {
+        FileType::from_raw_mode(self.mode).is_char_device()
+            && (major(self.number), minor(self.number)) == NULL
     }
 
     /// The node in libcontainer's format. `root_user` is the host's id of the container's root.
@@ -79,7 +72,7 @@ pub(super) fn is_default(path: &Path) -> bool {
 }
 
 /// All device nodes in a directory of the host and below it; the directory is `/dev` except in tests.
-pub(super) fn list(dev: &Path) -> Result<Vec<DeviceNode>, Failure> {
+fn list(dev: &Path) -> Result<Vec<DeviceNode>, Failure> {
     let mut devices = Vec::new();
     let context = format_args!("can't list the devices in {}", dev.display());
     collect(dev, Path::new("/dev"), &mut devices).or_failure(Stage::Rootfs, context)?;
@@ -105,9 +98,25 @@ fn collect(directory: &Path, container_path: &Path, devices: &mut Vec<DeviceNode
     Ok(())
 }
 
-/// Creates these nodes, the missing default ones, and the links in the `/dev` below `root`, which has nothing but
-/// mounts yet. Nodes of root belong to `root_user`, the host's id of root in the container.
-pub(super) fn make(root: BorrowedFd<'_>, nodes: &[DeviceNode], root_user: u32) -> Result<(), Failure> {
+/// All nodes of a container: those that replace default ones, the requested ones, the host's if it may see them, and the
+/// default ones.
+pub(super) fn all(spec: &ContainerSpec, of_volumes: Vec<DeviceNode>) -> Result<Vec<LinuxDevice>, Failure> {
+    let mut nodes = of_volumes;
+    nodes.extend(spec.device_edits.nodes.iter().map(DeviceNode::from));
+    if nodes.iter().any(|node| node.path == Path::new("/dev/null") && !node.is_null()) {
+        let message = "no other device can replace /dev/null; mount the volume elsewhere";
+        return Err(Failure::refused(Stage::Rootfs, message));
+    }
+
+    if spec.exposes_host {
+        let volumes = spec.volumes.iter().map(|volume| spec.volume_path(volume));
+        let taken: Vec<PathBuf> = volumes.chain(nodes.iter().map(|node| node.path.clone())).collect();
+        let mut of_host = list(Path::new("/dev"))?;
+        of_host.retain(|node| !taken.iter().any(|path| lies_in(&node.path, path)));
+        nodes.extend(of_host);
+    }
+
+    let root_user = spec.user_namespace.map_or(0, |ids| ids.base);
     let mut devices: Vec<_> = nodes.iter().map(|node| node.to_oci(root_user)).collect();
     for mut device in default_devices() {
         if !nodes.iter().any(|node| node.path == *device.path()) {
@@ -115,87 +124,18 @@ pub(super) fn make(root: BorrowedFd<'_>, nodes: &[DeviceNode], root_user: u32) -
             devices.push(device);
         }
     }
-    let dev = openat2(root, "dev", O_DIRECTORY, Mode::empty(), INSIDE);
-    let dev = dev.map_err(|errno| not_created(Path::new("/dev"), &errno.into()))?;
-    for device in &devices {
-        make_node(dev.as_fd(), device).map_err(|error| not_created(device.path(), &error))?;
-    }
-    make_links(root, &dev, root_user)
-}
-
-/// Creates a node and its parent directories below `dev`.
-///
-/// libcontainer works with paths, which another container could redirect, so it is confined to the node's directory.
-/// For a path with a directory it would also mount a procfs of its own, which slows the start.
-fn make_node(dev: BorrowedFd<'_>, device: &LinuxDevice) -> io::Result<()> {
-    let inside = device.path().strip_prefix("/dev").map_err(io::Error::other)?;
-    let (Some(above), Some(name)) = (inside.parent(), inside.file_name()) else {
-        return Err(io::ErrorKind::InvalidInput.into());
-    };
-    let parent = directories::make(Top::directory(dev), above, None)
-        .map_err(|_| io::Error::other("a volume has a conflicting file at that path"))?;
-    // libcontainer would follow a link of that name.
-    if statat(&parent.directory, name, AtFlags::SYMLINK_NOFOLLOW).is_ok() {
-        return Err(Errno::EXIST.into());
-    }
-    let root = Path::new("/");
-    let mut device = device.clone();
-    device.set_path(root.join(name));
-    let original_root = open_dir(root)?;
-    chroot_to(&parent.directory)?;
-    let created = DeviceCreator::new().create_devices(root, [&device], false);
-    chroot_to(&original_root)?;
-    created.map_err(io::Error::other)
-}
-
-fn chroot_to(directory: &OwnedFd) -> io::Result<()> {
-    fchdir(directory)?;
-    Ok(chroot(".")?)
-}
-
-fn make_links(root: BorrowedFd<'_>, dev: &OwnedFd, root_user: u32) -> Result<(), Failure> {
-    for (name, target) in LINKS {
-        // Some kernels lack this file.
-        if name == "kcore" && accessat(root, "proc/kcore", Access::EXISTS, AtFlags::empty()).is_err() {
-            continue;
-        }
-        let made = match symlinkat(target, dev, name) {
-            // A volume is mounted there: images have links to `/dev/stdout` where they write their logs.
-            Err(Errno::EXIST) => Ok(()),
-            made => made.map_err(io::Error::from).and_then(|()| chown(dev, name, (root_user, root_user))),
-        };
-        made.map_err(|error| not_created(&Path::new("/dev").join(name), &error))?;
-    }
-    Ok(())
-}
-
-fn not_created(path: &Path, error: &io::Error) -> Failure {
-    Failure::host(Stage::Rootfs, format_args!("can't create the container's {}", path.display()), error)
-}
-
-/// Opens the container's `/dev/null`, and refuses any other device there.
-pub(super) fn find_null(root: BorrowedFd<'_>) -> Result<OwnedFd, Failure> {
-    let null = openat2(root, "dev/null", O_PATH, Mode::empty(), INSIDE);
-    let found = null.and_then(|null| fstat(&null).map(|stat| (null, stat)));
-    let (null, stat) = found.or_failure(Stage::Rootfs, "can't find the container's /dev/null")?;
-    let kind = FileType::from_raw_mode(stat.st_mode);
-    if (kind, major(stat.st_rdev), minor(stat.st_rdev)) == (FileType::CharacterDevice, NULL.0, NULL.1) {
-        return Ok(null);
-    }
-    let message = "no other device can replace /dev/null; mount the volume elsewhere";
-    Err(Failure::refused(Stage::Rootfs, message))
+    Ok(devices)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::fs::File;
     use std::os::unix::fs::symlink;
 
-    use nix::sched::{CloneFlags, unshare};
     use rustix::fs::makedev;
 
     use super::*;
     use crate::outcome::FailureKind;
+    use crate::spec::{ContainerId, IdRange};
 
     #[test]
     fn host_devices_are_listed_except_per_container_ones() {
@@ -215,43 +155,27 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "needs root"]
     fn devices_of_volumes_replace_default_ones() {
-        testkit::require_root();
-        // Other tests must keep their root directory.
-        unshare(CloneFlags::CLONE_FS).unwrap();
-        let dir = tempfile::tempdir().unwrap();
-        for name in ["dev", "proc"] {
-            fs::create_dir(dir.path().join(name)).unwrap();
-        }
-        fs::write(dir.path().join("proc/kcore"), "").unwrap();
-        // A file of a volume.
-        fs::write(dir.path().join("dev/stdout"), "").unwrap();
+        let mut spec = ContainerSpec::new(ContainerId::new("c").unwrap(), vec!["true".into()]);
+        spec.user_namespace = Some(IdRange { base: 9, length: 5 });
         let node = |path: &str, minor, owner| DeviceNode {
             path: path.into(),
             mode: FileType::CharacterDevice.as_raw_mode() | 0o660,
             number: makedev(1, minor),
             owner,
         };
-        let root = File::open(dir.path()).unwrap();
-        make(root.as_fd(), &[node("/dev/null", 5, (0, 0)), node("/dev/more/deep", 7, (1, 2))], 9).unwrap();
-        let found = |name: &str| {
-            let found = fs::symlink_metadata(dir.path().join("dev").join(name)).unwrap();
-            (found.mode() & 0o777, minor(found.rdev()), found.uid(), found.gid())
+
+        let devices = all(&spec, vec![node("/dev/random", 9, (0, 0)), node("/dev/full", 5, (1, 2))]).unwrap();
+        let found = |path: &str| {
+            let found = devices.iter().find(|device| device.path() == Path::new(path)).unwrap();
+            (found.file_mode().unwrap(), found.minor(), found.uid().unwrap(), found.gid().unwrap())
         };
-        assert_eq!(found("null"), (0o660, 5, 9, 9));
-        assert_eq!(found("zero"), (0o666, 5, 9, 9));
-        assert_eq!(found("fd").2, 9);
-        assert_eq!(found("more/deep"), (0o660, 7, 1, 2));
-        assert_eq!(fs::read_link(dir.path().join("dev/kcore")).unwrap(), Path::new("/proc/kcore"));
-        assert!(dir.path().join("dev/stdout").is_file());
-        let mut names: Vec<_> =
-            fs::read_dir(dir.path().join("dev")).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-        names.sort();
-        assert_eq!(names.len(), default_devices().len() + LINKS.len() + 1, "{names:?}");
-        let failure = find_null(root.as_fd()).unwrap_err();
+        assert_eq!(found("/dev/random"), (0o660, 9, 9, 9));
+        assert_eq!(found("/dev/zero"), (0o666, 5, 9, 9));
+        assert_eq!(found("/dev/full"), (0o660, 5, 1, 2));
+        assert_eq!(devices.len(), default_devices().len());
+
+        let failure = all(&spec, vec![node("/dev/null", 5, (0, 0))]).unwrap_err();
         assert_eq!(failure.kind, FailureKind::Refused, "{failure}");
-        let failure = make(root.as_fd(), &[node("/dev/stdin", 5, (0, 0))], 9).unwrap_err();
-        assert!(failure.message.contains("/dev/stdin: File exists"), "{failure}");
     }
 }

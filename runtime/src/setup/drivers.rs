@@ -5,78 +5,80 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 
-use rustix::fs::{AtFlags, FileType, symlinkat, unlinkat};
+use rustix::fs::{AtFlags, symlinkat, unlinkat};
 use rustix::io::Errno;
 
+use super::bundle::DetachedMount;
 use super::directories::{self, Top};
 use super::ldconfig;
-use super::userns::UserNamespace;
+use super::userns::{self, UserNamespace};
 use super::volumes::mount_point;
-use crate::kernel::{Mounts, NODEV, NOSUID, O_DIRECTORY, RDONLY, file_type, find};
+use crate::kernel::linux::Linux;
+use crate::kernel::{Mounts, NODEV, NOSUID, RDONLY, file_type};
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::spec::{ContainerSpec, DriverMount};
 
-pub(super) struct DriverInstaller<'a> {
-    pub mounts: &'a dyn Mounts,
-    pub spec: &'a ContainerSpec,
-    /// The container's own user namespace, if it has one.
-    pub users: Option<&'a UserNamespace>,
-    pub root: BorrowedFd<'a>,
+/// Installs the files outside of `/dev`. Nothing may be mounted in the image yet, see [`ldconfig`].
+pub(super) fn install_in_image(
+    spec: &ContainerSpec,
+    root: BorrowedFd<'_>,
+    users: Option<&UserNamespace>,
+) -> Result<(), Failure> {
+    let edits = &spec.device_edits;
+    userns::as_root(users, || {
+        for driver in edits.mounts.iter().filter(|driver| !driver.target.starts_with("/dev")) {
+            attach(Top::root(root), &driver.target, &open(driver)?)?;
+        }
+        for link in edits.links.iter().filter(|link| !link.path.starts_with("/dev")) {
+            replace_with_link(Top::root(root), &link.path, &link.target)?;
+        }
+        Ok(())
+    })?;
+
+    match &edits.library_dirs {
+        Some(directories) => ldconfig::run(spec, root, users, directories),
+        None => Ok(()),
+    }
 }
 
-impl DriverInstaller<'_> {
-    /// Installs the files outside of `/dev`. Nothing may be mounted in the image yet, see [`ldconfig`].
-    pub(super) fn install_in_image(&self) -> Result<(), Failure> {
-        let edits = &self.spec.device_edits;
-        if edits.is_empty() || !self.spec.rootfs.is_image() {
-            return Ok(());
-        }
-        self.install(Top::root(self.root), |path| Some(path).filter(|path| !path.starts_with("/dev")))?;
-        match &edits.library_dirs {
-            Some(directories) => ldconfig::run(self.spec, self.root, self.users, directories),
-            None => Ok(()),
-        }
-    }
+/// The mounts for [`install_in_dev`], while the host's files are visible.
+pub(super) fn open_for_dev(spec: &ContainerSpec) -> Result<Vec<DetachedMount>, Failure> {
+    spec.device_edits.mounts.iter().filter(|driver| driver.target.starts_with("/dev")).map(open).collect()
+}
 
-    /// Installs the files in `/dev`, once that is mounted.
-    pub(super) fn install_in_dev(&self) -> Result<(), Failure> {
-        if self.spec.device_edits.is_empty() {
-            return Ok(());
-        }
-        let dev = find(self.root, "dev", O_DIRECTORY)
-            .or_failure(Stage::Rootfs, "can't open the container's /dev")?;
-        self.install(Top::directory(dev.as_fd()), |path| path.strip_prefix("/dev").ok())
+/// Installs the files in `/dev`, once that is mounted.
+pub(super) fn install_in_dev(
+    spec: &ContainerSpec,
+    dev: BorrowedFd<'_>,
+    mounts: Vec<DetachedMount>,
+) -> Result<(), Failure> {
+    for driver in mounts {
+        attach(Top::directory(dev), driver.target.strip_prefix("/dev").unwrap_or(&driver.target), &driver)?;
     }
-
-    /// Installs the files for which `select_path` returns a path below `top`.
-    fn install(&self, top: Top<'_>, select_path: fn(&Path) -> Option<&Path>) -> Result<(), Failure> {
-        let edits = &self.spec.device_edits;
-        let install = || {
-            for mount in &edits.mounts {
-                select_path(&mount.target).map_or(Ok(()), |path| self.bind(top, path, mount))?;
-            }
-            for link in &edits.links {
-                select_path(&link.path).map_or(Ok(()), |path| replace_with_link(top, path, &link.target))?;
-            }
-            Ok(())
-        };
-        match self.users {
-            Some(users) => users.as_root(install),
-            None => install(),
+    for link in &spec.device_edits.links {
+        if let Ok(path) = link.path.strip_prefix("/dev") {
+            replace_with_link(Top::directory(dev), path, &link.target)?;
         }
     }
+    Ok(())
+}
 
-    fn bind(&self, top: Top<'_>, path: &Path, driver: &DriverMount) -> Result<(), Failure> {
-        let failed = |error: io::Error| {
-            let what = format_args!("can't mount the driver's {}", driver.source.display());
-            Failure::host(Stage::Rootfs, what, &error)
-        };
-        let mount = self.mounts.clone_tree(&driver.source).map_err(failed)?;
-        let forbidden = if driver.read_only { NODEV | NOSUID | RDONLY } else { NODEV | NOSUID };
-        self.mounts.restrict(mount.as_fd(), forbidden).map_err(failed)?;
-        let is_dir = file_type(&mount).map_err(|errno| failed(errno.into()))? == FileType::Directory;
-        self.mounts.attach(mount.as_fd(), mount_point(top, path, is_dir)?.as_fd()).map_err(failed)
-    }
+fn open(driver: &DriverMount) -> Result<DetachedMount, Failure> {
+    let failed = |error| not_mounted(&driver.source, &error);
+    let mount = Linux.clone_tree(&driver.source).map_err(failed)?;
+    let forbidden = if driver.read_only { NODEV | NOSUID | RDONLY } else { NODEV | NOSUID };
+    Linux.restrict(mount.as_fd(), forbidden).map_err(failed)?;
+    Ok(DetachedMount { target: driver.target.clone(), mount })
+}
+
+fn attach(top: Top<'_>, path: &Path, driver: &DetachedMount) -> Result<(), Failure> {
+    let failed = |error| not_mounted(&driver.target, &error);
+    let is_dir = file_type(&driver.mount).map_err(|errno| failed(errno.into()))?.is_dir();
+    Linux.attach(driver.mount.as_fd(), mount_point(top, path, is_dir)?.as_fd()).map_err(failed)
+}
+
+fn not_mounted(path: &Path, error: &io::Error) -> Failure {
+    Failure::host(Stage::Rootfs, format_args!("can't mount the driver's {}", path.display()), error)
 }
 
 /// Creates a symlink at `path` below `top`, in place of any file there.

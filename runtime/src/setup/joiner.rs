@@ -2,6 +2,9 @@
 //!
 //! All restrictions of the command apply before any of its processes is visible inside (CVE-2016-9962): a process never
 //! enters another pid namespace itself, only its children do. So the small init stays outside.
+//!
+//! libcontainer's `TenantContainerBuilder` isn't used: its commands lack the container's seccomp filter, user namespace
+//! and rlimits.
 use std::convert::Infallible;
 use std::fs::File;
 use std::io;
@@ -10,7 +13,6 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use nix::sched::{CloneFlags, setns};
 use tracing::subscriber::NoSubscriber;
 
-use super::privileges::NotifySocket;
 use super::process::{self, Action, ContainerProcess, Function, Role, Stdio};
 use super::{stdio, user, userns};
 use crate::cgroups::Cgroups;
@@ -34,19 +36,12 @@ pub(crate) struct RunningContainer {
     spec: ContainerSpec,
     /// The user that the container's own command runs as.
     identity: ExecUser,
-    notify_socket: NotifySocket,
 }
 
 impl RunningContainer {
     /// Drops the parts of the spec that joining doesn't need. The environment can be read from tepui's init later, so it is
     /// kept only for a command that is its own init, which may overwrite it.
-    pub(crate) fn new(
-        mut spec: ContainerSpec,
-        identity: ExecUser,
-        pid: i32,
-        pidfd: OwnedFd,
-        notify_socket: NotifySocket,
-    ) -> Self {
+    pub(crate) fn new(mut spec: ContainerSpec, identity: ExecUser, pid: i32, pidfd: OwnedFd) -> Self {
         spec.argv = Vec::new();
         if !spec.own_init {
             spec.env = Vec::new();
@@ -55,7 +50,7 @@ impl RunningContainer {
         if let Rootfs::Overlay { lower, .. } = &mut spec.rootfs {
             *lower = Vec::new();
         }
-        Self { pid, pidfd, spec, identity, notify_socket }
+        Self { pid, pidfd, spec, identity }
     }
 }
 
@@ -98,6 +93,7 @@ impl Joiner<'_> {
                 .or_failure(Stage::Build, "failed to change the owner of the command's pipes")?;
         }
 
+        rustix::process::setsid().or_failure(Stage::Build, "can't leave the keeper's session")?;
         join_namespaces(self.container).or_failure(Stage::Build, "can't join the container's namespaces")?;
         let process = ContainerProcess {
             identity,
@@ -109,7 +105,7 @@ impl Joiner<'_> {
             role: Role::Joined { may_start_in_root: request.cwd.is_none() && request.user.is_some() },
             limits,
         };
-        process.run(spec, &self.container.notify_socket)
+        process.run(spec)
     }
 
     /// Closes everything inherited from the keeper that isn't needed for joining.
@@ -145,7 +141,7 @@ impl Joiner<'_> {
 
         let changes_user = (identity.uid, identity.gid) != (container_user.uid, container_user.gid);
         let runs_as_root = container_user.uid == 0;
-        if changes_user && !runs_as_root {
+        if changes_user && !runs_as_root && !self.request.may_change_user {
             let message = format!(
                 "the container's own command runs as user {}, so exec can't run as {user_name:?}: choosing a \
                  user requires a container that runs as root",

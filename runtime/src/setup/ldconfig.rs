@@ -1,7 +1,8 @@
 //! Rebuilds the loader's cache of an image with the host's static `ldconfig`, which also creates the links for sonames.
 //!
-//! The program parses files of an untrusted image. So it runs in the container's root, cgroup and user namespace, with the
-//! seccomp filter and only CAP_DAC_OVERRIDE, and before `/proc`, `/sys`, `/dev` or any volume is mounted.
+//! The program parses files of an untrusted image. So it runs in the container's root, cgroup and user namespace, in a pid
+//! namespace of its own, with the seccomp filter and only CAP_DAC_OVERRIDE, and before
+//! `/proc`, `/sys`, `/dev` or any volume is mounted.
 use std::convert::Infallible;
 use std::ffi::CString;
 use std::fs::File;
@@ -26,6 +27,8 @@ const PROGRAMS: [&str; 2] = ["/sbin/ldconfig.real", "/sbin/ldconfig"];
 const OTHER_DIRS: [&str; 2] = ["/lib64", "/usr/lib64"];
 const CONFIG_FILE: &str = "/etc/ld.so.conf.d/00-tepui-drivers.conf";
 const TIMEOUT_SECONDS: u32 = 10;
+/// Added to a fatal signal to give an exit code.
+const SIGNALLED: i32 = 128;
 /// Maximum number of bytes that are read from the program's output.
 const MAX_OUTPUT: u64 = 256 << 10;
 
@@ -45,7 +48,7 @@ pub(super) fn run(
             words.map(|word| CString::new(word.as_os_str().as_bytes())).collect::<Result<Vec<_>, _>>()?;
 
         let (reader, writer) = io::pipe()?;
-        if let Fork::Child = linux::fork()? {
+        if linux::fork_as_init()?.is_none() {
             let redirected = (0..3).try_for_each(|target| linux::replace_stdio(writer.as_fd(), target));
             let Err(error) =
                 redirected.and_then(|()| execute(spec, root, users, &program, &args, directories));
@@ -57,14 +60,12 @@ pub(super) fn run(
         // Only the last line of the output is kept, as the reason of a failure.
         let lines = BufReader::new(reader.take(MAX_OUTPUT)).split(b'\n');
         let last_line = lines.map_while(Result::ok).last().unwrap_or_default();
-        let waited = rustix::io::retry_on_intr(|| wait(WaitOptions::empty()))?;
-        let (_, status) = waited.ok_or(io::ErrorKind::NotFound)?;
 
-        let why = match status.terminating_signal() {
-            None if status.exit_status() == Some(0) => return Ok(()),
-            None => String::from_utf8_lossy(&last_line).chars().take(200).collect(),
-            Some(libc::SIGALRM) => format!("it took more than {TIMEOUT_SECONDS} s"),
-            Some(signal) => format!("it was killed by signal {signal}"),
+        let why = match wait_for_child()? {
+            0 => return Ok(()),
+            ..=SIGNALLED => String::from_utf8_lossy(&last_line).chars().take(200).collect(),
+            code if code == SIGNALLED + libc::SIGALRM => format!("it took more than {TIMEOUT_SECONDS} s"),
+            code => format!("it was killed by signal {}", code - SIGNALLED),
         };
         Err(io::Error::other(why))
     };
@@ -73,6 +74,13 @@ pub(super) fn run(
         Stage::Rootfs,
         "the host's /sbin/ldconfig failed to add the driver's libraries to the image",
     )
+}
+
+/// Returns the exit code of the only child.
+fn wait_for_child() -> io::Result<i32> {
+    let waited = rustix::io::retry_on_intr(|| wait(WaitOptions::empty()))?;
+    let (_, status) = waited.ok_or(io::ErrorKind::NotFound)?;
+    Ok(status.terminating_signal().map_or(status.exit_status().unwrap_or(1), |signal| SIGNALLED + signal))
 }
 
 /// Keeps the directories in the cache when the container runs `ldconfig` itself, as package managers do.
@@ -90,6 +98,11 @@ fn execute(
     args: &[CString],
     directories: &[PathBuf],
 ) -> io::Result<Infallible> {
+    // The first process of a pid namespace would ignore the alarm.
+    if let Fork::Parent = linux::fork()? {
+        linux::exit_immediately(wait_for_child()?);
+    }
+
     fchdir(root)?;
     chroot(".")?;
     users.map_or(Ok(()), UserNamespace::enter)?;

@@ -14,13 +14,12 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 
 use nix::sched::{CloneFlags, setns};
-use rustix::fs::{AtFlags, StatxAttributes, StatxFlags, statx};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, chroot, fchdir, pidfd_open};
 
 use super::host_files;
 use crate::config::{ContainerDir, RuntimeConfig};
-use crate::kernel::{Mounts, NODEV_NOSUID_NOEXEC, O_DIRECTORY, find, open_dir};
+use crate::kernel::{Mounts, NODEV_NOSUID_NOEXEC, O_DIRECTORY, find, is_mount, open_dir};
 use crate::launch_request::{FirstProcess, LaunchRequest};
 use crate::liveness::{self, KeeperState};
 use crate::outcome::{Failure, OrFailure, Stage};
@@ -174,12 +173,6 @@ fn choose(spec: &mut ContainerSpec, parent: &ContainerId, isolated: CloneFlags) 
         }
     }
     kinds & isolated
-}
-
-/// Whether something is mounted on this file.
-fn is_mount(file: &OwnedFd) -> io::Result<bool> {
-    let stat = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::empty())?;
-    Ok(stat.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
 }
 
 #[cfg(test)]

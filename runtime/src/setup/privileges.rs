@@ -1,111 +1,44 @@
-//! Drops the privileges of every process that enters a container, by running libcontainer's init in that process.
+//! Drops the privileges of every process that enters a container, with libcontainer's functions.
 //!
-//! The init starts a session and applies the user, umask, capabilities and no-new-privileges of
-//! [`crate::plan::oci_spec`]. The usual entry point of libcontainer (`ContainerBuilder`) takes two more processes, and
-//! files for its state. The root filesystem is prepared before; [`super::filesystems`] says why.
-//!
-//! libcontainer's own executor refuses mode 0750 even for root and hands files without a header to `/bin/sh`, so
-//! [`Continuation`] replaces it.
-use std::cell::Cell;
-use std::collections::HashMap;
-use std::error::Error;
-use std::mem::ManuallyDrop;
-use std::path::{Path, PathBuf};
-use std::rc::Rc;
+//! The OCI spec can't ask for this: the first process has to enter its user namespace and load its filter before, and
+//! commands that join must end up with exactly the same privileges.
+use libcontainer::capabilities::{drop_privileges, reset_effective};
+use libcontainer::syscall::Syscall;
+use libcontainer::syscall::linux::LinuxSyscall;
 
-use libcgroups::common::CgroupConfig;
-use libcontainer::notify_socket::{NOTIFY_FILE, NotifyListener};
-use libcontainer::process::args::{ContainerArgs, ContainerType};
-use libcontainer::process::{channel, init::container_init_process};
-use libcontainer::syscall::syscall::SyscallType;
-use libcontainer::workload::{Executor, ExecutorError, ExecutorSetEnvsError, ExecutorValidationError};
-use oci_spec::runtime::Spec;
-
+use crate::isolators::capabilities;
+use crate::isolators::seccomp::Filter;
+use crate::kernel::linux;
 use crate::outcome::{Failure, OrFailure, Stage};
+use crate::plan::ExecUser;
+use crate::spec::{ContainerSpec, Isolation};
 
-/// The socket on which libcontainer's init would wait for `youki start`. The init requires one, although
-/// [`Continuation`] takes over before it is used. It needs a file, so a keeper creates it once: a health check must not
-/// depend on a writable disk.
-///
-/// Each forked process takes the listener out of its own copy of the cell. `NotifyListener::clone` would panic in a
-/// joiner, which has closed the keeper's descriptors.
-pub(crate) struct NotifySocket(Cell<Option<NotifyListener>>);
+const FAILED: &str = "failed to drop the command's privileges";
 
-impl NotifySocket {
-    /// Binds the socket in `dir` and removes its file again.
-    pub(crate) fn new(dir: &Path) -> Result<Self, Failure> {
-        let path = dir.join(NOTIFY_FILE);
-        let what = "failed to create libcontainer's socket";
-        let listener = NotifyListener::new(&path).or_failure(Stage::Prepare, what)?;
-        std::fs::remove_file(path).or_failure(Stage::Prepare, what)?;
-        Ok(Self(Cell::new(Some(listener))))
-    }
-}
+/// Loads the seccomp filter and becomes the command's user, who has all capabilities until [`drop_capabilities`].
+pub(super) fn become_user(spec: &ContainerSpec, identity: &ExecUser) -> Result<(), Failure> {
+    linux::set_groups(&identity.groups).or_failure(Stage::Build, "can't set the command's groups")?;
 
-/// Drops the calling process' privileges and calls `run`, which returns only on failure.
-pub(super) fn drop_and_run(oci: Spec, socket: &NotifySocket, run: impl Fn() -> Failure + 'static) -> Failure {
-    let failed =
-        |error: &dyn Error| Failure::host(Stage::Build, "failed to drop the command's privileges", error);
-    // The init's channels to a main process. There is none, and nothing is sent.
-    let ((mut sender, _), (_, mut receiver)) = match (channel::main_channel(), channel::init_channel()) {
-        (Ok(main), Ok(init)) => (main, init),
-        (Err(error), _) | (_, Err(error)) => return failed(&error),
+    // Without no-new-privileges, loading the filter takes a capability that the command may not have.
+    let loaded = match spec.isolation {
+        Isolation { seccomp: false, .. } => Ok(()),
+        Isolation { socketcall: true, .. } => Filter::with_socketcall(&spec.capabilities).load(),
+        Isolation { .. } => Filter::of(&spec.capabilities).load(),
     };
+    loaded.or_failure(Stage::Build, "can't load the seccomp filter")?;
+    if spec.isolation.no_new_privileges {
+        rustix::thread::set_no_new_privs(true).or_failure(Stage::Build, FAILED)?;
+    }
 
-    let continuation = Continuation { run: Rc::new(run), failure: Rc::default() };
-    // Never dropped: the listener's descriptor may be closed already, and the process exits after a failure.
-    let args = ManuallyDrop::new(ContainerArgs {
-        // For a process that joins a container, libcontainer leaves the root filesystem alone.
-        container_type: ContainerType::TenantContainer { exec_notify_fd: -1 },
-        syscall: SyscallType::default(),
-        spec: Rc::new(oci),
-        rootfs: PathBuf::new(),
-        console_socket: None,
-        notify_listener: socket.0.take().expect("a process drops its privileges once"),
-        preserve_fds: 0,
-        container: None,
-        user_ns_config: None,
-        cgroup_config: CgroupConfig {
-            cgroup_path: PathBuf::new(),
-            systemd_cgroup: false,
-            container_name: String::new(),
-        },
-        detached: true,
-        executor: Box::new(continuation.clone()),
-        no_pivot: false,
-        stdin: None,
-        stdout: None,
-        stderr: None,
-        as_sibling: false,
-        pid_file: None,
-    });
-
-    let Err(error) = container_init_process(&args, &mut sender, &mut receiver) else {
-        unreachable!("the process becomes the command, or fails")
-    };
-    continuation.failure.take().unwrap_or_else(|| failed(&error))
+    LinuxSyscall
+        .set_id(identity.uid.into(), identity.gid.into())
+        // Marks all descriptors above 2 as close-on-exec.
+        .and_then(|()| LinuxSyscall.close_range(0))
+        .and_then(|()| reset_effective(&LinuxSyscall))
+        .or_failure(Stage::Build, FAILED)
 }
 
-/// Takes over from libcontainer's init at its first callback. By then the init has dropped all privileges; what
-/// remains is its handshake with a main process.
-#[derive(Clone)]
-struct Continuation {
-    run: Rc<dyn Fn() -> Failure>,
-    failure: Rc<Cell<Option<Failure>>>,
-}
-
-impl Executor for Continuation {
-    /// The init's first callback, which runs the command. If that fails, stores the failure and stops the init with an error.
-    fn validate(&self, _: &Spec) -> Result<(), ExecutorValidationError> {
-        self.failure.set(Some((self.run)()));
-        Err(ExecutorValidationError::ArgValidationError(String::new()))
-    }
-
-    fn setup_envs(&self, _: HashMap<String, String>) -> Result<(), ExecutorSetEnvsError> {
-        unreachable!("`validate` never succeeds")
-    }
-
-    fn exec(&self, _: &Spec) -> Result<(), ExecutorError> {
-        unreachable!("`validate` never succeeds")
-    }
+pub(super) fn drop_capabilities(spec: &ContainerSpec) -> Result<(), Failure> {
+    let Some(sets) = capabilities::sets(spec)? else { return Ok(()) };
+    drop_privileges(&sets, &LinuxSyscall).or_failure(Stage::Build, FAILED)
 }

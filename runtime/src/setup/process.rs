@@ -1,17 +1,16 @@
 //! A process that is about to run a command in a container: the steps that the container's first process and commands
 //! that join have in common.
 //!
-//! After [`leave_keeper`], the [`super::builder`] creates the namespaces and the root filesystem, while the
-//! [`super::joiner`] enters those of a running container. Then both call [`ContainerProcess::run`], which
-//! 1. sets up standard input and output, the supplementary groups and the seccomp filter;
-//! 2. lets libcontainer apply the user, capabilities and no-new-privileges ([`privileges`]);
-//! 3. checks the working directory and the program, and opens the terminal;
+//! The [`super::first_process`] and the [`super::joiner`] both call [`ContainerProcess::run`] inside the container, which
+//! 1. sets up standard input and output;
+//! 2. applies the seccomp filter, user and capabilities ([`privileges`]), and enters the working directory;
+//! 3. checks the program, and opens the terminal;
 //! 4. sets the rlimits and executes the small init with the command.
 use std::convert::Infallible;
 use std::ffi::CString;
 use std::fs::File;
-use std::io::{self, Write};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
@@ -22,22 +21,17 @@ use nix::unistd::execve;
 use rustix::fs::{Access, access};
 use rustix::process::DumpableBehavior;
 
-use super::builder::StartResult;
-use super::privileges::{self, NotifySocket};
-use super::{program, terminal};
+use super::{handshake, privileges, program, terminal};
 use crate::cgroups::Cgroups;
-use crate::descriptors;
 use crate::init::{self, InitReport};
 use crate::isolators::rlimits::{self, ParsedRlimit};
-use crate::isolators::seccomp::Filter;
 use crate::kernel::linux;
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::plan::{self, ExecUser};
-use crate::protocol::encode;
-use crate::spec::{ContainerSpec, Isolation, WindowSize};
+use crate::spec::{ContainerSpec, WindowSize};
 
 pub(crate) const CGROUP_JOIN_FAILED: &str = "can't put a process into the container's cgroup";
-const STDIO_FAILED: &str = "can't set up the command's input and output";
+pub(super) const STDIO_FAILED: &str = "can't set up the command's input and output";
 
 /// A function of tepui that runs in a container instead of a program; it receives `argv` and returns the exit code. It
 /// needs no file of the image. It is in all namespaces of the container except the pid namespace, so it must not use
@@ -50,6 +44,13 @@ pub(crate) enum Stdio {
     Files([Option<OwnedFd>; 3]),
     /// A new terminal. Its controlling end is sent to the keeper with the reports.
     Terminal(WindowSize),
+}
+
+impl Stdio {
+    /// One file for all three descriptors.
+    pub(super) fn all(file: &OwnedFd) -> io::Result<Self> {
+        Ok(Self::Files([Some(file.try_clone()?), Some(file.try_clone()?), Some(file.try_clone()?)]))
+    }
 }
 
 /// The work of a process in a container.
@@ -71,7 +72,7 @@ pub(super) enum Action {
 
 /// The role of a process in its container.
 pub(super) enum Role {
-    /// Its first process, which sends a [`StartResult`] to the keeper and controls its terminal itself.
+    /// Its first process, with its connection for the [`handshake`].
     First { keeper: &'static UnixStream },
     /// A command that joins it. With `may_start_in_root` it starts in `/` if its user has no access to its directory.
     Joined { may_start_in_root: bool },
@@ -92,7 +93,7 @@ pub(super) struct ContainerProcess {
 }
 
 /// Makes a forked keeper a process of the container: protected from the processes there, killed with the keeper until
-/// its command runs, and in the container's cgroups. `keeper` is the keeper's pid, or 0 in another pid namespace.
+/// its command runs, and in the container's cgroups. `keeper` is the keeper's pid.
 pub(super) fn leave_keeper(keeper: i32, cgroups: &Cgroups, spec: &ContainerSpec) -> Result<(), Failure> {
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)
         .map_err(io::Error::from)
@@ -129,7 +130,13 @@ impl Action {
                 let program = CString::new(program.as_str()).unwrap_or_default();
                 broken(&init::exec(init.as_fd(), reports, &program, args, env))
             }
-            Self::Execute { init: None, program, args, env } => execute_bare(program, args, env),
+            Self::Execute { init: None, program, args, env } => {
+                // The program's path could lead through `/proc/self/fd` to a descriptor of libcontainer (CVE-2024-21626).
+                match linux::close_all_but(3, &[reports.as_raw_fd()]) {
+                    Ok(()) => execute_bare(program, args, env),
+                    Err(error) => broken(&error),
+                }
+            }
             Self::Wait { init, env } => broken(&init::wait(init.as_fd(), reports, env)),
             Self::Call(function, argv) => call(*function, argv, reports),
         }
@@ -138,34 +145,27 @@ impl Action {
 
 impl ContainerProcess {
     /// Drops the process' privileges and executes the command.
-    pub(super) fn run(mut self, spec: &ContainerSpec, socket: &NotifySocket) -> Result<Infallible, Failure> {
-        let oci = plan::oci_spec(spec, &self.identity)?;
-        self.begin_setup(spec)?;
-        Err(privileges::drop_and_run(oci, socket, move || match self.finish_setup() {
-            Ok(()) => self.execute(),
-            Err(failure) => failure,
-        }))
-    }
-
-    /// The steps that need privileges. Without no-new-privileges, loading the filter takes a capability that the
-    /// command may not have.
-    fn begin_setup(&mut self, spec: &ContainerSpec) -> Result<(), Failure> {
+    pub(super) fn run(mut self, spec: &ContainerSpec) -> Result<Infallible, Failure> {
         if let Stdio::Files(files) = &mut self.stdio {
             replace_stdio(&std::mem::take(files)).or_failure(Stage::Build, STDIO_FAILED)?;
         }
-        linux::set_groups(&self.identity.groups)
-            .or_failure(Stage::Build, "can't set the command's groups")?;
-        let loaded = match spec.isolation {
-            Isolation { seccomp: false, .. } => Ok(()),
-            Isolation { socketcall: true, .. } => Filter::with_socketcall(&spec.capabilities).load(),
-            Isolation { .. } => Filter::of(&spec.capabilities).load(),
-        };
-        loaded.or_failure(Stage::Build, "can't load the seccomp filter")
+
+        privileges::become_user(spec, &self.identity)?;
+        // runc enters the directory before it drops capabilities. Among the host's files that would open closed ones.
+        if spec.rootfs.is_image() {
+            self.enter_dir()?;
+            privileges::drop_capabilities(spec)?;
+        } else {
+            privileges::drop_capabilities(spec)?;
+            self.enter_dir()?;
+        }
+
+        self.finish_setup()?;
+        self.execute()
     }
 
     /// The last steps that can be refused with a reason. The process has the command's user and capabilities.
     fn finish_setup(&self) -> Result<(), Failure> {
-        self.enter_dir()?;
         match &self.action {
             Action::Execute { program, env, .. } => program::find(program, env).map(drop)?,
             Action::Wait { .. } => {}
@@ -191,12 +191,9 @@ impl ContainerProcess {
         linux::exit_immediately(1)
     }
 
-    /// In the first process, reports the start to the keeper: a container must not run unless its keeper knows of it. From
-    /// here on the container may outlive the keeper.
     fn announce(&self) -> io::Result<()> {
         let Role::First { keeper } = self.role else { return Ok(()) };
-        rustix::process::set_parent_process_death_signal(None)?;
-        send_result(keeper, &Ok(self.identity.clone()))
+        handshake::announce(keeper, &self.identity)
     }
 
     /// Changes to the working directory. access(2) checks without the capabilities that are dropped when the command
@@ -209,20 +206,10 @@ impl ContainerProcess {
         plan::check_cwd(cwd).and_then(|()| program::enter(cwd))
     }
 
-    /// Opens the command's terminal and sends its controlling end to the keeper.
     fn open_terminal(&self, size: WindowSize) -> io::Result<()> {
-        let (controller, command_end) = terminal::open(size)?;
-        descriptors::send(self.reports, b"terminal", &[controller.as_fd()])?;
-        if let Role::First { .. } = self.role {
-            return terminal::make_controlling(command_end.as_fd());
-        }
+        let command_end = terminal::open(size, self.reports)?;
         (0..3).try_for_each(|target| linux::replace_stdio(command_end.as_fd(), target))
     }
-}
-
-/// Sends the result of the start to the keeper.
-pub(super) fn send_result(mut keeper: &UnixStream, result: &StartResult) -> io::Result<()> {
-    keeper.write_all(&encode(result).map_err(io::Error::other)?)
 }
 
 /// Drops the capabilities that execve(2) drops for users other than root, because functions are called without

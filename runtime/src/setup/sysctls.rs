@@ -6,12 +6,13 @@ use std::io::{self, Write};
 use nix::unistd::{Uid, seteuid};
 
 use crate::outcome::{Failure, Stage};
+use crate::plan;
 use crate::spec::ContainerSpec;
 
 /// Writes the sysctls of a spec that [`crate::plan::check`] has accepted.
 pub(super) fn apply(spec: &ContainerSpec) -> Result<(), Failure> {
     for (name, value) in &spec.sysctls {
-        let path = format!("/proc/sys/{}", name.replace('.', "/"));
+        let path = format!("/proc/sys/{}", plan::sysctl_path(name));
         let write = || File::options().write(true).open(&path)?.write_all(format!("{value}\n").as_bytes());
         let written = match (write(), spec.user_namespace) {
             // Newer kernels reserve the sysctls of an IPC namespace for the root of its user namespace.

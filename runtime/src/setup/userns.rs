@@ -15,7 +15,7 @@ use crate::outcome::{Failure, FailureKind, OrFailure, Stage};
 use crate::plan::ExecUser;
 use crate::spec::IdRange;
 
-/// A user namespace. The builder enters it after mounting everything; until then it only defines how ids are mapped.
+/// A user namespace. The first process enters it after the last mount; until then it only defines how ids are mapped.
 pub(crate) struct UserNamespace {
     ids: IdRange,
     namespace: OwnedFd,
@@ -59,22 +59,6 @@ impl UserNamespace {
         map_ids(mounts, mount, self.data_map.as_ref().unwrap_or(&self.namespace), at)
     }
 
-    /// Runs `act` with the file system ids of the container's root: root of the host has no id on idmapped mounts, so
-    /// it can't create files there.
-    pub(crate) fn as_root<T>(&self, act: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
-        let switch = |id: u32| {
-            setfsgid(Gid::from_raw(id));
-            setfsuid(Uid::from_raw(id));
-            // Leaving the fsuid 0 clears the effective capabilities for files, so restore them.
-            caps::read(None, CapSet::Permitted)
-                .and_then(|permitted| caps::set(None, CapSet::Effective, &permitted))
-                .or_failure(Stage::Rootfs, "can't switch to the container's root")
-        };
-        switch(self.ids.base)?;
-        let result = act();
-        switch(0).and(result)
-    }
-
     /// Gives the top of an overlay's writable layer to the same owner inside the container. Files that the container
     /// writes there have the host's ids, so this layer is not mapped.
     pub(crate) fn own(&self, upper: &Path) -> Result<(), Failure> {
@@ -86,6 +70,26 @@ impl UserNamespace {
         let what = format_args!("can't chown {} to the container's root", upper.display());
         owned.or_failure(Stage::Rootfs, what)
     }
+}
+
+/// Runs `act` with the file system ids of the container's root: root of the host has no id on idmapped mounts, so
+/// it can't create files there.
+pub(crate) fn as_root<T>(
+    users: Option<&UserNamespace>,
+    act: impl FnOnce() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let Some(users) = users else { return act() };
+    let switch = |id: u32| {
+        setfsgid(Gid::from_raw(id));
+        setfsuid(Uid::from_raw(id));
+        // Leaving the fsuid 0 clears the effective capabilities for files, so restore them.
+        caps::read(None, CapSet::Permitted)
+            .and_then(|permitted| caps::set(None, CapSet::Effective, &permitted))
+            .or_failure(Stage::Rootfs, "can't switch to the container's root")
+    };
+    switch(users.ids.base)?;
+    let result = act();
+    switch(0).and(result)
 }
 
 fn map_ids(mounts: &dyn Mounts, mount: BorrowedFd<'_>, map: &OwnedFd, at: &Path) -> Result<(), Failure> {

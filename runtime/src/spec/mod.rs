@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -142,6 +142,13 @@ pub struct ContainerSpec {
     /// Additional mounts. Outer ones are mounted before those that are in them.
     #[serde(default)]
     pub volumes: Vec<Volume>,
+    /// Volumes may be at `/dev`, and at or below `/proc` and `/sys`. That gives the container control of the host, so it is
+    /// for the caller's policy to allow.
+    #[serde(default)]
+    pub may_cover_system: bool,
+    /// An image gets the empty file `/.dockerenv`, by which programs recognise a container.
+    #[serde(default)]
+    pub has_dockerenv: bool,
     /// Devices of the host, in addition to the default ones.
     #[serde(default, skip_serializing_if = "DeviceEdits::is_empty")]
     pub device_edits: DeviceEdits,
@@ -167,7 +174,7 @@ pub struct ContainerSpec {
     /// the container whose network it joins.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub host_network_dns: Vec<IpAddr>,
-    /// Sysctls of the container's own namespaces, by their dotted names.
+    /// Sysctls of the container's own namespaces, by their names with dots or slashes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub sysctls: BTreeMap<String, String>,
     /// `oom_score_adj` of its processes, 0 to 1000.
@@ -216,6 +223,9 @@ pub struct ContainerSpec {
     pub exposes_host: bool,
     /// Resource limits of the process itself; hard limits above the caller's own may be refused.
     pub rlimits: Vec<Rlimit>,
+    /// It has a `/dev/shm` of its own even in the IPC namespace of the host or of another container.
+    #[serde(default)]
+    pub has_own_shm: bool,
     /// Size of `/dev/shm` in bytes.
     pub shm_bytes: u64,
     /// Mount the root filesystem read-only.
@@ -284,6 +294,8 @@ impl ContainerSpec {
             owned_trees: Vec::new(),
             hidden: None,
             volumes: Vec::new(),
+            may_cover_system: false,
+            has_dockerenv: false,
             device_edits: DeviceEdits::default(),
             directories: Vec::new(),
             stdin: Stdin::Null,
@@ -309,6 +321,7 @@ impl ContainerSpec {
             effective: None,
             exposes_host: false,
             rlimits: Vec::new(),
+            has_own_shm: false,
             shm_bytes: 64 << 20,
             read_only_rootfs: false,
             own_init: false,
@@ -328,6 +341,17 @@ impl ContainerSpec {
             Some(ids) if self.remaps_root => ids.base,
             _ => 0,
         }
+    }
+
+    /// Whether its `/dev/shm` is that of the host or of another container.
+    pub(crate) fn shares_shm(&self) -> bool {
+        !self.has_own_shm && (!self.isolation.ipc || self.shares_ipc_with.is_some())
+    }
+
+    /// Whether its `/proc/1` is tepui's init.
+    pub(crate) fn shows_init(&self) -> bool {
+        let has_own_proc = self.volumes.iter().all(|volume| volume.target != Path::new("/proc"));
+        self.isolation.pid && !self.own_init && has_own_proc
     }
 
     /// The containers whose network or IPC this one uses.

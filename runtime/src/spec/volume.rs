@@ -45,6 +45,11 @@ pub struct MemoryDir {
     pub mode: u32,
     /// Whether programs in it can be executed.
     pub executable: bool,
+    /// Its owner, by the ids in the container.
+    #[serde(default)]
+    pub uid: u32,
+    #[serde(default)]
+    pub gid: u32,
 }
 
 /// The owner of a secret file, by the ids in the container.

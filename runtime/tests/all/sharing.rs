@@ -231,6 +231,25 @@ fn nested_containers_obey_parent_limits_and_stop_with_the_parent() {
     assert!(late.message.contains("pod"), "{late}");
 }
 
+#[test]
+#[ignore = "needs root"]
+fn a_nested_container_is_killed_for_the_memory_limit_that_it_shares() {
+    let world = world();
+    let mut pod = parent(&world, "pod");
+    pod.limits.memory_limit_bytes = Some(32 << 20);
+    let mut shared = world.start(&pod);
+
+    let mut greedy = child(&world, "greedy", &pod, "exec dd if=/dev/zero of=/dev/null bs=64M count=1");
+    greedy.shares_limits_with = Some(pod.id);
+    greedy.isolation.controllers.clear();
+    let record = world.start(&greedy).wait_exit().unwrap();
+    assert_eq!(record.shortage, Some(runtime::Shortage::Memory(32 << 20)), "{record:?}");
+
+    // On cgroup v2 the parent was killed with it.
+    let _ = shared.send(&runtime::protocol::Command::Kill { grace_ms: Some(0), why: None });
+    shared.wait_exit().unwrap();
+}
+
 /// Asks a container to end, and waits for that.
 fn finish_outer(mut keeper: KeeperHandle) -> runtime::ExitRecord {
     keeper.send(&runtime::protocol::Command::Kill { grace_ms: Some(60_000), why: None }).unwrap();

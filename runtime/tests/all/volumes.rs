@@ -15,11 +15,11 @@ use crate::namespaces::{IDS, mapping_world};
 use crate::networks::attached;
 use crate::world::{World, eventually, world};
 
-fn volume(target: impl Into<PathBuf>, source: VolumeSource, read_only: bool) -> Volume {
+pub fn volume(target: impl Into<PathBuf>, source: VolumeSource, read_only: bool) -> Volume {
     Volume { target: target.into(), source, read_only }
 }
 
-fn host(path: &Path) -> VolumeSource {
+pub fn host(path: &Path) -> VolumeSource {
     VolumeSource::Host(path.to_owned())
 }
 
@@ -40,7 +40,7 @@ fn names(directory: &Path) -> Vec<String> {
 }
 
 /// Runs a container to its end and returns its output.
-fn output(world: &World, spec: &ContainerSpec) -> String {
+pub fn output(world: &World, spec: &ContainerSpec) -> String {
     let (record, id) = (world.run(spec), spec.id.as_str());
     assert_eq!(record.status, Exit::Code(0), "{}{}", world.stdout(id), world.stderr(id));
     world.stdout(id)
@@ -144,7 +144,7 @@ fn tmpfs_volumes_and_secrets_never_reach_the_disk() {
                   grep -c ' /run/secrets/key .* ramfs ' /proc/self/mountinfo && sleep 1000";
     let mut spec = world.script("t", script);
     spec.user = Some("web".to_owned());
-    let memory = MemoryDir { max_bytes: Some(1 << 20), mode: 0o1777, executable: false };
+    let memory = MemoryDir { max_bytes: Some(1 << 20), mode: 0o1777, executable: false, uid: 0, gid: 0 };
     spec.volumes = vec![
         volume("/run/secrets/key", VolumeSource::Secret(Secret::new("hush-hush\n")), true),
         volume("/scratch", VolumeSource::Memory(memory), false),
@@ -218,7 +218,7 @@ fn volumes_keep_their_owners_in_a_user_namespace() {
     chown(directory.join("file"), Some(33), Some(34)).unwrap();
     fs::set_permissions(directory.join("file"), fs::Permissions::from_mode(0o600)).unwrap();
     let script = "cd /mnt/mesos/sandbox && stat -c %u /data/file conf/file /memory key && touch /data/made /memory/made";
-    let memory = MemoryDir { max_bytes: None, mode: 0o755, executable: true };
+    let memory = MemoryDir { max_bytes: None, mode: 0o755, executable: true, uid: 0, gid: 0 };
     for image in [true, false] {
         let mut spec = world.script(&format!("layers-{image}"), script);
         spec.user_namespace = Some(IDS);
@@ -326,4 +326,18 @@ fn a_volume_can_cover_a_log_that_links_to_stdout() {
     spec.volumes = vec![volume("/access.log", host(&file), false)];
     assert_eq!(output(&world, &spec), "printed\n");
     assert_eq!(fs::read_to_string(file).unwrap(), "file\nlogged\n");
+}
+
+#[test]
+#[ignore = "needs root, idmapped mounts"]
+fn a_tmpfs_has_its_owner_also_behind_a_link_to_shared_memory() {
+    let world = mapping_world();
+    for (id, users) in [("plain", None), ("users", Some(IDS))] {
+        let mut spec = world.script(id, "stat -c '%a %u %g' /dev/shm");
+        world.add_layer(&mut spec, |layer| symlink("/dev/shm", layer.join("shm")).unwrap());
+        let memory = MemoryDir { max_bytes: None, mode: 0o700, executable: false, uid: 1000, gid: 7 };
+        spec.volumes = vec![volume("/shm", VolumeSource::Memory(memory), false)];
+        spec.user_namespace = users;
+        assert_eq!(output(&world, &spec), "700 1000 7\n");
+    }
 }

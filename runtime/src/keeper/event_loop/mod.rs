@@ -4,14 +4,13 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Signal, WaitOptions, WaitStatus, pidfd_send_signal, wait};
 
 use super::checks::Checks;
-use super::clients::{Clients, Source, read_available};
+use super::clients::{Clients, Source};
 use super::exit_status::{exec_failed, exit_of, init_failed};
 use super::first_process::StartingContainer;
 use super::input::Input;
@@ -24,19 +23,20 @@ use crate::init::{self, InitReport};
 use crate::kernel::linux::{self, Child};
 use crate::lifecycle::{Effect, Event, Lifecycle, State};
 use crate::outcome::{
-    ContainerOutcome, Exit, ExitRecord, Failure, FailureKind, KillReason, OrFailure, Shortage, Stage, chain,
+    ContainerOutcome, Exit, ExitRecord, Failure, FailureKind, KillReason, Shortage, Stage, chain,
 };
-use crate::protocol::{Decoder, Report};
-use crate::setup::{NotifySocket, RunningContainer, StartResult};
+use crate::protocol::Report;
+use crate::setup::RunningContainer;
 use crate::spec::{ContainerSpec, Controller, Limits};
 
 mod commands;
 mod pause;
+mod start;
 
 /// Event sources of the loop.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wake {
-    Builder,
+    Start,
     FirstProcess,
     Report,
     Signals,
@@ -51,17 +51,15 @@ const SETUP_DELAY: Duration = Duration::from_millis(100);
 
 /// Supervises a container until its first process has exited.
 pub(crate) struct EventLoop<'a> {
-    /// The builder's connection, until it has executed the init.
-    builder: Option<UnixStream>,
-    builder_decoder: Decoder,
-    /// The container's first process.
+    start: Option<start::Start>,
+    /// The container's first process, or the builder until that has created it.
     first: Child,
     /// Socket with the reports of PID 1, while it is open.
     report: Option<OwnedFd>,
     outputs: OutputFiles,
     input: Input,
-    /// The parts of `container`, until the command is ready to run.
-    pending: Option<(ContainerSpec, NotifySocket)>,
+    /// The spec for `container`, until the command is ready to run.
+    pending: Option<ContainerSpec>,
     /// The data of the running container, from then on.
     container: Option<RunningContainer>,
     sessions: Sessions,
@@ -107,7 +105,7 @@ pub(crate) struct EventLoop<'a> {
 
 impl<'a> EventLoop<'a> {
     pub(crate) fn new(
-        builder: StartingContainer,
+        starting: StartingContainer,
         cgroups: &'a Cgroups,
         clients: &'a mut Clients,
         signals: &'a OwnedFd,
@@ -115,13 +113,12 @@ impl<'a> EventLoop<'a> {
         delayed_steps: Box<dyn FnOnce() + 'a>,
     ) -> Self {
         Self {
-            checks: Checks::new(&mut spec, builder.errors),
-            builder: Some(builder.stream),
-            builder_decoder: Decoder::default(),
-            first: builder.first,
-            report: Some(builder.report),
-            outputs: builder.outputs,
-            input: builder.input,
+            checks: Checks::new(&mut spec, starting.errors),
+            start: Some(start::Start::new(starting.stream, starting.builder.pid)),
+            first: starting.builder,
+            report: Some(starting.report),
+            outputs: starting.outputs,
+            input: starting.input,
             cgroups,
             clients,
             signals,
@@ -134,7 +131,7 @@ impl<'a> EventLoop<'a> {
             limits: spec.limits.clone(),
             controllers: spec.isolation.controllers.clone(),
             own_init: spec.own_init,
-            pending: Some((spec, builder.notify_socket)),
+            pending: Some(spec),
             container: None,
             sessions: Sessions::default(),
             pause: None,
@@ -163,23 +160,21 @@ impl<'a> EventLoop<'a> {
         loop {
             for wake in self.wait() {
                 match wake {
-                    Wake::Builder => {
-                        if let Err(failure) = self.read_builder() {
-                            return ContainerOutcome::Failed(failure);
-                        }
-                    }
                     Wake::FirstProcess => return self.on_exit(),
                     Wake::Report => self.read_reports(),
                     Wake::Signals => self.read_signals(),
                     Wake::Output(source_index) => self.outputs.pump(source_index),
                     Wake::Session(source_index) => self.sessions.handle_events(source_index),
-                    // All checks are handled below.
-                    Wake::Check => {}
+                    // These are handled below.
+                    Wake::Start | Wake::Check => {}
                     Wake::Caller(Source::Listener) => self.clients.accept(),
                     Wake::Caller(Source::Client(index)) => self.handle_commands(index),
                 }
             }
 
+            if let Err(failure) = self.advance_start() {
+                return ContainerOutcome::Failed(self.not_started(failure));
+            }
             self.sessions.clean_up();
             self.step(Event::Tick);
             if self.pause.is_some_and(|pause| self.begin.elapsed() >= pause.until) {
@@ -205,9 +200,9 @@ impl<'a> EventLoop<'a> {
             fds.push(PollFd::from_borrowed_fd(fd, interest));
         };
 
-        if let Some(builder) = &self.builder {
-            // Until the builder has executed the init, only its own messages matter.
-            watch(Wake::Builder, builder.as_fd(), PollFlags::IN);
+        if let Some(start) = &self.start {
+            // Until the first process has executed the init, only the handshake matters.
+            watch(Wake::Start, start.stream.as_fd(), PollFlags::IN);
         } else {
             if let Some(report) = &self.report {
                 watch(Wake::Report, report.as_fd(), PollFlags::IN);
@@ -258,31 +253,6 @@ impl<'a> EventLoop<'a> {
         Some(Timespec::try_from(left).unwrap_or(Timespec { tv_sec: i64::from(i32::MAX), tv_nsec: 0 }))
     }
 
-    /// Reads the builder's result. Fails if the builder reports an error, or closes its connection without a result.
-    fn read_builder(&mut self) -> Result<(), Failure> {
-        let Some(builder) = &self.builder else { return Ok(()) };
-        let is_open = read_available(builder, &mut self.builder_decoder);
-        let result = self.builder_decoder.next::<StartResult>();
-        if let Some(result) = result.or_failure(Stage::Build, "the builder sent an invalid message")? {
-            let identity = result.map_err(|failure| self.not_started(failure))?;
-            self.mounts = File::open(format!("/proc/{}/ns/mnt", self.first.pid)).ok();
-            let pidfd = self.first.pidfd.try_clone();
-            let pidfd = pidfd.or_failure(Stage::Build, "can't watch the container's first process")?;
-            self.container = self.pending.take().map(|(spec, notify_socket)| {
-                RunningContainer::new(spec, identity, self.first.pid, pidfd, notify_socket)
-            });
-        }
-        if !is_open {
-            self.builder = None;
-            if self.container.is_none() {
-                return Err(
-                    self.not_started(self.unreported_exit("the process that builds the container exited"))
-                );
-            }
-        }
-        Ok(())
-    }
-
     /// The failure for a process that exited during the start without a report.
     fn unreported_exit(&self, event: &str) -> Failure {
         let why = match self.shortage(self.cgroups.oom_kills().unwrap_or(0)) {
@@ -304,6 +274,9 @@ impl<'a> EventLoop<'a> {
             if let Some(limit) = self.limits.memory_limit_bytes
                 && self.cgroups.reached_memory_limit().unwrap_or(true)
             {
+                return Some(Shortage::Memory(limit));
+            }
+            if let Ok(Some(limit)) = self.cgroups.reached_shared_memory_limit() {
                 return Some(Shortage::Memory(limit));
             }
             return Some(Shortage::HostMemory);
@@ -488,10 +461,13 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    /// Reaps every child that has exited: PID 1, commands that joined and, without a pid namespace, the command's
-    /// orphans.
+    /// Reaps every child that has exited: those of the start, PID 1, commands that joined and, without a pid namespace,
+    /// the command's orphans.
     fn reap(&mut self) {
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
+            if let Some(start) = &mut self.start {
+                start.on_reaped(pid.as_raw_pid(), status);
+            }
             if pid.as_raw_pid() == self.first.pid {
                 self.exit = Some(status);
             }

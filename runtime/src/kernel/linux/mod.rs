@@ -105,17 +105,24 @@ pub(crate) struct Child {
 }
 
 /// Forks the process; the child is created in a cgroup of the v2 tree, which avoids the delay of moving a running
-/// process, and with `new_pid_namespace` as the first process of a new pid namespace. The process must have one thread.
-/// Returns `None` in the child.
-pub(crate) fn fork_into(cgroup: BorrowedFd<'_>, new_pid_namespace: bool) -> io::Result<Option<Child>> {
+/// process. The process must have one thread. Returns `None` in the child.
+pub(crate) fn fork_into(cgroup: BorrowedFd<'_>) -> io::Result<Option<Child>> {
+    clone(CLONE_INTO_CGROUP, cgroup.as_raw_fd())
+}
+
+/// Like [`fork_into`], but the child is the first process of a new pid namespace.
+pub(crate) fn fork_as_init() -> io::Result<Option<Child>> {
+    clone(libc::CLONE_NEWPID.unsigned_abs().into(), 0)
+}
+
+fn clone(flags: u64, cgroup: RawFd) -> io::Result<Option<Child>> {
     let mut pidfd: RawFd = -1;
-    let namespace = if new_pid_namespace { libc::CLONE_NEWPID } else { 0 };
     // SAFETY: all zeroes are the defaults of clone_args.
     let mut args: libc::clone_args = unsafe { std::mem::zeroed() };
-    args.flags = CLONE_INTO_CGROUP | u64::from((libc::CLONE_PIDFD | namespace).unsigned_abs());
+    args.flags = flags | u64::from(libc::CLONE_PIDFD.unsigned_abs());
     args.pidfd = &raw mut pidfd as u64;
     args.exit_signal = u64::from(libc::SIGCHLD.unsigned_abs());
-    args.cgroup = u64::from(cgroup.as_raw_fd().unsigned_abs());
+    args.cgroup = u64::from(cgroup.unsigned_abs());
     // SAFETY: without a new stack and without shared memory this is a fork; the caller has one thread, so
     // the child may use all of it. `args` and `pidfd` outlive the call.
     let pid =
@@ -135,7 +142,7 @@ pub(crate) fn send_signal(pidfd: BorrowedFd<'_>, signal: libc::c_int) -> io::Res
     check(unsafe { libc::syscall(libc::SYS_pidfd_send_signal, pidfd.as_raw_fd(), signal, info, 0) }).map(drop)
 }
 
-/// Makes the kernel kill this process when its parent exits. `parent` is 0 if the parent is in another pid namespace.
+/// Makes the kernel kill this process when its parent exits.
 pub(crate) fn die_with_parent(parent: libc::pid_t) -> io::Result<()> {
     // SAFETY: prctl with plain numbers.
     check(unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) })?;

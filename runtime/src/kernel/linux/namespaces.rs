@@ -1,5 +1,4 @@
-//! Creates namespaces through libcontainer. The pid namespace comes from `clone3`, and the user namespace from
-//! [`super::users`].
+//! Creates namespaces through libcontainer. The user namespace comes from [`super::users`].
 use std::io;
 use std::os::fd::AsRawFd;
 

@@ -1,9 +1,9 @@
 //! Mounts a container's volumes, like the sandbox through descriptors, on directories that [`directories`] finds or creates.
 //!
-//! Mounts of host paths are copied before the container's own filesystems are mounted ([`open`]).
-//! [`VolumeMounter::mount`] returns the devices that replace default ones, to be created instead of those.
+//! libcontainer would fail on dangling links such as `/etc/localtime`, follow links into `/proc`, and create paths on the
+//! host for a container without an image. Only volumes in the filesystems that it mounts are left to [`system`].
 use std::ffi::OsStr;
-use std::fs::{self, File, Permissions};
+use std::fs::{self, Permissions};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, openat, readlinkat};
 use rustix::io::Errno;
 
-use super::devices::{self, DeviceNode};
+use super::bundle::DetachedMount;
 use super::directories::{self, Top};
 use super::rootfs::{CGROUPS, RootfsMounter};
-use super::userns::UserNamespace;
+use super::userns::{self, UserNamespace};
 use super::{network_files, ownership, stdio};
-use crate::isolators::filesystem::{LINKS, is_in_dev};
+use crate::isolators::filesystem::{covers_system, is_link, is_system};
 use crate::isolators::lies_in;
 use crate::kernel::{
     Mounts, NODEV, NODEV_NOSUID_NOEXEC, NOSUID, O_DIRECTORY, O_PATH, RDONLY, chown, file_type, find,
@@ -27,6 +27,10 @@ use crate::kernel::{
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::plan::ExecUser;
 use crate::spec::{Capability, ContainerSpec, MemoryDir, Rootfs, Volume, VolumeSource};
+
+mod system;
+
+pub(super) use system::{SystemVolumes, attach_in_dev, with_empty_dev};
 
 /// Name of a volume in messages.
 const VOLUME: &str = "the volume";
@@ -51,19 +55,29 @@ fn failed(target: &Path, error: &io::Error) -> Failure {
 /// Copies the mounts of host paths: one entry per volume, `None` for other kinds. Must be called in the builder's own
 /// mount namespace.
 pub(super) fn open(mounts: &dyn Mounts, spec: &ContainerSpec) -> Result<Vec<Option<OwnedFd>>, Failure> {
+    // A volume that is meant to show the host's cgroups is copied before they become read-only.
+    let mut copies = Vec::new();
+    for volume in &spec.volumes {
+        copies.push(if covers_system(&volume.target) { copy(mounts, volume)? } else { None });
+    }
+
     if spec.volumes.iter().any(|volume| matches!(volume.source, VolumeSource::Host(_))) {
         let what = format_args!("can't make {CGROUPS} read-only for volumes");
         protect_cgroups(mounts).or_failure(Stage::Rootfs, what)?;
     }
-    let copy = |volume: &Volume| {
-        let VolumeSource::Host(path) = &volume.source else { return Ok(None) };
-        // The caller has checked this path, but not the target of any link, so links are refused.
-        let found = openat2(CWD, path, O_PATH, Mode::empty(), ResolveFlags::NO_SYMLINKS);
-        let copied = found.map_err(io::Error::from).and_then(|found| mounts.clone_found(found.as_fd()));
-        let what = format_args!("can't mount {} of the host as a volume", path.display());
-        copied.map(Some).or_failure(Stage::Rootfs, what)
-    };
-    spec.volumes.iter().map(copy).collect()
+    for (volume, mount) in spec.volumes.iter().zip(&mut copies).filter(|(_, mount)| mount.is_none()) {
+        *mount = copy(mounts, volume)?;
+    }
+    Ok(copies)
+}
+
+fn copy(mounts: &dyn Mounts, volume: &Volume) -> Result<Option<OwnedFd>, Failure> {
+    let VolumeSource::Host(path) = &volume.source else { return Ok(None) };
+    // The caller has checked this path, but not the target of any link, so links are refused.
+    let found = openat2(CWD, path, O_PATH, Mode::empty(), ResolveFlags::NO_SYMLINKS);
+    let copied = found.map_err(io::Error::from).and_then(|found| mounts.clone_found(found.as_fd()));
+    let what = format_args!("can't mount {} of the host as a volume", path.display());
+    copied.map(Some).or_failure(Stage::Rootfs, what)
 }
 
 /// Write access to the host's cgroups allows running a program on the host (CVE-2022-0492), so volumes show them
@@ -89,15 +103,17 @@ pub(super) struct VolumeMounter<'a> {
 
 impl VolumeMounter<'_> {
     /// Mounts all volumes, outer ones first. `mount_own` mounts the sandbox and the network's files in their turn.
-    /// `copies` are from [`open`]. Returns the volumes that replace default devices, which are created as nodes instead.
+    /// `copies` are from [`open`]. Returns the volumes that have to wait for the standard filesystems.
     pub(super) fn mount(
         &self,
         copies: Vec<Option<OwnedFd>>,
         mount_own: impl FnOnce() -> Result<(), Failure>,
-    ) -> Result<Vec<DeviceNode>, Failure> {
+    ) -> Result<SystemVolumes, Failure> {
         let mut volumes = Vec::new();
         for (number, (volume, copy)) in self.spec.volumes.iter().zip(copies).enumerate() {
-            volumes.push(self.prepare(number, volume, copy)?);
+            if !system::is_redundant(volume) {
+                volumes.push(self.prepare(number, volume, copy)?);
+            }
         }
         if let Some(sandbox) = &self.spec.sandbox {
             // Remap the sandbox only after `prepare`, which creates the missing sources of volumes there.
@@ -107,8 +123,6 @@ impl VolumeMounter<'_> {
         }
 
         volumes.sort_by_key(|volume| volume.target.components().count());
-        let is_device = |volume: &ReadyVolume| devices::is_default(&volume.target);
-        let (devices, volumes): (Vec<_>, Vec<_>) = volumes.into_iter().partition(is_device);
         let is_image = self.spec.rootfs.is_image();
         let has_network_files = |volume: &ReadyVolume| {
             is_image && volume.target == Path::new("/etc") && network_files::are_needed(self.spec)
@@ -118,9 +132,11 @@ impl VolumeMounter<'_> {
         };
         // Volumes that contain the sandbox or the network's files must be mounted before those.
         let is_enclosing = |volume: &ReadyVolume| has_network_files(volume) || sandbox_in(volume).is_some();
-        let (enclosing, others): (Vec<_>, Vec<_>) = volumes.into_iter().partition(is_enclosing);
+        let (enclosing, mut others): (Vec<_>, Vec<_>) = volumes.into_iter().partition(is_enclosing);
 
-        enclosing.iter().try_for_each(|volume| self.attach(volume))?;
+        for volume in &enclosing {
+            self.attach(volume, &self.open_target(volume)?)?;
+        }
         if is_image {
             for volume in &enclosing {
                 self.as_root(|| {
@@ -135,7 +151,15 @@ impl VolumeMounter<'_> {
         }
 
         mount_own()?;
-        others.iter().try_for_each(|volume| self.attach(volume))?;
+        for volume in others.iter_mut().filter(|volume| !is_system(&volume.target)) {
+            let mount_point = self.open_target(volume)?;
+            match system::path_in_dev(self.root, &mount_point)
+                .map_err(|error| failed(&volume.target, &error))?
+            {
+                Some(path) => volume.target = path,
+                None => self.attach(volume, &mount_point)?,
+            }
+        }
         if is_image && enclosing.iter().chain(&others).any(|volume| lies_in(&self.spec.cwd, &volume.target)) {
             // Docker creates the working directory in a volume too. An obstacle is reported when the command starts.
             self.as_root(|| Ok(directories::make(Top::root(self.root), &self.spec.cwd, None).is_ok()))?;
@@ -146,15 +170,16 @@ impl VolumeMounter<'_> {
                 .make_read_only(volume.mount.as_fd())
                 .map_err(|error| failed(&volume.target, &error))?;
         }
-        devices.into_iter().map(as_device).collect()
+
+        others.retain(|volume| is_system(&volume.target));
+        SystemVolumes::sort(
+            others.into_iter().map(|ReadyVolume { target, mount, .. }| DetachedMount { target, mount }),
+        )
     }
 
     /// Runs `act` as the container's root, who can create files on its mounts.
     fn as_root<T>(&self, act: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
-        match self.users {
-            Some(users) => users.as_root(act),
-            None => act(),
-        }
+        userns::as_root(self.users, act)
     }
 
     /// Creates the detached mount of a volume, with its owners and restrictions. `copy` is the mount of a host path.
@@ -200,9 +225,14 @@ impl VolumeMounter<'_> {
             }
 
             if !self.spec.exposes_host {
-                self.mounts.restrict(mount.as_fd(), NODEV | NOSUID).map_err(failed)?;
+                // The device filter decides which nodes of the host's `/dev` can be opened.
+                let forbidden = if target == Path::new("/dev") { NOSUID } else { NODEV | NOSUID };
+                self.mounts.restrict(mount.as_fd(), forbidden).map_err(failed)?;
             }
-            if let Some(users) = self.users {
+            // The kernel's own filesystems can't be idmapped.
+            if let Some(users) = self.users
+                && !covers_system(&target)
+            {
                 users.map_data(self.mounts, mount.as_fd(), path)?;
             }
         }
@@ -265,12 +295,18 @@ impl VolumeMounter<'_> {
         self.mounts.clone_found(found.as_fd()).map_err(failed)
     }
 
-    /// A detached tmpfs that belongs to the container's root.
+    /// A detached tmpfs.
     fn memory(&self, directory: MemoryDir) -> io::Result<OwnedFd> {
-        let root = self.spec.user_namespace.map_or(0, |ids| ids.base).to_string();
+        let on_host = |id: u32| {
+            let mapped = self.spec.user_namespace.map_or(Some(id), |ids| ids.on_host(id));
+            let unmapped = || io::Error::other(format!("its owner {id} is outside the user namespace"));
+            mapped.map(|id| id.to_string()).ok_or_else(unmapped)
+        };
+        let (uid, gid) = (on_host(directory.uid)?, on_host(directory.gid)?);
+
         let mode = format!("{:04o}", directory.mode);
         let size = directory.max_bytes.map(|bytes| bytes.to_string());
-        let mut options = vec![("mode", mode.as_str()), ("uid", root.as_str()), ("gid", root.as_str())];
+        let mut options = vec![("mode", mode.as_str()), ("uid", uid.as_str()), ("gid", gid.as_str())];
         options.extend(size.as_deref().map(|size| ("size", size)));
         let forbidden = if directory.executable { NODEV | NOSUID } else { NODEV_NOSUID_NOEXEC };
         self.mounts.filesystem("tmpfs", &options, forbidden)
@@ -308,8 +344,7 @@ impl VolumeMounter<'_> {
         self.mounts.clone_mount(&file)
     }
 
-    fn attach(&self, volume: &ReadyVolume) -> Result<(), Failure> {
-        let mount_point = self.as_root(|| self.open_target(volume))?;
+    fn attach(&self, volume: &ReadyVolume, mount_point: &OwnedFd) -> Result<(), Failure> {
         self.mounts
             .attach(volume.mount.as_fd(), mount_point.as_fd())
             .map_err(|error| failed(&volume.target, &error))
@@ -318,14 +353,14 @@ impl VolumeMounter<'_> {
     /// Opens the mount point of a volume, and creates it if it is missing.
     fn open_target(&self, volume: &ReadyVolume) -> Result<OwnedFd, Failure> {
         let target = &volume.target;
-        // The container's own /dev is discarded with it. Fetched files may contain links that lead out of the sandbox:
-        // without an image, to the host's own files.
-        let mut tops = [Some(Path::new("/dev")), self.spec.sandbox_path()].into_iter().flatten();
-        if let Some((top, inside)) = tops.find_map(|top| Some((top, target.strip_prefix(top).ok()?))) {
-            let top = find(self.root, top, O_DIRECTORY).map_err(|errno| failed(target, &errno.into()))?;
-            mount_point(Top::directory(top.as_fd()), inside, volume.is_dir)
+        // Fetched files may contain links that lead out of the sandbox: without an image, to the host's own files.
+        if let Some(sandbox) = self.spec.sandbox_path()
+            && let Ok(inside) = target.strip_prefix(sandbox)
+        {
+            let top = find(self.root, sandbox, O_DIRECTORY).map_err(|errno| failed(target, &errno.into()))?;
+            self.as_root(|| mount_point(Top::directory(top.as_fd()), inside, volume.is_dir))
         } else if self.spec.rootfs.is_image() {
-            mount_point(Top::root(self.root), target, volume.is_dir)
+            self.as_root(|| mount_point(Top::root(self.root), target, volume.is_dir))
         } else {
             match find(self.root, target, O_PATH) {
                 // Mesos: nothing may be created in the host's own filesystem.
@@ -372,7 +407,7 @@ pub(super) fn mount_point(top: Top<'_>, target: &Path, is_dir: bool) -> Result<O
         if file_type(&found).map_err(failed)? != FileType::Symlink {
             let path = parent.path.join(name);
             // Images replace log files by links to `/dev/stdout`, and a volume may be mounted over such a log.
-            if !is_in_dev(&Path::new("/").join(&path), LINKS.map(|(name, _)| name)) {
+            if !is_link(&Path::new("/").join(&path)) {
                 top.check(&path).map_err(refused)?;
             }
             return Ok(found);
@@ -385,21 +420,9 @@ pub(super) fn mount_point(top: Top<'_>, target: &Path, is_dir: bool) -> Result<O
     Err(failed(Errno::LOOP))
 }
 
-/// The device node for a volume that shows a device of the host.
-fn as_device(volume: ReadyVolume) -> Result<DeviceNode, Failure> {
-    let ReadyVolume { target, mount, .. } = volume;
-    let found = File::from(mount).metadata().map_err(|error| failed(&target, &error))?;
-    DeviceNode::found(&found, target.clone()).ok_or_else(|| {
-        let message = format!(
-            "{VOLUME} can't be mounted at {}: every container has a device there, so only another device can replace it",
-            target.display()
-        );
-        Failure::refused(Stage::Rootfs, message)
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs::File;
     use std::os::unix::fs::symlink;
 
     use expect_test::expect;
@@ -418,7 +441,7 @@ mod tests {
         let mut spec = ContainerSpec::new(ContainerId::new("c").unwrap(), vec!["true".into()]);
         spec.rootfs = Rootfs::Directory(path("root"));
         spec.sandbox = Some(SandboxMount { source: path("sandbox"), target: "/sandbox".into() });
-        let directory = MemoryDir { max_bytes: Some(4096), mode: 0o1777, executable: true };
+        let directory = MemoryDir { max_bytes: Some(4096), mode: 0o1777, executable: true, uid: 0, gid: 0 };
         let secret = VolumeSource::Secret(Secret::new("hush"));
         spec.volumes = vec![
             Volume { target: "conf/key".into(), source: secret, read_only: true },
@@ -438,8 +461,8 @@ mod tests {
             kernel.steps.borrow_mut().push("sandbox".to_owned());
             Ok(())
         };
-        let devices = mounter.mount(open(&kernel, &spec).unwrap(), show_sandbox).unwrap();
-        assert!(devices.is_empty());
+        let system = mounter.mount(open(&kernel, &spec).unwrap(), show_sandbox).unwrap();
+        assert!(system.devices.is_empty());
         expect![[r#"
             ramfs mode=0700 nosuid nodev noexec
             attach
@@ -478,7 +501,13 @@ mod tests {
         symlink(top.join("host"), top.join("sandbox/out")).unwrap();
         let mut spec = ContainerSpec::new(ContainerId::new("c").unwrap(), vec!["true".into()]);
         spec.sandbox = Some(SandboxMount { source: top.join("sandbox"), target: "/sandbox".into() });
-        let memory = VolumeSource::Memory(MemoryDir { max_bytes: None, mode: 0o755, executable: false });
+        let memory = VolumeSource::Memory(MemoryDir {
+            max_bytes: None,
+            mode: 0o755,
+            executable: false,
+            uid: 0,
+            gid: 0,
+        });
         let volume =
             |target: &str| Volume { target: target.into(), source: memory.clone(), read_only: false };
         spec.volumes = ["out/new", "out/directory/new", "dev/own/new"].map(volume).into();
