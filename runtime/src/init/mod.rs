@@ -7,7 +7,7 @@
 //!
 //! In order, the init makes itself non-dumpable, becomes a subreaper when it isn't PID 1, blocks all signals, closes
 //! every descriptor but 0-2 and the report, forks; the child gets an empty signal mask, descriptors
-//! 0-2 and its controlling terminal (unless another session has that), and executes the command. From then on the init
+//! 0-2 and a process group in the foreground of its terminal, and executes the command. From then on the init
 //! forwards the signals it receives to the command's own process (not its group), reaps every orphan, and, when the
 //! command's process exits, reports its raw wait status and exits with its code or 128 + signal, whereupon the kernel
 //! kills the rest of the pid namespace.

@@ -26,6 +26,9 @@ const EXIT_BROKEN: i32 = 125;
 const EXIT_NOT_EXECUTABLE: i32 = 126;
 const EXIT_NOT_FOUND: i32 = 127;
 
+/// The low byte of a stopped child's wait status; the next one has the signal.
+const STOPPED: i32 = 0x7f;
+
 /// Stands for a task that doesn't exist; no process has this id.
 const NO_TASK: i32 = -1;
 
@@ -179,6 +182,12 @@ fn supervise(report: i32, task: i32) -> ! {
 fn reap(task: i32, mut task_status: Option<i32>) -> (Option<i32>, bool) {
     loop {
         match sys::wait_any() {
+            Ok((pid, status)) if status & 0xff == STOPPED => {
+                // No shell could continue the task after Ctrl-Z.
+                if pid == task && status >> 8 == sys::SIGTSTP {
+                    sys::kill(-task, sys::SIGCONT);
+                }
+            }
             // Another process may later have the task's pid.
             Ok((pid, status)) if pid == task && task_status.is_none() => task_status = Some(status),
             Ok((0, _)) => return (task_status, false),
@@ -220,10 +229,9 @@ fn become_task(
     if !in_own_namespace {
         // In a pid namespace the kernel kills the task with the init; elsewhere the task requests that itself.
         sys::die_with_parent();
-        // An interactive shell returns the terminal on exit to the process group that had it before. That can't be
-        // the init's group, which is outside of the shell's pid namespace.
-        sys::take_terminal();
     }
+    // Docker, Mesos: the command leads a process group, which entrypoints signal with `kill -- -$$`.
+    sys::lead_group();
     sys::unblock_all_signals();
     let error = exec(program, args, env);
     sys::write_words(error_writer, &[error.errno.0.cast_unsigned(), u32::from(error.found)]);

@@ -17,6 +17,7 @@ mod number {
     pub const WAIT4: usize = 61;
     pub const KILL: usize = 62;
     pub const FCNTL: usize = 72;
+    pub const SETPGID: usize = 109;
     pub const SETSID: usize = 112;
     pub const RT_SIGTIMEDWAIT: usize = 128;
     pub const PRCTL: usize = 157;
@@ -40,6 +41,7 @@ mod number {
     pub const KILL: usize = 129;
     pub const RT_SIGPROCMASK: usize = 135;
     pub const RT_SIGTIMEDWAIT: usize = 137;
+    pub const SETPGID: usize = 154;
     pub const SETSID: usize = 157;
     pub const PRCTL: usize = 167;
     pub const GETPID: usize = 172;
@@ -150,6 +152,8 @@ const SIGNAL_SET_SIZE: usize = 8;
 pub const SIGHUP: i32 = 1;
 pub const SIGTERM: i32 = 15;
 pub const SIGCHLD: i32 = 17;
+pub const SIGCONT: i32 = 18;
+pub const SIGTSTP: i32 = 20;
 const SIGKILL: i32 = 9;
 
 /// The last real-time signal. The keeper sends it before it stops all processes of the container.
@@ -209,20 +213,24 @@ fn prctl(option: i32, argument: i32) {
     unsafe { call(number::PRCTL, [word(option), word(argument), 0, 0, 0]) };
 }
 
-/// Starts a new session, led by this process, and makes the terminal on descriptor 0 its controlling terminal, unless
-/// it belongs to another session.
-pub fn take_terminal() {
+/// Makes this process the leader of a process group, in the foreground of any terminal on descriptor 0. It also leads a
+/// session, unless the init controls that terminal: the exit of a session's leader hangs up on the other processes.
+pub fn lead_group() {
     const TIOCSCTTY: usize = 0x540e;
     const TIOCGPGRP: usize = 0x540f;
-    const TIOCGWINSZ: usize = 0x5413;
-    let (mut size, mut group) = ([0u16; 4], 0i32);
-    // SAFETY: a terminal writes its size, four numbers.
-    let is_terminal = unsafe { call(number::IOCTL, [0, TIOCGWINSZ, address_mut(&mut size), 0, 0]) } == 0;
+    const TIOCSPGRP: usize = 0x5410;
+
+    let mut group = 0i32;
     // SAFETY: the session's controlling terminal writes one process group id.
     let is_taken = unsafe { call(number::IOCTL, [0, TIOCGPGRP, address_mut(&mut group), 0, 0]) } == 0;
-    if is_terminal && !is_taken {
-        // SAFETY: no pointers.
-        unsafe {
+
+    group = getpid();
+    // SAFETY: the only pointer is to one process group id, which the terminal reads.
+    unsafe {
+        if is_taken {
+            call(number::SETPGID, [0; 5]);
+            call(number::IOCTL, [0, TIOCSPGRP, address_mut(&mut group), 0, 0]);
+        } else {
             call(number::SETSID, [0; 5]);
             call(number::IOCTL, [0, TIOCSCTTY, 0, 0, 0]);
         }
@@ -332,15 +340,18 @@ pub fn exists(path: *const u8) -> bool {
     (unsafe { call(number::FACCESSAT, [word(AT_FDCWD), path.addr(), F_OK, 0, 0]) }) == 0
 }
 
-/// Reaps one exited child: its pid and raw wait status. The pid is 0 when none has exited; an error means that there is
-/// no child.
+/// Reaps one exited child, or reports a stopped one: its pid and raw wait status. The pid is 0 when there is no news; an
+/// error means that there is no child.
 pub fn wait_any() -> Result<(i32, i32), Errno> {
     const WNOHANG: usize = 1;
+    const WUNTRACED: usize = 2;
     // Also reap children made by clone(2) without SIGCHLD.
     const WALL: usize = 0x4000_0000;
     let mut status = 0i32;
     // SAFETY: the status is written, no resource usage requested.
-    let result = unsafe { call(number::WAIT4, [word(-1), address_mut(&mut status), WNOHANG | WALL, 0, 0]) };
+    let result = unsafe {
+        call(number::WAIT4, [word(-1), address_mut(&mut status), WNOHANG | WUNTRACED | WALL, 0, 0])
+    };
     Errno::check(result).map(|pid| (pid, status))
 }
 
