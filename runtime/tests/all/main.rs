@@ -33,8 +33,10 @@
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, reason = "a failed test shows its line")]
 
+mod builders;
 mod canary;
 mod checks;
+mod conventions;
 mod endings;
 mod filesystems;
 mod hostile_images;

@@ -487,3 +487,39 @@ fn copy_needs_no_tools_in_the_image() {
     assert!(exit == Exit::Code(1) && text.contains("can't open /root"), "{text}");
     world.kill(keeper, Some(0));
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_permitted_change_of_user_keeps_the_containers_bounds() {
+    let world = world();
+    let (spec, keeper) = sleeper(&world, "user", |spec| {
+        spec.user = Some("web".into());
+        spec.capabilities = ["CHOWN".parse().unwrap()].into();
+    });
+
+    let look = script("id -u; grep CapEff /proc/self/status");
+    let as_root = JoinRequest { user: Some("root".into()), may_change_user: true, ..look };
+    assert_eq!(output(&world, &spec, as_root.clone()).0, "0\nCapEff:\t0000000000000001\n");
+    let failure = refused(&world, &spec, JoinRequest { forbidden_users: vec![0], ..as_root });
+    assert_eq!(failure.kind, FailureKind::User, "{failure}");
+    world.kill(keeper, Some(0));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_command_on_a_terminal_is_interrupted_but_not_suspended() {
+    let world = world();
+    let script = "trap 'echo continued' CONT; trap 'exit 7' INT; echo ready; while :; do read line; done";
+    let mut spec = world.script("keys", script);
+    spec.stdin = Stdin::Terminal(WindowSize { rows: 24, columns: 80 });
+    let mut keeper = world.start(&spec);
+    let mut connection = Connection::new(&world, &spec, &Command::Attach {});
+    assert_eq!(connection.report(), Some(Report::Attached { terminal: true }));
+
+    for (awaited, key) in [("ready", b"\x1a\r"), ("continued", b"\x03\r")] {
+        eventually(awaited, || world.stdout("keys").contains(awaited));
+        connection.fds[0].write_all(key).unwrap();
+    }
+    assert_eq!(keeper.wait_exit().unwrap().status, Exit::Code(7));
+    world.clean_up(keeper, &spec.id);
+}

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::world::{PROBE, eventually, keeper_pid, world};
 
-fn pause(time: Duration) {
+pub fn pause(time: Duration) {
     let pause = rustix::event::Timespec::try_from(time).unwrap();
     let _ = rustix::event::poll(&mut [], Some(&pause));
 }
