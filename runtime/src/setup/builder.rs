@@ -10,7 +10,7 @@ use std::path::Path;
 
 use nix::sched::CloneFlags;
 
-use super::bundle::{Bundle, DetachedMount};
+use super::bundle::Bundle;
 use super::first_process::{FirstProcess, LastMounts};
 use super::handshake::{self, StartMessage};
 use super::init_files::InitFiles;
@@ -142,7 +142,10 @@ impl Builder<'_> {
         rootfs_mounter.enter(&spec.rootfs)?;
 
         let mut bundle = Bundle::new(self.cgroups).or_failure(Stage::Rootfs, BUNDLE_FAILED)?;
-        let mut binds = self.standard_binds(shared.memory.take())?;
+        let limits = filesystems::limits(spec, self.cgroups)
+            .or_failure(Stage::Rootfs, "can't mount the container's /sys/fs/cgroup")?;
+        let memory = filesystems::shared_memory(spec, shared.memory.take())
+            .or_failure(Stage::Rootfs, "can't mount the container's /dev/shm")?;
         let host_mounts = volumes::open(mounts, spec)?;
         let rootfs = rootfs_mounter.mount(&spec.rootfs)?;
         let root = rootfs.as_fd();
@@ -171,21 +174,13 @@ impl Builder<'_> {
             volumes::with_empty_dev(&scratch.rootfs, mount_volumes)?
         };
 
-        binds.append(&mut volumes.binds);
-        for bind in binds {
-            bundle.bind(&bind).or_failure(Stage::Rootfs, BUNDLE_FAILED)?;
+        if let Some((outer, inner)) = limits.split_first() {
+            bundle.bind(outer, inner).or_failure(Stage::Rootfs, BUNDLE_FAILED)?;
+        }
+        for bind in memory.into_iter().chain(volumes.binds.drain(..)) {
+            bundle.bind(&bind, &[]).or_failure(Stage::Rootfs, BUNDLE_FAILED)?;
         }
         Ok((bundle, identity, volumes))
-    }
-
-    fn standard_binds(&self, parents_shm: Option<OwnedFd>) -> Result<Vec<DetachedMount>, Failure> {
-        let spec = &self.request.spec;
-        let limits = filesystems::limits(spec, self.cgroups);
-        let mut binds = limits.or_failure(Stage::Rootfs, "can't mount the container's /sys/fs/cgroup")?;
-
-        let memory = filesystems::shared_memory(spec, parents_shm);
-        binds.extend(memory.or_failure(Stage::Rootfs, "can't mount the container's /dev/shm")?);
-        Ok(binds)
     }
 
     /// Makes an image ready for its files for name resolution.

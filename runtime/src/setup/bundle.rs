@@ -51,10 +51,14 @@ impl Bundle {
         Ok(Self { cgroup, binds: Vec::new() })
     }
 
-    /// Lets libcontainer bind a mount. It follows links, so the target must be in one of the standard filesystems.
-    pub(super) fn bind(&mut self, detached: &DetachedMount) -> io::Result<()> {
-        let name = format!("source{}", self.binds.len());
+    /// Lets libcontainer bind a mount, with `inner` ones on its directories: each entry of the spec costs some 75 system
+    /// calls. It follows links, so the target must be in one of the standard filesystems.
+    pub(super) fn bind(&mut self, detached: &DetachedMount, inner: &[DetachedMount]) -> io::Result<()> {
+        let name = PathBuf::from(format!("source{}", self.binds.len()));
         add(&name, &detached.mount)?;
+        for DetachedMount { target, mount } in inner {
+            add(name.join(target.strip_prefix(&detached.target).map_err(io::Error::other)?), mount)?;
+        }
 
         let mut bind = filesystem::mount(&detached.target, "bind", "rbind");
         bind.set_source(Some(Path::new("/").join(name)));
@@ -106,7 +110,7 @@ pub(super) fn restore(lifted: Vec<DetachedMount>) -> io::Result<()> {
 }
 
 /// Attaches a mount at a path relative to the bundle.
-fn add(name: &str, mount: &OwnedFd) -> io::Result<()> {
+fn add(name: impl AsRef<Path>, mount: &OwnedFd) -> io::Result<()> {
     let path = Path::new(CGROUPS).join(name);
     if file_type(mount)?.is_dir() {
         fs::create_dir_all(&path)?;
