@@ -37,6 +37,8 @@ pub(crate) struct Parent {
     process: OwnedFd,
     /// The kinds of namespaces to join.
     kinds: CloneFlags,
+    /// It may have a `/dev/shm` of its own without an IPC namespace.
+    gives_shm: bool,
 }
 
 /// Mounts that a container shares with its parents.
@@ -56,7 +58,7 @@ pub(crate) fn open(request: &mut LaunchRequest) -> Result<Vec<Parent>, Failure> 
     for first in parents.iter() {
         let what = format_args!("can't use the network or IPC of {} (has it exited?)", first.container);
         let parent = Parent::open(first, config, spec).or_failure(Stage::Prepare, what)?;
-        if !parent.kinds.is_empty() {
+        if !parent.kinds.is_empty() || parent.gives_shm {
             opened.push(parent);
         }
     }
@@ -95,8 +97,10 @@ impl Parent {
         if !is_first_process(first, config)? {
             return Err(Errno::SRCH.into());
         }
+
+        let gives_shm = spec.shares_ipc_with.as_ref() == Some(&first.container);
         let kinds = choose(spec, &first.container, isolated);
-        Ok(Self { container: first.container.clone(), process, kinds })
+        Ok(Self { container: first.container.clone(), process, kinds, gives_shm })
     }
 
     /// Joins the parent's namespaces. Its mount namespace is entered only to copy the shared mounts, and then left again.
@@ -120,7 +124,7 @@ impl Parent {
             mounts.restrict(mount.as_fd(), NODEV_NOSUID_NOEXEC)?;
             Ok::<OwnedFd, io::Error>(mount)
         };
-        if self.kinds.contains(CloneFlags::CLONE_NEWIPC) {
+        if self.gives_shm {
             shared.memory = Some(copy(find(&root, "dev/shm", O_DIRECTORY)?)?);
         }
         if self.kinds.contains(CloneFlags::CLONE_NEWNET) {

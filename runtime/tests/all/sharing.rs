@@ -328,3 +328,15 @@ fn k05_a_parent_cannot_redirect_what_its_children_share() {
     canary.assert_untouched();
     world.kill(keeper, Some(0));
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_parents_own_shared_memory_is_shared_without_an_ipc_namespace() {
+    let world = world();
+    let mut pod = parent(&world, "pod");
+    (pod.isolation.ipc, pod.has_own_shm, pod.shm_bytes) = (false, true, 1 << 20);
+    let shared = world.start(&pod);
+    let script = "grep -c ' /dev/shm .*size=1024k' /proc/mounts";
+    assert_eq!(output(&world, &child(&world, "child", &pod, script)), "1\n");
+    world.kill(shared, Some(0));
+}
