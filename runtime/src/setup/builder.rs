@@ -144,7 +144,7 @@ impl Builder<'_> {
         let mut bundle = Bundle::new(self.cgroups).or_failure(Stage::Rootfs, BUNDLE_FAILED)?;
         let limits = filesystems::limits(spec, self.cgroups)
             .or_failure(Stage::Rootfs, "can't mount the container's /sys/fs/cgroup")?;
-        let memory = filesystems::shared_memory(spec, shared.memory.take())
+        let mut memory = filesystems::shared_memory(spec, shared.memory.take())
             .or_failure(Stage::Rootfs, "can't mount the container's /dev/shm")?;
         let host_mounts = volumes::open(mounts, spec)?;
         let rootfs = rootfs_mounter.mount(&spec.rootfs)?;
@@ -168,10 +168,14 @@ impl Builder<'_> {
                 show_sandbox(mounts, spec, root, users)
             })
         };
-        let mut volumes = if spec.volumes.is_empty() {
+        let mut volumes = if spec.volumes.is_empty() && memory.is_none() {
             mount_volumes()?
         } else {
-            volumes::with_empty_dev(&scratch.rootfs, mount_volumes)?
+            volumes::with_empty_dev(
+                &scratch.rootfs,
+                memory.as_mut().map(|shm| &mut shm.mount),
+                mount_volumes,
+            )?
         };
 
         if let Some((outer, inner)) = limits.split_first() {

@@ -111,3 +111,18 @@ fn k21_users_without_an_image_can_access_only_their_sandbox() {
         assert_eq!(fs::read_dir(around).unwrap().count(), 2, "nothing is made on the host");
     }
 }
+
+#[test]
+#[ignore = "needs root"]
+fn sandboxes_in_the_hosts_shared_memory_are_hidden_too() {
+    let world = world();
+    let sandboxes = tempfile::tempdir_in("/dev/shm").unwrap();
+    for name in ["own", "other"] {
+        fs::create_dir(sandboxes.path().join(name)).unwrap();
+    }
+
+    let mut spec = world.script("t", "ls ..");
+    (spec.rootfs, spec.isolation.ipc, spec.cwd) = (Rootfs::Host, false, sandboxes.path().join("own"));
+    spec.sandbox.as_mut().unwrap().source = spec.cwd.clone();
+    assert_eq!(crate::volumes::output(&world, &spec), "own\n");
+}

@@ -54,20 +54,27 @@ pub(super) fn is_redundant(volume: &Volume) -> bool {
 }
 
 /// Runs `mount` with a stand-in for the `/dev` of `rootfs`, in which an image's links to `/dev/stdout` and `/dev/shm` end.
+/// A shared `memory` is part of it and keeps what is mounted there, since it may hold the sandboxes of the host.
 pub(in crate::setup) fn with_empty_dev<T>(
     rootfs: &Path,
+    memory: Option<&mut OwnedFd>,
     mount: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     const FAILED: &str = "can't mount the container's /dev";
 
     let path = rootfs.join("dev");
+    let shm = path.join("shm");
     let covered = Linux.tmpfs(0o755).and_then(|dev| {
         mkdirat(&dev, "shm", Mode::from_raw_mode(0o755))?;
-        Linux.attach(dev.as_fd(), open_dir(&path)?.as_fd())
+        Linux.attach(dev.as_fd(), open_dir(&path)?.as_fd())?;
+        memory.as_ref().map_or(Ok(()), |memory| Linux.attach(memory.as_fd(), open_dir(&shm)?.as_fd()))
     });
     covered.or_failure(Stage::Rootfs, FAILED)?;
 
     let mounted = mount()?;
+    if let Some(memory) = memory {
+        *memory = Linux.clone_tree(&shm).or_failure(Stage::Rootfs, FAILED)?;
+    }
     unmount(&path, UnmountFlags::DETACH).or_failure(Stage::Rootfs, FAILED)?;
     Ok(mounted)
 }
