@@ -164,6 +164,8 @@ fn missing_controllers(layout: &Layout, wanted: &Isolation) -> Result<Vec<Missin
 fn missing_namespaces(wanted: &Isolation, directory: &Path) -> Vec<Missing> {
     let namespaces = [
         ("mnt", true),
+        // libcontainer reads `/proc/self/uid_map` at each start.
+        ("user", true),
         ("pid", wanted.pid),
         ("ipc", wanted.ipc),
         ("uts", wanted.uts),
@@ -274,7 +276,7 @@ mod tests {
     #[test]
     fn missing_namespaces_are_reported_only_if_requested() {
         let dir = tempfile::tempdir().unwrap();
-        for name in ["mnt", "pid", "ipc", "uts"] {
+        for name in ["mnt", "user", "pid", "ipc", "uts"] {
             fs::write(dir.path().join(name), "").unwrap();
         }
         let names: Vec<_> =
