@@ -14,8 +14,10 @@ use crate::spec::ContainerSpec;
 /// New entries belong to `owner`, if one is given.
 pub(super) fn add(spec: &ContainerSpec, root: BorrowedFd<'_>, owner: Option<u32>) -> Result<(), Failure> {
     make_missing_dirs(spec, root, owner);
-    // An image may have its own, and few programs need it.
-    let _ = link_mtab(root, owner);
+    if spec.volumes.iter().all(|volume| volume.target != Path::new("/etc/mtab")) {
+        // An image may have its own, and few programs need it.
+        let _ = link_mtab(root, owner);
+    }
 
     if spec.has_dockerenv {
         // Programs may keep their data elsewhere without it, so the container must not start then.
