@@ -120,10 +120,10 @@ fn add(name: impl AsRef<Path>, mount: &OwnedFd) -> io::Result<()> {
     Linux.attach(mount.as_fd(), open(&path)?.as_fd())
 }
 
-/// The mount point of the first line that isn't UTF-8, or has an empty field.
+/// The mount point of the first line that isn't UTF-8.
 fn first_unparsable(table: &[u8]) -> Option<PathBuf> {
     let mut lines = table.split(|byte| *byte == b'\n');
-    let line = lines.find(|line| str::from_utf8(line).map_or(true, |line| line.contains("  ")))?;
+    let line = lines.find(|line| str::from_utf8(line).is_err())?;
     mount_table::mount_point(line)
 }
 
