@@ -11,6 +11,7 @@ mod build;
 mod cluster;
 mod console;
 mod container;
+mod density;
 mod failover;
 mod figures;
 mod gateway;
@@ -54,6 +55,7 @@ type Benchmark = fn(&mut Figures) -> Result<()>;
 
 const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("container", container::run),
+    ("density", density::run),
     ("run", run::run),
     ("instances", instances::run),
     ("launch", launch::run),
