@@ -36,6 +36,7 @@ mod master_client;
 mod master_connection;
 mod master_link;
 pub mod metrics;
+pub mod migrated;
 pub mod milli;
 mod offer;
 mod offer_demand;

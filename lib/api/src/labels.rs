@@ -24,6 +24,8 @@ pub const ROOT_WORKDIR_LABEL: &str = "tepui.root_workdir";
 pub const DOCKERENV_LABEL: &str = "tepui.dockerenv";
 /// With the value `true`, a DOCKER task ignores the user of its command and its framework, as on Mesos.
 pub const IMAGE_USER_LABEL: &str = "tepui.image_user";
+/// The labels with which a migrated DOCKER app or job runs as it did on Mesos.
+pub const MIGRATED_LABELS: [&str; 3] = [DOCKERENV_LABEL, IMAGE_USER_LABEL, ROOT_WORKDIR_LABEL];
 /// The mount points of the only read-only volumes that receive the host's later mounts, as a JSON array.
 pub const PROPAGATION_LABEL: &str = "tepui.propagation";
 /// When instances that exit are restarted: `always`, `on-failure` or `no`, optionally with `:ATTEMPTS`.

@@ -105,6 +105,7 @@ impl Api {
         let name = admission.assign_names(&requested_name, &mut definition.spec);
         if let Some(old) = view.jobs.get(&name) {
             definition.spec.keep_deployed_command(&old.spec);
+            scheduling::migrated::keep_labels(&mut definition.spec.about.labels, &old.spec.about.labels);
         }
 
         // Permissions are checked before admission, so that an unauthorized client learns nothing about the policy.

@@ -11,7 +11,9 @@ use super::schema::{
 };
 use super::{Refusal, merge, pins};
 use crate::logic::spec::Count;
-use crate::logic::{AppChange, AppState, Change, DeploymentId, Goal, Group, PathId, Target, Version, View};
+use crate::logic::{
+    AppChange, AppState, Change, DeploymentId, Goal, Group, PathId, Spec, Target, Version, View,
+};
 
 /// How a PUT or PATCH treats missing fields and missing apps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -32,9 +34,17 @@ fn seen(view: &View, id: &PathId) -> Option<Version> {
     view.run_spec(id).map(|(_, goal)| goal.version)
 }
 
+/// Adds what the next definition of an app keeps of its current one.
+fn inherit(view: &View, id: &PathId, spec: &mut Spec) {
+    pins::inherit(view, id, spec);
+    if let Some((_, goal)) = view.app(id) {
+        scheduling::migrated::keep_labels(&mut spec.labels, &goal.spec.labels);
+    }
+}
+
 /// A change of a single app or pod. Without a `target` it is deleted.
 fn single_change(view: &View, id: &PathId, mut target: Option<Target>) -> Change {
-    target.iter_mut().for_each(|target| pins::inherit(view, id, &mut target.spec));
+    target.iter_mut().for_each(|target| inherit(view, id, &mut target.spec));
     let change = AppChange { seen: seen(view, id), target };
     Change { apps: [(id.clone(), change)].into(), ..Change::default() }
 }
@@ -378,7 +388,7 @@ fn update_below(view: &View, definition: GroupDefinition, change: &mut Change) {
         is_kept.then_some(target)
     });
     for mut app in apps.into_iter().flatten() {
-        pins::inherit(view, &app.id, &mut app.spec);
+        inherit(view, &app.id, &mut app.spec);
         let seen = seen(view, &app.id);
         change.apps.insert(app.id.clone(), AppChange { seen, target: target(app) });
     }

@@ -71,7 +71,7 @@ pub(super) fn ignores_mesos_user(task: &v1::TaskInfo) -> bool {
 
 /// Whether a task of either type asks for Docker's default working directory.
 pub(super) fn asks_for_root_workdir(task: &v1::TaskInfo) -> bool {
-    label(task, ROOT_WORKDIR_LABEL).is_some()
+    label(task, ROOT_WORKDIR_LABEL).is_some_and(|value| value != "false")
 }
 
 /// Whether a task of either type asks for `/.dockerenv`.
