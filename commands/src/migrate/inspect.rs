@@ -17,7 +17,7 @@ use super::demand::Demand;
 use super::exported::VolumeSet;
 use super::mounts::Mounts;
 use super::room::{Places, Room};
-use super::{docker_defaults, placement};
+use super::{docker_defaults, docker_labels, placement};
 use crate::stack::MAX_PARALLEL;
 use crate::stack::image_lookup::resolve_all;
 use crate::volume::named::Records;
@@ -326,7 +326,8 @@ impl<'a> Inspector<'a> {
             ));
         }
 
-        Verdict { differences, empty_volumes, ..Verdict::new(definition) }
+        let notes = Vec::from_iter(docker_labels::note_on_user(&definition));
+        Verdict { differences, notes, empty_volumes, ..Verdict::new(definition) }
     }
 
     /// Asks the agents in batches, and returns one `Admission` for each plan. Agents that fail only cause a warning.
