@@ -361,7 +361,7 @@ impl Restrictions<'_> {
         }
 
         let target = quoted(&target.to_string_lossy());
-        let violation = format!("the container has a volume at {target} and so needs root on the host");
+        let violation = format!("a volume at {target} needs root on the host, unlike one below /host");
         self.require(Rule::NoImage, &violation)?;
         self.require(Rule::HostUsers, &violation)
     }
