@@ -341,3 +341,13 @@ fn a_tmpfs_has_its_owner_also_behind_a_link_to_shared_memory() {
         assert_eq!(output(&world, &spec), "700 1000 7\n");
     }
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_file_cannot_cover_a_directory() {
+    let world = world();
+    let mut spec = world.script("t", "true");
+    spec.volumes = vec![volume("/tmp", host(&directory(&world).join("file")), false)];
+    let failure = world.refused(&spec);
+    assert!(failure.message.contains("both be files"), "{failure}");
+}

@@ -345,6 +345,11 @@ impl VolumeMounter<'_> {
     }
 
     fn attach(&self, volume: &ReadyVolume, mount_point: &OwnedFd) -> Result<(), Failure> {
+        // move_mount(2) only says EINVAL.
+        if file_type(mount_point).is_ok_and(|kind| kind.is_dir() != volume.is_dir) {
+            return Err(failed(&volume.target, &Errno::NOTDIR.into()));
+        }
+
         self.mounts
             .attach(volume.mount.as_fd(), mount_point.as_fd())
             .map_err(|error| failed(&volume.target, &error))
