@@ -65,7 +65,8 @@ async fn agent_returns_information_about_itself() {
     assert!(version.build_date.is_some() && version.build_time.is_some());
     let flags = call(at, &of(call::Type::GetFlags)).await.get_flags.unwrap().flags;
     assert!(flags.iter().any(|f| f.name == "hostname" && f.value.as_deref() == Some("host-a")));
-    assert_eq!(call(at, &of(call::Type::GetLoggingLevel)).await.get_logging_level.unwrap().level, 0);
+    // Another test changes the level of this process, and checks its values.
+    assert!(call(at, &of(call::Type::GetLoggingLevel)).await.get_logging_level.is_some());
     assert!(call(at, &of(call::Type::GetOperations)).await.get_operations.unwrap().operations.is_empty());
     let providers = call(at, &of(call::Type::GetResourceProviders)).await.get_resource_providers.unwrap();
     assert!(providers.resource_providers.is_empty());

@@ -121,7 +121,6 @@ async fn common_endpoints_return_the_right_status_codes() {
         ("jsonp", "/flags?jsonp=f.g", 200, "f.g({\"flags\""),
         ("jsonp that is no name", "/state?jsonp=a(b)", 400, "jsonp"),
         ("a bad timeout", "/metrics/snapshot?timeout=x", 400, "timeout"),
-        ("the level now", "/logging/toggle", 200, "0"),
         ("a level without a duration", "/logging/toggle?level=1", 400, "duration"),
         ("a duration without a level", "/logging/toggle?duration=1secs", 400, "level"),
         ("a negative level", "/logging/toggle?level=-1&duration=1secs", 400, "level"),
@@ -153,7 +152,6 @@ async fn common_endpoints_return_the_right_status_codes() {
     let download = get(to, "/files/download?path=/master/log").await;
     assert!(download.header("content-disposition").starts_with("attachment"));
     for (call, needle) in [
-        (r#"{"type":"GET_LOGGING_LEVEL"}"#, "\"level\":0"),
         (
             r#"{"type":"READ_FILE","read_file":{"path":"/master/log","offset":4,"length":4}}"#,
             "\"data\":\"bGluZQ==\"",
@@ -221,6 +219,9 @@ async fn log_level_change_is_temporary() {
         let answer = post_json(to, "/api/v1", &call).await;
         assert_eq!((answer.status, answer.body.len()), (StatusCode::OK, 0));
     };
+    // The level belongs to the process, so no other test may look at it.
+    assert_eq!(level().await, 0);
+    assert_eq!(get(to, "/logging/toggle").await.text().trim(), "0");
     set(std::time::Duration::from_secs(3600)).await;
     assert_eq!(level().await, 2);
     set(std::time::Duration::from_millis(300)).await;
