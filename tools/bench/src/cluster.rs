@@ -29,7 +29,8 @@ pub fn sibling(name: &str) -> Result<PathBuf> {
 /// Runs a command, requires success, and reports its output in the error.
 pub fn run_command(command: &mut Command) -> Result<()> {
     let what = format!("{command:?}");
-    let output = command.stdin(Stdio::null()).output().with_context(|| format!("starting {what}"))?;
+    // With a user namespace crun changes the owner of its input, even if that is the host's /dev/null.
+    let output = command.stdin(Stdio::piped()).output().with_context(|| format!("starting {what}"))?;
     if !output.status.success() {
         bail!("{what} ended with {}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim());
     }
