@@ -66,12 +66,14 @@ mod tests {
     use super::*;
     use crate::stack::fixtures::{snapshot, stack};
 
-    /// Whether an app that mounts `/files`, and a job, get the file.
+    /// Whether the apps and the job of a stack get the file.
     fn has_file(settings: &mut StackSettings, cluster: &Snapshot, may_introduce: bool) -> bool {
-        let volume = json!({"containerPath": "/files", "mode": "RW", "external": {"name": "/files"}});
+        let volume =
+            json!({"containerPath": "/files", "mode": "RW", "external": {"name": "/shop/deep/files"}});
         let mut shop = stack(json!([
-            {"id": "/shop/web", "container": {"volumes": [volume]}},
+            {"id": "/shop/web"},
             {"name": "shop-setup", "schedule": "R0//P1D", "command": "true"},
+            {"id": "/shop/deep/tool", "container": {"volumes": [volume]}},
         ]));
         apply(&mut shop, settings, cluster, may_introduce);
 
@@ -92,7 +94,7 @@ mod tests {
             (Snapshot::default(), false, false),
             (with_volume("/shopping/data"), true, true),
             (with_volume("/shop/unmounted"), true, false),
-            (with_volume("/files"), true, false),
+            (with_volume("/shop/deep/files"), true, false),
             (snapshot(json!([{"id": "/shop/renamed"}])), true, false),
             (snapshot(json!([{"id": "/shop/web", "labels": {}}])), true, false),
             (snapshot(json!([{"id": "/shop/web", "labels": labels}])), false, true),

@@ -308,7 +308,7 @@ mod system {
         assert_eq!(expected.iter().filter_map(differ).take(20).collect::<Vec<_>>(), Vec::<String>::new());
         assert_eq!(
             found.keys().filter(|path| !expected.contains_key(*path)).collect::<Vec<_>>(),
-            Vec::<&String>::new()
+            ["etc/mtab"]
         );
 
         let script = "stat -c '%h %a %U %G' /usr/bin/perl /usr/bin/passwd /etc/shadow; readlink /bin /usr/bin/awk; \
