@@ -150,7 +150,9 @@ mod tests {
 
             let mut words = vec![at, mount.typ().as_ref().unwrap()];
             words.extend(all.iter().map(String::as_str).filter(|option| option.contains('=')));
-            words.extend((!has("ro")).then_some("rw"));
+            if !has("ro") {
+                words.push("rw");
+            }
             words.join(" ")
         };
         filesystems(spec).into_iter().map(describe).collect()

@@ -111,9 +111,9 @@ pub(super) fn all(spec: &ContainerSpec, of_volumes: Vec<DeviceNode>) -> Result<V
     if spec.exposes_host {
         let volumes = spec.volumes.iter().map(|volume| spec.volume_path(volume));
         let taken: Vec<PathBuf> = volumes.chain(nodes.iter().map(|node| node.path.clone())).collect();
-        let mut of_host = list(Path::new("/dev"))?;
-        of_host.retain(|node| !taken.iter().any(|path| lies_in(&node.path, path)));
-        nodes.extend(of_host);
+        let mut host_nodes = list(Path::new("/dev"))?;
+        host_nodes.retain(|node| !taken.iter().any(|path| lies_in(&node.path, path)));
+        nodes.extend(host_nodes);
     }
 
     let root_user = spec.user_namespace.map_or(0, |ids| ids.base);
