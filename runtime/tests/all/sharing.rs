@@ -231,8 +231,9 @@ fn nested_containers_obey_parent_limits_and_stop_with_the_parent() {
     assert!(late.message.contains("pod"), "{late}");
 }
 
+/// On cgroup v2 the kernel kills the parent too, and counts the kills only there.
 #[test]
-#[ignore = "needs root"]
+#[ignore = "needs root, hybrid cgroups"]
 fn a_nested_container_is_killed_for_the_memory_limit_that_it_shares() {
     let world = world();
     let mut pod = parent(&world, "pod");
@@ -245,8 +246,7 @@ fn a_nested_container_is_killed_for_the_memory_limit_that_it_shares() {
     let record = world.start(&greedy).wait_exit().unwrap();
     assert_eq!(record.shortage, Some(runtime::Shortage::Memory(32 << 20)), "{record:?}");
 
-    // On cgroup v2 the parent was killed with it.
-    let _ = shared.send(&runtime::protocol::Command::Kill { grace_ms: Some(0), why: None });
+    shared.send(&runtime::protocol::Command::Kill { grace_ms: Some(0), why: None }).unwrap();
     shared.wait_exit().unwrap();
 }
 
