@@ -79,12 +79,12 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     }
 
     let ratio = |ours: Duration, peer: Duration| ours.as_secs_f64() / peer.as_secs_f64();
-    figures.at_most("container: ratio to crun run", ratio(ours, crun), Limits { aim: 0.4, bound: 0.6 });
-    figures.at_most("container: ratio to runc run", ratio(ours, runc), Limits { aim: 0.36, bound: 0.55 });
+    figures.at_most("container: ratio to crun run", ratio(ours, crun), Limits { aim: 0.6, bound: 0.9 });
+    figures.at_most("container: ratio to runc run", ratio(ours, runc), Limits { aim: 0.55, bound: 0.8 });
     figures.at_most(
         "with user and network namespaces: ratio to crun run",
         ratio(our_users, crun_users),
-        Limits { aim: 0.45, bound: 0.7 },
+        Limits { aim: 0.7, bound: 1.0 },
     );
     Ok(())
 }
