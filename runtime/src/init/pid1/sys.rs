@@ -340,8 +340,8 @@ pub fn exists(path: *const u8) -> bool {
     (unsafe { call(number::FACCESSAT, [word(AT_FDCWD), path.addr(), F_OK, 0, 0]) }) == 0
 }
 
-/// Reaps one exited child, or reports a stopped one: its pid and raw wait status. The pid is 0 when there is no news; an
-/// error means that there is no child.
+/// Reaps one exited child, or reports a stopped one: its pid and raw wait status. The pid is 0 if no child has changed
+/// state; an error means that there is no child.
 pub fn wait_any() -> Result<(i32, i32), Errno> {
     const WNOHANG: usize = 1;
     const WUNTRACED: usize = 2;
