@@ -42,7 +42,8 @@ crate::shared_flags! {
 
     /// Registry for image names that don't name one, or a directory with all images as NAME.tar. Default: Docker Hub.
     pub DockerRegistry: Option<String>,
-    /// Registry credentials: a file in the format of Docker's config.json, or its JSON. Default: ~/.docker/config.json.
+    /// Registry credentials: a file in the format of Docker's config.json, or its JSON. Default: ~/.docker/config.json,
+    /// but none for an installed agent.
     pub DockerConfig: Option<String>,
     /// Comma-separated registries that may have any certificate or no TLS at all, as those on localhost may.
     pub InsecureRegistries: Option<String>,

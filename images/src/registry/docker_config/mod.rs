@@ -203,7 +203,7 @@ impl DockerConfig {
 
     /// The helper program for this repository. Docker: a registry's own helper takes precedence over `credsStore`. The
     /// latter knows only hosts, so credentials for the repository's path take precedence over it.
-    fn helper_program(&self, image: &RegistryRef) -> Option<&String> {
+    pub(super) fn helper_program(&self, image: &RegistryRef) -> Option<&String> {
         if let Some(helper) = self.helpers.get(&image.registry) {
             return Some(helper);
         }
@@ -269,7 +269,8 @@ impl DockerConfig {
         }
         format!(
             "no credentials for {registry} are configured (tasks get them from `tepui image login \
-             {registry}`, local commands from --docker_config)"
+             {registry}`; an installed agent reads Docker's logins only with --docker_config, which shares them with all \
+             teams; local commands have that flag too)"
         )
     }
 }

@@ -31,8 +31,8 @@ const MAX_OUTPUT: usize = 4096;
 const GAP: &[u8] = b"\n...\n";
 /// Characters that are shown of a line.
 const MAX_LINE: usize = 300;
-/// The only variables that the hook inherits, since others may hold secrets.
-const VARIABLES: [&str; 4] = ["PATH", "HOME", "LANG", "TZ"];
+/// The only variables that the hook inherits besides `HOME`, since others may hold secrets.
+const VARIABLES: [&str; 3] = ["PATH", "LANG", "TZ"];
 const STICKY_BIT: u32 = 0o1000;
 
 /// The program for DNS-01, and the domains for which it is used.
@@ -126,6 +126,8 @@ impl DnsHook {
         let mut command = Command::new(self.check()?);
         command.arg(action).arg(record_name(&record.domain)).arg(&record.value);
         command.env_clear().envs(VARIABLES.iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+        // systemd: a unit without `User=` has no `HOME`, so it may have to come from the user database.
+        command.envs(std::env::home_dir().map(|home| ("HOME", home)));
         command.current_dir("/").process_group(0);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
 
@@ -267,6 +269,22 @@ mod tests {
 
     fn record(domain: &str) -> TxtRecord {
         TxtRecord { domain: domain.to_owned(), value: "-value".to_owned() }
+    }
+
+    #[tokio::test]
+    async fn hook_gets_a_home_directory_when_the_server_has_none() {
+        if std::env::var_os("HOME").is_some() {
+            let mut rerun = Command::new(std::env::current_exe().unwrap());
+            let output = rerun.arg("hook_gets_a_home_directory").env_remove("HOME").output().await.unwrap();
+            let report = String::from_utf8_lossy(&output.stdout);
+            assert!(report.contains(" 1 passed"), "{report}");
+            return;
+        }
+
+        let dir = tempfile::tempdir().unwrap();
+        let hook =
+            hook_in(dir.path(), "#!/bin/sh\ntest \"$HOME\" = \"$(getent passwd $(id -u) | cut -d: -f6)\"\n");
+        hook.present(&record("shop.example")).await.unwrap();
     }
 
     #[tokio::test]
