@@ -94,6 +94,11 @@ pub(crate) trait BlobSource: Send + Sync + 'static {
         true
     }
 
+    /// Whether only the app's grant allows this pull, so that its credentials may be anything.
+    fn is_for_app_only(&self) -> bool {
+        false
+    }
+
     /// Whether the registry confirms that the repository has a blob.
     fn has_blob<'a>(&'a self, _: &'a Descriptor) -> BoxFuture<'a, bool> {
         Box::pin(std::future::ready(false))

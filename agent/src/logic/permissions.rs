@@ -30,6 +30,28 @@ impl Framework {
         executor.tasks.iter().filter_map(|key| self.tasks.get(key)).chain(&executor.completed)
     }
 
+    /// The tasks whose containers the agent has started, so whose images it has pulled, with their paths. Those of deleted
+    /// teams are left out.
+    pub fn started_tasks(&self, grants: &AccessRecord) -> Vec<(Path, &v1::TaskInfo)> {
+        let mut started_tasks = Vec::new();
+        for task in
+            self.executors.values().chain(&self.completed).flat_map(|executor| self.tasks_of(executor))
+        {
+            let path = task.object(&self.info).path;
+            let has_run = task.statuses.iter().any(|status| status.state() == v1::TaskState::TaskRunning);
+            let started = task.statuses.first().and_then(|status| status.timestamp).unwrap_or_default();
+
+            // A custom executor can report any task as running.
+            if has_run
+                && task.container.is_some()
+                && !grants.is_of_deleted_team(&path, Timestamp::from_secs_f64(started))
+            {
+                started_tasks.push((path, &*task.info));
+            }
+        }
+        started_tasks
+    }
+
     /// The objects of an executor: one for each path of its tasks, since these share its sandbox. If `container`
     /// belongs to one of its tasks, the objects have that task's user.
     pub(super) fn objects_of(&self, executor: &Executor, container: Option<&ContainerId>) -> Vec<Object> {

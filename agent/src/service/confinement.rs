@@ -52,6 +52,12 @@ impl Confinement {
         self.grants.deleted_teams.get(path.trim_start_matches('/')).copied().unwrap_or_default()
     }
 
+    /// The workload's identity in the grants of images. A later team with the same name has other ones.
+    pub(crate) fn image_grantee(&self) -> Option<String> {
+        let deleted_at = self.team_deleted_at(self.path.top_level().as_str());
+        (!self.path.is_root()).then(|| format!("{deleted_at} {}", self.path))
+    }
+
     /// Whether the workload may run a command as root on the host's own files.
     pub(crate) fn may_be_host_root(&self) -> bool {
         self.acls.is_empty()
@@ -119,6 +125,21 @@ fn check(acls: &Arc<Acls>, principal: Option<&str>, user: &str) -> Result<(), St
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn image_grantee_differs_between_paths_and_between_teams_of_one_name() {
+        let grantee = |path: &str, deleted_team: &str, deleted_at: i64| {
+            let mut grants = AccessRecord::default();
+            grants.deleted_teams.insert(deleted_team.to_owned(), deleted_at);
+            Confinement::new(Arc::new(grants), None, &[Path::of(path)], None).image_grantee()
+        };
+
+        assert_eq!(grantee("/shop/web", "bank", 1), grantee("/shop/web", "bank", 2));
+        assert_ne!(grantee("/shop/web", "bank", 1), grantee("/shop/db", "bank", 1));
+        assert_ne!(grantee("/shop/web", "bank", 1), grantee("/shop/web", "shop", 1));
+        assert_ne!(grantee("/shop/web", "shop", 1), grantee("/shop/web", "shop", 2));
+        assert_eq!(grantee("/", "bank", 1), None);
+    }
 
     #[test]
     fn another_user_must_be_allowed_to_caller_and_framework() {

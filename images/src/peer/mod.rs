@@ -2,7 +2,8 @@
 //!
 //! The registry decides who may have an image and what a tag means. Other agents only carry bytes, which are verified
 //! like those of a registry. A [`Tracker`] assigns each pull a *parent*: an agent that has the image, or asked for it
-//! earlier. Only while the registry is down does the tracker also say what a name means.
+//! earlier. Only while the registry is down does the tracker also say what a name means. For a digest that the
+//! registry refuses or lacks, it says whether the app has pulled that before.
 
 mod body;
 mod connection;
@@ -17,7 +18,7 @@ pub(crate) use offer::Offer;
 pub(crate) use serve::{recheck, serve};
 pub(crate) use source::PeerSource;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
@@ -63,6 +64,8 @@ pub struct SharedImage {
     pub is_complete: bool,
     /// Newest first.
     pub resolutions: Vec<Resolution>,
+    /// Identify the [apps](crate::PullOptions::app) that have pulled it.
+    pub app_grants: BTreeSet<String>,
 }
 
 /// An agent to download an image from.
@@ -91,7 +94,7 @@ pub struct ParentRequest {
     pub not_from: Vec<SocketAddr>,
 }
 
-/// A question about a name, while its registry is down.
+/// A question about a name that its registry doesn't resolve.
 #[derive(Debug, Clone)]
 pub struct NameLookup {
     /// As in [`ImageId`].
@@ -100,7 +103,7 @@ pub struct NameLookup {
     pub tag: String,
     /// The digest in the name, if any.
     pub digest: Option<Digest>,
-    /// Fingerprints of the credentials that the pull would send to the registry and its mirrors.
+    /// Fingerprints of the credentials that the pull would send to the registry and its mirrors, and its app's grant.
     pub logins: Vec<String>,
 }
 
@@ -127,11 +130,15 @@ pub trait Tracker: Send + Sync {
     /// Assigns a parent; `None` stands for the registry.
     fn find_parent(&self, request: ParentRequest) -> BoxFuture<'_, Option<Parent>>;
 
-    /// The newest resolution of a name that was anonymous or used one of the given credentials.
+    /// The newest resolution of a name that was anonymous or used one of the given credentials. Otherwise a
+    /// matching grant, as a resolution with that login.
     fn look_up(&self, name: NameLookup) -> BoxFuture<'_, Option<KnownName>>;
 
     /// Reports that the last pull of an image has finished, failed or was cancelled.
     fn pull_finished(&self, image: &ImageId);
+
+    /// Reports that a stored image was granted to another app.
+    fn grants_changed(&self) {}
 }
 
 /// Compressed bytes of layers, since the store was opened.

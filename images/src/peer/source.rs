@@ -16,10 +16,19 @@ use crate::manifest::{Descriptor, Document, OCI_INDEX, OCI_MANIFEST};
 use crate::registry::{RegistryError, RegistrySource};
 use crate::signature::{Signature, SignatureVerifier};
 use crate::source::{BlobSource, FetchOptions, OpeningBlob, Origin, RawDocument, SourceError};
-use crate::store::{ImageRecord, StoreState};
+use crate::store::{AppGrant, ImageRecord, StoreState};
 
 /// How often the tracker is asked while the registry is down.
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What allows a pull to have its image.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Authority {
+    Registry,
+    /// The registry's answer to an earlier pull, which was anonymous or had the same credentials.
+    Resolution,
+    AppGrant,
+}
 
 /// One image whose digest is known, and that this pull may have.
 #[derive(Clone)]
@@ -29,7 +38,7 @@ pub(crate) struct PeerSource {
     resolution: Resolution,
     /// The root document, if the registry has already sent it.
     root: Option<RawDocument>,
-    is_registry_down: bool,
+    authority: Authority,
     limits: Limits,
 }
 
@@ -38,24 +47,28 @@ pub(crate) struct Resolver<'a> {
     store: &'a StoreState,
     tracker: Arc<dyn Tracker>,
     login_key: Bytes,
+    app_grant: Option<AppGrant>,
 }
 
 impl PeerSource {
     /// The resolver for a new pull; none if the store has no tracker now.
-    pub(crate) fn resolver(store: &StoreState) -> Option<Resolver<'_>> {
+    pub(crate) fn resolver(store: &StoreState, app_grant: Option<AppGrant>) -> Option<Resolver<'_>> {
         let tracker = store.peers.tracker.get()?.clone();
-        Some(Resolver { store, login_key: tracker.login_key()?, tracker })
+        Some(Resolver { store, login_key: tracker.login_key()?, tracker, app_grant })
     }
 
     /// Whether other agents may get the image from this one. They prove access only to the manifest, which is not enough if
     /// the manifest is public and the blobs are not.
     fn is_shareable(&self) -> bool {
-        self.is_registry_down || !self.resolution.login.is_empty() || !self.registry.is_private()
+        self.authority != Authority::Registry
+            || !self.resolution.login.is_empty()
+            || !self.registry.is_private()
     }
 }
 
 impl<'a> Resolver<'a> {
-    /// Gets the image's digest from the registry. If that is down, the tracker is asked, unless `force` is set.
+    /// Gets the image's digest from the registry. If that is down or refuses a digest, the tracker is asked, unless
+    /// `force` is set.
     pub(crate) fn resolve(
         self,
         registry: RegistrySource,
@@ -91,9 +104,21 @@ impl<'a> Resolver<'a> {
 
             // GET is retried, and its errors have the registry's message.
             let root = match select(Box::pin(registry.root_document()), Box::pin(from_peer)).await {
-                Either::Left((root, _)) => root?,
+                Either::Left((root, _)) => root,
                 Either::Right((source, _)) => return Ok(source),
             };
+            if let Err(refusal) = &root
+                && expected.is_some()
+                && !force
+            {
+                // Refused credentials prove nothing, even if they were valid once.
+                let logins = Vec::from_iter(registry.owner_login());
+                if let Some(source) = self.ask_tracker(&registry, logins, &refusal.to_string()).await {
+                    return Ok(source);
+                }
+            }
+
+            let root = root?;
             let digest = expected.clone().unwrap_or_else(|| Digest::of(Algorithm::Sha256, &root.bytes));
             Ok(self.confirmed(registry, digest, Some(root)).await)
         }
@@ -123,34 +148,44 @@ impl<'a> Resolver<'a> {
         outage: &RegistryError,
     ) -> Option<PeerSource> {
         let logins = registry.available_credentials().await;
+        self.ask_tracker(registry, logins, &outage.summary()).await
+    }
+
+    /// The image that an agent has got anonymously, with one of `logins`, or for this pull's app.
+    async fn ask_tracker(
+        &self,
+        registry: &RegistrySource,
+        logins: Vec<String>,
+        failure: &str,
+    ) -> Option<PeerSource> {
+        let app_grant = self.app_grant.as_ref().map(|grant| &grant.0);
         let lookup = NameLookup {
             repository: repository_of(registry.name()),
             tag: registry.resolved_tag().unwrap_or_default(),
             digest: registry.expected_digest().cloned(),
-            logins: logins.iter().map(|login| self.fingerprint(login)).collect(),
+            logins: logins.iter().map(|login| self.fingerprint(login)).chain(app_grant.cloned()).collect(),
         };
         let known = self.tracker.look_up(lookup).await?;
         if registry.expected_digest().is_some_and(|expected| *expected != known.digest) {
             return None;
         }
 
-        let age = ImageRecord::now().saturating_sub(known.resolution.resolved_at);
-        tracing::warn!(
-            image = %registry.name(),
-            digest = %known.digest,
-            "{}; using the digest that agent {} resolved {age} s ago",
-            outage.summary(),
-            known.agent,
-        );
-        let source = self.source(registry.clone(), known.digest, known.resolution);
-        Some(PeerSource { is_registry_down: true, ..source })
+        let (authority, reason) = if app_grant == Some(&known.resolution.login) {
+            (Authority::AppGrant, "the app has pulled before".to_owned())
+        } else {
+            let age = ImageRecord::now().saturating_sub(known.resolution.resolved_at);
+            (Authority::Resolution, format!("agent {} resolved {age} s ago", known.agent))
+        };
+        tracing::warn!(image = %registry.name(), digest = %known.digest, "{failure}; using the digest that {reason}");
+
+        Some(PeerSource { authority, ..self.source(registry.clone(), known.digest, known.resolution) })
     }
 
     fn source(&self, registry: RegistrySource, digest: Digest, resolution: Resolution) -> PeerSource {
         let image = ImageId { repository: repository_of(registry.name()), digest };
         let transfer = Transfer::join(self.store, self.tracker.clone(), image, !resolution.login.is_empty());
         let limits = self.store.limits.clone();
-        PeerSource { registry, transfer, resolution, root: None, is_registry_down: false, limits }
+        PeerSource { registry, transfer, resolution, root: None, authority: Authority::Registry, limits }
     }
 
     /// An HMAC of the credentials. If the cluster has no key, the store's key is used, so it matches on no other agent.
@@ -179,11 +214,17 @@ impl BlobSource for PeerSource {
     }
 
     fn is_private(&self) -> bool {
-        self.registry.is_private()
+        self.is_for_app_only() || self.registry.is_private()
+    }
+
+    fn is_for_app_only(&self) -> bool {
+        self.authority == Authority::AppGrant
     }
 
     fn has_blob<'a>(&'a self, descriptor: &'a Descriptor) -> BoxFuture<'a, bool> {
-        Box::pin(async move { !self.is_registry_down && self.registry.has_blob(descriptor).await })
+        Box::pin(
+            async move { self.authority == Authority::Registry && self.registry.has_blob(descriptor).await },
+        )
     }
 
     fn root_document(&self) -> BoxFuture<'_, Result<RawDocument, SourceError>> {

@@ -12,7 +12,7 @@ use crate::digest::Digest;
 use crate::progress::{Fanout, Progress};
 use crate::reference::ImageName;
 use crate::signature::TrustedKeys;
-use crate::store::{CredentialFingerprint, Image, LayerLease};
+use crate::store::{AppGrant, CredentialFingerprint, Image, LayerLease};
 
 /// All pulls in progress of one store.
 #[derive(Default)]
@@ -27,6 +27,7 @@ pub(super) struct ImageKey {
     pub(super) name: ImageName,
     pub(super) force: bool,
     pub(super) grant: Option<CredentialFingerprint>,
+    pub(super) app_grant: Option<AppGrant>,
     pub(super) fence: Option<String>,
     pub(super) excluded_dirs: Vec<std::path::PathBuf>,
     pub(super) trusted: Option<TrustedKeys>,

@@ -35,7 +35,9 @@ use crate::reference::{ArchiveRef, ImageName, RegistryRef};
 use crate::registry::{DockerConfig, RegistrySource};
 use crate::signature::{Refusal, SignatureVerifier, TrustedKeys};
 use crate::source::{BlobSource, RetryListener, SourceError};
-use crate::store::{CredentialFingerprint, Image, ImageRecord, Layer, LayerLease, LayerOrigin, StoreState};
+use crate::store::{
+    AppGrant, CredentialFingerprint, Image, ImageRecord, Layer, LayerLease, LayerOrigin, StoreState,
+};
 
 use error::PullFailure;
 use flight::{ImageKey, LayerKey};
@@ -61,6 +63,9 @@ pub struct PullOptions {
     /// For an image of the cluster's servers: tells apart the successive owners of its repository's name. It takes the
     /// place of credentials, so what was stored for one owner is closed to the next.
     pub owner: i64,
+    /// Identifies the app that the image is for. Once it has pulled an image, its unforced pulls of that digest are served
+    /// by this store and by other agents as long as they have credentials, even ones that the registry refuses.
+    pub app: Option<String>,
 }
 
 impl PullOptions {
@@ -72,6 +77,13 @@ impl PullOptions {
             }
             _ => self.secret.as_ref().map(|secret| store.fingerprint(secret)),
         }
+    }
+
+    /// None without an app or without credentials.
+    async fn app_grant(&self, store: &StoreState, name: &ImageName) -> Option<AppGrant> {
+        let (Some(app), ImageName::Registry(reference)) = (&self.app, name) else { return None };
+        let source = store.registries.credential_source(reference, self.secret.as_ref()).await?;
+        Some(AppGrant::new(app, source))
     }
 }
 
@@ -97,16 +109,19 @@ pub(crate) async fn pull(
     let trusted =
         required_keys(&store, &name).await.map_err(|refusal| PullError::new(&name, refusal.into()))?;
     let grant = options.grant(&store, &name);
+    let app_grant = options.app_grant(&store, &name).await;
     let key = ImageKey {
         name: name.clone(),
         force: options.force,
         grant: grant.clone(),
+        app_grant: app_grant.clone(),
         fence: options.fence.as_ref().map(|fence| fence.name().to_owned()),
         excluded_dirs: options.excluded_dirs.clone(),
         trusted: trusted.clone(),
     };
     let start = |fanout| {
-        run_with_timeout(Pull { store: store.clone(), name, options, grant, trusted, fanout }).boxed()
+        run_with_timeout(Pull { store: store.clone(), name, options, grant, app_grant, trusted, fanout })
+            .boxed()
     };
     store.flights.images.join(key, progress, start).await
 }
@@ -125,6 +140,8 @@ struct Pull {
     options: PullOptions,
     /// Identifies the credentials of this pull.
     grant: Option<CredentialFingerprint>,
+    /// The grant that this pull earns if it succeeds.
+    app_grant: Option<AppGrant>,
     /// One of these keys must have signed the image.
     trusted: Option<TrustedKeys>,
     fanout: Arc<Fanout>,
@@ -144,6 +161,27 @@ impl Pull {
         Ok(source)
     }
 
+    /// The grant that may take the place of the registry's consent. It doesn't for tags and forced pulls.
+    fn usable_app_grant(&self) -> Option<AppGrant> {
+        match &self.name {
+            ImageName::Registry(name) if name.digest.is_some() && !self.options.force => {
+                self.app_grant.clone()
+            }
+            _ => None,
+        }
+    }
+
+    /// Grants the image to the app. A failure is only logged, so that a stored image also starts on a full disk.
+    async fn save_app_grant(&self, image: &Image) {
+        let Some(grant) = self.app_grant.clone() else { return };
+        let name = self.name.to_string();
+        let top = image.top.clone();
+
+        if let Err(error) = self.store.blocking(move |store| store.add_app_grant(&name, &top, grant)).await {
+            tracing::warn!(image = %self.name, %error, "failed to record that the app may start this image again");
+        }
+    }
+
     fn allowed_dirs(&self) -> AllowedDirs {
         AllowedDirs { included: self.store.local_dirs.clone(), excluded: self.options.excluded_dirs.clone() }
     }
@@ -153,7 +191,10 @@ async fn run_with_timeout(pull: Pull) -> Result<Image, PullError> {
     let limit = pull.store.limits.pull_timeout;
     let outcome = tokio::time::timeout(limit, run(&pull)).await;
     let outcome = outcome.unwrap_or(Err(PullFailure::TimedOut { seconds: limit.as_secs() }));
-    outcome.map_err(|failure| PullError::new(&pull.name, failure))
+    let image = outcome.map_err(|failure| PullError::new(&pull.name, failure))?;
+
+    pull.save_app_grant(&image).await;
+    Ok(image)
 }
 
 /// Returns the stored image if this pull may use it, and otherwise fetches it from its registry, layout or archive.
@@ -212,7 +253,7 @@ async fn fetch_remote(pull: &Pull, mut source: RegistrySource) -> Result<Image, 
     Box::pin(source.confirm_tag()).await;
     let pinned =
         Some(source.name().clone()).filter(|name| name.digest.is_some() && source.resolved_tag().is_some());
-    let source: Arc<dyn BlobSource> = match PeerSource::resolver(&pull.store) {
+    let source: Arc<dyn BlobSource> = match PeerSource::resolver(&pull.store, pull.usable_app_grant()) {
         Some(resolver) => Arc::new(resolver.resolve(source, pull.options.force).await?),
         None => Arc::new(source),
     };
@@ -256,7 +297,9 @@ async fn fetch_archive(pull: &Pull, source: ArchiveSource) -> Result<Image, Pull
 async fn cached(pull: &Pull) -> Result<Option<Image>, PullFailure> {
     let name = pull.name.clone();
     let grant = pull.grant.clone();
-    let stored = pull.store.blocking(move |store| store.load(&name, grant.as_ref())).await?;
+    let app_grant = pull.usable_app_grant();
+    let stored =
+        pull.store.blocking(move |store| store.load(&name, grant.as_ref(), app_grant.as_ref())).await?;
     for layer in stored.iter().flat_map(|image| &image.layers) {
         pull.fanout.layer(&layer.digest, LayerEvent::Cached);
     }
@@ -280,7 +323,13 @@ async fn fetch(pull: &Pull, source: Arc<dyn BlobSource>) -> Result<Image, PullFa
     let (store, canonical) = (store.clone(), name.to_string());
     // Images that the registry gave without credentials of this pull are available to every pull.
     let is_private = matches!(name, ImageName::Registry(_)) && source.is_private();
-    let grant = if is_private { pull.grant.clone() } else { None };
+    let grant = if source.is_for_app_only() {
+        Some(CredentialFingerprint::nobody())
+    } else if is_private {
+        pull.grant.clone()
+    } else {
+        None
+    };
     let layers = image.leases.clone();
     let resolutions = source.resolution().into_iter().collect();
 
@@ -296,6 +345,7 @@ async fn fetch(pull: &Pull, source: Arc<dyn BlobSource>) -> Result<Image, PullFa
             config,
             pulled_at,
             grants: None,
+            app_grants: Vec::new(),
             pinned: false,
             resolutions,
             signature: plan.signature,

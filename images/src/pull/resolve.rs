@@ -43,7 +43,8 @@ pub(crate) async fn resolve(
 ) -> Result<Resolved, PullError> {
     let trusted = required_keys(&store, &name).await.map_err(|why| PullError::new(&name, why.into()))?;
     let grant = options.grant(&store, &name);
-    let pull = Pull { store, name, options, grant, trusted, fanout: Arc::default() };
+    let app_grant = options.app_grant(&store, &name).await;
+    let pull = Pull { store, name, options, grant, app_grant, trusted, fanout: Arc::default() };
     let to_pull_error = |failure| PullError::new(&pull.name, failure);
 
     let ImageName::Registry(reference) = &pull.name else {
@@ -128,7 +129,7 @@ async fn ask_peers(
     source: &RegistrySource,
     outage: &RegistryError,
 ) -> Option<Resolved> {
-    let resolver = PeerSource::resolver(&pull.store)?;
+    let resolver = PeerSource::resolver(&pull.store, pull.usable_app_grant())?;
     let peers = resolver.look_up(source, outage).await?;
     let pinned = RegistryRef { digest: peers.expected_digest().cloned(), ..reference.clone() };
     if let Some(resolved) = stored(pull, ImageName::Registry(pinned)).await {
@@ -153,7 +154,12 @@ async fn last_resolved(pull: &Pull, reference: &RegistryRef) -> Option<Resolved>
 /// The image in the store, if this pull's credentials and the policy allow it.
 async fn stored(pull: &Pull, name: ImageName) -> Option<Resolved> {
     let grant = pull.grant.clone();
-    let image = pull.store.blocking(move |store| store.load(&name, grant.as_ref())).await.ok()??;
+    let app_grant = pull.usable_app_grant();
+    let image = pull
+        .store
+        .blocking(move |store| store.load(&name, grant.as_ref(), app_grant.as_ref()))
+        .await
+        .ok()??;
     check_stored(pull, &image).ok()?;
     Some(Resolved { digest: image.top, config: image.config, failure: None })
 }

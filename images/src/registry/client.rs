@@ -9,6 +9,7 @@ use reqwest::{Method, StatusCode};
 use super::blob::RegistryBody;
 use super::certificates::CertificateFiles;
 use super::cluster::{self, CLUSTER_REGISTRY, ClusterServers};
+use super::docker_config::DockerConfig;
 use super::endpoint::Endpoint;
 use super::error::RegistryError;
 use super::host::{RegistryHost, TrustedHosts};
@@ -23,6 +24,13 @@ use crate::reference::{RegistryRef, canonical_registry};
 use crate::signature::{Signature, SignatureVerifier};
 use crate::source::{BlobSource, FetchOptions, OpeningBlob, Origin, RawDocument, RetryListener, SourceError};
 use crate::store::StoreConfig;
+
+/// Whose credentials a pull has.
+#[derive(Clone, Copy)]
+pub(crate) enum CredentialSource {
+    Task,
+    Agent,
+}
 
 /// State shared by all registries of one store.
 pub(crate) struct Registries {
@@ -67,6 +75,28 @@ impl Registries {
             cluster: config.cluster,
             default: canonical_registry(&config.default_registry),
         }
+    }
+
+    /// Who has credentials for the repository or a mirror of it, valid or not. Runs no credential helper.
+    pub(crate) async fn credential_source(
+        &self,
+        image: &RegistryRef,
+        secret: Option<&DockerConfig>,
+    ) -> Option<CredentialSource> {
+        if image.registry == CLUSTER_REGISTRY {
+            return None;
+        }
+
+        let mut repositories = vec![image.clone()];
+        repositories.extend(self.mirrors.of(&image.registry).iter().map(|mirror| mirror.reference(image)));
+        if secret.is_some_and(|secret| repositories.iter().any(|name| secret.stored(name).is_some())) {
+            return Some(CredentialSource::Task);
+        }
+
+        let config = self.tokens.reload_docker_config().await?;
+        let is_configured =
+            |name: &RegistryRef| config.stored(name).is_some() || config.helper_program(name).is_some();
+        repositories.iter().any(is_configured).then_some(CredentialSource::Agent)
     }
 
     /// The source for one image. `tokens` are set if the pull has credentials of its own. The fence doesn't apply to
@@ -142,7 +172,7 @@ impl RegistrySource {
     }
 
     /// Stands in for a credential. The value is the same on all hosts, so that they share an owner's images.
-    fn owner_login(&self) -> Option<String> {
+    pub(crate) fn owner_login(&self) -> Option<String> {
         self.owner.map(|owner| format!("{CLUSTER_REGISTRY} {owner}"))
     }
 

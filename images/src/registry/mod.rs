@@ -38,7 +38,7 @@ pub use token_service::find_token_service;
 pub(crate) use auth::challenges;
 pub(crate) use blob::is_rest;
 pub(crate) use certificates::CERTS_DIR;
-pub(crate) use client::{Registries, RegistrySource};
+pub(crate) use client::{CredentialSource, Registries, RegistrySource};
 pub(crate) use clients::client_builder;
 pub(crate) use guard::{GuardedResolver, ip_literal, is_forbidden, is_loopback_host};
 pub(crate) use http::{RateWindow, is_temporary, next_url, retry_after};

@@ -127,11 +127,15 @@ impl TokenCache {
             self.secret_used.store(true, Ordering::Relaxed);
             return Ok(Some(credential.clone()));
         }
-        // Read again each time: credentials of clouds last for hours, and agents run for months.
-        let Some(config) = self.docker_config() else { return Ok(None) };
-        let config = config.reload().await;
-        *lock(&self.docker_config) = Some(config.clone());
+        let Some(config) = self.reload_docker_config().await else { return Ok(None) };
         config.credential(image).await
+    }
+
+    /// Reads the operator's credentials again: those of clouds last for hours, and agents run for months.
+    pub(super) async fn reload_docker_config(&self) -> Option<DockerConfig> {
+        let config = self.docker_config()?.reload().await;
+        *lock(&self.docker_config) = Some(config.clone());
+        Some(config)
     }
 
     /// Whether the credential was stored together with this token service. So a pull secret can't redirect the

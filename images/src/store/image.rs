@@ -7,10 +7,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use locking::lock;
 
-use super::StoreState;
 use super::error::StoreError;
 use super::layers::LayerLease;
 use super::names::{CredentialFingerprint, ImageRecord};
+use super::{AppGrant, StoreState};
 use crate::digest::Digest;
 use crate::manifest::{ConfigFile, Document, ImageConfig};
 use crate::reference::ImageName;
@@ -88,15 +88,17 @@ pub(super) struct Parts {
 }
 
 impl StoreState {
-    /// Loads the image if every part of it is in the store and a pull with these credentials may use it.
+    /// Loads the image if every part of it is in the store and a pull with these credentials, or this app, may use it.
     pub(crate) fn load(
         &self,
         name: &ImageName,
         grant: Option<&CredentialFingerprint>,
+        app_grant: Option<&AppGrant>,
     ) -> Result<Option<Image>, StoreError> {
-        let Some(record) = self.find_image_record(name)?.filter(|record| record.is_open_to(grant)) else {
+        let Some(record) = self.find_image_record(name)? else { return Ok(None) };
+        if !record.is_open_to(grant) && !self.has_app_grant(name, app_grant)? {
             return Ok(None);
-        };
+        }
         let Some(parts) = self.parts(&record)? else { return Ok(None) };
 
         let mut leases = Vec::new();
@@ -108,11 +110,11 @@ impl StoreState {
         // A record that was found by digest under another name is saved under the requested name too.
         if record.name != name.to_string() {
             let _locked = self.root.lock()?;
-            self.write_image_record(&ImageRecord {
-                name: name.to_string(),
-                pinned: false,
-                ..record.clone()
-            })?;
+            let name = name.to_string();
+            // A concurrent pull may have saved it, and added its grant.
+            if self.read_image_record(&name)?.is_none() {
+                self.write_image_record(&ImageRecord { name, pinned: false, ..record.clone() })?;
+            }
         } else {
             self.touch(&record.name);
         }

@@ -21,6 +21,7 @@
 //!
 //! Containers hold shared locks on their layers, which protects these from garbage collection.
 
+mod app_grants;
 mod blobs;
 mod collect;
 mod config;
@@ -48,6 +49,7 @@ pub use inspect::{Inspection, LayerInspection};
 pub use prune::{PrunePolicy, PruneReport};
 pub use verify::{Problem, Verification};
 
+pub(crate) use app_grants::AppGrant;
 pub(crate) use blobs::BlobFile;
 pub(crate) use error::is_no_space;
 pub(crate) use files::Root;
@@ -213,7 +215,12 @@ impl ImageStore {
     /// The image, if it is completely in the store and available to pulls with any credentials; sends no request, and
     /// ignores the policy. Blocks on the disk.
     pub fn cached(&self, name: &ImageName) -> Result<Option<Image>, StoreError> {
-        self.state.load(name, None)
+        self.state.load(name, None, None)
+    }
+
+    /// Grants a stored digest to an [app](PullOptions::app) that is known to have pulled it. Blocks on the disk.
+    pub fn adopt(&self, name: &ImageName, app: &str) -> Result<(), StoreError> {
+        self.state.adopt(name, app)
     }
 
     /// All names in the store, in order. Blocks on the disk.
@@ -286,6 +293,12 @@ impl ImageStore {
         dir: &Path,
     ) -> Result<Snapshot, StoreError> {
         self.state.snapshot(snapshotter, image, dir)
+    }
+
+    /// Keeps the image's layers in the store as long as `dir` exists: for a writable layer that outlives its snapshot.
+    /// [`ImageStore::find_snapshot`] finds it, too. Blocks on the disk.
+    pub fn keep_layers(&self, image: &Image, dir: &Path) -> Result<(), StoreError> {
+        self.state.keep_layers(image, dir)
     }
 
     /// The snapshot that an earlier process created in `dir`, so that it can be removed.

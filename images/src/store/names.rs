@@ -6,9 +6,9 @@ use ring::rand::SecureRandom as _;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW};
 use serde::{Deserialize, Serialize};
 
-use super::StoreState;
 use super::error::StoreError;
 use super::files;
+use super::{AppGrant, StoreState};
 use crate::digest::Digest;
 use crate::peer::Resolution;
 use crate::reference::{DEFAULT_REGISTRY, ImageName, RegistryRef};
@@ -29,6 +29,9 @@ pub(crate) struct ImageRecord {
     pub(crate) pulled_at: u64,
     /// Fingerprints of the credentials with which pulls get it from the store; none if it is available to every pull.
     pub(crate) grants: Option<Vec<CredentialFingerprint>>,
+    /// The apps that have pulled it with credentials, newest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) app_grants: Vec<AppGrant>,
     /// Protected from pruning.
     #[serde(default)]
     pub(crate) pinned: bool,
@@ -48,6 +51,11 @@ pub(crate) struct CredentialFingerprint(String);
 impl CredentialFingerprint {
     pub(crate) fn of_owner(owner: i64) -> Self {
         Self(format!("owner {owner}"))
+    }
+
+    /// Matches no credentials, and so only makes an image private.
+    pub(crate) fn nobody() -> Self {
+        Self("nobody".to_owned())
     }
 }
 
@@ -72,11 +80,18 @@ impl ImageRecord {
         grant.is_some_and(|grant| grants.contains(grant))
     }
 
-    /// Takes over from the previous record of this name its pin and, if the image is the same, its credentials.
+    /// Whether this is the image that a name with a digest refers to.
+    pub(super) fn has_digest_of(&self, requested: &RegistryRef) -> bool {
+        requested.digest.as_ref().is_some_and(|digest| self.manifest == *digest || self.top == *digest)
+            && matches!(self.image_name(), Some(ImageName::Registry(stored)) if stored.same_repository(requested))
+    }
+
+    /// Takes over from the previous record of this name its pin and, if the image is the same, its credentials and apps.
     pub(super) fn inherit(&mut self, previous: Option<Self>, grant: Option<CredentialFingerprint>) {
         self.pinned = previous.as_ref().is_some_and(|previous| previous.pinned);
         if let Some(previous) = previous.as_ref().filter(|previous| previous.top == self.top) {
             self.merge_resolutions(previous.resolutions.clone());
+            self.app_grants.clone_from(&previous.app_grants);
             self.signature = self.signature.take().or_else(|| previous.signature.clone());
         }
         // A pull without a grant makes the image public. Otherwise the grant is added last, and the oldest ones are dropped.
@@ -156,14 +171,10 @@ impl StoreState {
     pub(super) fn find_image_record(&self, name: &ImageName) -> Result<Option<ImageRecord>, StoreError> {
         let exact = self.read_image_record(&name.to_string())?;
         let ImageName::Registry(requested) = name else { return Ok(exact) };
-        let (None, Some(digest)) = (&exact, &requested.digest) else { return Ok(exact) };
-        let has_wanted_digest = |record: &ImageRecord| match record.image_name() {
-            Some(ImageName::Registry(stored)) => {
-                stored.same_repository(requested) && (record.manifest == *digest || record.top == *digest)
-            }
-            _ => false,
-        };
-        Ok(self.image_records()?.into_iter().find(has_wanted_digest))
+        if exact.is_some() || requested.digest.is_none() {
+            return Ok(exact);
+        }
+        Ok(self.image_records()?.into_iter().find(|record| record.has_digest_of(requested)))
     }
 
     /// Makes an image that was pulled as `name:tag@digest` available by its tag. A stored tag doesn't move, since other
@@ -242,6 +253,7 @@ mod tests {
             config: digest("c"),
             pulled_at: 1000,
             grants: None,
+            app_grants: Vec::new(),
             pinned: true,
             resolutions: Vec::new(),
             signature: None,

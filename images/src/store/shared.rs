@@ -60,10 +60,12 @@ impl StoreState {
         records.sort_by_cached_key(|record| Reverse(self.used_at(record)));
 
         let mut images: Vec<SharedImage> = Vec::new();
-        // Several names may refer to one image; their resolutions are merged into one entry.
+        // Several names may refer to one image; their resolutions and grants are merged into one entry.
         for record in records {
             let Some(id) = record.shared_id() else { continue };
+            let app_grants = record.app_grants.iter().map(|grant| grant.0.clone());
             if let Some(listed) = images.iter_mut().find(|image| image.id == id) {
+                listed.app_grants.extend(app_grants);
                 listed.resolutions.extend(record.resolutions);
             } else if images.len() < limit
                 && let Some(parts) = self.parts(&record)?
@@ -73,7 +75,12 @@ impl StoreState {
                     layers.filter(|it| self.blob_path(&it.diff_id, &it.digest).exists()).count();
                 let is_complete = cached_layers == parts.layers.len();
                 if cached_layers > 0 {
-                    images.push(SharedImage { id, is_complete, resolutions: record.resolutions });
+                    images.push(SharedImage {
+                        id,
+                        is_complete,
+                        resolutions: record.resolutions,
+                        app_grants: app_grants.collect(),
+                    });
                 }
             }
         }

@@ -14,7 +14,7 @@
 //! | I8 documents of two types | `type_confusion` |
 //! | I9 indexes and manifests without end | `hostile::unbounded_indexes_and_manifests_are_rejected`, `snapshots::images_above_the_layer_limit_are_rejected` |
 //! | I10 logins that leak | `login::credentials_are_not_sent_to_other_hosts`, `mirrors::each_server_gets_only_its_own_credentials`, `secrets::credential_helpers_run_only_from_the_operators_config`, `hostile::foreign_layer_urls_are_never_fetched` |
-//! | I11 a cached image for the wrong task | `secrets::cached_private_image_requires_authorization`, `basics::second_pull_is_offline_unless_forced` |
+//! | I11 a cached image for the wrong task | `app_grants`, `secrets::cached_private_image_requires_authorization`, `basics::second_pull_is_offline_unless_forced` |
 //! | I12 stalls and resumed pulls | `slow`, `resume`, `hiccup` |
 //! | I13 unsigned images | `signatures`, `shared_signatures` |
 //! | I14 archives that are not images | `files` |
@@ -26,6 +26,7 @@
 
 mod kit;
 
+mod app_grants;
 mod archive;
 mod basics;
 mod bounds;

@@ -63,6 +63,20 @@ impl WantedImages {
     }
 }
 
+/// The names of a task's images. Unlike [`WantedImages::of`], this works for a recovered task, whose secrets have no values.
+pub(super) fn image_names(task: &v1::TaskInfo) -> Vec<&String> {
+    fn name(image: &v1::Image) -> Option<&String> {
+        Some(&image.docker.as_ref()?.name)
+    }
+
+    let Some(container) = &task.container else { return Vec::new() };
+    let root = match container.r#type() {
+        ContainerType::Docker => container.docker.as_ref().map(|docker| &docker.image),
+        ContainerType::Mesos => container.mesos.as_ref().and_then(|mesos| name(mesos.image.as_ref()?)),
+    };
+    container.volumes.iter().filter_map(volume_image).filter_map(name).chain(root).collect()
+}
+
 /// The image of a volume that has no other source.
 pub(super) fn volume_image(volume: &v1::Volume) -> Option<&v1::Image> {
     if volume.host_path.is_some() || volume.source.is_some() {

@@ -25,6 +25,12 @@ const MAX_WORKLOADS: usize = 1000;
 /// Maximum number of images with a known owner.
 const MAX_OWNED_IMAGES: usize = 4000;
 
+/// Whether a framework is Marathon or Chronos. Both watch all volumes (`*`); `tepui run` watches only its own.
+pub(super) fn runs_apps(framework: &v1::FrameworkInfo) -> bool {
+    let mut labels = framework.labels.iter().flat_map(|labels| &labels.labels);
+    labels.any(|label| label.key == WATCH_LABEL && label.value() == "*")
+}
+
 /// A container of an app, a pod or a job.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Workload {
@@ -44,9 +50,7 @@ impl Workload {
         images: Vec<String>,
         paths: &Paths,
     ) -> Option<Workload> {
-        // The label that watches all volumes (`*`) identifies Marathon and Chronos; `tepui run` watches only its own.
-        let labels = &framework.labels.as_ref()?.labels;
-        if images.is_empty() || !labels.iter().any(|label| label.key == WATCH_LABEL && label.value() == "*") {
+        if images.is_empty() || !runs_apps(framework) {
             return None;
         }
 

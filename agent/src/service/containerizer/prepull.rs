@@ -113,7 +113,8 @@ async fn pull(
     if let Some(team) = &team {
         steps.team_disks.track(team.clone(), None);
     }
-    let image = steps.provisioner.pull_image(&confinement, wanted_image, fence, progress).await?;
+    let app = confinement.image_grantee();
+    let image = steps.provisioner.pull_image(&confinement, app, wanted_image, fence, progress).await?;
     let image = blocking(move || check_cpu(&name, &image).map(|()| image)).await??;
 
     let Some(team) = team else {

@@ -15,6 +15,7 @@ use background::spawn_blocking;
 use images::ImageName;
 use locking::lock;
 use rustix::fs::StatVfsMountFlags;
+use security::access::AccessRecord;
 use tokio::sync::{mpsc, oneshot};
 
 use super::free_space::{file_system, is_short_of_space};
@@ -76,6 +77,7 @@ impl Reclaimer {
         config: &Config,
         collector: Collector,
         images: Arc<Provisioner>,
+        grants: Arc<AccessRecord>,
     ) -> Relief {
         // Without --image_gc_config, images stay until the disk is close to the minimum.
         let image_headroom = config.images.collection.as_ref().map_or(0.0, |collection| collection.headroom);
@@ -94,7 +96,9 @@ impl Reclaimer {
         let task = Background::spawn(async move {
             let Some(view) = reclaimer.collector.reader.view().await else { return };
             images.adopt_workloads(&view);
-            drop(view);
+            let provisioner = images.clone();
+            drop(background::spawn_blocking(move || provisioner.adopt_images(&view, &grants)));
+
             while let Some(done) = requested.recv().await {
                 reclaimer.relieve(&images).await;
                 let _ = done.send(());

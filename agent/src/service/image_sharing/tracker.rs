@@ -190,6 +190,10 @@ impl Tracker for TrackerClient {
         lock(&self.finished).insert(image.clone());
         self.changed.notify_one();
     }
+
+    fn grants_changed(&self) {
+        self.changed.notify_one();
+    }
 }
 
 fn id_message(id: &ImageId) -> link::ImageId {
@@ -203,5 +207,6 @@ fn image_message(image: &SharedImage) -> link::SharedImage {
         id: Some(id_message(&image.id)),
         complete: image.is_complete,
         resolutions: newest.map(convert).collect(),
+        app_grants: image.app_grants.iter().take(link::MAX_SHARED_GRANTS).cloned().collect(),
     }
 }

@@ -244,6 +244,64 @@ fn a_private_image_goes_only_to_tasks_with_its_credentials() {
     launcher.expect_end("stored-without", "TASK_FAILED", "refuses access to private");
 }
 
+/// Rewrites an agent's image records as a release without grants has left them.
+fn remove_app_grants(agent: &Cluster) {
+    for file in fs::read_dir(agent.work_dir().join("images/names")).or_fail("the records").flatten() {
+        let mut record: Value =
+            serde_json::from_slice(&fs::read(file.path()).or_fail("a record")).or_fail("JSON");
+        record.as_object_mut().or_fail("an object").remove("app_grants");
+        fs::write(file.path(), record.to_string()).or_fail("rewriting a record");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn an_app_keeps_its_image_from_before_an_upgrade_until_the_logout() {
+    let mut swarm = Swarm::start(1, Options::default());
+    let (registry, password) = Registry::with_password();
+    let pushed = registry.push("private", &image());
+    let address = registry.address().to_string();
+    let log_in = |master: &Cluster, password: &str| {
+        let file = master.path("config.json");
+        let config = json!({"auths": {address.as_str(): {"auth": basic(USER, password)}}});
+        fs::write(&file, config.to_string()).or_fail("writing the credentials");
+        let from_file = format!("--from_file={}", file.display());
+        master.cli(&["image", "login", &address, "--path=/shop", &from_file]).wait().expect(0);
+    };
+    log_in(&swarm.master, &password);
+    let marathon = Marathon::start(&swarm.master, &[]);
+    let app = json!({
+        "id": "shop/web", "cmd": "sleep 1000", "cpus": 0.1, "mem": 32, "instances": 1,
+        "constraints": [["hostname", "UNIQUE"]],
+        "container": {"type": "MESOS", "docker": {"image": pushed.name}},
+    });
+    marathon.send("POST", "/v2/apps", &app).expect(201);
+    marathon.wait_running("shop/web", 1);
+
+    swarm.agents[0].kill_agent();
+    remove_app_grants(&swarm.agents[0]);
+    swarm.agents[0].start_agent();
+    log_in(&swarm.master, "expired");
+    swarm.add_agent(Options::default());
+    marathon.send("PUT", "/v2/apps/shop/web?force=true", &json!({"instances": 2})).expect(200);
+    marathon.wait_running("shop/web", 2);
+    assert_eq!(swarm.metric(1, "bytes_from_registries"), 0);
+
+    let pull =
+        |agent: &str, path: &str| swarm.master.cli(&["image", "pull", &pushed.by_digest, agent, path]).wait();
+    let assert_refused = |path: &str| {
+        for agent in ["--agents=a0", "--agents=a1"] {
+            let refused = pull(agent, path).expect(1);
+            let output = format!("{}{}", refused.stdout, refused.stderr);
+            assert!(output.contains("refuses access to private"), "{output}");
+        }
+    };
+    pull("--agents=all", "--path=/shop/web").expect(0);
+    assert_refused("--path=/shop/other");
+    swarm.master.cli(&["image", "logout", &address, "--path=/shop"]).wait().expect(0);
+    assert_refused("--path=/shop/web");
+}
+
 #[test]
 #[ignore = "needs root"]
 fn the_master_can_restrict_sharing_to_digests_or_turn_it_off() {

@@ -1,11 +1,12 @@
 //! Limits of the agents' messages to the tracker, which bound its memory and the time of a step.
 
-use wire::link::{self, MAX_SHARED_IMAGES, MAX_SHARED_RESOLUTIONS, to_tracker};
+use wire::link::{self, MAX_SHARED_GRANTS, MAX_SHARED_IMAGES, MAX_SHARED_RESOLUTIONS, to_tracker};
 
 /// Maximum length of each text: a repository has 255 bytes, a tag 128, a digest 135.
 const MAX_TEXT: usize = 300;
 /// Maximum number of failed parents, and of credentials, in a request.
 const MAX_LIST: usize = 64;
+const MAX_GRANT_LENGTH: usize = 32;
 
 fn are_short<'a>(texts: impl IntoIterator<Item = &'a String>) -> bool {
     texts.into_iter().all(|text| text.len() <= MAX_TEXT)
@@ -17,6 +18,8 @@ fn is_valid_id(id: &link::ImageId) -> bool {
 
 fn is_valid_image(image: &link::SharedImage) -> bool {
     image.id.as_ref().is_some_and(is_valid_id)
+        && image.app_grants.len() <= MAX_SHARED_GRANTS
+        && image.app_grants.iter().all(|grant| grant.len() <= MAX_GRANT_LENGTH)
         && image.resolutions.len() <= MAX_SHARED_RESOLUTIONS
         && image.resolutions.iter().all(|resolution| are_short([&resolution.tag, &resolution.login]))
 }

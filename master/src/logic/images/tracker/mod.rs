@@ -1,5 +1,5 @@
-//! The tracker for peer-to-peer image distribution: tells an agent from which other agent to download an image, and what
-//! a name last meant while its registry is down.
+//! The tracker for peer-to-peer image distribution: tells an agent from which other agent to download an image, what
+//! a name last meant while its registry is down, and whether an app has pulled a digest before.
 //!
 //! The first agent that wants an image goes to the registry. Later ones form a tree below the agents that have the image
 //! or are still pulling it. An agent takes part for the lifetime of its link, and reports its images again on the next.
@@ -127,6 +127,7 @@ impl Tracker {
             let stage = if image.complete { Stage::Complete } else { Stage::Partial };
             self.update(link, &key, |swarm| {
                 swarm.add_holder(link, &peer, stage);
+                swarm.add_app_grants(image.app_grants);
                 image.resolutions.into_iter().for_each(|resolution| swarm.record(resolution, &peer));
             });
         }
@@ -155,7 +156,8 @@ impl Tracker {
         Some(parent.as_parent(&key.repository, &key.digest))
     }
 
-    /// The newest resolution of a name that was anonymous or used one of the agent's credentials.
+    /// The newest resolution of a name that was anonymous or used one of the agent's credentials. Otherwise, for a
+    /// digest, the grant of the agent's app.
     fn look_up(&self, link: LinkId, lookup: &link::ImageLookup) -> Option<link::KnownImage> {
         let id = link::ImageId { repository: lookup.repository.clone(), digest: lookup.digest.clone() };
         let first_key = Arc::new(ImageKey::new(id, &self.members.get(&link)?.peer));
@@ -172,12 +174,21 @@ impl Tracker {
             let link::ImageResolution { tag, login, .. } = &known.resolution;
             (!by_tag || *tag == lookup.tag) && (login.is_empty() || lookup.logins.contains(login))
         });
-        let (key, known) = allowed.max_by_key(|(_, known)| known.resolution.resolved_at)?;
+        let Some((key, known)) = allowed.max_by_key(|(_, known)| known.resolution.resolved_at) else {
+            return self.find_app_grant(&first_key, &lookup.logins);
+        };
         Some(link::KnownImage {
             digest: key.digest.clone(),
             resolution: Some(known.resolution.clone()),
             agent: known.agent.clone(),
         })
+    }
+
+    fn find_app_grant(&self, key: &ImageKey, logins: &[String]) -> Option<link::KnownImage> {
+        let swarm = self.swarms.get(key)?;
+        let login = logins.iter().find(|login| swarm.has_app_grant(login))?.clone();
+        let resolution = Some(link::ImageResolution { login, ..link::ImageResolution::default() });
+        Some(link::KnownImage { digest: key.digest.clone(), resolution, agent: String::new() })
     }
 }
 

@@ -19,6 +19,8 @@ const MAX_EXAMINED: usize = 32;
 const MAX_HOLDERS: usize = 256;
 /// Maximum number of resolutions of one image; the oldest are dropped.
 const MAX_RESOLUTIONS: usize = 64;
+/// Maximum number of grants of one image. Beyond it, the half that was reported longest ago is dropped.
+pub(super) const MAX_APP_GRANTS: usize = 4096;
 
 /// How much of the image an agent can serve, best first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -81,6 +83,9 @@ pub(super) struct Swarm {
     next_order: u64,
     /// Newest first. A resolution stays valid when its agent leaves, and is kept as long as any agent is in the swarm.
     resolutions: Vec<KnownResolution>,
+    /// The apps that have pulled the image, with the order of their last reports. They are kept like resolutions.
+    app_grants: BTreeMap<String, u64>,
+    reported_grants: u64,
 }
 
 impl Swarm {
@@ -94,6 +99,23 @@ impl Swarm {
 
     pub(super) fn resolutions(&self) -> &[KnownResolution] {
         &self.resolutions
+    }
+
+    pub(super) fn has_app_grant(&self, grant: &str) -> bool {
+        self.app_grants.contains_key(grant)
+    }
+
+    pub(super) fn add_app_grants(&mut self, grants: Vec<String>) {
+        for grant in grants {
+            self.reported_grants += 1;
+            self.app_grants.insert(grant, self.reported_grants);
+        }
+
+        if self.app_grants.len() > MAX_APP_GRANTS {
+            let mut orders: Vec<u64> = self.app_grants.values().copied().collect();
+            orders.sort_unstable();
+            self.app_grants.retain(|_, order| *order >= orders[orders.len() / 2]);
+        }
     }
 
     /// Keeps the newest resolution for each tag and credential.

@@ -37,7 +37,7 @@ pub(super) fn finish(tracker: &mut Tracker, number: u64, stage: Option<Stage>) {
     let image = |stage: Stage| link::SharedImage {
         id: Some(id("d")),
         complete: stage == Stage::Complete,
-        resolutions: vec![],
+        ..Default::default()
     };
     let added = stage.map(image).into_iter().collect();
     tracker.report(LinkId(number), link::SharedImages { added, removed: vec![], finished: vec![id("d")] });
@@ -141,7 +141,8 @@ fn tag_is_resolved_only_for_matching_or_anonymous_credentials() {
     ];
     for (number, (digest, tag, login, resolved_at)) in (1..).zip(reports) {
         let resolutions = vec![link::ImageResolution { tag: tag.into(), login: login.into(), resolved_at }];
-        let added = vec![link::SharedImage { id: Some(id(digest)), complete: true, resolutions }];
+        let added =
+            vec![link::SharedImage { id: Some(id(digest)), complete: true, resolutions, app_grants: vec![] }];
         tracker.report(LinkId(number), link::SharedImages { added, ..Default::default() });
     }
     let look_up = |repository: &str, tag: &str, digest: &str, login: &str| {
@@ -163,6 +164,40 @@ fn tag_is_resolved_only_for_matching_or_anonymous_credentials() {
     assert_eq!(look_up("r.example/sho", "v1", "", "alice"), None);
 }
 
+fn granted(app_grants: Vec<String>) -> link::SharedImages {
+    let added = vec![link::SharedImage { id: Some(id("d")), app_grants, ..Default::default() }];
+    link::SharedImages { added, ..Default::default() }
+}
+
+#[test]
+fn grant_opens_one_digest_and_outlives_its_agent() {
+    let is_open = |tracker: &Tracker, tag: &str, digest: &str, grant: &str| {
+        let lookup = link::ImageLookup {
+            request: 0,
+            repository: REPOSITORY.into(),
+            tag: tag.into(),
+            digest: digest.into(),
+            logins: vec!["expired".into(), grant.into()],
+        };
+        let known = tracker.look_up(LinkId(3), &lookup);
+        known.inspect(|known| assert_eq!(known.resolution.as_ref().unwrap().login, grant)).is_some()
+    };
+    let mut tracker = tracker_of(3);
+    tracker.report(LinkId(1), granted(vec!["web".into()]));
+    tracker.report(LinkId(2), granted(vec!["worker".into()]));
+    tracker.leave(LinkId(1));
+
+    assert!(is_open(&tracker, "", "d", "web"));
+    assert!(!is_open(&tracker, "", "d", "blog"));
+    assert!(!is_open(&tracker, "", "e", "web"));
+    assert!(!is_open(&tracker, "v1", "", "web"));
+
+    for number in 0..swarm::MAX_APP_GRANTS {
+        tracker.report(LinkId(2), granted(vec!["worker".into(), number.to_string()]));
+    }
+    assert!(is_open(&tracker, "", "d", "worker") && !is_open(&tracker, "", "d", "web"));
+}
+
 #[test]
 fn incomplete_and_oversized_messages_are_refused() {
     let is_valid = |body| check_tracker_message(link::ToTracker { body: Some(body) }).is_some();
@@ -170,6 +205,10 @@ fn incomplete_and_oversized_messages_are_refused() {
     assert!(is_valid(finished(vec![id("d"); link::MAX_SHARED_IMAGES])));
     assert!(!is_valid(finished(vec![id("d"); link::MAX_SHARED_IMAGES + 1])));
     assert!(!is_valid(finished(vec![id(&"d".repeat(301))])));
+    let grants =
+        |length: usize, count: usize| to_tracker::Body::Images(granted(vec!["g".repeat(length); count]));
+    assert!(is_valid(grants(32, link::MAX_SHARED_GRANTS)));
+    assert!(!is_valid(grants(33, 1)) && !is_valid(grants(32, link::MAX_SHARED_GRANTS + 1)));
     assert!(!is_valid(to_tracker::Body::Wanted(Default::default())));
     assert!(!is_valid(to_tracker::Body::Lookup(Default::default())));
 }
