@@ -7,7 +7,7 @@ use super::Case;
 use crate::schema::FILE;
 use crate::shape::{Outcome, Row, Shape};
 use crate::stack::Stack;
-use crate::translate::{Options, translate};
+use crate::translate::{Behaviour, Options, translate};
 use crate::{Problem, Problems};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/compose-keys.md");
@@ -122,7 +122,12 @@ struct Observation {
 
 fn observe(case: &Case, document: &str) -> Observation {
     fs::write(case.options.directory.join("compose.yaml"), format!("{BASE}\n---\n{document}\n")).unwrap();
-    let options = Options { networks: ["back", "edge"].map(str::to_owned).into(), ..Options::default() };
+    let options = Options {
+        networks: ["back", "edge"].map(str::to_owned).into(),
+        // Otherwise each key of Swarm would pass as effective, only by turning this behaviour off.
+        lacking: [("web".to_owned(), [Behaviour::KeptRoot].into())].into(),
+        ..Options::default()
+    };
     let messages = |problems: &[Problem]| -> BTreeSet<String> {
         problems.iter().map(|problem| problem.message.clone()).collect()
     };

@@ -50,6 +50,8 @@ pub enum Behaviour {
     RootWorkdir,
     /// A read-only host path receives the host's later mounts only if its `propagation` asks for them.
     Propagation,
+    /// A replica keeps its root filesystem until its definition changes, unless the service is written for Swarm.
+    KeptRoot,
 }
 
 impl Behaviour {
@@ -72,6 +74,7 @@ impl Behaviour {
             | Self::OpenStdin
             | Self::RootWorkdir
             | Self::Propagation
+            | Self::KeptRoot
             | Self::TmpfsOwner
             | Self::ReadOnlyTmpfs => Earlier::SecondFormat,
         }
@@ -81,7 +84,7 @@ impl Behaviour {
 /// By the names of services.
 pub type LackingBehaviours = BTreeMap<String, BTreeSet<Behaviour>>;
 
-/// A behaviour that applies a key which earlier releases ignored. It changes only the services that have the key.
+/// A behaviour that earlier releases lacked, such as a key that they ignored. It changes only the services that ask for it.
 pub struct Addition {
     /// What the translator asks for.
     pub behaviour: Behaviour,
@@ -92,7 +95,7 @@ pub struct Addition {
 }
 
 /// The behaviours that were added after the last format.
-pub const ADDITIONS: [Addition; 5] = [
+pub const ADDITIONS: [Addition; 6] = [
     Addition {
         behaviour: Behaviour::OpenStdin,
         name: Some("open-stdin"),
@@ -122,6 +125,12 @@ pub const ADDITIONS: [Addition; 5] = [
         name: Some("tmpfs-owner"),
         is_requested: |service| texts(service, "tmpfs").any(|(text, _)| super::tmpfs::has_owner(text)),
         is_applied: |deployed| parameter_values(deployed, "tmpfs").any(super::tmpfs::has_owner),
+    },
+    Addition {
+        behaviour: Behaviour::KeptRoot,
+        name: None,
+        is_requested: super::kept_root::is_requested,
+        is_applied: super::kept_root::is_applied,
     },
 ];
 

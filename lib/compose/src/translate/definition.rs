@@ -8,6 +8,7 @@ use api::definition::{
 };
 use model::endpoints::PORT_VARIABLES_LABEL;
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
+use model::replicas::KEPT_ROOT_LABEL;
 use model::services::ALIASES_LABEL;
 use serde_json::{Value, json};
 
@@ -19,7 +20,7 @@ use super::parameters::{self, Parameters};
 use super::ports::{Labels, Ports};
 use super::resources::Resources;
 use super::service::{Service, Services, scalar};
-use super::{anonymous, build, health, keys, lifecycle, order, placement};
+use super::{anonymous, build, health, kept_root, keys, lifecycle, order, placement};
 use crate::Node;
 use crate::stack::LABEL;
 
@@ -127,6 +128,9 @@ impl<'a> Workload<'a> {
         if !self.aliases.is_empty() {
             let aliases: Vec<&str> = self.aliases.iter().map(String::as_str).collect();
             labels.insert(ALIASES_LABEL.to_owned(), aliases.join(",").into());
+        }
+        if kept_root::is_kept(self.service) {
+            labels.insert(KEPT_ROOT_LABEL.to_owned(), "true".into());
         }
 
         let docker = Docker {

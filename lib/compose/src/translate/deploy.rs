@@ -66,6 +66,12 @@ fn was_global(service: &Service<'_>) -> bool {
         .is_some_and(|app| [INSTANCES_LABEL, STOPPED_LABEL].iter().any(|key| app.label(key) == Some("all")))
 }
 
+/// The keys of `deploy` that mark a service as written for Swarm.
+pub(super) fn swarm_keys(service: &Node) -> impl Iterator<Item = &str> {
+    let keys = service.map("deploy").map(|(key, _)| key);
+    keys.filter(|key| !matches!(*key, "resources" | "labels" | "endpoint_mode") && !key.starts_with("x-"))
+}
+
 /// The constraints in Marathon's form.
 pub(super) fn constraints(service: &Service<'_>) -> Vec<Vec<String>> {
     let Some(placement) = service.node.find(&["deploy", "placement"]) else { return Vec::new() };

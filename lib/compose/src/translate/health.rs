@@ -121,10 +121,11 @@ pub(super) fn check(service: &Service<'_>) -> Option<HealthCheck> {
 
 /// Whether `deploy` has keys that only Swarm uses. In earlier formats, any `deploy` counts.
 fn is_written_for_swarm(service: &Service<'_>) -> bool {
-    let Some(deploy) = service.node.get("deploy") else { return false };
-    let is_swarm_key =
-        |key: &str| !matches!(key, "resources" | "labels" | "endpoint_mode") && !key.starts_with("x-");
-    !service.has(Behaviour::KeepsUnhealthy) || deploy.entries().any(|(key, _)| is_swarm_key(key))
+    if service.has(Behaviour::KeepsUnhealthy) {
+        super::deploy::swarm_keys(service.node).next().is_some()
+    } else {
+        service.node.get("deploy").is_some()
+    }
 }
 
 /// Whole seconds, rounded up.

@@ -11,6 +11,7 @@ mod deploy;
 mod files;
 mod health;
 mod ignored_values;
+mod kept_root;
 mod keys;
 mod large_directory;
 mod lifecycle;

@@ -70,6 +70,7 @@ mod tests {
         for (keys, behaviour) in [
             ("stdin_open: true", Behaviour::OpenStdin),
             ("command: sh", Behaviour::RootWorkdir),
+            ("restart: always", Behaviour::KeptRoot),
             ("tmpfs: '/a:ro'", Behaviour::ReadOnlyTmpfs),
             ("tmpfs: '/a:uid=7,mode=700'", Behaviour::TmpfsOwner),
             (

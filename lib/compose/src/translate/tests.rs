@@ -73,7 +73,7 @@ fn plain_service_becomes_an_app_without_limits_on_the_stack_network() {
         app["labels"],
         json!({"tepui.stack": "shop", "tepui.aliases": "my_web", "TEPUI_PORT_VARIABLES": "false",
             "tepui.stack.format": "2", "tepui.stack.one_host": "true", "TEPUI_RESTART": "on-failure",
-            "TEPUI_UPDATE_PARALLELISM": "1"})
+            "TEPUI_UPDATE_PARALLELISM": "1", "tepui.kept_root": "true"})
     );
     assert_eq!(
         parameters(&app),
