@@ -1,19 +1,23 @@
 //! `tepui compose cp`: copies files to or from a service, as `tepui task cp` does for one task.
 
 use std::ffi::{OsStr, OsString};
+use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::bail;
 use clap::{Arg, ArgMatches, Command, value_parser};
+use client::Task;
 use command_line::connection::with_master;
 use command_line::flags::Flags;
 use command_line::invocation::{CommandResult, usage};
 use command_line::print::visible;
 use compose::Options;
+use model::replicas::ROOT_LABEL;
 
 use super::project::Scope;
 use super::redundant;
 use super::replica::{index_argument, select_all, select_one};
+use crate::stack::warn;
 use crate::task::cp::{Endpoint, download, endpoint, upload};
 
 pub(super) use super::exec::FLAGS;
@@ -63,10 +67,43 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         if !is_upload {
             return download(&master, &select_one(&scope, &tasks, &service, matches)?.id, path, local).await;
         }
-        for task in select_all(&scope, &tasks, &service, matches)? {
+
+        let replicas = select_all(&scope, &tasks, &service, matches)?;
+        for task in &replicas {
             Box::pin(upload(&master, &task.id, local.clone(), path.clone())).await?;
+        }
+        if replicas.iter().any(|task| is_lost_at_restart(task, Path::new(&path))) {
+            warn(format_args!(
+                "{service} loses the files outside its volumes at its next restart, since it is written for Swarm or \
+                 was deployed by an older version; mount them instead"
+            ));
         }
         Ok(())
     })?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Whether a path is neither in a kept root nor known to be in a mount.
+fn is_lost_at_restart(task: &Task, path: &Path) -> bool {
+    let keeps_root = task.labels.iter().any(|label| label.key == ROOT_LABEL);
+    !keeps_root && !task.container.volumes.iter().any(|volume| path.starts_with(&volume.container_path))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_file_outside_volumes_and_kept_roots_is_lost() {
+        for (label, path, expected) in
+            [(ROOT_LABEL, "/etc/a", false), ("other", "/data/a", false), ("other", "/database", true)]
+        {
+            let task: Task = client::view(&json!({
+                "labels": [{"key": label, "value": "1"}], "container": {"volumes": [{"container_path": "/data"}]},
+            }));
+            assert_eq!(is_lost_at_restart(&task, Path::new(path)), expected, "{label} {path}");
+        }
+    }
 }

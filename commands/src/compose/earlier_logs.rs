@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use api::labels::INSTANCES_LABEL;
 use api::{InstanceId, Version};
-use client::stack_apps::STOPPED_LABEL;
 use client::{Marathon, Master, Task, VersionHistory, app_path};
 use futures_util::future::join_all;
-use model::overview::{FieldChange, VersionChanges};
+use model::overview::VersionChanges;
+use model::replicas::RESTARTS_LABEL;
 
 use super::project::Scope;
+use crate::stack::restarts::is_scaling;
 use crate::stack::{MAX_PARALLEL, silent_agents};
 
 /// Maximum number of terminated instances of a service.
@@ -46,11 +46,9 @@ async fn of_service(marathon: &Marathon, tasks: &[&Task]) -> Option<Vec<String>>
 
 /// The newest version that is more than a restart, stop or start. `versions` begins with the newest.
 fn last_recreation(versions: &[VersionChanges]) -> Option<&str> {
-    let is_scaling_change = |FieldChange { field, .. }: &FieldChange| {
-        field == "instances" || field.contains(STOPPED_LABEL) || field.contains(INSTANCES_LABEL)
-    };
-    let recreation = versions
-        .iter()
-        .find(|version| version.replaces_instances && !version.changes.iter().all(is_scaling_change));
+    let recreation = versions.iter().find(|version| {
+        let is_restart = version.changes.iter().any(|change| change.field.contains(RESTARTS_LABEL));
+        version.replaces_instances && !is_restart && !version.changes.iter().all(is_scaling)
+    });
     Some(recreation.or(versions.last())?.version.as_str())
 }

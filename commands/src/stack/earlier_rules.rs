@@ -170,7 +170,7 @@ mod tests {
 
     use super::*;
     use crate::stack::plan::Action;
-    use crate::stack::services;
+    use crate::stack::restarts;
     use crate::stack::snapshot::Deployed;
 
     const STDIN: &str = "stdin_open: true";
@@ -249,6 +249,16 @@ mod tests {
     }
 
     #[test]
+    fn a_service_of_an_earlier_release_gets_no_kept_root_while_it_is_unchanged() {
+        let earlier = translate::Options {
+            lacking: [("web".to_owned(), [Behaviour::KeptRoot].into())].into(),
+            ..translate::Options::default()
+        };
+        let snapshot = cluster(&project("init: false"), &earlier);
+        assert_eq!(lacking("init: false", &snapshot, &mut Options::default()), [Behaviour::KeptRoot]);
+    }
+
+    #[test]
     fn a_deployed_definition_shows_its_behaviours_without_a_record() {
         for (keys, _) in REQUESTS {
             let snapshot = cluster(&project(keys), &translate::Options::default());
@@ -279,9 +289,9 @@ mod tests {
         let stack = translate(&project, &translate::Options::default()).unwrap();
         let actions = stack.objects.iter().map(|_| Action::Keep).collect();
         let mut plan = Plan { stack, actions, ..Plan::default() };
-        services::restart(&mut plan, 0, "db");
+        restarts::restart(&mut plan, 0, "db");
         assert!(!unchanged.drop_replaced(&plan));
-        services::restart(&mut plan, 1, "web");
+        restarts::restart(&mut plan, 1, "web");
         assert!(unchanged.drop_replaced(&plan));
         assert!(unchanged.lacking.is_empty());
     }

@@ -15,8 +15,9 @@ use super::build::Work;
 use super::files::Source;
 use super::prepare::{Options, define};
 use super::project_files::{self, Comparison};
+use super::restarts::raise_restarts;
 use super::secrets;
-use super::services::{ServiceSelection, raise_generation};
+use super::services::ServiceSelection;
 use super::snapshot::Snapshot;
 use super::{Clients, Findings, agents, earlier_rules, origin, warn};
 use crate::volume::named::Records;
@@ -210,8 +211,8 @@ pub(crate) async fn store(
             notes.push(format!("{}: restarts with the edited {names}{more}", object.id));
             changed.extend(directories.iter().filter(|directory| directory.object == index));
             if definition.app().is_some() {
-                // Marathon would keep the instances of an earlier definition if a failed edit is reverted.
-                raise_generation(&mut definition);
+                // Otherwise Marathon would discard the roots, and keep earlier instances if a failed edit is reverted.
+                raise_restarts(&mut definition);
             }
             new_definitions.insert(old.id().to_owned(), definition);
         }

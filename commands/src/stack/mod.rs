@@ -56,6 +56,7 @@ pub(crate) mod removal;
 mod replica_volumes;
 mod requests;
 mod requirements;
+pub(crate) mod restarts;
 pub mod rollback;
 mod rollout;
 pub(crate) mod routes;
@@ -196,7 +197,7 @@ impl Findings {
     }
 }
 
-fn warn(text: impl std::fmt::Display) {
+pub(crate) fn warn(text: impl std::fmt::Display) {
     print::note(format_args!("tepui: warning: {}", visible(&text.to_string())));
 }
 

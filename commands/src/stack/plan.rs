@@ -172,7 +172,7 @@ fn is_replica_addresses(change: &FieldChange) -> bool {
 /// One line for a changed field. It omits the values if only a file's content differs, or if they may hold a password.
 fn describe_change(change: &FieldChange, passwords: &Passwords, guesses_passwords: bool) -> String {
     let field = &change.field;
-    if field == super::services::RESTART_FIELD {
+    if field == super::restarts::RESTART_FIELD {
         return format!("{field} {}", change.new.as_str().unwrap_or_default());
     }
     let entry = |value: &Value| {

@@ -545,7 +545,7 @@ async fn draft(
             .filter(|changes| changes.is_forced() && !options.is_one_off)
             .map(|changes| changes.object),
     ) {
-        super::services::restart(&mut plan, object, "to overwrite files");
+        super::restarts::restart(&mut plan, object, "to overwrite files");
     }
     Ok((plan, findings))
 }

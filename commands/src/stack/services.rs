@@ -3,21 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::bail;
-use api::definition::{Definition, Network};
-use api::labels::GENERATION_LABEL;
+use api::definition::Network;
 use command_line::print::visible;
 use compose::Project;
 use compose::stack::{Kind, Stack};
 use compose::translate::ids;
 use model::networks::IP_ADDRESS;
-use model::overview::FieldChange;
-use serde_json::Value;
 
 use super::plan::{Action, Plan};
+use super::restarts::{COUNTER_LABELS, recreate, restart, restart_if_repinned};
 use super::snapshot::{Deployed, Key, Snapshot};
-
-/// The field name of the artificial change that [`restart`] adds to a plan.
-pub(super) const RESTART_FIELD: &str = "restarts";
 
 /// The services that a command is about.
 #[derive(Clone, Debug, Default)]
@@ -61,7 +56,7 @@ impl ServiceSelection {
         Ok(selected)
     }
 
-    /// Sets the counts of `--scale`, and copies the deployed generation labels, so that they cause no restart.
+    /// Sets the counts of `--scale`, and copies the deployed restart counters, so that they cause no restart.
     /// Fails if a service with a static address would have several replicas.
     pub fn complete(&self, stack: &mut Stack, project: &Project, snapshot: &Snapshot) -> anyhow::Result<()> {
         for (name, index) in indexes(project, stack) {
@@ -69,10 +64,12 @@ impl ServiceSelection {
             if let Some((count, app)) = self.scale.get(name).zip(object.definition.app_mut()) {
                 app.instances = api::Count::from(*count).into();
             }
-            if let Some(generation) =
-                snapshot.find(object).and_then(|deployed| deployed.definition.label(GENERATION_LABEL))
-            {
-                object.definition.set_label(GENERATION_LABEL, generation);
+            for label in COUNTER_LABELS {
+                if let Some(count) =
+                    snapshot.find(object).and_then(|deployed| deployed.definition.label(label))
+                {
+                    object.definition.set_label(label, count);
+                }
             }
             let has_address = |network: &Network| {
                 network.labels.get().is_some_and(|labels| labels.contains_key(IP_ADDRESS))
@@ -109,7 +106,9 @@ impl ServiceSelection {
             if is_running && self.no_recreate && plan.actions[index].replaces() {
                 plan.actions[index] = Action::Keep;
             } else if self.recreates(name) {
-                restart(plan, index, "on request");
+                recreate(plan, index);
+            } else {
+                restart_if_repinned(plan, index);
             }
             if is_running && plan.actions[index].replaces() {
                 replaced.push(name);
@@ -141,24 +140,4 @@ fn indexes<'a>(project: &'a Project, stack: &Stack) -> BTreeMap<&'a str, usize> 
 fn other_kind(stack: &Stack, name: &str, index: usize) -> Key {
     let [app, job] = ids(&stack.name, name);
     if stack.objects[index].kind == Kind::App { Key::new(Kind::Job, &job) } else { Key::new(Kind::App, &app) }
-}
-
-/// Makes a definition differ from the earlier ones, so that all its instances are replaced.
-pub(super) fn raise_generation(definition: &mut Definition) {
-    let generation =
-        definition.label(GENERATION_LABEL).and_then(|text| text.parse::<u64>().ok()).unwrap_or_default();
-    definition.set_label(GENERATION_LABEL, &generation.wrapping_add(1).to_string());
-}
-
-/// Makes the plan replace an object's instances by raising its generation label, unless it replaces them anyway.
-pub(super) fn restart(plan: &mut Plan, index: usize, reason: &str) {
-    if plan.actions[index].replaces() {
-        return;
-    }
-    raise_generation(&mut plan.stack.objects[index].definition);
-    let change = FieldChange { field: RESTART_FIELD.to_owned(), old: Value::Null, new: reason.into() };
-    match &mut plan.actions[index] {
-        Action::Update(changes) => changes.push(change),
-        other => *other = Action::Update(vec![change]),
-    }
 }

@@ -7,7 +7,7 @@ use model::overview::FieldChange;
 use serde_json::Value;
 
 use super::plan::Plan;
-use super::services::{RESTART_FIELD, raise_generation};
+use super::restarts::{RESTART_FIELD, raise_generation};
 use super::snapshot::Snapshot;
 
 /// The artificial change of an app or a pod with `count` such instances.

@@ -30,7 +30,7 @@ pub const MIGRATED_LABELS: [&str; 3] = [DOCKERENV_LABEL, IMAGE_USER_LABEL, ROOT_
 pub const PROPAGATION_LABEL: &str = "tepui.propagation";
 /// When instances that exit are restarted: `always`, `on-failure` or `no`, optionally with `:ATTEMPTS`.
 pub const RESTART_LABEL: &str = "TEPUI_RESTART";
-/// Counts the restarts of a Compose service without a change. As part of the definition they follow the order of
+/// Counts the recreations of a Compose service without a change. As part of the definition they follow the order of
 /// dependencies, and an interrupted `apply` can't lose them.
 pub const GENERATION_LABEL: &str = "tepui.stack.generation";
 /// On Marathon's tasks: the oldest stored version of the app with the task's definition. After a restore it tells whether

@@ -11,7 +11,7 @@ use anyhow::{Context as _, ensure};
 use api::Count;
 use api::constraints::is_host_pin;
 use api::definition::{APP_STATUS_KEYS, Definition, Field, JOB_STATUS_KEYS};
-use api::labels::{GENERATION_LABEL, INSTANCES_LABEL, STOPPED_FOR_VOLUME_LABEL, STOPPED_LABEL};
+use api::labels::{INSTANCES_LABEL, STOPPED_FOR_VOLUME_LABEL, STOPPED_LABEL};
 use client::masking::Passwords;
 use compose::stack::{Kind, Object, PlacementSet, Stack};
 use model::image_pull::{ImageInfo, RESOLVED_FIELD, is_tag};
@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 
 use crate::stack::native::typed;
 use crate::stack::plan::Plan;
+use crate::stack::restarts::COUNTER_LABELS;
 use crate::stack::secrets::hash;
 use crate::stack::snapshot::{Deployed, Key, Snapshot};
 
@@ -164,9 +165,9 @@ impl Release {
             _ => {}
         }
         set_instances(&mut definition, Field::Absent);
-        definition
-            .labels_mut()
-            .retain(|key, _| key != GENERATION_LABEL && !COUNT_LABELS.contains(&key.as_str()));
+        definition.labels_mut().retain(|key, _| {
+            !COUNTER_LABELS.contains(&key.as_str()) && !COUNT_LABELS.contains(&key.as_str())
+        });
         if self.is_tied_to_host(object) {
             set_pin(&mut definition, None);
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::Count;
 use api::definition::{Definition, Field, NetworkDefinition};
-use api::labels::{GENERATION_LABEL, INSTANCES_LABEL, STOPPED_LABEL};
+use api::labels::{INSTANCES_LABEL, STOPPED_LABEL};
 use client::masking::Passwords;
 use compose::Location;
 use compose::stack::{FixedHostPort, Kind, Object, PlacementSet, Reference, Stack, Volume};
@@ -18,6 +18,7 @@ use super::format::{
     is_retired, set_instances, set_pin,
 };
 use crate::stack::plan::{self, Action, Plan};
+use crate::stack::restarts::COUNTER_LABELS;
 use crate::stack::snapshot::{Deployed, Key, Snapshot};
 use crate::stack::{addresses, ports, separation};
 
@@ -195,7 +196,7 @@ fn choose_host(
     Some(holder.map_or(pin, |host| host.as_str()).to_owned())
 }
 
-/// Gives an object the count and the restart marker that it has in the cluster. `is_pruned`: the last apply
+/// Gives an object the count and the restart counters that it has in the cluster. `is_pruned`: the last apply
 /// has removed it from the files, and may have stopped it for its successor. Returns a note for the user.
 fn keep_state(object: &mut Object, deployed: &Deployed, is_pruned: bool) -> Option<String> {
     let definition = &mut object.definition;
@@ -208,7 +209,9 @@ fn keep_state(object: &mut Object, deployed: &Deployed, is_pruned: bool) -> Opti
         return None;
     }
 
-    copy_label(live, definition, GENERATION_LABEL);
+    for label in COUNTER_LABELS {
+        copy_label(live, definition, label);
+    }
     // Running on every agent is part of the definition, and not a matter of scale.
     if object.kind == Kind::Job
         || (is_global(definition) != is_global(live) && live.count() != Count::Number(0))

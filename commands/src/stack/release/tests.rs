@@ -97,7 +97,9 @@ fn the_digest_ignores_counts_restarts_migrations_and_the_hosts_of_data() {
         capture(&json!([web, database(host), job])).digest()
     };
     let first = digest(json!({"id": "/shop/web", "instances": 1}), "a", "one");
-    let labels = json!({"tepui.stack": "shop", "tepui.stack.generation": "4", "tepui.stack.stopped": "3"});
+    let labels = json!({
+        "tepui.stack": "shop", "tepui.stack.generation": "4", "tepui.restarts": "2", "tepui.stack.stopped": "3",
+    });
     assert_eq!(digest(json!({"id": "/shop/web", "instances": 0, "labels": labels}), "b", "two"), first);
     for (field, value) in [
         ("cmd", json!("new")),
@@ -130,6 +132,15 @@ fn counts_are_kept_unless_an_apply_has_stopped_the_service() {
             "/shop/stopped: stays stopped"
         ]
     );
+}
+
+#[test]
+fn a_rollback_neither_raises_nor_lowers_the_restart_counter() {
+    let web = |count: &str| json!([{"id": "/shop/web", "labels": {"tepui.stack": "shop", "tepui.restarts": count}}]);
+    for live in ["1", "3"] {
+        let restored = restore(capture(&web("2")), &mut current(web(live)));
+        assert_eq!(restored.stack.objects[0].definition.label("tepui.restarts"), Some(live));
+    }
 }
 
 #[test]

@@ -1,0 +1,140 @@
+//! Replaces the instances of an unchanged service, by raising a counter in its definition. No I/O.
+//!
+//! As in Docker, a *restart* keeps the containers' files, and a *recreation* discards them. Marathon keeps the files
+//! across a change that raises [`RESTARTS_LABEL`], so that must never come with an edit of the service.
+
+use api::definition::Definition;
+use api::labels::{GENERATION_LABEL, INSTANCES_LABEL, STOPPED_FOR_VOLUME_LABEL, STOPPED_LABEL};
+use model::overview::FieldChange;
+use model::replicas::{KEPT_ROOT_LABEL, RESTARTS_LABEL};
+use serde_json::Value;
+
+use super::plan::{Action, Plan};
+
+/// The field name of the artificial change that a restart or a recreation adds to a plan.
+pub(super) const RESTART_FIELD: &str = "restarts";
+/// The counters belong to the deployed service, not to its files or releases.
+pub(super) const COUNTER_LABELS: [&str; 2] = [GENERATION_LABEL, RESTARTS_LABEL];
+
+/// Whether a change only scales, stops or starts an app.
+pub(crate) fn is_scaling(FieldChange { field, .. }: &FieldChange) -> bool {
+    field == "instances"
+        || [INSTANCES_LABEL, STOPPED_LABEL, STOPPED_FOR_VOLUME_LABEL]
+            .iter()
+            .any(|label| field.contains(label))
+}
+
+fn keeps_root(definition: &Definition) -> bool {
+    definition.label(KEPT_ROOT_LABEL) == Some("true")
+}
+
+fn raise(definition: &mut Definition, label: &str) {
+    let count = definition.label(label).and_then(|text| text.parse::<u64>().ok()).unwrap_or_default();
+    definition.set_label(label, &count.wrapping_add(1).to_string());
+}
+
+/// Makes a definition differ from the earlier ones, so that all its instances get new containers.
+pub(super) fn raise_generation(definition: &mut Definition) {
+    raise(definition, GENERATION_LABEL);
+}
+
+/// Like [`raise_generation`], but keeps the files. Without kept roots it uses the counter that earlier clients preserve.
+pub(super) fn raise_restarts(definition: &mut Definition) {
+    let label = if keeps_root(definition) { RESTARTS_LABEL } else { GENERATION_LABEL };
+    raise(definition, label);
+}
+
+/// Makes the plan restart an object's instances, unless it replaces them anyway.
+pub(super) fn restart(plan: &mut Plan, index: usize, reason: &str) {
+    if !plan.actions[index].replaces() {
+        raise_restarts(&mut plan.stack.objects[index].definition);
+        add_reason(&mut plan.actions[index], reason);
+    }
+}
+
+/// Makes the plan give an object new containers. Its other changes may not do that, such as the start after a stop.
+pub(super) fn recreate(plan: &mut Plan, index: usize) {
+    let action = &mut plan.actions[index];
+    if !matches!(action, Action::Create) {
+        raise_generation(&mut plan.stack.objects[index].definition);
+    }
+    if !action.replaces() {
+        add_reason(action, "on request");
+    }
+}
+
+/// Makes an update a restart if it only pins or unpins a service. Placement does that to unchanged services too, and
+/// one with kept roots has no `deploy.placement` of its own.
+pub(super) fn restart_if_repinned(plan: &mut Plan, index: usize) {
+    let Action::Update(changes) = &plan.actions[index] else { return };
+    let definition = &mut plan.stack.objects[index].definition;
+    let is_pin = |change: &FieldChange| change.field.starts_with("constraints");
+
+    if keeps_root(definition)
+        && changes.iter().any(is_pin)
+        && changes.iter().all(|change| is_pin(change) || is_scaling(change))
+    {
+        raise_restarts(definition);
+    }
+}
+
+fn add_reason(action: &mut Action, reason: &str) {
+    let change = FieldChange { field: RESTART_FIELD.to_owned(), old: Value::Null, new: reason.into() };
+    match action {
+        Action::Update(changes) => changes.push(change),
+        other => *other = Action::Update(vec![change]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::stack::fixtures::stack;
+
+    const STARTED: &str = "labels.tepui.stack.stopped";
+
+    /// The counters that a step raises in a plan that changes these fields of a service with kept roots.
+    fn raised(fields: &[&str], step: fn(&mut Plan, usize)) -> Vec<&'static str> {
+        let change =
+            |field: &&str| FieldChange { field: (*field).to_owned(), old: Value::Null, new: Value::Null };
+        let mut plan = Plan {
+            stack: stack(json!([{"id": "/web", "labels": {KEPT_ROOT_LABEL: "true"}}])),
+            actions: vec![Action::Update(fields.iter().map(change).collect())],
+            ..Plan::default()
+        };
+        step(&mut plan, 0);
+
+        let definition = &plan.stack.objects[0].definition;
+        COUNTER_LABELS.into_iter().filter(|label| definition.label(label).is_some()).collect()
+    }
+
+    #[test]
+    fn a_restart_keeps_the_roots_of_an_unchanged_service_only() {
+        let after_db = |plan: &mut Plan, index| restart(plan, index, "after db");
+        assert_eq!(raised(&["instances"], after_db), [RESTARTS_LABEL]);
+        assert!(raised(&["env.A"], after_db).is_empty());
+    }
+
+    #[test]
+    fn a_recreation_discards_the_roots_of_a_stopped_service_too() {
+        assert_eq!(raised(&[], recreate), [GENERATION_LABEL]);
+        assert_eq!(raised(&["instances", STARTED], recreate), [GENERATION_LABEL]);
+    }
+
+    #[test]
+    fn a_new_pin_alone_keeps_the_roots() {
+        assert_eq!(raised(&["constraints", "instances", STARTED], restart_if_repinned), [RESTARTS_LABEL]);
+        for fields in [&["constraints", "env.A"][..], &["constraints", RESTART_FIELD], &["instances"]] {
+            assert!(raised(fields, restart_if_repinned).is_empty(), "{fields:?}");
+        }
+    }
+
+    #[test]
+    fn a_service_without_kept_roots_restarts_by_its_generation() {
+        let mut app = Definition::of_app(&json!({"labels": {GENERATION_LABEL: "2"}}));
+        raise_restarts(&mut app);
+        assert_eq!(COUNTER_LABELS.map(|label| app.label(label)), [Some("3"), None]);
+    }
+}
