@@ -19,7 +19,7 @@ services:
     depends_on: {web: {condition: service_healthy}}
   follower:
     <<: *box
-    command: sh -c 'echo >>/runs/follower; exec sleep 1000'
+    command: sh -c 'echo >>/tmp/starts; echo >>/runs/follower; exec sleep 1000'
     depends_on: {web: {condition: service_started, restart: true}}
   worker:
     image: $REGISTRY/busybox
@@ -32,7 +32,7 @@ services:
     stop_signal: SIGUSR2
     stop_grace_period: 1m
   # Docker gives a restarted container the lowest free address, so the one that this frees must lie above that of web.
-  once: {<<: *box, depends_on: [web], command: sh -c 'echo >>/runs/once; echo seeded'}
+  once: {<<: *box, depends_on: [web], command: sh -c 'echo >>/tmp/starts; cp /tmp/starts /runs/once-root; echo >>/runs/once; echo seeded'}
 
   never: {<<: *box, profiles: [exits], restart: "no", command: sh /runs/exit never 3 9}
   default: {<<: *box, profiles: [exits], command: sh /runs/exit default 3 1}

@@ -12,7 +12,14 @@ look() {
     await "$1, page" "$2" get 3000
     await "$1, page by name" "$2" inside client 'timeout 3 wget -qO- web'
     see "$1, starts" inside web 'grep -c . /state/starts /anonymous/starts /named/starts /project/starts'
+    see "$1, root filesystem" inside web 'grep -c . /tmp/starts; ls /copied /bin/yes 2>/dev/null'
     see "$1, signals" inside web 'cat /named/signals'
+}
+
+# Adds a file to the root filesystem of web, and deletes one of its image.
+change_root() {
+    step cp compose.yaml web:/copied
+    inside web 'rm /bin/yes'
 }
 
 count() {
@@ -43,20 +50,22 @@ step exec -d client sh -c 'sleep 1; echo late >/tmp/detached'
 await 'detached command' late inside client 'cat /tmp/detached'
 address=$(inside client 'nslookup -type=a web. 127.0.0.11' | sed -n 's/^Address: \([0-9.]*\)$/\1/p')
 
+change_root
 step up -d
 look unchanged '1 first'
 await 'finished service after another up' 2 runs once
+see 'root filesystem of a finished service' runs once-root
 
 inside web 'killall -KILL httpd' || true
 await 'restart after a crash' 2 inside web 'grep -c . /named/starts'
 look crash '1 first'
 await 'address after a crash' '1 first' inside client "timeout 3 wget -qO- $address"
-see 'root filesystem after a crash' inside web 'grep -c . /tmp/starts'
 
 EDIT=second
 step up -d
 look edit '1 second'
 await 'dependent with restart' 2 runs follower
+see 'root filesystem of that dependent' inside follower 'wc -l </tmp/starts'
 see 'dependent without restart' runs client
 
 push declaring-2 app
@@ -71,8 +80,12 @@ step up -d --pull always web
 look 'up with pull' '1 second'
 step up -d --force-recreate --no-deps web
 look recreate '1 second'
+change_root
 step restart web
 look restart '1 second'
+echo '# edited' >>server.sh
+step restart web
+look 'restart with an edited file' '1 second'
 see 'log after restart' log_of web
 
 see replicas count worker
@@ -91,6 +104,14 @@ see 'replicas after start' count worker
 step up -d
 see 'replicas after up' count worker
 await 'up after stop' 'client follower slow web worker' services
+look 'up after restarts' '1 second'
+step stop web
+step up -d --no-deps web
+look 'stop and up' '1 second'
+step stop web
+step up -d --force-recreate --no-deps web
+look 'stop and recreate' '1 second'
+change_root
 
 # exit NAME CODE RUNS: exits in its first RUNS runs, once all services have started.
 compose exec -T client sh -c 'cat >/runs/exit' <<'END'

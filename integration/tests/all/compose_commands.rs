@@ -62,7 +62,7 @@ fn runbook_commands_act_on_the_replicas_of_a_service() {
     eventually("both replicas reload", || (count_in_logs("reloaded") == 2).then_some(()));
 
     fs::write(file("in"), "content").or_fail("in");
-    compose("cp in app:/copied", 0);
+    assert!(!compose("cp in app:/copied", 0).stderr.contains("loses"));
     for index in [1, 2] {
         compose(&format!("cp --index={index} app:/copied out-{index}"), 0);
         assert_eq!(fs::read_to_string(file(&format!("out-{index}"))).or_fail("the copy"), "content");
@@ -108,5 +108,19 @@ fn runbook_commands_act_on_the_replicas_of_a_service() {
         let html =
             get(dev.master.parse().or_fail("an address"), &format!("{page}?grep=-")).expect(200).text();
         assert_contains(&html, &[before.trim(), after.trim()]);
+    }
+
+    assert_replicas_keep_their_files(&compose);
+}
+
+/// Begins with two killed replicas that have the file `/copied`, and an edit that isn't deployed.
+fn assert_replicas_keep_their_files(compose: &dyn Fn(&str, i32) -> CommandOutput) {
+    compose("start app", 0);
+    compose("exec -T --index=2 app mv /copied /second", 0);
+    // The first restart sends the edit.
+    for line in ["restart app", "restart app", "up -d --scale=app=3 app", "up -d app"] {
+        compose(line, 0);
+        assert_eq!(compose("exec -T --index=1 app cat /copied /conf/site", 0).stdout, "contentnew", "{line}");
+        assert_eq!(compose("exec -T --index=2 app cat /second", 0).stdout, "content", "{line}");
     }
 }

@@ -79,9 +79,9 @@ fn built_image_outlives_the_server_that_received_it_and_returns_after_a_restore(
     write_project(user);
 
     assert_contains(&apply(user), &["built with buildah", "shop: applied"]);
-    user.run("tepui exec /shop/web touch /survivor && touch shop/answer");
+    user.run("tepui exec /shop/web touch /dev/shm/survivor && touch shop/answer");
     assert_contains(&apply(user), &["shop: up to date"]);
-    user.run("tepui exec /shop/web cat /survivor && echo two >shop/answer");
+    user.run("tepui exec /shop/web cat /dev/shm/survivor && echo two >shop/answer");
     user.run("tepui diff -f shop && tepui apply -f shop --no_build");
     user.try_run(&format!("{BUILDAH} tepui diff -f shop --build")).expect(1);
     apply(user);
@@ -190,7 +190,7 @@ fn create_team(user: &FreshHost, team: &str, member: &str) {
 fn check_failures(site: &Site, server: &FreshHost) {
     let user = &site.user;
     let line = format!("{BUILDAH} tepui apply -f shop");
-    user.run("tepui exec /shop/web touch /survivor && rm shop/answer");
+    user.run("tepui exec /shop/web touch /dev/shm/survivor && rm shop/answer");
     let bare = "env PATH=/nonexistent $(command -v tepui)";
     assert_contains(&user.run(&format!("{bare} diff -f shop 2>&1")), &["sources were not compared"]);
     assert_fails(user, &format!("{bare} apply -f shop"), "apt-get install buildah");
@@ -212,7 +212,7 @@ fn check_failures(site: &Site, server: &FreshHost) {
     busybox().write(&user.path("damaged"));
     user.run("cd damaged/blobs/sha256 && echo more >>$(ls -S | head -n 1)");
     assert_fails(user, "tepui image push oci:damaged tepui.internal/shop/tool:1", "instead of sha256:");
-    user.run("tepui exec /shop/web cat /survivor");
+    user.run("tepui exec /shop/web cat /dev/shm/survivor");
     assert_contains(&apply(user), &["uploaded 8", "shop: applied"]);
     user.run("echo private >shop/answer");
 }

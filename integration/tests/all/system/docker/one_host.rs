@@ -17,7 +17,7 @@ const FILES: &str = "services:
     secrets: [{source: token, uid: '70', gid: '71', mode: 0440}]
   worker:
     image: IMAGE
-    command: sh -c 'trap \"[ ! -e /tmp/save ] || echo saved >/state; exit\" TERM; sleep 1000 & wait'
+    command: sh -c 'trap \"[ ! -e /tmp/save ] || { rm /tmp/save; echo saved >/state; }; exit\" TERM; sleep 1000 & wait'
     user: '33'
     volumes: [./state:/state, './key:/key:ro']
     tmpfs: [/tmp]
