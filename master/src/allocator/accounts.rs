@@ -31,7 +31,7 @@ pub struct AgentState<'a> {
     pub id: &'a AgentId,
     pub info: Arc<dyn Described>,
     pub total: &'a Resources,
-    /// Resources that are neither used nor offered, without shared volumes; none while the agent may not be offered.
+    /// Resources that are not used, offered or held, without shared volumes; none while the agent may not be offered.
     pub free: Option<Resources>,
     /// Whether the agent is in another region than the master.
     pub is_remote: bool,

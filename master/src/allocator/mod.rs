@@ -203,6 +203,11 @@ impl Allocator {
         member.filter(|member| self.roles.members[*member].requirements.is_some())
     }
 
+    /// Whether a framework is connected, has a role and doesn't suppress it.
+    pub fn wants_offers(&self, framework: &FrameworkId, role: &Role) -> bool {
+        self.connected_member(framework, role).is_some_and(|member| self.roles.members[member].order.is_open)
+    }
+
     /// Stops offers to a framework for one role, until [`Allocator::revive_role`].
     pub fn suppress_role(&mut self, framework: &FrameworkId, role: &Role) {
         if let Some(member) = self.connected_member(framework, role) {
@@ -254,6 +259,18 @@ impl Allocator {
     /// Scalars of the agents that aren't back after a failover. They count against every limit.
     pub fn missing(&self) -> &Quantities {
         &self.roles.missing
+    }
+
+    /// The unreserved scalars that the guarantees of others leave to a role, if an agent had these free resources.
+    pub fn unpromised(&self, role: &Role, agent: &AgentId, free: &Resources) -> Quantities {
+        let mut available = unreserved_scalars(free).plus(&self.agents.available);
+        if let Some(slot) = self.agents.ids.get(agent) {
+            available.subtract(&self.agents.rows[*slot].unreserved);
+        }
+
+        let role = self.roles.names.get(role).copied().unwrap_or(roles::ROOT);
+        let claim = self.roles.allowance(role, &available).claim;
+        available.minus(&self.roles.visit_quotas(role, |_, _, _| {})).at_least(&claim)
     }
 
     /// Promised resources that are not free.

@@ -23,7 +23,7 @@ impl Described for AgentFacts {
 }
 
 impl State {
-    /// Returns the resources of an agent that are neither used nor offered, without shared volumes. The error says why
+    /// Returns the resources of an agent that are not used, offered or held, without shared volumes. The error says why
     /// the agent may not be offered now.
     pub(super) fn available_on(&self, id: &AgentId) -> Result<Resources, Cow<'static, str>> {
         let agent = self.agents.get(id).ok_or("the agent is not registered")?;
@@ -41,7 +41,7 @@ impl State {
 
         let is_exclusive = |resource: &model::Resource| !resource.kind.shared;
         let mut free = agent.total.filter(is_exclusive);
-        for taken in agent.used.values().chain(agent.offers.values()) {
+        for taken in agent.used.values().chain(agent.offers.values()).chain(agent.holds.values()) {
             // The agent's total has no allocation role, so the role is removed before subtracting.
             let mut taken = taken.allocated_to(None);
             if !taken.iter().all(is_exclusive) {

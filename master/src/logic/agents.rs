@@ -254,6 +254,7 @@ pub(super) fn add_registered_agent(
         total: registration.total.clone(),
         used: Default::default(),
         offers: Default::default(),
+        holds: Default::default(),
         link,
         deactivation: state.maintenance.deactivated.get(agent).cloned(),
         registered: state.now,
@@ -302,6 +303,7 @@ pub(super) fn send_registered(state: &mut State, agent: &AgentId) {
         master_id: settings.master.to_string(),
         ping_timeout_seconds: timeout.as_secs_f64(),
         protocol: link::PROTOCOL_VERSION,
+        kept_roots: Some(super::kept_roots::take_list(state, agent)),
     };
     state.send_to_agent(agent, message);
     vips::on_registered(state, agent);

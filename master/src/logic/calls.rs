@@ -146,6 +146,9 @@ fn execute(state: &mut State, call: SchedulerCall<'_>, action: SchedulerAction) 
         SchedulerAction::Message { executor, data, .. } if executor.as_str() == READINESS_GATE => {
             super::endpoints::on_readiness_report(state, framework, &data);
         }
+        SchedulerAction::Message { executor, data, .. } if executor.as_str() == model::replicas::CHANNEL => {
+            super::replicas::on_declarations(state, framework, &data);
+        }
         SchedulerAction::Message { agent, executor, data } => {
             executors::message(state, &ExecutorKey::new(framework, &agent, executor), data);
         }

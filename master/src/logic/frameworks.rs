@@ -132,6 +132,7 @@ fn connect(state: &mut State, id: &FrameworkId, stream: StreamId, token: Arc<str
     heartbeat(state, stream);
     operations::on_subscribed(state, id);
     super::volumes::on_subscribed(state, id, stream);
+    super::replicas::on_subscribed(state, id);
     offers::start_offers(state, id);
 }
 
@@ -214,6 +215,7 @@ pub(super) fn remove(state: &mut State, id: &FrameworkId, why: &str) {
         state.drop_executor(&key);
     }
     operations::on_framework_removed(state, id);
+    super::replicas::on_framework_removed(state, id);
 
     state.allocator.deactivate_framework(id);
     state.timers.cancel_failover(id);

@@ -72,6 +72,9 @@ impl State {
         self.writes.check()?;
         if !self.has_stepped_down() {
             self.check_maintenance(agents_changed)?;
+            if agents_changed || tasks_changed {
+                super::replicas::check(self)?;
+            }
         }
         if agents_changed || offers_changed {
             self.check_allocations()?;
@@ -98,7 +101,7 @@ impl State {
         Ok(())
     }
 
-    /// Checks that offered, used and free resources add up to the total. An agent that uses more than its total must
+    /// Checks that offered, used, held and free resources add up to the total. An agent that uses more than its total must
     /// have no offers.
     fn check_resource_sum(&self, id: &AgentId, agent: &Agent) -> Result<(), String> {
         if agent.is_overcommitted() && !agent.offers.is_empty() {
@@ -114,9 +117,10 @@ impl State {
                 .used
                 .values()
                 .chain(agent.offers.values())
+                .chain(agent.holds.values())
                 .for_each(|part| sum.add(&part.filter(|resource| !resource.kind.shared).allocated_to(None)));
             if !(sum.contains(&agent.total) && agent.total.contains(&sum)) {
-                return Err(format!("free, used and offered are {sum} of {}", agent.total));
+                return Err(format!("free, used, held and offered are {sum} of {}", agent.total));
             }
         }
         Ok(())
@@ -248,10 +252,15 @@ impl State {
             });
             sum.add(&Quantities::of(reserved.chain(held)));
         }
+        for (_, replica) in self.replicas.iter() {
+            if replica.held.allocated_role().is_some_and(|to| to.is_within(role)) {
+                sum.add(&Quantities::of(&replica.held.unreserved()));
+            }
+        }
         sum
     }
 
-    /// Checks that the allocator's allocations equal the used and offered resources.
+    /// Checks that the allocator's allocations equal the used, offered and held resources.
     fn check_allocations(&self) -> Result<(), String> {
         let mut held: BTreeMap<(Role, FrameworkId), Quantities> = BTreeMap::new();
         let mut count = |framework: &FrameworkId, resources: &Resources| {
@@ -264,6 +273,7 @@ impl State {
             agent.used.iter().for_each(|(framework, used)| count(framework, used));
         }
         self.offers.values().for_each(|offer| count(&offer.framework, &offer.resources));
+        self.replicas.iter().for_each(|(id, replica)| count(&id.framework, &replica.held));
         held.retain(|_, sum| !sum.is_zero());
         let recorded: BTreeMap<_, _> = self
             .allocator

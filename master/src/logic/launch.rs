@@ -16,6 +16,7 @@ use super::claims;
 use super::ids::{LaunchId, launch_field};
 use super::permissions::check_launch;
 use super::policies::{self, Workload};
+use super::replicas::{self, ReplicaLaunch};
 use super::secrets::Resolver;
 use super::state::State;
 use super::status::StatusUpdate;
@@ -44,7 +45,16 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
         executor.framework_id.get_or_insert_with(|| framework.into());
     }
 
-    let context = LaunchContext { state, framework: row, agent: &agent.facts, offer };
+    replicas::remove_root_labels(&mut info);
+    let mut context = LaunchContext { state, framework: row, agent: &agent.facts, offer };
+    let replica = ReplicaLaunch::read(context, &info);
+    if let Some(replica) = &replica {
+        if let Err(update) = replica.check_room(&info) {
+            return fail_task(state, framework, &info, update);
+        }
+        context.offer = &replica.offer;
+    }
+
     let (resources, executor) = match admit_task(context, &mut info) {
         Ok(admitted) => admitted,
         Err(update) => return fail_task(state, framework, &info, update),
@@ -58,6 +68,10 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
     let has_launch_ids = agent.facts.runs_executors;
     demands.iter().for_each(|demand| volumes::bind(state, &offer.agent, demand, &mut info));
     volumes::on_launched(state, &row, offer, std::slice::from_ref(&info), &demands);
+    match &replica {
+        Some(replica) => replica.bind(state, offer, &mut info, &resources),
+        None => replicas::on_plain_launch(state, &row, &offer.role, &info),
+    }
 
     if let (Some(executor), Some(executor_info)) = (executor, info.executor.clone()) {
         let tasks = vec![(info, resources)];
@@ -77,7 +91,11 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
         launch_id: launch_field(launch),
     };
     state.send_to_agent(&task.row.agent, message);
+    let key = task.row.key();
     add(state, task);
+    if let Some(replica) = replica {
+        replica.finish(state, &key);
+    }
 }
 
 /// Launches a task group with resources of `offer`, or none of its tasks.
@@ -92,6 +110,7 @@ pub(super) fn group(state: &mut State, framework: &FrameworkId, offer: &mut Offe
 
     for task in &mut launch.task_group.tasks {
         task.executor.get_or_insert_with(|| launch.executor.clone());
+        replicas::remove_root_labels(task);
     }
     let context = LaunchContext { state, framework: row, agent: &agent.facts, offer };
     let (resources, executor) = match admit_group(context, &mut launch) {

@@ -30,6 +30,7 @@ mod identity;
 mod ids;
 mod images;
 mod invariants;
+mod kept_roots;
 mod launch;
 mod limits;
 mod lost_grants;
@@ -47,6 +48,7 @@ mod reconcile;
 mod recovery;
 mod registry;
 mod releases;
+mod replicas;
 mod report;
 mod reregistration;
 mod restore;
@@ -100,6 +102,7 @@ pub(crate) use networks::{MAX_NETWORKS, check_subnet};
 pub(crate) use operations::valid_resource;
 pub use registry::{RegistryOperation, RegistryState};
 pub use releases::{ReleaseKey, ReleaseTable, StoredRelease};
+pub use replicas::{ReplicaChanges, Replicas, StoredReplica};
 pub use report::{AgentRegistration, AgentReport, ReportedExecutor, ReportedTask};
 pub use roles::{
     ExplainRequest, ExplainSubject, ExplainedPart, RoleAction, RoleChange, RoleConfig, RoleQuota, RoleTable,
@@ -113,8 +116,8 @@ pub use state::{Settings, State};
 pub(crate) use status::time_info;
 pub use tables::{
     Agent, AgentFacts, AgentProblem, Deactivation, Drain, DrainPhase, Executor, ExecutorKey, Framework,
-    FrameworkSpec, HeldImages, ImageHash, LaunchKey, LostAgent, Offer, Operation, OperationKey, Task,
-    TaskCounts, TaskKey, executors_of,
+    FrameworkSpec, HeldImages, ImageHash, LaunchKey, LostAgent, Offer, Operation, OperationKey, ReplicaId,
+    Task, TaskCounts, TaskKey, executors_of,
 };
 pub(crate) use tables::{executor_ids, operations_on, tasks_of};
 pub use teams::TeamRequest;
@@ -258,6 +261,7 @@ impl State {
                     recovery::prune(self);
                     vips::prune(self);
                     claims::prune(self);
+                    replicas::prune(self);
                 }
                 Timer::Removal => unreachable_queue::on_timer(self),
                 Timer::Histories => history::send_requests(self),
@@ -265,6 +269,7 @@ impl State {
                 Timer::Isolation => networks::isolation::on_timer(self),
                 Timer::Networks => networks::on_timer(self),
                 Timer::Volumes => volumes::on_timer(self),
+                Timer::Holds => replicas::on_timer(self),
                 Timer::BackupDelays => volumes::delays::review(self),
                 Timer::Services => services::on_timer(self),
                 Timer::Recall(call) => networks::on_recall_timeout(self, call),
@@ -285,6 +290,8 @@ impl State {
         maintenance::finish_step(self);
         claims::finish_step(self);
         volumes::finish_step(self);
+        replicas::finish_step(self);
+        kept_roots::send_changes(self);
         vips::finish_step(self);
         services::finish_step(self);
         networks::isolation::finish_step(self);

@@ -24,7 +24,8 @@ const MAX_OFFERS_PER_EVENT: usize = 1000;
 /// Runs a round of the allocator and sends its offers.
 pub(super) fn run_round(state: &mut State) {
     roles::rescind_excess_offers(state);
-    let grants = state.allocator.round(state.now.instant, &mut state.generators.allocation);
+    let mut grants = state.allocator.round(state.now.instant, &mut state.generators.allocation);
+    super::replicas::add_empty_grants(state, &mut grants);
     send_offers(state, grants);
 }
 

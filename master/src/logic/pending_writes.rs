@@ -51,6 +51,8 @@ pub enum PendingWrite {
     Claims(Option<Effect>),
     /// Change named volumes, and answer a call if one waits.
     Volumes(Option<CallId>),
+    /// Change the records of replicas, and release the roots that they no longer name.
+    Replicas,
     /// Change the record of a stack, and answer a call if one waits.
     Stack(Option<CallId>),
     Networks(Box<NetworkRound>),
@@ -76,6 +78,7 @@ impl PendingWrite {
             PendingWrite::Claims(_) => "a change of claims".to_owned(),
             PendingWrite::Stack(_) => "a change of a stack".to_owned(),
             PendingWrite::Volumes(_) => "a change of named volumes".to_owned(),
+            PendingWrite::Replicas => "a change of replicas".to_owned(),
             PendingWrite::Networks(_) => "a change of overlay networks".to_owned(),
             PendingWrite::Vips(_) => "a change of VIPs".to_owned(),
         }

@@ -36,6 +36,7 @@ pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
     state.networks.table = contents.networks.into();
     state.vips.addresses = contents.virtual_addresses.into();
     super::volumes::on_elected(state, contents.volumes);
+    super::replicas::on_elected(state, contents.replicas);
     super::stacks::on_elected(state, contents.stacks);
     super::releases::on_elected(state, contents.releases);
     super::claims::on_elected(state, contents.claims);
@@ -112,6 +113,7 @@ pub(super) fn on_written(state: &mut State, write_id: WriteId, done: bool) {
         PendingWrite::Stack(call) => call.into_iter().for_each(|call| state.answer(call, Ok(()))),
         PendingWrite::Claims(answer) => state.effects.extend(answer),
         PendingWrite::Volumes(call) => super::volumes::on_written(state, call),
+        PendingWrite::Replicas => super::replicas::on_written(state),
         PendingWrite::Networks(round) => networks::on_written(state, *round),
         PendingWrite::Vips(changes) => vips::on_written(state, &changes),
     }
@@ -149,6 +151,7 @@ fn on_agent_written(state: &mut State, write: AgentWrite) {
 fn on_pruned(state: &mut State, unreachable: &[AgentId], gone: &[AgentId]) {
     for agent in unreachable {
         state.agents.forget(agent);
+        state.changed_agents.insert(agent.clone());
         super::volumes::on_agent_removed(state, agent);
         maintenance::on_agent_pruned(state, agent);
         // Mesos: tasks of forgotten agents become unknown.

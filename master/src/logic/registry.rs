@@ -13,6 +13,7 @@ use super::identity::Identity;
 use super::maintenance::{MaintenanceChange, MaintenanceRecords};
 use super::networks::{NetworkChange, NetworkTable, remove_agents};
 use super::releases::{ReleaseKey, StoredRelease};
+use super::replicas::{ReplicaChanges, StoredReplica};
 use super::roles::{RoleChange, RoleTable, apply_role_changes};
 use super::secrets::{SecretChange, SecretTable};
 use super::tables::LostAgent;
@@ -41,6 +42,8 @@ pub struct RegistryState {
     pub grants: Arc<AccessRecord>,
     pub virtual_addresses: VipTable,
     pub volumes: StoredVolumes,
+    /// The records of replicas, by number.
+    pub replicas: BTreeMap<u64, Arc<StoredReplica>>,
     /// Secrets, encrypted.
     pub secrets: SecretTable,
     /// The names that belong to top-level paths.
@@ -79,6 +82,7 @@ pub enum RegistryOperation {
     /// Sets or removes the content of a release.
     SetRelease(ReleaseKey, Option<Arc<StoredRelease>>),
     ChangeVolumes(VolumeChanges),
+    ChangeReplicas(ReplicaChanges),
     ChangeNetworks(Vec<NetworkChange>),
     ChangeVips(Vec<VipChange>),
 }
@@ -140,6 +144,14 @@ impl RegistryState {
             }
             RegistryOperation::SetRelease(key, None) => drop(self.releases.remove(key)),
             RegistryOperation::ChangeVolumes(changes) => self.volumes.apply(changes),
+            RegistryOperation::ChangeReplicas(changes) => {
+                for (number, replica) in changes {
+                    match replica {
+                        Some(replica) => self.replicas.insert(*number, replica.clone()),
+                        None => self.replicas.remove(number),
+                    };
+                }
+            }
             RegistryOperation::ChangeClaims(changes) => {
                 for (number, row) in changes {
                     match row {

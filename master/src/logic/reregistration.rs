@@ -175,6 +175,7 @@ fn add_reported_tasks(
 
     state.count_resources(agent, &mut uncounted);
     super::volumes::on_tasks_reported(state, agent);
+    super::replicas::on_tasks_reported(state, agent);
 }
 
 /// Sorts the tasks so that of several launches of a task id the newest comes first. The task id belongs to that one: of

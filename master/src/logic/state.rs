@@ -116,6 +116,7 @@ pub struct State {
     pub stacks: super::StackTable,
     pub releases: super::ReleaseTable,
     pub volumes: VolumeTable,
+    pub replicas: super::Replicas,
     pub secrets: Secrets,
     /// The ACL file, which the service sets, and the grants as the registry has them.
     pub policy: AccessPolicy,
@@ -193,6 +194,7 @@ impl State {
             releases: Default::default(),
             volumes: Default::default(),
             volume_work: Default::default(),
+            replicas: Default::default(),
             secrets: Default::default(),
             policy: Default::default(),
             counters: Default::default(),

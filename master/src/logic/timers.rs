@@ -53,6 +53,8 @@ pub enum Timer {
     Recall(super::ids::CallId),
     /// Review the named volumes that launches are about to create.
     Volumes,
+    /// Run a round for replicas that wait for an offer or for quota.
+    Holds,
     /// A delayed change of backups has waited for some time.
     BackupDelays,
     /// Send the next changes of network isolation.

@@ -17,6 +17,8 @@ pub const DESCRIPTIONS: &Descriptions = &[
     ("master/frameworks_active", "Frameworks that get offers."),
     ("master/frameworks_inactive", "Frameworks that get no offers."),
     ("master/outstanding_offers", "Offers that no scheduler has answered yet."),
+    ("tepui/replicas/records", "Replicas whose agent, room and root are recorded."),
+    ("tepui/replicas/holds", "Replicas for which a registered agent's resources are held."),
     ("master/operator_event_stream_subscribers", "Event streams of operators."),
     ("master/tasks_staging", "Tasks in TASK_STAGING."),
     ("master/tasks_starting", "Tasks in TASK_STARTING."),

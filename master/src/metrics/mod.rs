@@ -91,7 +91,7 @@ fn process(snapshot: &mut Snapshot, about: &ServerInfo, inputs: &MetricInputs) {
     snapshot.counter("tepui/loop/turns", timings.iterations);
 }
 
-/// Adds the numbers of agents, frameworks, offers and operator subscribers.
+/// Adds the numbers of agents, frameworks, offers, replicas and operator subscribers.
 fn agents(snapshot: &mut Snapshot, view: &View) {
     let total = view.agents.len();
     let connected = view.agents.values().filter(|agent| agent.link.is_some()).count();
@@ -109,6 +109,11 @@ fn agents(snapshot: &mut Snapshot, view: &View) {
     snapshot.gauge_count("master/frameworks_active", active);
     snapshot.gauge_count("master/frameworks_inactive", total - active);
     snapshot.gauge_count("master/outstanding_offers", view.offers.len());
+    snapshot.gauge_count("tepui/replicas/records", view.replica_count);
+    snapshot.gauge_count(
+        "tepui/replicas/holds",
+        view.agents.values().map(|agent| agent.holds.len()).sum::<usize>(),
+    );
     snapshot.gauge_count("master/operator_event_stream_subscribers", view.operator_subscribers);
 }
 

@@ -20,7 +20,9 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 use wire::v1;
 
-use crate::logic::{BackupEntry, Identity, LostAgent, RegistryOperation, RegistryState, StoredRelease};
+use crate::logic::{
+    BackupEntry, Identity, LostAgent, RegistryOperation, RegistryState, StoredRelease, StoredReplica,
+};
 use crate::service::registry_store::{FILE, RegistryError, RegistryStore};
 use crate::service::seal_target;
 
@@ -243,6 +245,10 @@ pub(crate) fn to_text(contents: &RegistryState) -> String {
     if !contents.volumes.backups.is_empty() {
         document["volume_backups"] = json!(contents.volumes.backups);
     }
+    if !contents.replicas.is_empty() {
+        let replicas: Vec<&StoredReplica> = contents.replicas.values().map(Arc::as_ref).collect();
+        document["replicas"] = json!(replicas);
+    }
     if !contents.releases.is_empty() {
         let releases: Vec<&StoredRelease> = contents.releases.values().map(Arc::as_ref).collect();
         document["releases"] = json!(releases);
@@ -332,7 +338,7 @@ fn read_owners(document: &Value, contents: &mut RegistryState) -> Result<(), Str
     Ok(())
 }
 
-/// Reads grants, claims, stacks, releases and volumes, which exports of earlier versions lack.
+/// Reads grants, claims, stacks, releases, replicas and volumes, which exports of earlier versions lack.
 fn read_optional_sections(document: &Value, contents: &mut RegistryState) -> Result<(), String> {
     if let Some(grants) = document.get("access") {
         contents.grants =
@@ -355,6 +361,11 @@ fn read_optional_sections(document: &Value, contents: &mut RegistryState) -> Res
             releases.into_iter().map(|release| (release.key.clone(), Arc::new(release))).collect();
     }
 
+    if let Some(replicas) = document.get("replicas") {
+        let replicas =
+            Vec::<StoredReplica>::deserialize(replicas).map_err(|why| format!("its replicas: {why}"))?;
+        contents.replicas = (1..).zip(replicas.into_iter().map(Arc::new)).collect();
+    }
     if let Some(volumes) = document.get("volumes") {
         let records = Vec::deserialize(volumes).map_err(|why| format!("its volumes: {why}"))?;
         contents.volumes.records = (1..).zip(records).collect();
@@ -411,6 +422,15 @@ mod tests {
         [("web.marathon".into(), named), ("11.1.2.3".into(), fixed)].into()
     }
 
+    fn replica() -> StoredReplica {
+        let mem = r#"[{"name":"mem","type":"SCALAR","scalar":{"value":64},"allocation_info":{"role":"*"}}]"#;
+        let record = json!({
+            "key": {"app": "/shop/db", "slot": {"number": 1}}, "agent": "a", "host": "h", "role": "*", "task": "db.1",
+            "definition": "v1", "root": "0".repeat(32), "resources": mem, "need": {},
+        });
+        serde_json::from_value(json!({"framework": "marathon", "record": record})).unwrap()
+    }
+
     fn some() -> RegistryState {
         let info = |id: &str| {
             let id = Some(v1::AgentId { value: id.to_owned() });
@@ -444,6 +464,7 @@ mod tests {
             claims: Default::default(),
             stacks: Default::default(),
             releases: Default::default(),
+            replicas: [(1, Arc::new(replica()))].into(),
         }
     }
 

@@ -23,6 +23,7 @@ mod registry_format1;
 mod registry_grants;
 mod registry_maintenance;
 mod registry_networks;
+mod registry_replicas;
 mod registry_roles;
 mod registry_secrets;
 mod registry_stacks;

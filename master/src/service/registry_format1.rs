@@ -125,6 +125,7 @@ mod tests {
             claims: Default::default(),
             stacks: Default::default(),
             releases: Default::default(),
+            replicas: Default::default(),
             volumes: Default::default(),
         };
         let directory = tempfile::tempdir().unwrap();

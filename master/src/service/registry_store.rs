@@ -16,6 +16,7 @@ use super::registry_format1::old_tables;
 use super::registry_grants;
 use super::registry_maintenance::{self, DeactivationRecord, ScheduleRecord};
 use super::registry_networks::{self, NetworkRecord};
+use super::registry_replicas;
 use super::registry_roles::{self, RolesRecord};
 use super::registry_secrets::{self, SecretRecord};
 use super::registry_stacks;
@@ -144,6 +145,7 @@ impl RegistryStore {
         changes.extend(registry_vips::changes(operations, &state.virtual_addresses));
         changes.extend(registry_secrets::changes(operations));
         changes.extend(registry_volumes::changes(operations));
+        changes.extend(registry_replicas::changes(operations));
         changes.extend(registry_stacks::changes(operations));
         changes.extend(registry_claims::changes(operations, &state.claims));
 
@@ -177,6 +179,7 @@ impl RegistryStore {
         changes.extend(registry_stacks::all(state));
         changes.extend(registry_claims::all(&state.claims));
         changes.extend(registry_volumes::all(&state.volumes));
+        changes.extend(registry_replicas::all(state));
         changes.extend(registry_secrets::all(&state.secrets));
         changes.extend(registry_vips::all(&state.virtual_addresses));
         changes.push(registry_grants::change(&state.grants));
@@ -210,6 +213,7 @@ fn agents_of(operation: &RegistryOperation) -> Vec<&AgentId> {
         | RegistryOperation::SetStack(..)
         | RegistryOperation::SetRelease(..)
         | RegistryOperation::ChangeVolumes(_)
+        | RegistryOperation::ChangeReplicas(_)
         | RegistryOperation::ChangeNetworks(_)
         | RegistryOperation::ChangeVips(_) => Vec::new(),
     }
@@ -250,6 +254,10 @@ fn state_of(contents: StoreContents) -> Result<RegistryState, RegistryError> {
         }
         if key.starts_with(registry_volumes::PREFIX) {
             registry_volumes::read(&mut state.volumes, &key, &value);
+            continue;
+        }
+        if key.starts_with(registry_replicas::PREFIX) {
+            registry_replicas::read(&mut state, &key, &value);
             continue;
         }
         if key.starts_with(registry_stacks::PREFIX) {

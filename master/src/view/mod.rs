@@ -62,6 +62,8 @@ pub struct View {
     /// Number of subscribers of the operator event stream.
     pub operator_subscribers: usize,
     pub queued_writes: usize,
+    /// Number of replicas with a record.
+    pub replica_count: usize,
 }
 
 impl View {
@@ -100,6 +102,7 @@ impl View {
             refusals: state.allocator.filters_by_role(),
             operator_subscribers: state.operator_subscribers(),
             queued_writes: state.writes.iter().len(),
+            replica_count: state.replicas.iter().len(),
         }
     }
 
@@ -140,6 +143,7 @@ impl View {
             refusals: _,
             operator_subscribers: _,
             queued_writes: _,
+            replica_count: _,
         } = self;
 
         let completed = completed_frameworks.iter().map(Arc::as_ptr);

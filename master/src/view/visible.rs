@@ -106,13 +106,17 @@ impl Visibility<'_> {
         row
     }
 
-    /// An agent without the resources of hidden roles.
+    /// An agent without the resources of hidden roles, and the holds of hidden apps.
     pub fn agent_row(self, agent: &Arc<Agent>) -> Arc<Agent> {
         let mut parts = agent.used.values().chain(agent.offers.values()).chain([&agent.total]);
-        if parts.all(|part| part.iter().all(|resource| self.resource(resource))) {
+        if agent.holds.is_empty() && parts.all(|part| part.iter().all(|resource| self.resource(resource))) {
             return agent.clone();
         }
         let mut row = (**agent).clone();
+        row.holds.retain(|id, held| {
+            self.0.may(Action::ViewApp, &Object::at(Path::of(&id.key.app)))
+                && held.iter().all(|resource| self.resource(resource))
+        });
         for part in row.used.values_mut().chain(row.offers.values_mut()).chain([&mut row.total]) {
             *part = self.resources(part);
         }
@@ -144,6 +148,7 @@ impl View {
 
         view.offers = filtered(&self.offers, |_, offer| {
             view.frameworks.contains(&offer.framework)
+                && visible.role(Action::ViewRole, offer.role.as_str())
                 && offer.resources.iter().all(|resource| visible.resource(resource))
         });
         view.operations = filtered(&self.operations, |_, row| {

@@ -66,6 +66,15 @@ pub fn slave(o: &mut Object<'_>, agent: &Agent, whole: &Agent) {
     o.resources("used_resources", &messages::used(whole));
     o.resources("offered_resources", &messages::offered(whole));
     o.resources_by_role("", &agent.total, |o, name, resources| o.resources(name, resources));
+    // Not in Mesos.
+    if !whole.holds.is_empty() {
+        o.resources("held_resources", &whole.held());
+        o.objects("holds", &agent.holds, |o, (id, held)| {
+            o.text("app", &id.key.app);
+            o.text("role", held.allocated_role().map_or("*", model::Role::as_str));
+            o.resources("resources", held);
+        });
+    }
 
     o.value("active", agent.is_active());
     o.value("deactivated", agent.deactivation.is_some());

@@ -180,9 +180,9 @@ fn check_call(
 
     let kind = operation.r#type();
     let converted = validate(state, agent, Requester::Operator(caller), operation).and_then(|steps| {
-        let mut unused = agent.total.clone();
-        agent.used.values().for_each(|used| unused.subtract_up_to(&used.allocated_to(None)));
-        // Only a check: the operation must not take resources that are in use.
+        let mut unused = agent.unused();
+        unused.subtract_up_to(&agent.held().allocated_to(None));
+        // Only a check: the operation must not take resources that are used or held.
         unused.converted(&steps).map_err(Refusal::Missing)?;
         let total = agent.total.converted(&steps).map_err(Refusal::Missing)?;
         Ok((steps, total))

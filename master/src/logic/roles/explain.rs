@@ -181,7 +181,7 @@ impl State {
             return row(None, "disconnected", "no framework has the role".to_owned());
         };
 
-        let offers = self.offers.on(agent);
+        let offers = self.offers.on(agent).filter(|offer| !offer.resources.is_empty());
         let (role_offers, other_offers): (Vec<_>, Vec<_>) = offers.partition(|offer| {
             offer.role == *role && frameworks.iter().any(|candidate| candidate.id == offer.framework)
         });
@@ -189,10 +189,13 @@ impl State {
         let lacks_free_resources =
             matches!(obstacle, Obstacle::NothingFree | Obstacle::Minimum(..) | Obstacle::Reserved(_));
         // If too little is free, the message mentions another offer that holds resources of the agent.
-        let competitor = match other_offers.first() {
+        let mut competitor = match other_offers.first() {
             Some(offer) if lacks_free_resources => self.competitor_clause(request, offer),
             _ => String::new(),
         };
+        if lacks_free_resources && !agent.holds.is_empty() {
+            competitor += &format!("; restarting replicas hold {}", text_of(&counted(&agent.held())));
+        }
 
         let Some(role_offer) = role_offers.first() else {
             let affected = if obstacle == Obstacle::NothingFree { None } else { Some(framework) };

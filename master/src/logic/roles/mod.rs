@@ -198,6 +198,7 @@ fn write(state: &mut State, write: RoleWrite) {
 /// Continues when the registry has stored changes.
 pub(super) fn on_written(state: &mut State, write: RoleWrite) {
     apply(state, &write.changes);
+    super::replicas::review_all(state);
     if let Some(call) = write.call {
         state.answer(call, Ok(()));
     }

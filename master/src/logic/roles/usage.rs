@@ -15,12 +15,14 @@ pub(crate) struct RoleUsage {
     pub(crate) reserved: Quantities,
     /// The part of `reserved` that tasks use.
     reserved_used: Quantities,
+    /// Unreserved resources that are kept for replicas.
+    held: Quantities,
 }
 
 impl RoleUsage {
     /// Resources that count against a quota. Mesos: allocated resources, and unused reserved ones.
     pub(crate) fn consumed(&self) -> Quantities {
-        self.reserved.clone().minus(&self.reserved_used).or_zero().plus(&self.allocated)
+        self.reserved.clone().minus(&self.reserved_used).or_zero().plus(&self.allocated).plus(&self.held)
     }
 
     fn add(&mut self, below: &RoleUsage) {
@@ -28,6 +30,7 @@ impl RoleUsage {
         self.offered.add(&below.offered);
         self.reserved.add(&below.reserved);
         self.reserved_used.add(&below.reserved_used);
+        self.held.add(&below.held);
     }
 }
 
@@ -59,6 +62,11 @@ pub(crate) fn role_usage<'a>(
             }
         }
 
+        for held in agent.holds.values() {
+            if let Some(role) = held.allocated_role() {
+                direct_usage.entry(role.clone()).or_default().held.add(&counted(&held.unreserved()));
+            }
+        }
         for offered in agent.offers.values() {
             if let Some(role) = offered.allocated_role() {
                 direct_usage.entry(role.clone()).or_default().offered.add(&counted(offered));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::replicas::ReplicaKey;
 use model::{AgentId, FrameworkId, Moment, OfferId, Resources, Timestamp};
 use wire::v1;
 
@@ -35,6 +36,13 @@ impl AgentFacts {
     }
 }
 
+/// A replica of any framework.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ReplicaId {
+    pub framework: FrameworkId,
+    pub key: ReplicaKey,
+}
+
 /// A registered agent.
 #[derive(Clone, Debug)]
 pub struct Agent {
@@ -44,6 +52,8 @@ pub struct Agent {
     /// Resources used by tasks and executors, by framework, allocated to their roles.
     pub used: BTreeMap<FrameworkId, Resources>,
     pub offers: BTreeMap<OfferId, Resources>,
+    /// Resources that are kept for replicas, allocated to their roles. They are neither used nor offered.
+    pub holds: BTreeMap<ReplicaId, Resources>,
     /// Its link while the agent is connected.
     pub link: Option<LinkId>,
     /// Set while an operator has deactivated the agent.
@@ -70,6 +80,18 @@ impl Agent {
     /// Whether the agent's resources may be offered: it is connected and not deactivated.
     pub fn is_active(&self) -> bool {
         self.link.is_some() && self.deactivation.is_none()
+    }
+
+    /// The resources that nothing uses, including offered and held ones.
+    pub fn unused(&self) -> Resources {
+        let mut unused = self.total.clone();
+        self.used.values().for_each(|used| unused.subtract_up_to(&used.allocated_to(None)));
+        unused
+    }
+
+    /// The sum of its holds.
+    pub fn held(&self) -> Resources {
+        self.holds.values().flatten().cloned().collect()
     }
 
     /// The drain of the agent, if an operator has requested one.

@@ -20,7 +20,7 @@ mod tasks;
 #[cfg(test)]
 mod tests;
 
-pub use agent::{Agent, AgentFacts, AgentProblem, Deactivation, Drain, DrainPhase, LostAgent};
+pub use agent::{Agent, AgentFacts, AgentProblem, Deactivation, Drain, DrainPhase, LostAgent, ReplicaId};
 pub use agents::Agents;
 pub use executors::{Executor, ExecutorKey, Executors, executor_ids, executors_of};
 pub use frameworks::{Framework, FrameworkConstraints, FrameworkSpec, Frameworks};

@@ -10,6 +10,7 @@ use security::access::{Action, Object, Path};
 use wire::v1;
 use wire::v1::task_status::Reason;
 
+use crate::logic::replicas::ReplicaLaunch;
 use crate::logic::state::State;
 use crate::logic::status::StatusUpdate;
 use crate::logic::validate::LaunchContext;
@@ -33,7 +34,7 @@ pub(in crate::logic) fn check_launch(
     Ok(demands)
 }
 
-/// Whether a task or its executor uses a volume that exists on the agent.
+/// Whether a task or its executor uses a volume or a kept root that exists on the agent.
 fn has_data_here(context: LaunchContext<'_>, task: &v1::TaskInfo) -> bool {
     let map = &context.state.volumes.map;
     let demand = map.demand(
@@ -42,7 +43,9 @@ fn has_data_here(context: LaunchContext<'_>, task: &v1::TaskInfo) -> bool {
         &all_named_volumes(task),
         Terms::default(),
     );
-    persistence_ids(task).next().is_some() || map.has_data_on(&demand, context.agent.id.as_str())
+    persistence_ids(task).next().is_some()
+        || map.has_data_on(&demand, context.agent.id.as_str())
+        || ReplicaLaunch::read(context, task).is_some_and(|replica| replica.reused_root.is_some())
 }
 
 /// The ids of the persistent volumes of a task and its executor.
