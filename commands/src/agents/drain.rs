@@ -84,7 +84,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let mut progress = Progress::new(master, masters, marathon, &agent, marks_gone);
         let state = if waits { progress.wait(timeout).await? } else { progress.report_once().await? };
         let is_over = ["drained", "gone"].contains(&state.as_str());
-        let remark = if is_over { "" } else { "; `tepui agents list` shows when it is drained" };
+        let remark = if is_over {
+            ""
+        } else {
+            "; `tepui agents list` shows when it is drained, and --wait what it waits for"
+        };
         print_state(as_json, &agent, &state, remark)
     })?;
     Ok(ExitCode::SUCCESS)

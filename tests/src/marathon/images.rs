@@ -4,10 +4,12 @@
 use ::marathon::logic::spec::{ContainerType, Docker, Image};
 use ::marathon::logic::{CheckEvent, Event, PullOrder, Spec};
 use master::logic::{LinkId, PullKey};
-use model::image_pull::PullResponse;
+use model::AgentId;
+use model::image_pull::{PullResponse, unpinned};
 use security::access::Path;
 use wire::link::ImageStatus;
 
+use super::mutations::Mutation;
 use super::{MarathonEvent, Simulation};
 use crate::framework::simulation::Simulation as _;
 
@@ -20,6 +22,7 @@ pub struct Pull {
     /// The master that waits for the result, and its link to the agent.
     master: u64,
     link: LinkId,
+    agent: AgentId,
     id: u64,
     image: String,
 }
@@ -80,18 +83,28 @@ impl Simulation {
         let master = self.world.leading()?;
         let path = Path::of(order.app.as_str());
         let key = PullKey { image: order.image.name.clone(), force: false, secret: None, path };
-        let state = &mut self.world.masters.get_mut(&master)?.state;
-        let outcome = state.pull_image(self.world.now, &key, &order.agents, &|_| true).ok()?;
-        for (link, message) in outcome.messages {
-            let pull = Pull { master, link, id: message.id, image: message.image };
-            self.schedule_within(40_000, MarathonEvent::PullEnds(pull.into()));
+        let is_supported = self.mutation != Some(Mutation::SkippedPulls);
+
+        let mut response = PullResponse::default();
+        for agent in &order.agents {
+            let state = &mut self.world.masters.get_mut(&master)?.state;
+            let outcome = state
+                .pull_image(self.world.now, &key, std::slice::from_ref(agent), &|_| is_supported)
+                .ok()?;
+            for (link, message) in outcome.messages {
+                let pull = Pull { master, link, agent: agent.clone(), id: message.id, image: message.image };
+                self.schedule_within(40_000, MarathonEvent::PullEnds(pull.into()));
+            }
+            response.agents.extend(outcome.agents);
         }
-        Some(PullResponse { agents: outcome.agents, holders: Vec::new() })
+        Some(response)
     }
 
     pub(super) fn pull_ends(&mut self, pull: Pull) {
-        let present = pull.image != MISSPELT && !(self.is_chaotic() && self.percent(20));
+        let is_available = pull.image != MISSPELT && !self.drains.refused.contains(&pull.agent);
+        let present = is_available && !(self.is_chaotic() && self.percent(20));
         if present {
+            self.drains.pulled.insert((pull.agent, unpinned(&pull.image).to_owned()));
             self.pulled.insert(pull.image);
         }
         let failure = (!present).then(|| "the registry refuses".to_owned());

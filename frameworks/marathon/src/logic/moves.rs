@@ -2,23 +2,30 @@
 //! inverse offer. None of this is stored: each session receives the inverse offers again.
 //!
 //! The replacement starts first, and the old instance stops once the new one serves (see [`plan`](mod@super::plan)). An
-//! app that allows no extra instance moves one at a time, and only if another agent has room.
+//! app that allows no extra instance moves one at a time, and only once another agent has room and its images. The
+//! replacement is launched on that agent.
 
+use std::borrow::Cow;
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use api::PathId;
 use model::{AgentId, Moment, OfferId, Timestamp};
 
 use super::constraints::Spread;
-use super::event::{InverseOffer, Offer};
-use super::place::mismatch;
+use super::event::{Agent, InverseOffer, Offer};
+use super::move_pulls::MovePull;
+use super::place::{mismatch, pick_resources};
 use super::plan::{Availability, InstanceView, update_bounds};
 use super::spec::{Count, Spec};
-use super::state::{App, Goal, State, Timer};
+use super::state::{App, Goal, LastOffer, State, Timer};
 
 /// Only offers of this age show that an agent has room.
 const MAX_OFFER_AGE: Duration = Duration::from_secs(10);
+/// How long a replacement waits for an offer of its destination, whose room another framework may have taken.
+const DESTINATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The master's requests to leave agents.
 #[derive(Debug, Default)]
@@ -28,8 +35,10 @@ pub(super) struct Moves {
     agents: BTreeSet<AgentId>,
     /// Apps with instances that are being replaced elsewhere.
     pub apps: BTreeSet<PathId>,
-    /// Apps that stop an instance as soon as an offer shows room for its replacement.
+    /// Apps that stop an instance as soon as an agent has room and the images for its replacement. They need offers.
     pub awaiting_room: BTreeSet<PathId>,
+    /// The agent for the replacement of each instance that has been stopped for a move.
+    pub destinations: BTreeMap<PathId, AgentId>,
 }
 
 impl Moves {
@@ -120,6 +129,14 @@ impl State {
     pub(super) fn plan_moves(&mut self, now: Moment, id: &PathId, app: &App, views: &mut [InstanceView]) {
         let was_waiting = self.moves.awaiting_room.remove(id);
         self.moves.apps.remove(id);
+        // The pull goes on only if it is put back below.
+        let pull = self.pulls.moves.remove(id);
+        let wanted = app.active.as_ref().and_then(|goal| goal.count.number()).unwrap_or_default();
+        let present = views.iter().filter(|view| !view.stopping && !view.inactive).count();
+        if present >= wanted as usize || self.destination(now, id).is_none() {
+            self.moves.destinations.remove(id);
+        }
+
         let leaving: Vec<usize> = (0..views.len()).filter(|i| views[*i].moving).collect();
         let (Some(goal), Some(first_leaving)) = (&app.active, leaving.first()) else { return };
 
@@ -153,7 +170,8 @@ impl State {
             return;
         }
 
-        if self.has_room(now, id, app, goal) {
+        if let Some(agent) = self.prepare_destination(now, id, app, goal, pull) {
+            self.moves.destinations.insert(id.clone(), agent);
             views[*first_leaving].up_to_date = false;
         } else {
             self.moves.awaiting_room.insert(id.clone());
@@ -163,16 +181,110 @@ impl State {
         }
     }
 
-    /// Whether a recent offer fits another instance of an app.
-    fn has_room(&self, now: Moment, id: &PathId, app: &App, goal: &Goal) -> bool {
+    /// The agent on which an app's next instance must be launched, because it replaces one that was stopped for a move.
+    pub(super) fn destination(&self, now: Moment, id: &PathId) -> Option<&AgentId> {
+        let agent = self.moves.destinations.get(id)?;
+        let is_overdue =
+            self.apps.get(id)?.missing.is_some_and(|(_, since)| now.since(since) > DESTINATION_TIMEOUT);
+        (!is_overdue && !self.moves.is_leaving(agent)).then_some(agent)
+    }
+
+    /// Returns an agent that has room and the images for another instance. Until there is one, it continues `pull`.
+    fn prepare_destination(
+        &mut self,
+        now: Moment,
+        id: &PathId,
+        app: &App,
+        goal: &Goal,
+        pull: Option<Arc<MovePull>>,
+    ) -> Option<AgentId> {
+        let images = goal.spec.images_for_move();
+        let mut pull = match pull {
+            Some(pull) if pull.images == images => Arc::unwrap_or_clone(pull),
+            _ => MovePull::new(goal.config, images),
+        };
+
+        // A running pull outlasts the age of offers: a role with a quota limit gets those of few agents at a time.
+        let pulling = pull.unfinished().next().map(|(_, on_agent)| &on_agent.agent.id);
+        let offers = self
+            .last_offers
+            .values()
+            .filter(|last| now.since(last.at) <= MAX_OFFER_AGE || pulling == Some(&last.offer.agent.id));
+        let agents = self.agents_with_room(now, id, app, goal, offers.map(Arc::as_ref).collect());
+        let best = agents.first()?;
+        if pull.images.is_empty() {
+            return Some(best.id.clone());
+        }
+
+        match agents.iter().find(|agent| pull.agent() == Some(&agent.id)) {
+            Some(agent) if pulling.is_none() => return Some(agent.id.clone()),
+            Some(_) => {}
+            None if pull.retry_at > now => {
+                self.timers.insert((pull.retry_at, Timer::ReconcileApp(id.clone())));
+            }
+            None => {
+                pull.begin(now, &agents);
+                self.pulls.begun += 1;
+            }
+        }
+        self.pulls.moves.insert(id.clone(), pull);
+        None
+    }
+
+    /// The agents whose `offers` fit another instance of an app beside those that are moving there, the best first.
+    fn agents_with_room(
+        &self,
+        now: Moment,
+        id: &PathId,
+        app: &App,
+        goal: &Goal,
+        offers: Vec<&LastOffer>,
+    ) -> Vec<Arc<Agent>> {
+        let spec = &*goal.spec;
         let spread = Spread::new(&self.instances, &self.reservations, id, app, goal);
         let places = self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal);
-        let mut recent = self.last_offers.values().filter(|last| now.since(last.at) <= MAX_OFFER_AGE);
-        recent.any(|last| {
-            last.kept_for_gpus(&self.settings, &goal.spec).is_none()
-                && places.allows(&last.offer.agent)
-                && mismatch(now, &self.settings, &goal.spec, &spread, &last.offer).is_none()
-        })
+        let avoided = self.failing_agents.avoided(now, &self.instances);
+        let incoming = self.incoming_instances(now);
+
+        let mut ranked = Vec::new();
+        for last in offers {
+            let agent = &last.offer.agent;
+            let mut offer = Cow::Borrowed(&last.offer);
+            for other in incoming.get(&agent.id).into_iter().flatten() {
+                if let Some(resources) = pick_resources(&offer.resources, other, &[]) {
+                    offer.to_mut().resources.subtract_up_to(&resources);
+                }
+            }
+
+            if last.kept_for_gpus(&self.settings, spec).is_none()
+                && places.allows(agent)
+                && !avoided.has(&agent.id, id)
+                && mismatch(now, &self.settings, spec, &spread, &offer).is_none()
+            {
+                let rank =
+                    (spread.sharing(spec, agent), spread.on_agent(agent), Reverse(offer.resources.cpus()));
+                ranked.push((rank, agent.clone()));
+            }
+        }
+
+        ranked.sort_by_key(|(rank, _)| *rank);
+        ranked.into_iter().map(|(_, agent)| agent).collect()
+    }
+
+    /// The definitions of the instances that moves are about to launch, by agent.
+    fn incoming_instances(&self, now: Moment) -> BTreeMap<&AgentId, Vec<&Spec>> {
+        let pulling = self.pulls.moves.iter().map(|(id, pull)| (id, pull.agent()));
+        let stopped = self.moves.destinations.keys().map(|id| (id, self.destination(now, id)));
+
+        let mut incoming: BTreeMap<&AgentId, Vec<&Spec>> = BTreeMap::new();
+        for (id, agent) in pulling.chain(stopped) {
+            if let Some(agent) = agent
+                && let Some(goal) = self.apps.get(id).and_then(|app| app.record.active.as_ref())
+            {
+                incoming.entry(agent).or_default().push(&goal.spec);
+            }
+        }
+        incoming
     }
 }
 

@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::{InstanceId, PathId, Version};
-use model::image_pull::{AgentPull, PullResponse, PullState, is_tag};
+use model::image_pull::{AgentPull, PullRequest, PullResponse, PullState, is_tag};
 use model::{AgentId, CowMap, Instant, Moment, TaskState};
 
 use super::Effect;
 use super::event::Agent;
+use super::move_pulls::MovePull;
 use super::plan::{Availability, InstanceView};
 use super::spec::WantedImage;
 use super::state::{ConfigId, Failure, Goal, State};
@@ -30,10 +31,22 @@ pub struct PullOrder {
     pub agents: Vec<AgentId>,
 }
 
+impl PullOrder {
+    /// The body of the request.
+    pub(crate) fn request(&self) -> PullRequest {
+        PullRequest {
+            agents: self.agents.iter().map(ToString::to_string).collect(),
+            ..self.image.request(&self.app)
+        }
+    }
+}
+
 /// The pulls of all apps. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pulls {
     pub apps: CowMap<PathId, AppPulls>,
+    /// Apps with an instance that moves once another agent has their images.
+    pub moves: CowMap<PathId, MovePull>,
     /// Number of rows that were ever added.
     pub begun: u64,
 }
@@ -71,6 +84,12 @@ pub(super) struct OnAgent {
     pub reported: Instant,
 }
 
+impl OnAgent {
+    pub fn new(now: Moment, agent: &Arc<Agent>) -> OnAgent {
+        OnAgent { agent: agent.clone(), status: AgentPull::default(), reported: now.instant }
+    }
+}
+
 impl Pulls {
     /// Replaces an app's row unless it is for this goal's config. A goal without images to pull has no row.
     fn follow_goal(&mut self, now: Moment, id: &PathId, goal: &Goal) {
@@ -104,8 +123,7 @@ impl ImagePull {
 
     /// Takes the pull on an agent out of the list, or makes a new one.
     fn take_or_begin(&mut self, now: Moment, agent: &Arc<Agent>) -> OnAgent {
-        let new = || OnAgent { agent: agent.clone(), status: AgentPull::default(), reported: now.instant };
-        self.agents.remove(&agent.id).unwrap_or_else(new)
+        self.agents.remove(&agent.id).unwrap_or_else(|| OnAgent::new(now, agent))
     }
 
     /// Whether old instances on an agent have to stay.
@@ -122,11 +140,7 @@ impl ImagePull {
         let holders = Arc::make_mut(self.holders.get_or_insert_default());
         holders.extend(response.holders.into_iter().map(AgentId::new));
         let mut has_changed = false;
-        for mut status in response.agents {
-            if status.is_unauthorized && self.image.may_fetch_credentials {
-                // The credentials may be among the fetched files, so only a launch can tell whether the pull works.
-                status.state = PullState::Unsupported;
-            }
+        for status in response.agents {
             let Some(on_agent) = self.agents.get_mut(status.id.as_str()) else { continue };
             has_changed |= on_agent.status.state != status.state;
             if status.state == PullState::Present {
@@ -203,10 +217,11 @@ impl State {
             // Rebuilds the agents that must pull, from those of the outdated instances. Their known states carry over.
             let mut agents = BTreeMap::new();
             for (instance, view) in instances.iter().zip(views.iter_mut()) {
-                if !pulls_first || view.up_to_date || !view.reachable {
+                // The view of an instance that stops for a move is outdated too, but its agent needs no image.
+                let record = &instance.record;
+                if !pulls_first || app.record.is_up_to_date(record.config) || !view.reachable {
                     continue;
                 }
-                let record = &instance.record;
                 let old = old_images.entry(record.config).or_insert_with(|| instance.spec.registry_images());
                 // A digest is checked even if the agent has it: its credentials or its signature may be void by now.
                 if !pull.image.force && is_tag(&pull.image.name) && old.contains(&pull.image) {
@@ -230,10 +245,21 @@ impl State {
         &mut self,
         now: Moment,
         order: &PullOrder,
-        response: PullResponse,
+        mut response: PullResponse,
         out: &mut Vec<Effect>,
     ) {
         let PullOrder { app: id, config, image, .. } = order;
+        for status in &mut response.agents {
+            if status.is_unauthorized && image.may_fetch_credentials {
+                // The credentials may be among the fetched files, so only a launch can tell whether the pull works.
+                status.state = PullState::Unsupported;
+            }
+        }
+
+        if self.pulls.moves.get_mut(id).is_some_and(|pull| pull.apply(now, image, &response)) {
+            self.dirty.insert(id.clone());
+        }
+
         let pulls = self.pulls.apps.get_mut(id).filter(|pulls| pulls.config == *config);
         let Some(pull) = pulls.and_then(|pulls| pulls.images.iter_mut().find(|pull| pull.image == *image))
         else {

@@ -18,7 +18,7 @@ const RETRY_PAUSE: Duration = Duration::from_secs(30);
 
 /// Asks the master to resolve an image name. The result is empty if the master is away, or can't resolve names.
 pub(crate) async fn resolve(master: &MasterClient, order: &PullOrder, prefer_stored: bool) -> Resolution {
-    let request = PullRequest { resolve_only: true, prefer_stored, ..super::pulls::request_of(order) };
+    let request = PullRequest { resolve_only: true, prefer_stored, ..order.request() };
     let post = HttpRequest::post(ROUTE, wire::media::JSON, json!(request).to_string().into());
     let response = Box::pin(master.send(post, REQUEST_TIMEOUT))
         .await

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use background::JoinSet;
 use http::StatusCode;
-use model::image_pull::{AgentPull, PullRequest, PullResponse, PullState, ROUTE};
+use model::image_pull::{AgentPull, PullResponse, PullState, ROUTE};
 use scheduling::{LoopHandle, MasterClient, TermEnd};
 use sdk::http::HttpRequest;
 use serde_json::json;
@@ -61,20 +61,9 @@ pub(super) async fn run(event_loop: LoopHandle<State>, master: MasterClient) -> 
     }
 }
 
-pub(super) fn request_of(order: &PullOrder) -> PullRequest {
-    PullRequest {
-        image: order.image.name.clone(),
-        force: order.image.force,
-        secret: order.image.secret.clone(),
-        path: order.app.to_string(),
-        agents: order.agents.iter().map(ToString::to_string).collect(),
-        ..PullRequest::default()
-    }
-}
-
 /// Sends one order; `None` if it has to be repeated.
 async fn send(master: &MasterClient, order: &PullOrder) -> Option<PullResponse> {
-    let request = request_of(order);
+    let request = order.request();
     let post = HttpRequest::post(ROUTE, wire::media::JSON, json!(request).to_string().into());
     let response = master.send(post, REQUEST_TIMEOUT).await.ok()?;
     let state = match response.status {

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 
 use crate::scheduler::{Scheduler, kills, launches};
 
-const ROOM: &str = "cpus:4;mem:4000;ports:[31000-32000]";
-const FULL: &str = "ports:[31000-32000]";
+pub const ROOM: &str = "cpus:4;mem:4000;disk:4000;ports:[31000-32000]";
+pub const FULL: &str = "ports:[31000-32000]";
 
 /// An app whose instances all run on the agent `a0`.
 fn running(mut app: Value) -> (Scheduler, Vec<InstanceId>) {
@@ -24,7 +24,7 @@ fn running(mut app: Value) -> (Scheduler, Vec<InstanceId>) {
     (scheduler, all)
 }
 
-fn drain(scheduler: &mut Scheduler, after: u64) -> Vec<Effect> {
+pub fn drain(scheduler: &mut Scheduler, after: u64) -> Vec<Effect> {
     let start = scheduler.now.wall + Duration::from_secs(after);
     scheduler.step(Event::InverseOffers(vec![InverseOffer {
         id: OfferId::new("I"),

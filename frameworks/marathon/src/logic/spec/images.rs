@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::image_pull::{ImageInfo, ResolvedImages, is_local, is_tag, may_hold_credentials};
+use api::PathId;
+use model::image_pull::{ImageInfo, PullRequest, ResolvedImages, is_local, is_tag, may_hold_credentials};
 use model::secrets::{SecretTarget, SecretUse};
 use scheduling::container::ContainerType;
 use serde::{Deserialize, Serialize};
@@ -48,6 +49,19 @@ pub struct WantedImage {
     pub secret: Option<String>,
     /// Whether tasks may find credentials among their fetched files, which nothing has before a launch.
     pub may_fetch_credentials: bool,
+}
+
+impl WantedImage {
+    /// The request that pulls it for an app, without agents.
+    pub(crate) fn request(&self, app: &PathId) -> PullRequest {
+        PullRequest {
+            image: self.name.clone(),
+            force: self.force,
+            secret: self.secret.clone(),
+            path: app.to_string(),
+            ..PullRequest::default()
+        }
+    }
 }
 
 impl Spec {
@@ -98,6 +112,11 @@ impl Spec {
             WantedImage { name, force, ..image }
         };
         self.wanted_images().into_iter().filter(|image| !is_local(&image.name)).map(launched).collect()
+    }
+
+    /// The images that another agent must have before an instance stops to move there.
+    pub(crate) fn images_for_move(&self) -> Vec<WantedImage> {
+        if self.options().pull_first == Some(false) { Vec::new() } else { self.registry_images() }
     }
 
     /// The images of its containers and volumes as it names them, without duplicates.

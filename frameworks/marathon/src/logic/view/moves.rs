@@ -1,8 +1,10 @@
 //! The drain progress of the instances on an agent.
 
-use api::InstanceId;
 use api::constraints::{Rule, is_hostname};
+use api::{InstanceId, PathId};
+use model::image_pull::unpinned;
 use model::overview::{AgentMoves, InstanceMove};
+use model::problems::{Problem, ProblemKind, Subject};
 use model::{AgentId, Moment};
 
 use crate::logic::moves::stops_first;
@@ -68,8 +70,10 @@ impl View {
             (STUCK, format!("{why}; lower that, or {stop_hint}"))
         } else if !instance.is_leaving {
             (WAITING, "the master has not yet asked for it to be moved".to_owned())
+        } else if let Some(why) = self.move_awaiting_image(app) {
+            (WAITING, why)
         } else if app_state.missing.is_some() {
-            let why = self.explanation(now, app, false).headline;
+            let why = self.cause(now, app, app_state, false);
             (WAITING, format!("{why}; `tepui app explain {app}` says more"))
         } else if self.instances_of(app).count() > count as usize {
             (MOVING, "its replacement is starting, and it stops once that is ready".to_owned())
@@ -77,6 +81,30 @@ impl View {
             let why = "its app allows no extra instance, so it stops once enough others are ready and another agent has room";
             (WAITING, why.to_owned())
         }
+    }
+
+    /// Says that an app's move waits for an image; `None` if it doesn't. A failure shows until a retry makes progress.
+    pub(super) fn move_awaiting_image(&self, id: &PathId) -> Option<String> {
+        let pull = self.pulls.moves.get(id)?;
+        let running =
+            pull.unfinished().find(|(_, on_agent)| pull.failure.is_none() || on_agent.status.bytes > 0);
+        let state = match running {
+            Some((image, on_agent)) => {
+                format!("{} is pulling {}", on_agent.agent.host, unpinned(&image.name))
+            }
+            None => pull.failure.clone()?,
+        };
+        Some(format!("it stays on its draining agent until another one has its image; {state}"))
+    }
+
+    /// The problem of an app whose move waits after a failed pull.
+    pub(super) fn move_problem(&self, id: &PathId, spec: &Spec) -> Option<Problem> {
+        self.pulls.moves.get(id)?.failure.as_ref()?;
+
+        let cause = self.move_awaiting_image(id)?;
+        let remedy = "fix that, and the drain continues; or cancel it with `tepui agents reactivate`";
+        let subject = Subject::new(if spec.is_pod() { "pod" } else { "app" }, id);
+        Some(Problem::warning(ProblemKind::DrainStuck, subject, cause, remedy).owned_by(id))
     }
 
     /// A constraint on the host name that no other known agent meets.

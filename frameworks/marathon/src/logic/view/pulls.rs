@@ -44,12 +44,20 @@ impl View {
                 }
             }
         }
+        for (app, pull) in self.pulls.moves.iter() {
+            orders.extend(pull.unfinished().map(|(image, on_agent)| PullOrder {
+                app: app.clone(),
+                config: pull.config,
+                image: image.clone(),
+                agents: vec![on_agent.agent.id.clone()],
+            }));
+        }
         orders
     }
 
-    /// Whether any app lacks or replaces instances with images.
+    /// Whether any app lacks, replaces or moves instances with images.
     pub fn has_pulls(&self) -> bool {
-        !self.pulls.apps.is_empty()
+        !self.pulls.apps.is_empty() || !self.pulls.moves.is_empty()
     }
 
     /// A number that grows whenever an app begins to need images.
@@ -68,7 +76,9 @@ impl View {
 
     /// Explains that old instances wait for an image; `None` if none does.
     pub(super) fn awaiting_image(&self, id: &PathId) -> Option<Explanation> {
-        let pull = self.awaited_pull(id)?;
+        let Some(pull) = self.awaited_pull(id) else {
+            return self.move_awaiting_image(id).map(Explanation::new);
+        };
         let row = |on_agent: &OnAgent| {
             let state = match on_agent.status.state {
                 PullState::Pulling => format!("pulling, {} %", on_agent.status.percent()),
