@@ -1,4 +1,4 @@
-//! Pulls an image on agents through the master, for `tepui image pull --agents` and `tepui compose pull`.
+//! Pulls an image on agents through the master, for `tepui image pull --agents`, `tepui compose pull` and moves of volumes.
 
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,11 @@ use serde_json::json;
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Time that an agent has to reconnect during its pull, for example to a new leader.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The user may not pull images for the request's path.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Forbidden(String);
 
 /// Repeats the request until each agent has a result, and prints the results as they arrive.
 pub async fn follow(
@@ -77,7 +82,8 @@ async fn send(masters: &Masters, request: &PullRequest) -> anyhow::Result<anyhow
             reply.from
         )),
         StatusCode::UNAUTHORIZED => Err(anyhow!(client::needs_credentials("the master"))),
-        StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN | StatusCode::CONFLICT => Err(anyhow!(message())),
+        StatusCode::FORBIDDEN => Err(Forbidden(message()).into()),
+        StatusCode::BAD_REQUEST | StatusCode::CONFLICT => Err(anyhow!(message())),
         status => bail!("{ROUTE} at {}: {status} {}", reply.from, message()),
     })
 }

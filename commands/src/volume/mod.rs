@@ -16,6 +16,7 @@ mod follow;
 mod forget;
 mod from_backup;
 mod handover;
+mod images;
 mod import;
 mod jobs;
 mod list;

@@ -39,7 +39,7 @@ pub(super) struct Session<'a> {
     pub backups: BackupOverview,
     /// Whether the leader carries out moves and restores.
     has_operations: bool,
-    masters: Masters,
+    pub masters: Masters,
     leader: RefCell<Master>,
 }
 

@@ -16,7 +16,7 @@ use super::jobs::Jobs;
 use super::lookup::Host;
 use super::session::{RETRY_INTERVAL, Session, random, transfer};
 use super::users::{Users, group_of, workloads};
-use super::{Volume, constraints, follow, handover, room};
+use super::{Volume, constraints, follow, handover, images, room};
 
 /// How long an agent may take to answer, and Marathon to adopt volumes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -77,7 +77,19 @@ impl<'a> Switch<'a> {
         let jobs = Jobs::of(session.flags, &old, volumes).await?;
         let switch = Switch { session, to, old, users, jobs, app: None, instance: None };
         Box::pin(switch.check_destination()).await?;
+        Box::pin(switch.pull_images()).await?;
         Ok(switch)
+    }
+
+    /// Pulls the images of the apps that must stop to change their agent. An app that is down never holds up its data.
+    async fn pull_images(&self) -> anyhow::Result<()> {
+        for app in self.users.fetch().await? {
+            let mut running = app.tasks.iter().filter(|task| task.is_running());
+            if running.any(|task| self.sources().any(|copy| copy.agent_id == task.slave_id)) {
+                images::pull(self.session, &PathId::new(&app.id), &self.to).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks the disk quota. If copies change their agent, also checks that the source responds and that their users fit.

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use model::Moment;
-use model::image_pull::ResolvedImages;
+use model::image_pull::{PullRequest, ResolvedImages};
 use scheduling::time;
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -29,6 +29,8 @@ pub struct Embed {
     pub readiness: bool,
     /// What its image names were resolved to.
     pub images: bool,
+    /// The pulls that must succeed on an agent before it moves there.
+    pub pulls: bool,
     /// Only for tepui's clients, since others fail on unknown keys.
     pub progress: bool,
     /// The progress, if instances have finished.
@@ -45,6 +47,7 @@ impl Embed {
         task_stats: false,
         readiness: false,
         images: false,
+        pulls: false,
         progress: false,
         exits: false,
     };
@@ -135,6 +138,8 @@ struct AppStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     resolved_images: Option<ResolvedImages>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pulls: Option<Vec<PullRequest>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     progress: Option<Value>,
 }
 
@@ -143,6 +148,12 @@ struct AppStatus {
 struct VersionInfo {
     last_scaling_at: Version,
     last_config_change_at: Version,
+}
+
+/// Leaves out images whose credentials may be among the fetched files, which only a launch has.
+fn required_pulls(id: &PathId, spec: &Spec) -> Vec<PullRequest> {
+    let images = spec.images_for_move().into_iter().filter(|image| !image.may_fetch_credentials);
+    images.map(|image| image.request(id)).collect()
 }
 
 impl View {
@@ -191,6 +202,7 @@ impl View {
             task_stats: embed.task_stats.then(|| self.task_stats(now, id, goal)),
             progress: shows_progress.then(|| json!(self.progress(now, id))),
             resolved_images: embed.images.then(|| goal.spec.pins.images.clone()),
+            pulls: embed.pulls.then(|| required_pulls(id, &goal.spec)),
             readiness_check_results: embed.readiness.then(|| self.readiness_results(id, app)),
         }
     }

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use integration::third_party::installed;
 use integration::{CommandOutput, FreshHost, OrFail, eventually, needs};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::server::site::{CHANGE_TIMEOUT, Site, Size, start_first_server};
 use crate::system::whole_system::RECORD_PID;
@@ -107,13 +107,20 @@ impl Cluster {
             host.run(MOUNT_DISK);
         }
         self.agents.push(Some(host));
+        self.set_image_policy(agent, "accept");
         self.start_agent(agent, &self.site.join_command("agent"));
     }
 
     pub fn start_agent(&mut self, agent: usize, command: &str) {
-        let line =
-            format!("PATH=$PWD/bin:$PATH; {RECORD_PID} {command} --hostname=a{agent} {}", self.agent_flags());
+        let flags = format!("--image_policy=$PWD/policy.json {}", self.agent_flags());
+        let line = format!("PATH=$PWD/bin:$PATH; {RECORD_PID} {command} --hostname=a{agent} {flags}");
         self.agents[agent].as_mut().or_fail("the host").start(&line);
+    }
+
+    /// Lets an agent `accept` or `reject` the images of the stack `site`.
+    pub fn set_image_policy(&self, agent: usize, rule: &str) {
+        let policy = json!({"default": "accept", "images": {"tepui.internal/site": rule}});
+        fs::write(self.agent(agent).path("policy.json"), policy.to_string()).or_fail("the policy");
     }
 
     pub fn agent_flags(&self) -> String {

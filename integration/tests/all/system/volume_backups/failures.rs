@@ -7,7 +7,7 @@ use integration::eventually::assert_stays;
 use serde_json::json;
 
 use super::cluster::{Backend, Cluster};
-use super::{protection, teams, writer};
+use super::{drain, protection, teams, writer};
 use crate::server::site::Size;
 use crate::system::whole_system::kill_service;
 
@@ -47,6 +47,7 @@ fn failures_leave_the_app_running_and_teams_see_only_their_backups() {
     cluster.site.wait_until_healthy(Size { servers: 1, agents: 2 });
     cluster.run("tepui compose exec -T writer sh -c 'cd /data && md5sum -c sums'");
     teams::check_isolation(&cluster);
+    drain::pull_before_stopping(&cluster);
     protection::stop_after_removal(&mut cluster);
 }
 

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod databases;
+mod drain;
 mod failures;
 mod interruptions;
 mod protection;

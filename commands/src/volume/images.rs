@@ -1,0 +1,45 @@
+//! Pulls the images of an app on the new agent of its volumes, before the app is stopped.
+
+use anyhow::{Context as _, bail};
+use api::PathId;
+use client::app_path;
+use command_line::print::visible;
+use model::image_pull::{PullRequest, PullState, unpinned};
+
+use super::lookup::Host;
+use super::session::Session;
+use super::users::retry;
+use crate::image_pull::{self, Forbidden};
+
+api::responses! {
+    struct AppResponse { app: AppPulls }
+    /// An older Marathon lists no pulls.
+    struct AppPulls { pulls: Vec<PullRequest> }
+}
+
+/// Fails if the agent can't get an image of the app or pod.
+pub(super) async fn pull(session: &Session<'_>, app: &PathId, to: &Host) -> anyhow::Result<()> {
+    let path = format!("{}?embed=pulls", app_path(app));
+    let response: AppResponse = retry(|| session.marathon.get(&path)).await?;
+
+    for request in response.app.pulls {
+        let image = unpinned(&request.image);
+        let refusal =
+            visible(&format!("{app} keeps running where it is, because {} failed to pull {image}", to.name));
+        pull_image(session, PullRequest { agents: vec![to.id.clone()], ..request }).await.context(refusal)?;
+    }
+    Ok(())
+}
+
+async fn pull_image(session: &Session<'_>, request: PullRequest) -> anyhow::Result<()> {
+    let results = match Box::pin(image_pull::follow(&session.masters, request, true)).await {
+        // Moving a volume doesn't require the right to launch tasks, as a pull does.
+        Err(error) if error.is::<Forbidden>() => return Ok(()),
+        results => results?,
+    };
+
+    match results.iter().find(|pull| matches!(pull.state, PullState::Failed | PullState::Unreachable)) {
+        Some(failed) => bail!("{}", visible(&failed.message)),
+        None => Ok(()),
+    }
+}
