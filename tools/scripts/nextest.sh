@@ -27,6 +27,7 @@ missing_features() {
     is_linux_at_least 6.5 || echo "Linux 6.5"
     is_linux_at_least 5.19 || echo "idmapped mounts"
     [ -e "/sys/dev/block/$(stat --format=%Hd:%Ld "${TMPDIR:-/tmp}")" ] || echo "a disk"
+    [ -b "$(losetup --find 2>/dev/null)" ] || echo "loop devices"
     [ -x /usr/bin/chromium ] || echo "chromium"
     [ -e "$(target_dir)/clients/libmesos/stamp" ] || echo "libmesos"
     [ -x "$(target_dir)/clients/cosign/3.0.4/bin/cosign" ] || echo "cosign"
@@ -44,6 +45,7 @@ tests_needing() {
     # agent/tests/containers has a harness of its own, without attributes.
     case $1 in
     "a disk") echo operator_disk_limit_is_applied ;;
+    "loop devices") echo synced_files_of_a_kept_root_survive_a_power_cut ;;
     "idmapped mounts") printf '%s\n' task_root_is_unprivileged_on_the_host agent_refuses_user_namespaces_without_idmapped_mounts ;;
     esac
 }

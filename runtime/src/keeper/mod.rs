@@ -110,8 +110,9 @@ fn run_keeper([request, caller, log]: KeeperFds<OwnedFd>, plugin: Option<Network
         ContainerOutcome::Failed(failure) => Report::Failed(failure),
     });
 
-    // Close the mount namespace only after the report, since its teardown waits for an RCU grace period.
-    drop(mounts);
+    // The teardown of the mount namespace waits for an RCU grace period, and with a kept root for a flush of its whole
+    // file system. The kernel releases an exiting process' locks first, so leaving it to the exit makes nobody wait.
+    std::mem::forget(mounts);
     clients.finish(FLUSH_TIMEOUT);
     0
 }

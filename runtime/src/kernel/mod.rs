@@ -38,6 +38,8 @@ pub(crate) struct Overlay<'a> {
     pub work: &'a Path,
     /// An empty directory of the private mount namespace, for kernels that can't mount detached.
     pub scratch: &'a Path,
+    /// The changes are discarded with the container, so neither `fsync` nor the unmount flushes them.
+    pub is_volatile: bool,
 }
 
 /// The mount operations of the builder. A mount is first created detached, as a descriptor, and then attached, so a

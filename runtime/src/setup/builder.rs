@@ -137,6 +137,7 @@ impl Builder<'_> {
             mounts,
             mount: Path::new(CGROUPS),
             users,
+            is_kept: spec.keeps_rootfs,
             create_mount_points: &create_mount_points,
         };
         rootfs_mounter.enter(&spec.rootfs)?;

@@ -40,6 +40,8 @@ pub(crate) struct RootfsMounter<'a> {
     pub mount: &'a Path,
     /// The container's own user namespace, if it has one.
     pub users: Option<&'a UserNamespace>,
+    /// Whether the writable layer outlives the container.
+    pub is_kept: bool,
     /// Creates missing mount points in a root filesystem before its owners are mapped: afterwards root of the host
     /// can't create files there.
     pub create_mount_points: &'a dyn Fn(BorrowedFd<'_>) -> Result<(), Failure>,
@@ -135,7 +137,7 @@ impl RootfsMounter<'_> {
                 &mapped
             }
         };
-        let layers = Overlay { lower, upper, work, scratch: &scratch.rootfs };
+        let layers = Overlay { lower, upper, work, scratch: &scratch.rootfs, is_volatile: !self.is_kept };
         self.mounts.overlay(&layers).map_err(|error| overlay_failed(upper, &error))
     }
 
@@ -216,8 +218,13 @@ mod tests {
     }
 
     fn mount(kernel: &Recording, rootfs: &Rootfs, at: &Path) -> Result<OwnedFd, Failure> {
-        let mounter =
-            RootfsMounter { mounts: kernel, mount: at, users: None, create_mount_points: &|_| Ok(()) };
+        let mounter = RootfsMounter {
+            mounts: kernel,
+            mount: at,
+            users: None,
+            is_kept: false,
+            create_mount_points: &|_| Ok(()),
+        };
         mounter.enter(rootfs).and_then(|()| mounter.mount(rootfs))
     }
 

@@ -63,8 +63,8 @@ impl UserNamespace {
     /// writes there have the host's ids, so this layer is not mapped.
     pub(crate) fn own(&self, upper: &Path) -> Result<(), Failure> {
         let owned = fs::metadata(upper).and_then(|metadata| {
-            let shifted = |id: u32| self.ids.on_host(id).unwrap_or(id);
-            // A directory that was given away before keeps its owner.
+            // A directory that was given away before keeps its owner, also if the range is longer than its base.
+            let shifted = |id: u32| if id < self.ids.base { self.ids.on_host(id).unwrap_or(id) } else { id };
             chown(CWD, upper, (shifted(metadata.uid()), shifted(metadata.gid())))
         });
         let what = format_args!("can't chown {} to the container's root", upper.display());

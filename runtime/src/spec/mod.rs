@@ -228,6 +228,9 @@ pub struct ContainerSpec {
     pub has_own_shm: bool,
     /// Size of `/dev/shm` in bytes.
     pub shm_bytes: u64,
+    /// A later container will use the writable layer of `rootfs`, so what this one syncs has to reach the disk.
+    #[serde(default)]
+    pub keeps_rootfs: bool,
     /// Mount the root filesystem read-only.
     pub read_only_rootfs: bool,
     /// The command is an init itself: it runs as PID 1, without the small init in front of it.
@@ -323,6 +326,7 @@ impl ContainerSpec {
             rlimits: Vec::new(),
             has_own_shm: false,
             shm_bytes: 64 << 20,
+            keeps_rootfs: false,
             read_only_rootfs: false,
             own_init: false,
             stop_signal: None,

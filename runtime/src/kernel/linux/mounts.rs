@@ -181,7 +181,7 @@ impl Part {
     }
 }
 
-/// The container's changes are discarded when it exits, so they need no flush to the disk.
+/// The mount option for [`Overlay::is_volatile`].
 const VOLATILE: &str = "volatile";
 /// Features that an image must not control through its extended attributes.
 const OVERLAY_SETTINGS: [(&str, &str); 3] =
@@ -213,7 +213,9 @@ fn overlay_by_parts(layers: &Overlay<'_>, layer_option: &str) -> io::Result<Opti
     for (key, value) in OVERLAY_SETTINGS {
         fsconfig_set_string(fs.as_fd(), key, value)?;
     }
-    fsconfig_set_flag(fs.as_fd(), VOLATILE)?;
+    if layers.is_volatile {
+        fsconfig_set_flag(fs.as_fd(), VOLATILE)?;
+    }
     fsconfig_create(fs.as_fd())?;
     Ok(Some(fsmount(fs.as_fd(), FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::MOUNT_ATTR_NODEV)?))
 }
@@ -230,7 +232,9 @@ fn overlay_by_options(layers: &Overlay<'_>) -> io::Result<OwnedFd> {
     for (key, value) in OVERLAY_SETTINGS {
         options.push_str(&format!(",{key}={value}"));
     }
-    options.push_str(&format!(",{VOLATILE}"));
+    if layers.is_volatile {
+        options.push_str(&format!(",{VOLATILE}"));
+    }
     if options.len() >= 4096 {
         return Err(io::Error::other("too many layers for this kernel; Linux 6.7 or newer supports more"));
     }
@@ -280,8 +284,14 @@ mod tests {
             fs::write(layer.join(number.to_string()), "").unwrap();
         }
         let (upper, work, scratch) = (make(dir, "upper"), make(dir, "work"), make(dir, "scratch"));
-        let mounted =
-            mount(&Overlay { lower: &lower, upper: &upper, work: &work, scratch: &scratch }).unwrap();
+        let mounted = mount(&Overlay {
+            lower: &lower,
+            upper: &upper,
+            work: &work,
+            scratch: &scratch,
+            is_volatile: true,
+        })
+        .unwrap();
         let target = fs::File::open(&scratch).unwrap();
         Linux.attach(mounted.as_fd(), target.as_fd()).unwrap();
         assert_eq!(fs::read_to_string(scratch.join("which")).unwrap(), "0", "the first layer is the topmost");

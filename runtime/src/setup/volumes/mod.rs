@@ -259,6 +259,7 @@ impl VolumeMounter<'_> {
             mounts: self.mounts,
             mount: &self.directory.join(format!("image{number}")),
             users: self.users,
+            is_kept: false,
             create_mount_points: &|_| Ok(()),
         };
         let mount = mounter.mount_detached(files)?;
