@@ -127,6 +127,9 @@ pub trait Containerizer: Send + Sync {
     /// Deletes the sandbox of a container that an API call launched.
     fn delete_sandbox(&self, container: &ContainerId);
 
+    /// Deletes a kept root in the background. A later launch with the same root waits for this.
+    fn delete_root(&self, root: String);
+
     /// Waits for all removals in progress, and tears down unused networks. Called when the agent stops.
     fn wait_for_removals(&self) -> Pending<'_, ()>;
 

@@ -129,6 +129,8 @@ pub enum Effect {
     Release { container: ContainerId },
     /// Delete the sandbox of a container that an API call launched.
     DeleteSandbox { container: ContainerId },
+    /// Delete the kept root with this id. Its last container was destroyed before.
+    DeleteRoot { root: String },
     /// Use these addresses and peers in overlay networks. The master sends all of them each time.
     AssignNetworks(Box<link::NetworkAssignments>),
     /// Apply changes of the cluster's VIPs. After each registration the master sends all of them, if there are any.

@@ -191,6 +191,8 @@ pub enum LaunchFailureKind {
     Pull,
     /// Like `Pull`, because the registry requires other credentials.
     Unauthorized,
+    /// Like `Failed`, because the workload uses too much disk space. That is no reason to move it.
+    DiskLimit,
     /// The task was killed during its launch: TASK_KILLED.
     Killed,
 }
@@ -250,6 +252,8 @@ pub struct Recovered {
     pub frameworks: BTreeMap<FrameworkId, RecoveredFramework>,
     /// All containers that were found, also of tasks without checkpoints.
     pub containers: BTreeMap<ContainerId, ContainerState>,
+    /// Kept roots, by their ids.
+    pub roots: BTreeMap<String, super::KeptRoot>,
     /// Reservations, volumes and operations.
     pub resources: super::SavedResources,
     /// Damaged checkpoints that were skipped.

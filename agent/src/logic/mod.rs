@@ -17,6 +17,7 @@ mod garbage;
 mod held_tasks;
 mod history;
 mod identity;
+mod kept_roots;
 mod kills;
 mod leftovers;
 mod limits;
@@ -58,6 +59,7 @@ pub use event::{
     LaunchFailureKind, LinkId, Recovered, RecoveredFramework, RecoveredRun, RecoveredTask, RecoveredUpdate,
     Shortage, Ticket,
 };
+pub use kept_roots::{KeptRoot, RootStamp, RootVerdict};
 pub use kills::DEFAULT_GRACE;
 pub use limits::{disk_quota, to_bytes, volume_quota};
 pub use operations::{SavedResources, VolumeChange};
@@ -103,6 +105,7 @@ impl State {
             tickets: BTreeMap::new(),
             next_ticket: 0,
             garbage: VecDeque::new(),
+            roots: Default::default(),
             unsaved_completions: VecDeque::new(),
             completion_retry_due: None,
             disk_used: 0.0,
@@ -189,6 +192,7 @@ impl State {
         self.check_leftovers();
         self.retry_updates();
         self.collect();
+        self.collect_roots();
         self.retry_completions();
         self.finish_shutdown();
     }
@@ -202,7 +206,8 @@ impl State {
         let shutdown = self.shutdown.as_ref().map(|l| l.deadline);
         let executors = self.deadlines.first().map(|(at, _)| *at);
         let leftovers = self.leftovers.as_ref().map(|leftovers| leftovers.due);
-        let others = [self.registration_due(), self.garbage_due(), self.completion_retry_due];
+        let others =
+            [self.registration_due(), self.garbage_due(), self.roots_due(), self.completion_retry_due];
         others.into_iter().chain([updates, shutdown, executors, leftovers]).flatten().min()
     }
 

@@ -18,6 +18,7 @@ use super::event::{
 use super::garbage::Garbage;
 use super::held_tasks::gpus_of;
 use super::identity::Identity;
+use super::kept_roots::KeptRoots;
 use super::report::{record_status, state_of};
 use super::state::{
     AfterCheckpoint, Executor, ExecutorKind, ExecutorStage, Framework, Stage, State, Task, TaskKey,
@@ -36,6 +37,7 @@ impl State {
         }
 
         self.counts.recovery_errors = recovered.errors;
+        self.roots = KeptRoots::recovered(recovered.roots);
         if let Err(why) = self.recover_resources(&recovered.resources.checkpointed) {
             return self.exit(false, why);
         }

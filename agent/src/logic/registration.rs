@@ -108,6 +108,7 @@ impl State {
             Body::TellHistory(_) => self.send_history(),
             Body::Drain(drain) => self.drain = drain.config.map(|config| (config, self.now.wall)),
             Body::NetworkAssignments(message) => self.networks_assigned(message),
+            Body::KeptRoots(list) => self.roots.update(&list),
             // The link handles these itself.
             Body::Grants(_)
             | Body::FromTracker(_)
@@ -149,6 +150,10 @@ impl State {
         let timeout = Duration::try_from_secs_f64(message.ping_timeout_seconds).unwrap_or(MAX_BACKOFF);
         let ping_timeout = timeout.max(MIN_PING_TIMEOUT);
         self.registration = RegistrationState::Registered { link, ping_timeout, pinged: self.now.instant };
+
+        if let Some(list) = &message.kept_roots {
+            self.roots.update(list);
+        }
 
         self.resume_updates(|_| true);
         for ended in std::mem::take(&mut self.unsent_ends) {

@@ -25,6 +25,7 @@ use super::executor_updates::ReceivedUpdates;
 use super::garbage::Garbage;
 use super::held_tasks::HeldTasks;
 use super::history::RecentlyCompleted;
+use super::kept_roots::KeptRoots;
 use super::leftovers::Leftovers;
 use super::operations::{Applied, Operations};
 use super::reconfiguration::Reconfiguration;
@@ -348,6 +349,7 @@ pub struct State {
     pub(super) tickets: BTreeMap<Ticket, AfterCheckpoint>,
     pub(super) next_ticket: u64,
     pub(super) garbage: VecDeque<Garbage>,
+    pub(super) roots: KeptRoots,
     /// Runs whose completion could not be written to disk.
     pub(super) unsaved_completions: VecDeque<Arc<RunId>>,
     /// When to retry the first of them.

@@ -114,6 +114,9 @@ pub(super) fn of_failure(failure: &LaunchFailure) -> StatusDraft {
             cause_label: Some(PULL_FAILED_LABEL),
             ..StatusDraft::agent(TaskState::Failed, Reason::ContainerLaunchFailed, message)
         },
+        LaunchFailureKind::DiskLimit => {
+            StatusDraft::agent(TaskState::Failed, Reason::ContainerLimitationDisk, message)
+        }
         LaunchFailureKind::Killed => {
             StatusDraft::agent(TaskState::Killed, Reason::TaskKilledDuringLaunch, message)
         }

@@ -184,9 +184,15 @@ impl State {
             self.insert_task(key, task);
         }
 
-        if let Some((reason, why)) = first_error {
+        let admitted = match first_error {
+            Some((reason, why)) => Err((TaskState::Error, reason, why)),
+            None => {
+                self.claim_root(run).map_err(|why| (TaskState::Failed, Reason::ContainerLaunchFailed, why))
+            }
+        };
+        if let Err((state, reason, why)) = admitted {
             for key in keys {
-                let draft = StatusDraft::agent(TaskState::Error, reason, why.as_str());
+                let draft = StatusDraft::agent(state, reason, why.as_str());
                 self.report_status_unsaved(&(run.framework.clone(), key), draft);
             }
             return self.advance(run);

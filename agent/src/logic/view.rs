@@ -11,6 +11,7 @@ use super::containers::{Container, has_ended, root_of, sandbox_of, wire_id, with
 use super::counts::Counts;
 use super::effect::{RunId, SandboxName};
 use super::executor::{size_of, sum_of_resources};
+use super::kept_roots::KeptRoots;
 use super::report::container_status;
 use super::state::{Executor, ExecutorStage, Framework, Settings, Stage, State, Task};
 
@@ -41,6 +42,7 @@ pub struct View {
     pub garbage: usize,
     /// Age at which sandboxes are deleted now.
     pub garbage_age: Duration,
+    pub(super) roots: KeptRoots,
 }
 
 impl State {
@@ -61,6 +63,7 @@ impl State {
             counts: self.counts,
             garbage: self.garbage.len(),
             garbage_age: self.garbage_age(),
+            roots: self.roots.clone(),
         }
     }
 }

@@ -306,6 +306,7 @@ impl EventLoop {
                 Effect::Destroy { container } => self.containers.destroy(&container),
                 Effect::Release { container } => self.containers.release(&container),
                 Effect::DeleteSandbox { container } => self.containers.delete_sandbox(&container),
+                Effect::DeleteRoot { root } => self.containers.delete_root(root),
                 Effect::AssignNetworks(message) => {
                     self.with_network(|network| network.update_assignments(*message));
                 }

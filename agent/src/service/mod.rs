@@ -26,6 +26,7 @@ mod persistent_seal;
 mod port;
 mod random;
 pub(crate) mod removal;
+mod root_dirs;
 mod sessions;
 mod start;
 pub(crate) mod transfers;

@@ -17,6 +17,7 @@
 //! meta/slaves/<agent>/frameworks/<fw>/executors/<ex>/runs/<container>/tasks/<task>/{task.info,task.updates}
 //! provisioner/containers/<container>                               root filesystems
 //! provisioner/containers/<container>/volumes/<n>                   images that it has as volumes
+//! provisioner/roots/<id>                                           kept root of a replica, see `root_dirs`
 //! gpus/containers/<container>                                      the GPUs that it holds
 //! fetcher/containers/<container>                                   files on their way into a sandbox
 //! ```
@@ -95,6 +96,11 @@ impl Paths {
         self.provisioner_root().join("containers")
     }
 
+    /// The writable layers that outlive their containers.
+    pub(crate) fn kept_roots(&self) -> PathBuf {
+        self.provisioner_root().join("roots")
+    }
+
     /// The layers with the mount points of containers.
     pub(crate) fn mount_points(&self) -> PathBuf {
         self.provisioner_root().join("mount_points")
@@ -103,6 +109,11 @@ impl Paths {
     /// Root filesystem of one container.
     pub fn rootfs(&self, container: &ContainerId) -> PathBuf {
         self.provisioner().join(encode(container.as_str()))
+    }
+
+    /// The link to a container's kept root, if it has one.
+    pub(crate) fn link_to_kept_root(&self, container: &ContainerId) -> PathBuf {
+        self.rootfs(container).join("kept_root")
     }
 
     /// The images that a container has as volumes, each in a directory.
@@ -116,7 +127,7 @@ impl Paths {
         volumes.map(|entry| entry.path()).chain([self.rootfs(container)])
     }
 
-    /// The writable layers of a container's overlays.
+    /// The writable layers of a container's overlays, without its kept root.
     pub(crate) fn writable_layers(&self, container: &ContainerId) -> impl Iterator<Item = PathBuf> + use<> {
         // Overlayfs creates this directory when it is mounted; without an overlay, `upper` contains the image itself.
         let overlays = self.snapshots(container).filter(|directory| directory.join("work/work").is_dir());

@@ -34,6 +34,7 @@ use super::master_link::{ConnectOptions, MasterLink};
 use super::paths::Paths;
 use super::port::{Background, HttpServer, OpenedApi, listen, open_api};
 use super::random::random;
+use super::root_dirs::RootDir;
 use super::sessions::Sessions;
 use super::transfers::Transfers;
 use super::trash::Trash;
@@ -232,7 +233,9 @@ async fn begin(
 
     let (garbage, garbage_out) = mpsc::unbounded_channel();
     let collector = Collector { reader: context.reader.clone(), jobs: garbage.clone() };
-    let relief = prepuller.as_ref().map(|pulls| Reclaimer::start(&config, collector, pulls.provisioner()));
+    let relief = prepuller
+        .as_ref()
+        .map(|pulls| Reclaimer::start(&config, collector, pulls.provisioner(), context.policy.now().grants));
     let (disk_watches, failure) = watch_disk_usage(&config, prepuller.as_deref(), context);
     let (problem, space_watch) = watch_free_space(&config, failure, relief);
 
@@ -315,10 +318,12 @@ async fn recover(parts: Parts, paths: Paths) -> Result<(Parts, Recovered), Agent
     recovered.containers = parts.containers.recover().await.map_err(AgentError::Containers)?;
     let closed = spawn_blocking(move || {
         close_earlier_sandboxes(&paths, &recovered);
-        recovered
+        RootDir::find_all(&paths)
+            .map(|roots| Recovered { roots, ..recovered })
+            .map_err(|error| format!("can't read {}: {error}", paths.kept_roots().display()))
     });
     let recovered = closed.await.map_err(|error| AgentError::Ended(error.to_string()))?;
-    Ok((Parts { store, ..parts }, recovered))
+    Ok((Parts { store, ..parts }, recovered.map_err(AgentError::Containers)?))
 }
 
 /// Starts the checkpoint thread, which reports each write to the event loop.

@@ -210,6 +210,10 @@ impl Containerizer for FakeContainerizer {
         None
     }
 
+    fn delete_root(&self, root: String) {
+        self.call(format!("delete root {root}"));
+    }
+
     fn wait_for_removals(&self) -> Pending<'_, ()> {
         Box::pin(async {})
     }

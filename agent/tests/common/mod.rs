@@ -138,6 +138,7 @@ impl TestMaster {
             master_id: "M".to_owned(),
             ping_timeout_seconds: 600.0,
             protocol: link::PROTOCOL_VERSION,
+            kept_roots: None,
         })
         .await;
         hello

@@ -16,7 +16,10 @@ mod disk_space;
 mod fetch;
 mod image;
 mod isolation;
+mod kept_roots;
 mod lifecycle;
+#[path = "../../../runtime/tests/all/loop_disk.rs"]
+mod loop_disk;
 mod policies;
 mod privileges;
 mod steps;
@@ -48,6 +51,7 @@ fn main() {
         privileges::SCENARIOS,
         checks::SCENARIOS,
         policies::SCENARIOS,
+        kept_roots::SCENARIOS,
     ];
     let chosen = all.into_iter().flatten().filter(|(name, _)| {
         let fits =

@@ -41,13 +41,13 @@ fn from_json<T: V1Message>(value: &Value) -> T {
     wire::json::from_slice(value.to_string().as_bytes()).unwrap()
 }
 
-async fn start(world: &mut World) {
+pub async fn start(world: &mut World) {
     world.flags.push(("local_image_dirs", "/"));
     world.start().await;
 }
 
 /// Sends a policy for `/shop`. It leaves the network unrestricted, since this master has no overlay networks.
-async fn restrict(world: &World) {
+pub async fn restrict(world: &World) {
     restrict_except(world, &[]).await;
 }
 
@@ -99,14 +99,14 @@ async fn wait_for(world: &mut World, matches: impl Fn(&v1::TaskStatus) -> bool) 
     }
 }
 
-async fn run(world: &mut World, task: &v1::TaskInfo) -> Value {
+pub async fn run(world: &mut World, task: &v1::TaskInfo) -> Value {
     Box::pin(world.master.run(&framework("F", true), task.clone())).await;
     wait_for(world, |status| status.task_id == task.task_id && status.state() == v1::TaskState::TaskRunning)
         .await
 }
 
 /// Runs a task to its end, and returns its last status.
-async fn finish(world: &mut World, task: &v1::TaskInfo) -> String {
+pub async fn finish(world: &mut World, task: &v1::TaskInfo) -> String {
     Box::pin(world.master.run(&framework("F", true), task.clone())).await;
     loop {
         // A restarted agent may repeat the last status of an earlier task.

@@ -123,11 +123,22 @@ impl StoreState {
     pub(super) fn reserve_snapshot(&self, image: &Image, dir: &Path) -> Result<PathBuf, StoreError> {
         files::make_dir(dir)?;
         let dir = std::fs::canonicalize(dir).map_err(|e| StoreError::io("open", dir, e))?;
-        let path = self.root.by_name("snapshots", dir.as_os_str().as_encoded_bytes());
         let _locked = self.root.lock()?;
         if Snapshot::is_in(&dir) {
             return Err(StoreError::SnapshotExists { dir });
         }
+        self.record_use(image, dir)
+    }
+
+    pub(super) fn keep_layers(&self, image: &Image, dir: &Path) -> Result<(), StoreError> {
+        let dir = std::fs::canonicalize(dir).map_err(|e| StoreError::io("open", dir, e))?;
+        let _locked = self.root.lock()?;
+        self.record_use(image, dir).map(drop)
+    }
+
+    /// Writes the record for a canonical path. The store must be locked.
+    fn record_use(&self, image: &Image, dir: PathBuf) -> Result<PathBuf, StoreError> {
+        let path = self.root.by_name("snapshots", dir.as_os_str().as_encoded_bytes());
         let layers = image.layers.iter().map(|layer| layer.diff_id.clone()).collect();
         // The record protects layers that are mounted. After a reboot nothing is mounted, so it needs no sync; the
         // directory itself shows that there is a snapshot to remove.

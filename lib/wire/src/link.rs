@@ -140,6 +140,8 @@ pub const MAX_HELD_IMAGES: usize = 200;
 pub const MAX_SHARED_IMAGES: usize = 200;
 /// Maximum number of resolutions of a [`SharedImage`].
 pub const MAX_SHARED_RESOLUTIONS: usize = 16;
+/// Maximum number of grants of a [`SharedImage`].
+pub const MAX_SHARED_GRANTS: usize = 256;
 
 impl FromMaster {
     /// A message from the master of this epoch.
@@ -164,7 +166,7 @@ bodies!(from_agent: Grants, ToTracker, ImageStatus, HeldImages);
 bodies!(from_agent: HeldVolumes);
 bodies!(from_master: Registered, Refused, RunTask, KillTask, Acknowledge, Ping);
 bodies!(from_agent: TeamDiskUsage);
-bodies!(from_master: TeamDiskQuotas);
+bodies!(from_master: TeamDiskQuotas, KeptRoots);
 bodies!(from_master: UpdateFramework, ShutdownFramework, ReconcileTasks, Shutdown, TellHistory, OpenTunnel);
 bodies!(from_master: FromTracker, PullImage, WatchImages);
 bodies!(from_master: ApplyOperation, AcknowledgeOperation, Drain, Isolation, Grants);

@@ -9,9 +9,11 @@ use runtime::{ContainerOutcome, Statistics};
 
 use super::container::Container;
 use super::keeper::KeeperConnection;
+use super::kept_root::MountHold;
 use super::outcome::{LOST, SharedMetrics, exit_of, failure_of};
 use crate::containerizer::{EventSink, KillRequest};
 use crate::logic::Event;
+use crate::service::paths::Paths;
 
 /// Timeout for a keeper's statistics.
 const STATISTICS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,13 +39,15 @@ pub(super) async fn follow(
     container: &Container,
     mut connection: Option<KeeperConnection>,
     reports: &EventSink,
+    paths: &Paths,
     metrics: &SharedMetrics,
 ) -> Event {
+    let mut mount = MountHold::new(paths, container.id());
     let mut reconnects = ReconnectLimit::default();
     let outcome = loop {
         let Some(keeper) = connection.take() else { break container.outcome().await };
         let connected_at = Instant::now();
-        match forward(container, keeper, reports).await {
+        match forward(container, keeper, reports, &mut mount).await {
             Ok(outcome) => break Some(outcome),
             Err(error) => {
                 tracing::debug!(container = %container.id(), "lost the connection to the keeper: {error}");
@@ -54,6 +58,7 @@ pub(super) async fn follow(
             connection = container.connect().await;
         }
     };
+    mount.release_later();
 
     let container = container.id().clone();
     match outcome {
@@ -87,6 +92,7 @@ async fn forward(
     container: &Container,
     mut keeper: KeeperConnection,
     reports: &EventSink,
+    mount: &mut MountHold,
 ) -> io::Result<ContainerOutcome> {
     let mut kill = container.kill_requests();
     // Also forwards a kill that was requested before the connection.
@@ -108,7 +114,10 @@ async fn forward(
 
         let container = container.id().clone();
         match report {
-            Report::Started { pid, .. } => reports.send(Event::ContainerStarted { container, pid }),
+            Report::Started { pid, .. } => {
+                mount.acquire(pid);
+                reports.send(Event::ContainerStarted { container, pid });
+            }
             Report::Checked(results) => reports.send(Event::ContainerChecked { container, results }),
             Report::Exited(record) => return Ok(ContainerOutcome::Exited(record)),
             Report::Failed(failure) => return Ok(ContainerOutcome::Failed(failure)),

@@ -64,6 +64,7 @@ pub(super) async fn launch(
         // Mesos: a container with its own network has its id as the default host name.
         spec.hostname.get_or_insert_with(|| start.container().to_string());
     }
+    spec.keeps_rootfs = start.launch.kept_root().is_some();
     spec.device_edits = edits.devices;
     add_mounts(&mut spec, mounts, is_service);
     spec.propagated_volumes = volumes::propagated(&start.task, &spec.volumes);

@@ -21,6 +21,7 @@ mod image_users;
 mod inventory;
 mod join;
 mod keeper;
+mod kept_root;
 mod launch;
 mod limits;
 mod mount_points;
@@ -64,9 +65,10 @@ use crate::AgentError;
 use crate::config::{Config, Overhead};
 use crate::containerizer::{ContainerMetrics, Containerizer, EventSink, KillRequest, Pending};
 use crate::joined::{InputEnd, JoinError, Joined};
-use crate::logic::{ContainerState, Event, Launch, RunId};
+use crate::logic::{ContainerState, Event, Launch, LaunchFailure, RunId};
 use crate::service::disk::TeamDisks;
 use crate::service::named_volumes::NamedVolumes;
+use crate::service::root_dirs::RootDir;
 
 use container::{Container, call_runtime};
 use devices::DeviceManager;
@@ -179,6 +181,13 @@ impl RuntimeContainerizer {
     async fn run(&self, container: &Container, launch: Launch, reports: &EventSink) -> Event {
         let id = container.id();
         let starting = async {
+            if let Some(root) = launch.kept_root() {
+                self.removals
+                    .wait_for_earlier(self.removals.next_number(), &kept_root::removal_key(root))
+                    .await;
+                self.vacate_root(root).await?;
+            }
+
             let principal = launch.framework.principal.as_deref();
             let confinement = self.policy.confinement(&launch.paths, principal).map_err(failed)?;
             self.steps.run(Start::new(launch, confinement, container.kill_requests(), reports.clone())).await
@@ -189,13 +198,26 @@ impl RuntimeContainerizer {
             Err(failure) => return Event::ContainerFailed { container: id.clone(), failure },
         };
         self.changes.notify_one();
-        let last_event = follow(container, Some(keeper), reports, &self.steps.metrics).await;
+        let last_event =
+            follow(container, Some(keeper), reports, &self.steps.paths, &self.steps.metrics).await;
         NamedVolumes::new(&self.steps.paths).report_changes(id.clone()).await;
         // After an exit the logic decides when to clean up: the task's terminal status has to be on disk first.
         if matches!(last_event, Event::ContainerFailed { .. } | Event::ContainerLost { .. }) {
             self.steps.undo(Step::Launch, id).await;
         }
         last_event
+    }
+
+    async fn vacate_root(&self, root: &str) -> Result<(), LaunchFailure> {
+        kept_root::vacate(RootDir::new(&self.steps.paths, root), &self.steps.runtime, &self.removals).await
+    }
+
+    async fn remove_root(&self, root: &str) -> Result<(), LaunchFailure> {
+        self.vacate_root(root).await?;
+
+        let provisioner = self.provisioner();
+        let directory = RootDir::new(&self.steps.paths, root);
+        blocking(move || provisioner.remove_kept_root(&directory)).await?.map_err(failed)
     }
 
     /// Spawns the async task of a container, and reports the last event that it returns. If it panics, the container is
@@ -272,9 +294,9 @@ impl Containerizer for RuntimeContainerizer {
             let id = container.id();
             network::report_addresses(id, containerizer.steps.network.network_infos(id).await, &reports);
             let _held = containerizer.steps.network.reattach(id).await;
-            let last_event =
-                follow(&container, container.connect().await, &reports, &containerizer.steps.metrics).await;
-            NamedVolumes::new(&containerizer.steps.paths).report_changes(id.clone()).await;
+            let Steps { paths, metrics, .. } = &*containerizer.steps;
+            let last_event = follow(&container, container.connect().await, &reports, paths, metrics).await;
+            NamedVolumes::new(paths).report_changes(id.clone()).await;
             last_event
         });
     }
@@ -322,6 +344,18 @@ impl Containerizer for RuntimeContainerizer {
             let sandbox = paths.sandbox(&run);
             if let Ok(Err(error)) = blocking(move || super::nested_sandboxes::remove(&paths, &run)).await {
                 tracing::warn!("can't remove {}: {error}", sandbox.display());
+            }
+        });
+    }
+
+    fn delete_root(&self, root: String) {
+        let containerizer = self.clone();
+        self.removals.spawn(&kept_root::removal_key(&root), async move {
+            tracing::info!(root, "deleting a kept root");
+            // After a failure, the agent's next start finds the root again.
+            if let Err(failure) = containerizer.remove_root(&root).await {
+                lock(&containerizer.steps.metrics).rootfs_errors += 1;
+                tracing::warn!(root, "can't delete a kept root: {}", failure.message);
             }
         });
     }

@@ -1,7 +1,7 @@
 //! The image step and the image cache: pulls a container's images, creates its root filesystem and image volumes, and
 //! prunes unused images.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -18,13 +18,14 @@ use model::problems::{Problem, ProblemKind, Subject};
 use model::project_files::SINGLE_FILE;
 use model::{ContainerId, error_chain};
 use runtime::{Rootfs, Volume, VolumeSource};
-use security::access::{self, Rule};
+use security::access::{self, AccessRecord, Rule};
 use wire::v1;
 
 use super::dirs::create_private;
-use super::image::{ImageVolume, WantedImage, WantedImages};
-use super::image_users::{ImageUsers, Workload};
+use super::image::{ImageVolume, WantedImage, WantedImages, image_names};
+use super::image_users::{ImageUsers, Workload, runs_apps};
 use super::inventory::Inventory;
+use super::kept_root::WantedRoot;
 use super::outcome::{SharedMetrics, blocking, failed, invalid};
 use super::pulls::{PullProgress, Pulls};
 use super::resolution;
@@ -35,6 +36,7 @@ use crate::logic::{LaunchFailure, LaunchFailureKind, View};
 use crate::service::Confinement;
 use crate::service::disk::{Reclaimer, bounded_team};
 use crate::service::paths::Paths;
+use crate::service::root_dirs::RootDir;
 
 pub(crate) struct Provisioner {
     store: ImageStore,
@@ -96,6 +98,7 @@ impl Provisioner {
         self: &Arc<Self>,
         start: &Arc<Start>,
         wanted: WantedImages,
+        kept_root: Option<WantedRoot>,
         fence: Option<Fence>,
     ) -> Result<Provisioned, LaunchFailure> {
         // Dropping the set cancels the other pulls.
@@ -123,8 +126,8 @@ impl Provisioner {
 
         let provisioner = self.clone();
         let container = start.container().clone();
-        blocking(move || provisioner.create_filesystems(&container, wanted, pulled.into_values().collect()))
-            .await?
+        let images = pulled.into_values().collect();
+        blocking(move || provisioner.create_filesystems(&container, wanted, kept_root, images)).await?
     }
 
     /// Creates a filesystem from each image. `pulled` has the images of the volumes in order, then the root image. Blocks.
@@ -132,6 +135,7 @@ impl Provisioner {
         &self,
         container: &ContainerId,
         wanted: WantedImages,
+        kept_root: Option<WantedRoot>,
         pulled: Vec<Image>,
     ) -> Result<Provisioned, LaunchFailure> {
         let mut images = pulled.into_iter();
@@ -144,7 +148,10 @@ impl Provisioner {
         }
         if let Some((root, image)) = wanted.root.zip(images.next()) {
             check_cpu(&root.name, &image)?;
-            let rootfs = self.snapshot(&root.name, &image, &self.paths.rootfs(container))?;
+            let mut rootfs = self.snapshot(&root.name, &image, &self.paths.rootfs(container))?;
+            if let Some(kept_root) = kept_root {
+                kept_root.attach(&mut rootfs, &image, &self.store)?;
+            }
             provisioned.root = Some((image.config, rootfs));
         }
         Ok(provisioned)
@@ -157,9 +164,11 @@ impl Provisioner {
         wanted: WantedImage,
         fence: Option<Fence>,
     ) -> Result<Image, LaunchFailure> {
+        // The tasks of other frameworks may share one path, and still belong to different users.
+        let app = if runs_apps(&start.launch.framework) { start.confinement.image_grantee() } else { None };
         let listed_pull = self.pulls.begin(&start.launch.run, &wanted.name);
         tokio::select! {
-            pulled = self.pull_image(&start.confinement, wanted, fence, listed_pull.progress.clone()) => pulled,
+            pulled = self.pull_image(&start.confinement, app, wanted, fence, listed_pull.progress.clone()) => pulled,
             killed = start.killed() => Err(killed),
         }
     }
@@ -168,11 +177,12 @@ impl Provisioner {
     pub(super) async fn pull_image(
         &self,
         confinement: &Confinement,
+        app: Option<String>,
         wanted: WantedImage,
         fence: Option<Fence>,
         progress: Arc<PullProgress>,
     ) -> Result<Image, LaunchFailure> {
-        let (name, options) = self.pull_options(confinement, &wanted, fence)?;
+        let (name, options) = self.pull_options(confinement, app, &wanted, fence)?;
         let started_at = Instant::now();
         let image = self.pull_or_make_room(&name, options, progress).await;
         lock(&self.metrics).record_pull(self.created.elapsed(), started_at.elapsed());
@@ -202,7 +212,7 @@ impl Provisioner {
         fence: Option<Fence>,
         prefer_stored: bool,
     ) -> Result<Resolution, LaunchFailure> {
-        let (name, options) = self.pull_options(confinement, wanted, fence)?;
+        let (name, options) = self.pull_options(confinement, confinement.image_grantee(), wanted, fence)?;
         Ok(resolution::of(&name, self.store.resolve(name.clone(), options, prefer_stored).await))
     }
 
@@ -210,6 +220,7 @@ impl Provisioner {
     fn pull_options(
         &self,
         confinement: &Confinement,
+        app: Option<String>,
         wanted: &WantedImage,
         fence: Option<Fence>,
     ) -> Result<(ImageName, PullOptions), LaunchFailure> {
@@ -238,7 +249,7 @@ impl Provisioner {
         })?;
         let secret = configs.into_iter().reduce(DockerConfig::or);
 
-        let options = PullOptions { force: wanted.force, secret, fence, excluded_dirs, owner };
+        let options = PullOptions { force: wanted.force, secret, fence, excluded_dirs, owner, app };
         Ok((name, options))
     }
 
@@ -327,7 +338,7 @@ impl Provisioner {
         Ok(())
     }
 
-    /// Removes a container's root filesystem and image volumes. The images stay in the store. Blocks.
+    /// Removes a container's root filesystem and image volumes. Its images and its kept root stay. Blocks.
     pub(super) fn remove_rootfs(&self, container: &ContainerId) -> Result<(), String> {
         self.paths.snapshots(container).try_for_each(|directory| {
             remove_snapshot(&self.store, &directory).map_err(|error| {
@@ -337,15 +348,20 @@ impl Provisioner {
         })
     }
 
+    /// Removes a kept root, and releases its image. Blocks.
+    pub(super) fn remove_kept_root(&self, directory: &RootDir) -> Result<(), String> {
+        directory.invalidate().map_err(|error| error.to_string())?;
+        remove_snapshot(&self.store, &directory.path)
+    }
+
     pub(crate) fn set_reclaimer(&self, reclaimer: Arc<Reclaimer>) {
         let _ = self.reclaimer.set(reclaimer);
     }
 
     /// The record of the app or job that a task belongs to, with its canonical image names. `None` for other tasks.
     fn workload(&self, framework: &v1::FrameworkInfo, task: &v1::TaskInfo) -> Option<Workload> {
-        let wanted = WantedImages::of(task).ok()?;
-        let images = wanted.volumes.iter().map(|volume| &volume.image).chain(&wanted.root);
-        let names = images.filter_map(|image| Some(self.store.name(&image.name).ok()?.to_string()));
+        let names =
+            image_names(task).into_iter().filter_map(|name| Some(self.store.name(name).ok()?.to_string()));
         Workload::of_task(framework, task, names.collect(), &self.paths)
     }
 
@@ -358,6 +374,29 @@ impl Provisioner {
                 if !self.users.has_workload(&workload) {
                     self.users.note_workload(workload);
                 }
+            }
+        }
+    }
+
+    /// Grants apps the images that they have run under an earlier version. Blocks.
+    pub(crate) fn adopt_images(&self, view: &View, grants: &Arc<AccessRecord>) {
+        let mut uses = BTreeSet::new();
+        let frameworks = view.frameworks.values().chain(&view.completed_frameworks);
+        for framework in frameworks.filter(|framework| runs_apps(&framework.info)) {
+            for (path, task) in framework.started_tasks(grants) {
+                uses.extend(image_names(task).into_iter().map(|image| (path.clone(), image)));
+            }
+        }
+
+        for (path, image) in uses {
+            if let Some(app) = Confinement::new(grants.clone(), None, &[path], None).image_grantee()
+                && let Ok(name) = self.store.name(image)
+                && let Err(error) = self.store.adopt(&name, &app)
+            {
+                tracing::warn!(
+                    "failed to record that an app may start {name} again: {}",
+                    error_chain(&error)
+                );
             }
         }
     }

@@ -18,6 +18,7 @@ use super::docker::declared;
 use super::fetch::{self, FileFetcher};
 use super::image::WantedImages;
 use super::keeper::KeeperConnection;
+use super::kept_root::WantedRoot;
 use super::outcome::{SharedMetrics, blocking, failed, invalid, killed};
 use super::provisioner::{Provisioned, Provisioner};
 use super::start::{Prepared, Start};
@@ -153,7 +154,8 @@ impl Steps {
             Provisioned::default()
         } else {
             let fence = fence::of(&self.network, &start.confinement).await?;
-            self.provisioner.provision(start, wanted_images, fence).await?
+            let kept_root = WantedRoot::new(&self.config, &self.paths, start);
+            self.provisioner.provision(start, wanted_images, kept_root, fence).await?
         };
 
         begin(Step::Volumes)?;

@@ -1,16 +1,16 @@
 //! Applies a team's disk limit to the start of a container.
 
 use super::limits::rlimits;
-use super::outcome::failed;
 use super::start::Start;
 use super::volumes::WantedNamedVolumes;
-use crate::logic::{LaunchFailure, Program};
+use crate::logic::{LaunchFailure, LaunchFailureKind, Program};
 use crate::service::disk::{DISK_REMEDY, TeamDisks, bounded_team};
 use crate::service::paths::Paths;
+use crate::service::root_dirs::RootDir;
 use crate::service::volume_dirs::VolumeDir;
 
 /// Starts monitoring the container's sandbox. Beyond the limit, a container that can write to the offending volume
-/// is refused: it would add data at each restart, before it is stopped.
+/// or kept root is refused: it would add data at each restart, before it is stopped.
 pub(super) fn admit(disks: &TeamDisks, paths: &Paths, start: &Start) -> Result<(), LaunchFailure> {
     let Some(team) = bounded_team(&start.confinement.path, start.confinement.restrictions()) else {
         return Ok(());
@@ -20,10 +20,13 @@ pub(super) fn admit(disks: &TeamDisks, paths: &Paths, start: &Start) -> Result<(
     let volumes = persistent
         .filter_map(|volume| Some(VolumeDir::of(paths, volume).ok()?.path))
         .chain(named_directories);
-    if let Some(excess) = disks.excess(&team, volumes)
+    let root = start.launch.kept_root().map(|id| RootDir::new(paths, id).upper());
+
+    if let Some(excess) = disks.excess(&team, volumes).or_else(|| disks.root_excess(&team, &root?))
         && can_grow_files(start)
     {
-        return Err(failed(format!("{excess}; {DISK_REMEDY}")));
+        let message = format!("{excess}; {DISK_REMEDY}");
+        return Err(LaunchFailure { kind: LaunchFailureKind::DiskLimit, message });
     }
     if matches!(start.launch.program, Program::Task(_) | Program::Executor(_) | Program::Shared(_)) {
         disks.track(team, Some(start.launch.run.clone()));

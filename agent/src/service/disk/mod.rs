@@ -25,6 +25,7 @@ use crate::config::DiskQuota;
 use crate::logic::{Event, RunId, View, disk_quota, volume_quota};
 use crate::service::AgentContext;
 use crate::service::paths::Paths;
+use crate::service::root_dirs::RootDir;
 use crate::service::volume_dirs::VolumeDir;
 use measure::MeasureError;
 
@@ -112,13 +113,16 @@ impl DiskWatch {
 struct UsedSandbox {
     run: Arc<RunId>,
     resources: Resources,
-    /// The sandbox, and those that earlier releases created outside it for nested API containers.
+    /// The sandbox, those that earlier releases created outside it for nested API containers, and the kept root.
     directories: Vec<PathBuf>,
     /// The run's own container and all nested ones. Their writable layers count against the same quota.
     containers: Vec<ContainerId>,
 }
 
 fn used_sandboxes(view: &View, paths: &Paths) -> Vec<UsedSandbox> {
+    let roots: BTreeMap<&ContainerId, &String> =
+        view.kept_roots().filter_map(|(id, root)| Some((root.container.as_ref()?, id))).collect();
+
     let used = view.running_sandboxes().map(|(run, resources)| {
         let containers: Vec<ContainerId> =
             view.within(&run.container).into_iter().map(|container| container.id.clone()).collect();
@@ -126,7 +130,8 @@ fn used_sandboxes(view: &View, paths: &Paths) -> Vec<UsedSandbox> {
         let sandboxes = names.map(|name| super::nested_sandboxes::locate(paths, &name));
         // A sandbox inside another one is measured with that one.
         let outermost = sandboxes.filter(|sandbox| sandbox.inner.as_os_str().is_empty());
-        let directories = outermost.map(|sandbox| sandbox.top).collect();
+        let root = roots.get(&run.container).map(|id| RootDir::new(paths, id).upper());
+        let directories = outermost.map(|sandbox| sandbox.top).chain(root).collect();
         UsedSandbox { run: run.clone(), resources, directories, containers }
     });
     used.collect()

@@ -15,6 +15,7 @@ use super::deleted::measure_deleted;
 use crate::logic::{RunId, View};
 use crate::service::named_volumes::NamedVolumes;
 use crate::service::paths::Paths;
+use crate::service::root_dirs::RootDir;
 use crate::service::transfers::staging;
 use crate::service::trash::Trash;
 use crate::service::volume_dirs::VolumeDir;
@@ -47,7 +48,7 @@ impl Sandboxes {
         self.0.values().any(Option::is_none)
     }
 
-    /// Measures the team's sandboxes, volumes and trash. Finished sandboxes are listed oldest first.
+    /// Measures the team's sandboxes, volumes, kept roots and trash. Finished sandboxes are listed oldest first.
     pub(super) fn measure_team(
         &mut self,
         team: &Path,
@@ -98,6 +99,10 @@ impl Sandboxes {
             volumes.entry(store.directory(volume)).or_default();
         }
         add_persistent_volumes(&mut volumes, team, view, paths);
+        for (id, root) in view.kept_roots().filter(|(_, root)| team.covers(&root.path)) {
+            let writers = root.container.iter().filter(|container| view.is_live(container));
+            volumes.insert(RootDir::new(paths, id).upper(), writers.cloned().collect());
+        }
         for directory in staging::of_team(paths, team) {
             volumes.insert(directory, Vec::new());
         }

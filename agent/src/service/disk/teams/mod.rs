@@ -36,7 +36,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// What to do about a team that exceeds its limit.
 pub(crate) const DISK_REMEDY: &str = "delete files in a task with `tepui run --ulimit=fsize=0 -v VOLUME:/data`, or \
-    whole volumes with `tepui volume delete` and `tepui volume purge`, or have an admin add quota or disk space";
+    whole volumes with `tepui volume delete` and `tepui volume purge`, or a service's own files with \
+    `tepui compose up --force_recreate`, or have an admin add quota or disk space";
 
 /// The disk usage of all teams on this agent.
 pub(crate) struct TeamDisks {
@@ -106,6 +107,17 @@ impl TeamDisks {
         let team = teams.get(team)?;
         let excess = team.excess.as_ref()?;
         volumes.any(|volume| !team.quiet.contains(&volume)).then(|| excess.clone())
+    }
+
+    /// The message if a team exceeds its limit, and this kept root has caused that. Each update of a service has a new
+    /// root, so that is refused only when nothing counts as quiet any more.
+    pub(crate) fn root_excess(&self, team: &Path, root: &std::path::Path) -> Option<String> {
+        let is_new = !root.exists();
+        let teams = lock(&self.teams);
+        let team = teams.get(team)?;
+
+        let is_quiet = if is_new { !team.quiet.is_empty() } else { team.quiet.contains(root) };
+        if is_quiet { None } else { team.excess.clone() }
     }
 
     /// The bytes that a team may still write; none without a limit.
@@ -197,14 +209,17 @@ impl TeamDisks {
         }
     }
 
-    /// Tracks the runs and volumes that are older than this process or than their policy.
+    /// Tracks the runs, volumes and kept roots that are older than this process or than their policy.
     async fn track_existing(&self, context: &AgentContext) {
         let Some(view) = context.reader.view().await else { return };
         let store = NamedVolumes::new(&context.paths);
         let volumes = spawn_blocking(move || store.all().unwrap_or_default()).await.unwrap_or_default();
         let volumes = volumes.iter().map(|volume| (Path::of(volume.role()), None));
+        let roots = view.kept_roots().map(|(_, root)| (root.path.clone(), None));
         let grants = context.policy.now().grants;
-        for (path, run) in view.runs_by_path().map(|(path, run)| (path, Some(run))).chain(volumes) {
+        for (path, run) in
+            view.runs_by_path().map(|(path, run)| (path, Some(run))).chain(volumes).chain(roots)
+        {
             if let Some(team) = bounded_team(&path, grants.restrictions_at(&path)) {
                 self.track(team, run);
             }
