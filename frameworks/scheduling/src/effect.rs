@@ -65,6 +65,8 @@ pub enum Effect<Launch, Record, Answer, Notice> {
         agent: AgentId,
         is_ready: bool,
     },
+    /// Tell the master what to keep for some replicas.
+    DeclareReplicas(Vec<model::replicas::Declaration>),
     /// Request the state of these tasks from the master, or of all tasks that it knows if the list is empty.
     Reconcile(Vec<(TaskId, AgentId)>),
     /// Respond to the API request with this number.

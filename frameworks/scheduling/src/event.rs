@@ -23,6 +23,8 @@ pub enum Event<Stored, Request, Check> {
     AgentLost(AgentId),
     /// Named volumes have changed. A session gets all of them before its first offer.
     Volumes(Box<model::volumes::VolumeUpdate>),
+    /// Records of replicas have changed. A session that asks for them gets all before its first offer.
+    Replicas(Box<model::replicas::ReplicaUpdate>),
     /// A status update, or the answer to a reconciliation.
     Status(Status),
     /// A launch was not sent, because its latest start had passed when its record was on disk.

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use coordination::RecordChange;
 use model::endpoints::{READINESS_GATE, ReadinessReport};
+use model::replicas::{CHANNEL, Declaration};
 use model::{Instant, Moment, TaskId, Timestamp};
 use sdk::launch;
 use wire::v1::scheduler::{Call, call};
-use wire::v1::{ExecutorId, ExecutorInfo, FrameworkInfo, Offer, TaskInfo};
+use wire::v1::{AgentId, ExecutorId, ExecutorInfo, FrameworkInfo, Offer, TaskInfo};
 
 use crate::reservation::Operation;
 use crate::{Effect, Event};
@@ -120,6 +121,15 @@ pub trait SchedulerLogic: Send + Sized + 'static {
                     agent_id: (&agent).into(),
                     executor_id: ExecutorId { value: READINESS_GATE.to_owned() },
                     data: ReadinessReport { task_id: task, ready: is_ready }.to_message().into(),
+                }),
+                ..launch::call_of_type(call::Type::Message)
+            },
+            // The master is the recipient, but the call must name some agent.
+            Effect::DeclareReplicas(declarations) => Call {
+                message: Some(call::Message {
+                    agent_id: AgentId { value: CHANNEL.to_owned() },
+                    executor_id: ExecutorId { value: CHANNEL.to_owned() },
+                    data: Declaration::encode(&declarations).into(),
                 }),
                 ..launch::call_of_type(call::Type::Message)
             },

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordination::LeaderDetector;
+use model::replicas::ReplicaUpdate;
 use model::volumes::VolumeUpdate;
 use sdk::launch;
 use sdk::scheduler::{Scheduler, SchedulerEvent, error_chain};
@@ -202,8 +203,10 @@ impl<L: SchedulerLogic> MasterLink<L> {
                 }
             }
             event::Type::Message => {
-                if let Some(update) = message.message.and_then(|message| VolumeUpdate::from_message(&message))
-                {
+                let message = message.message.unwrap_or_default();
+                if let Some(update) = ReplicaUpdate::from_message(&message) {
+                    self.send_event(Event::Replicas(update.into())).await;
+                } else if let Some(update) = VolumeUpdate::from_message(&message) {
                     self.send_event(Event::Volumes(update.into())).await;
                 }
             }

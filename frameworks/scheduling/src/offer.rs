@@ -76,6 +76,8 @@ pub struct Status {
     pub is_interrupted: bool,
     /// Whether the task was killed because it exceeded its memory limit.
     pub is_oom_kill: bool,
+    /// Whether the task has failed on a disk limit, or because its image was not pulled.
+    pub is_refused: bool,
     /// The result of the agent's health check.
     pub healthy: Option<bool>,
     pub message: String,
@@ -168,6 +170,8 @@ pub fn read_status(status: &v1::TaskStatus) -> Status {
         is_agent_gone: matches!(status.reason(), Reason::AgentRemoved | Reason::AgentDisconnected),
         is_interrupted: status.reason() == Reason::ExecutorTerminated,
         is_oom_kill: status.reason() == Reason::ContainerLimitationMemory,
+        is_refused: status.reason() == Reason::ContainerLimitationDisk
+            || model::services::label(status.labels.as_ref(), api::labels::PULL_FAILED_LABEL).is_some(),
         healthy: status.healthy,
         message: status.message.clone().unwrap_or_default(),
         networks: networks.collect(),

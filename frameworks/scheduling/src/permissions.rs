@@ -121,7 +121,10 @@ pub fn filtered<K: Ord + Clone, V>(
 
 /// The labels of a task: those of its definition, and the path by which master and agents decide about permissions.
 pub fn task_labels(labels: &BTreeMap<String, String>, path: &str) -> Vec<(String, String)> {
-    let labels =
-        labels.iter().filter(|(key, _)| *key != PATH_LABEL).map(|(key, value)| (key.clone(), value.clone()));
+    // A definition must not claim the room and the files of another app's replica.
+    let labels = labels
+        .iter()
+        .filter(|(key, _)| *key != PATH_LABEL && *key != model::replicas::REPLICA_LABEL)
+        .map(|(key, value)| (key.clone(), value.clone()));
     labels.chain([(PATH_LABEL.to_owned(), path.to_owned())]).collect()
 }

@@ -112,7 +112,11 @@ impl State {
             Event::ClusterEnds => self.cluster_ends = true,
             // Runs are never moved: they finish, or are killed when their agent is drained.
             Event::InverseOffers(_) | Event::InverseOfferRescinded(_) => {}
-            Event::Connected(_) | Event::AgentLost(_) | Event::Check(()) | Event::Tick => {}
+            Event::Connected(_)
+            | Event::AgentLost(_)
+            | Event::Replicas(_)
+            | Event::Check(())
+            | Event::Tick => {}
         }
     }
 

@@ -208,6 +208,7 @@ impl Scheduler {
             is_agent_gone,
             is_interrupted: false,
             is_oom_kill: false,
+            is_refused: false,
             facts: None,
             healthy: None,
             message: String::new(),

@@ -111,7 +111,7 @@ fn as_of(view: &View, group: &PathId, version: Version) -> View {
         let earlier = app.record.versions.iter().find(|goal| goal.version <= version);
         let goal = earlier.and_then(|goal| {
             let spec = app.specs.get(&goal.config)?.clone();
-            Some(Goal { version: goal.version, config: goal.config, count: goal.count, spec })
+            Some(Goal { version: goal.version, config: goal.config, count: goal.count, roots: None, spec })
         });
         if let Some(app) = past.apps.get_mut(id) {
             app.record.desired = goal;

@@ -62,7 +62,9 @@ pub fn lookups(view: &View, change: &mut Change, pull: bool) -> Result<Vec<Looku
             let changes_only_count = !replaces && goal.is_some_and(|goal| goal.count != target.count);
             let suspends_with_same_image = target.count == Count::Number(0) && had_image;
             let is_scaled = changes_only_count || suspends_with_same_image;
-            let wants_latest = is_pull || (image.force && !is_scaled);
+            // Docker: `start` and `restart` never pull. A new image would also replace the container's files.
+            let keeps_roots = replaces && goal.is_some_and(|goal| goal.roots_for(spec).is_some());
+            let wants_latest = is_pull || (image.force && !is_scaled && !keeps_roots);
             let force = wants_latest && is_tag(&image.name) && spec.pins_images();
 
             let current = if spec.lacks_digest(&image.name) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use model::secrets::SecretPath;
 use model::volumes::Obstacle;
-use model::{AgentId, Resource, Resources};
+use model::{AgentId, Milli, Resource, Resources};
 use scheduling::reservation::label;
 use scheduling::stack_volumes;
 use security::access::{AccessRecord, Path};
@@ -62,7 +62,7 @@ pub(super) struct AgentState {
     pub is_deactivated: bool,
     /// Why it takes no new tasks although it is connected, such as a full disk.
     problem: Option<String>,
-    /// Unreserved resources that no task uses.
+    /// Unreserved resources that are neither used nor held for a replica.
     pub free: Resources,
     pub used: Resources,
     reserved: Resources,
@@ -75,6 +75,11 @@ impl AgentState {
         let used = read_resources([&agent["used_resources_full"]]).allocated_to(None);
         let mut free = read_resources([&agent["unreserved_resources_full"]]);
         free.subtract_up_to(&used);
+        let held = agent["held_resources"].as_object().into_iter().flatten();
+        let held = held
+            .filter_map(|(name, amount)| Some(Resource::scalar(name, Milli::from_f64(amount.as_f64()?)?)));
+        free.subtract_up_to(&held.collect());
+
         let by_role = agent["reserved_resources_full"].as_object();
         let is_active = agent["active"] == true;
         Some(AgentState {

@@ -1,5 +1,6 @@
 //! Tracks the capacity of agents from their offers, and finds the agents on which an app can run.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -19,7 +20,13 @@ impl State {
     pub(super) fn learn_agents<'a>(&mut self, now: Moment, offers: impl Iterator<Item = &'a Offer>) {
         let (mut new_agents, mut grown_agents) = (BTreeMap::new(), Vec::new());
         for offer in offers {
-            let (id, size) = (&offer.agent.id, AgentSize::of(&offer.resources));
+            let id = &offer.agent.id;
+            let mut resources = Cow::Borrowed(&offer.resources);
+            for replica in self.replicas.holds_on(id) {
+                resources.to_mut().add(&replica.held);
+            }
+
+            let size = AgentSize::of(&resources);
             match self.last_offers.get(id) {
                 None => drop(new_agents.insert(id, (offer, size))),
                 Some(last_offer) if last_offer.size.covers(&size) => {}

@@ -176,6 +176,7 @@ mod tests {
             version: Default::default(),
             config: Default::default(),
             count: 4.into(),
+            roots: None,
             spec: spec.clone(),
         };
         let mut spread = Spread::empty(&goal);

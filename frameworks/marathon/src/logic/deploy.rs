@@ -144,6 +144,7 @@ impl State {
 
         self.assign_role(app, &mut spec, current.as_ref().map(|goal| &*goal.spec), groups)?;
         self.assign_service_ports(&mut spec, current.as_ref().map(|goal| &*goal.spec), assigned_ports)?;
+        let roots = current.as_ref().and_then(|current| current.roots_for(&spec));
         if let Some(matching_goal) = current.filter(|current| !restart && *current.spec == spec) {
             let version = if matching_goal.count == count { matching_goal.version } else { version };
             return Ok(Goal { version, count, ..matching_goal });
@@ -154,7 +155,7 @@ impl State {
         if let Some(matching_goal) = earlier.find(|goal| !restart && *goal.spec == spec) {
             return Ok(Goal { version, count, ..matching_goal.clone() });
         }
-        Ok(Goal { version, config: version, count, spec: SharedSpec::new(spec) })
+        Ok(Goal { version, config: version, count, roots, spec: SharedSpec::new(spec) })
     }
 
     /// Whether an app needs a deployment to reach this goal. After a cancelled deployment it may, even if the goal is
@@ -311,7 +312,7 @@ impl State {
         }
         let Some(app) = self.apps.get_mut(id) else { return };
 
-        if let Some(Goal { version, config, count, spec }) = &goal {
+        if let Some(Goal { version, config, count, spec, .. }) = &goal {
             if !app.specs.contains_key(config) {
                 app.specs.insert(*config, spec.clone());
                 out.push(Effect::Store(RecordChange::Spec(id.clone(), *config, Some(spec.clone()))));

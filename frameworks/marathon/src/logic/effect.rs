@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use api::{DeploymentId, InstanceId, PathId, Version};
 use model::Resources;
+use model::replicas::Replica;
 
 use super::notice::Notice;
 use super::records::RecordChange;
@@ -30,6 +31,8 @@ pub struct Launch {
     pub first_config: Version,
     /// The label by which the master checks the placement, if there are named volumes.
     pub volume_label: Option<(String, String)>,
+    /// The replica, if the master is to record it.
+    pub replica: Option<Replica>,
     pub settings: Arc<Settings>,
 }
 

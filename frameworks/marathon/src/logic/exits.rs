@@ -29,6 +29,10 @@ impl Exits {
         self.finished.is_empty() && self.attempts == 0
     }
 
+    pub(super) fn has_finished(&self, instance: &InstanceId) -> bool {
+        self.finished.contains_key(&instance.uuid)
+    }
+
     /// The number of instances that aren't restarted.
     pub fn finished(&self) -> u32 {
         u32::try_from(self.finished.len()).unwrap_or(u32::MAX)

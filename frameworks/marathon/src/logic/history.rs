@@ -99,7 +99,7 @@ mod tests {
                 author: Author::default(),
             };
             app.versions.insert(0, past);
-            app.desired = Some(Goal { version, config: version, count, spec });
+            app.desired = Some(Goal { version, config: version, count, roots: None, spec });
         }
         app.rollout = is_deploying.then(|| Rollout {
             deployment: DeploymentId::from_bytes([0; 16]),

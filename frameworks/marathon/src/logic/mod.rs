@@ -26,6 +26,7 @@ mod instance_tasks;
 mod kill;
 mod late_pins;
 mod launch_delay;
+mod move_pulls;
 mod moves;
 mod named_volumes;
 mod notice;
@@ -121,6 +122,7 @@ impl State {
             creations: Default::default(),
             logged_orphans: Default::default(),
             last_releases: Default::default(),
+            replicas: Default::default(),
             moves: Default::default(),
             pulls: Default::default(),
             port_probes: CowMap::new(),
@@ -158,9 +160,11 @@ impl State {
             Event::Elected(stored) => self.on_elected(now, *stored, out),
             Event::Subscribed(framework) => {
                 self.volumes.known = Default::default();
+                self.replicas = Default::default();
                 self.on_subscribed(now, framework, out);
             }
             Event::Volumes(update) => self.on_volumes(now, *update, out),
+            Event::Replicas(update) => self.on_replicas(now, *update),
             Event::Connected(master) => {
                 // The first session has the number 2.
                 let (framework, again) = (self.framework.clone(), self.session > 2);
@@ -194,7 +198,10 @@ impl State {
             Event::Check(CheckEvent::ListenersFailed(instance, error)) => {
                 self.on_listeners_failed(now, &instance, &error, out);
             }
-            Event::Check(CheckEvent::Quotas(quotas)) => self.quotas = quotas,
+            Event::Check(CheckEvent::Quotas(quotas)) => {
+                self.quotas = quotas;
+                self.dirty.extend(self.pending.keys().cloned());
+            }
             Event::Check(CheckEvent::Resolved(order, image)) => self.on_resolved(&order, *image, out),
             Event::Check(CheckEvent::Pull(order, response)) => {
                 self.on_pull_response(now, &order, response, out);
@@ -243,6 +250,7 @@ impl State {
             apps: self.apps.clone(),
             instances: self.instances.clone(),
             reservations: self.reservations.clone(),
+            replicas: self.replicas.clone(),
             volumes: self.volumes.clone(),
             pulls: self.pulls.clone(),
             port_probes: self.port_probes.clone(),

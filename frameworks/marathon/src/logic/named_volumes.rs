@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::constraints::is_hostname;
 use api::{InstanceId, PathId};
 use model::named_volumes::{NamedVolume, VolumePath};
-use model::replicas::for_replica;
+use model::replicas::{ReplicaRecord, for_replica};
 use model::volumes::{Demand, Obstacle, Placement, Terms, VolumeUpdate, named_in_parameters};
 use model::{AgentId, CowMap, Moment};
 use scheduling::container::Parameter;
@@ -61,6 +61,23 @@ impl VolumePlaces {
             && self.last_hosts.values().all(|hosts| hosts.contains(&agent.host))
     }
 
+    /// Whether a replica can run on its recorded agent now. On a full disk, a root that it reuses counts as a volume.
+    pub fn admits(&self, record: &ReplicaRecord, reuses_root: bool) -> bool {
+        let Ok(placement) = &self.placement else { return false };
+        let obstacle = placement.except.get(record.agent.as_str());
+
+        self.absent.is_none()
+            && !self.are_elsewhere(record)
+            && obstacle.is_none_or(|obstacle| reuses_root && *obstacle == Obstacle::DiskFull)
+    }
+
+    /// Whether the volumes are on other agents than a replica's recorded one.
+    pub fn are_elsewhere(&self, record: &ReplicaRecord) -> bool {
+        let only = self.placement.as_ref().ok().and_then(|placement| placement.only.as_ref());
+        only.is_some_and(|only| !only.contains_key(record.agent.as_str()))
+            || self.last_hosts.values().any(|hosts| !hosts.contains(&record.host))
+    }
+
     /// Why no agent will do, with the remedy.
     pub fn obstacle(&self) -> Option<String> {
         let absent = |path| {
@@ -87,7 +104,7 @@ impl VolumePlaces {
 }
 
 /// Whether a hostname constraint of the definition rules out this host.
-fn excludes(spec: &Spec, host: &str) -> bool {
+pub(super) fn excludes(spec: &Spec, host: &str) -> bool {
     spec.constraints
         .iter()
         .any(|constraint| is_hostname(&constraint.field) && !constraint.rule.allows(Some(host)))
@@ -111,6 +128,12 @@ fn named_volumes(spec: &Spec) -> Vec<NamedVolume> {
     let mut volumes = named_in_parameters(parameters.map(Parameter::as_pair));
     volumes.extend(spec.external_volumes().filter_map(ExternalVolume::named));
     volumes
+}
+
+impl Spec {
+    pub(super) fn has_named_volumes(&self) -> bool {
+        !named_volumes(self).is_empty()
+    }
 }
 
 impl View {
@@ -199,7 +222,13 @@ impl NamedVolumes {
     }
 
     /// Where one replica of an app may run.
-    fn places_of(&self, settings: &Settings, id: &PathId, goal: &Goal, replica: u32) -> VolumePlaces {
+    pub(super) fn places_of(
+        &self,
+        settings: &Settings,
+        id: &PathId,
+        goal: &Goal,
+        replica: u32,
+    ) -> VolumePlaces {
         let demand = self.demand(settings, id, goal, replica);
         let mut last_hosts = self.usable_last_hosts(id, &goal.spec, &demand);
         last_hosts.retain(|path, _| !self.known.is_tracked || self.known.map.copies(path).is_empty());
@@ -272,6 +301,7 @@ impl State {
         }
 
         self.volumes.known.apply(update);
+        self.dirty.extend(self.replicas.waiting_apps().cloned());
         self.follow_arrivals(now, out);
         if has_takeover {
             self.hold_displaced_apps(out);

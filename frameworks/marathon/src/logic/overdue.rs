@@ -32,6 +32,7 @@ impl State {
             let message = format!("The task was killed because it did not run {seconds} s after its launch");
             self.dirty.insert(id.app.clone());
             self.stop(now, &id, out);
+            self.replicas.on_failure(&id.app, &instance.record, false);
             let end = TaskEnd {
                 task: instance.late_task(),
                 state: TaskState::Killed,

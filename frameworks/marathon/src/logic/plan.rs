@@ -31,13 +31,15 @@ pub struct InstanceView {
     pub up_to_date: bool,
     /// It is up to date, but leaves its agent: it is killed once `count` others serve.
     pub moving: bool,
-    /// It is outdated, but stays until its agent has the images of the active goal, and its open ports are known.
+    /// It is outdated, but stays until its agent has the images and the room for the active goal, and its open ports are known.
     pub is_kept: bool,
     pub stopping: bool,
     pub reachable: bool,
     /// Unreachable for so long that it is replaced. It no longer counts towards the maximum number of instances.
     pub inactive: bool,
     pub launched: Version,
+    /// Its replica number if it has files to lose, and otherwise 0. Docker: the highest numbers are removed first.
+    pub number: u32,
     /// Number of its group for GROUP_BY: instances with the same number share a value.
     pub group: usize,
 }
@@ -187,11 +189,11 @@ pub fn plan(goal: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
     Plan { kill, launch, converged }
 }
 
-/// Orders equally available instances by `killSelection`: the one with the smallest key is kept longest.
-fn age_key(spec: &Spec, instances: &[InstanceView], i: usize) -> (i64, usize) {
+/// Orders equally available instances by number and `killSelection`: the one with the smallest key is kept longest.
+fn age_key(spec: &Spec, instances: &[InstanceView], i: usize) -> (u32, i64, usize) {
     match spec.kill_selection {
-        KillSelection::YoungestFirst => (instances[i].launched.millis(), i),
-        KillSelection::OldestFirst => (-instances[i].launched.millis(), i),
+        KillSelection::YoungestFirst => (instances[i].number, instances[i].launched.millis(), i),
+        KillSelection::OldestFirst => (instances[i].number, -instances[i].launched.millis(), i),
     }
 }
 
@@ -267,6 +269,7 @@ mod tests {
             reachable: letter != 'u',
             inactive: letter == 'u',
             launched: Version::from_millis(i64::try_from(n).unwrap()),
+            number: 0,
             group: 0,
         };
         let letters = new.chars().map(|c| (c, true)).chain(old.chars().map(|c| (c, false)));

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use api::PathId;
 use model::random::SeededRng;
-use model::resources::Ranges;
+use model::resources::{Amount, Ranges, Resource};
 use model::services::{PUBLISH_LABEL, Publication};
 
 use super::spec::{PodContainer, Spec, exposes};
@@ -81,6 +81,14 @@ impl PublishedPorts {
         } else {
             self.0.insert(app.clone(), ports);
         }
+    }
+
+    /// Whether a resource has a published port.
+    pub(super) fn has_any_of(&self, resource: &Resource) -> bool {
+        let Amount::Ranges(ports) = &resource.amount else { return false };
+        let mut rest = ports.clone();
+        self.0.values().for_each(|published| rest.subtract(published));
+        rest != *ports
     }
 
     /// The offered ports without the published ones, if the rest suffices. Otherwise the launch fails, and its status says why.

@@ -34,7 +34,9 @@ impl State {
         self.stop_surplus_replicas(now, id, out);
         self.advance_survey(now, id, out);
 
-        let Some(app) = self.apps.get(id).cloned() else { return };
+        let Some(app) = self.apps.get(id).cloned() else {
+            return self.plan_replicas(now, id, &[], &mut [], out);
+        };
         let goal = app.record.active.as_ref();
         let no_spec = Spec::default();
         let spec = goal.map_or(&no_spec, |goal| &*goal.spec);
@@ -48,6 +50,7 @@ impl State {
         self.plan_moves(now, id, &app.record, &mut views);
         self.plan_pulls(now, id, count, &ids, &mut views);
         self.keep_surveyed(id, &mut views);
+        self.plan_replicas(now, id, &ids, &mut views, out);
         let in_place = on_all_agents || self.must_stop_old_first(spec, &ids, &views);
         let goal_count =
             self.count_to_keep(id, count, &ids, &views).saturating_sub(app.record.exits.finished());
@@ -95,14 +98,23 @@ impl State {
         }
     }
 
-    /// Whether a new instance needs the address or the volume of an old one.
+    /// Whether a new instance needs the address, the root or the volume of an old one.
     fn must_stop_old_first(&self, spec: &Spec, ids: &[InstanceId], views: &[InstanceView]) -> bool {
         // A restart leaves each replica its number, and so its address. An update may start beside the old instances.
         let is_restarted = |(id, view): (&InstanceId, &InstanceView)| {
             !view.up_to_date && self.instances.get(id).is_some_and(|instance| *instance.spec == *spec)
         };
         let keeps_addresses = spec.has_replica_addresses() && ids.iter().zip(views).any(is_restarted);
-        keeps_addresses || spec.has_chosen_addresses() || spec.is_resident() || spec.has_exclusive_volume()
+        let keeps_roots = ids.iter().zip(views).any(|(id, view)| {
+            !view.up_to_date
+                && self.instances.get(id).is_some_and(|instance| self.passes_root_on(&id.app, instance))
+        });
+
+        keeps_addresses
+            || keeps_roots
+            || spec.has_chosen_addresses()
+            || spec.is_resident()
+            || spec.has_exclusive_volume()
     }
 
     /// Lets `launch_count` of an app's `count` instances wait for offers. A resident app uses its reservations first.
@@ -132,7 +144,9 @@ impl State {
     fn show_plan(&mut self, now: Moment, id: &PathId, before: &AppState, plan: &Plan, agents: u32) {
         // `missing` keeps the time since which instances have been lacking.
         let since = before.missing.map_or(now, |(_, since)| since);
-        let missing = (plan.launch > 0).then_some((plan.launch, since));
+        let growing = self.replicas.growing.get(id).map_or(0, |slots| slots.len());
+        let waiting = plan.launch.max(u32::try_from(growing).unwrap_or(u32::MAX));
+        let missing = (waiting > 0).then_some((waiting, since));
         let has_changed =
             before.converged != plan.converged || before.missing != missing || before.agents != agents;
         if has_changed && let Some(app) = self.apps.get_mut(id) {
@@ -192,6 +206,7 @@ impl State {
                 // For an app on all agents, a lost agent no longer counts. Nor does one with wiped volumes.
                 inactive: is_overdue || (!is_reachable && (on_all_agents || self.is_wiped(id, record))),
                 launched: record.launched,
+                number: if spec.keeps_roots() { record.replica.unwrap_or_default() } else { 0 },
                 group: group_key.map_or(0, |group_key| *groups.entry(group_key).or_insert(next_group)),
             });
             ids.push(id.clone());

@@ -250,6 +250,7 @@ impl State {
                 is_agent_gone: true,
                 is_interrupted: false,
                 is_oom_kill: false,
+                is_refused: false,
                 facts: None,
                 healthy: None,
                 message: "Its host has registered as another agent".to_owned(),
@@ -379,7 +380,8 @@ impl State {
             record.set_sizes(&volume_sizes(&volumes));
         });
 
-        let allocation = Allocation { resources, ports, addresses, reservation: Some(id.uuid) };
+        let replica = self.next_replica(&id.app, &goal, &offer.offer.agent);
+        let allocation = Allocation { resources, ports, addresses, reservation: Some(id.uuid), replica };
         let launch = self.launch(now, instance, &goal, &offer.offer, allocation, out);
         offer.launches.push(launch);
         self.reserved_launches.get_mut(&id.app)?.count -= 1;

@@ -28,6 +28,7 @@ use super::orphans::Orphans;
 use super::port_gate::{PortGate, PortProbe, PortStatus};
 use super::progress::{DeploymentPlan, Progress};
 use super::pulls::Pulls;
+use super::replicas::{LostFiles, Replicas};
 use super::reservations::{ReservationId, Reservations, ReservedLaunches};
 use super::restarts::{EndedInstance, Restarts};
 use super::restore::DiskRoots;
@@ -103,6 +104,9 @@ pub struct Goal {
     /// The version in which the definition was last changed.
     pub config: ConfigId,
     pub count: Count,
+    /// The earlier config whose root filesystems the replicas keep, after a stop or a restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub roots: Option<ConfigId>,
     /// The definition. It has a record of its own.
     #[serde(skip)]
     pub spec: SharedSpec,
@@ -271,7 +275,7 @@ pub struct Instance {
     /// It is adopted, and its task's label shows that it has the definition of `config`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_recognized: bool,
-    /// Its number among the instances of a Compose service, from 1.
+    /// Its number among the instances of a Compose service or of an app with named volumes, from 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<u32>,
 }
@@ -362,6 +366,7 @@ pub struct AppState {
     pub last_failure: Option<Failure>,
     /// The last failure of an instance that exceeded its memory limit.
     pub last_oom_kill: Option<Failure>,
+    pub(super) lost_files: Option<LostFiles>,
     /// The failures of its current definition.
     pub restarts: Restarts,
     /// Its last terminated instances, newest first.
@@ -484,6 +489,7 @@ pub struct State {
     pub(super) logged_orphans: BTreeSet<ReservationId>,
     /// The resources that were released recently, and when.
     pub(super) last_releases: BTreeMap<ReservationId, (Instant, Resources)>,
+    pub(super) replicas: Replicas,
     pub(super) moves: Moves,
     pub(super) pulls: Pulls,
     pub(super) port_probes: CowMap<PathId, Vec<PortProbe>>,
@@ -528,6 +534,7 @@ pub struct View {
     pub apps: CowMap<PathId, AppState>,
     pub instances: CowMap<InstanceId, InstanceState>,
     pub reservations: Reservations,
+    pub(super) replicas: Replicas,
     pub(super) volumes: NamedVolumes,
     pub(super) pulls: Pulls,
     /// The instances of each app whose agents are to be asked where they listen.

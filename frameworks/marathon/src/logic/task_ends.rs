@@ -77,6 +77,9 @@ impl State {
             return;
         }
 
+        if status.state == TaskState::Failed && !status.is_interrupted {
+            self.replicas.on_failure(&id.app, &instance.record, status.is_refused);
+        }
         if is_final && status.state == TaskState::Finished {
             self.note_end(now, id, &instance, &end, false);
         } else {

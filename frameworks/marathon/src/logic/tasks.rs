@@ -312,6 +312,7 @@ impl State {
         let has_just_started = update_phase(instance, now, id, status.state, out);
         if has_just_started {
             self.failing_agents.on_start(id, &instance.record.agent.id);
+            self.replicas.on_start(&id.app, &instance.record);
         }
         if let Condition::Gone { failed } = condition {
             self.end_task(now, id, task, status, failed, out);

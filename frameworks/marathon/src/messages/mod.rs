@@ -61,6 +61,7 @@ pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>
     let scalars = [("cpus", plenty), ("mem", mem), ("disk", plenty), ("gpus", plenty)];
     launch_info(&Launch {
         volume_label: None,
+        replica: None,
         id: InstanceId { app: app.clone(), uuid: Uuid::MIN },
         instance,
         spec: SharedSpec::new(spec.clone()),

@@ -56,7 +56,9 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
 
     let mut task = task.into_task_info(&(&instance.agent.id).into(), resources);
     spec.secret_uses(None).iter().for_each(|secret| secret.add_to(&mut task));
-    if let Some((container, replica)) = task.container.as_mut().zip(instance.replica) {
+    if let Some((container, replica)) = task.container.as_mut().zip(instance.replica)
+        && spec.is_numbered()
+    {
         number_replica(container, launch, replica);
     }
     task
@@ -75,6 +77,10 @@ fn app_labels(launch: &Launch) -> Vec<(String, String)> {
     labels.extend(volumes.filter_map(|volume| Some(volume.file_mode?.label(&volume.container_path))));
     labels.extend(launch.volume_label.clone());
     labels.push(definition_label(launch));
+    if let Some(replica) = &launch.replica {
+        let label = replica.to_label();
+        labels.push((label.key, label.value.unwrap_or_default()));
+    }
     labels.extend(port_labels(launch));
     if !launch.has_peers && launch.spec.labels.contains_key(ONE_HOST_LABEL) {
         labels.push((SOLE_INSTANCE_LABEL.to_owned(), "true".to_owned()));

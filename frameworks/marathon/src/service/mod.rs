@@ -78,11 +78,10 @@ impl Service for MarathonService {
         );
 
         let mut info = config.service.framework_info(&term.own, stored.framework.as_ref(), stored.roles());
-        let moves_tasks = wire::v1::Label {
-            key: api::labels::MOVES_TASKS_LABEL.to_owned(),
-            value: Some("true".to_owned()),
-        };
-        info.labels.get_or_insert_default().labels.push(moves_tasks);
+        for key in [api::labels::MOVES_TASKS_LABEL, model::replicas::WATCH_LABEL] {
+            let label = wire::v1::Label { key: key.to_owned(), value: Some("true".to_owned()) };
+            info.labels.get_or_insert_default().labels.push(label);
+        }
         if stored.restore_point.is_some() {
             scheduling::RestorePoint::request_facts(&mut info);
         }

@@ -59,6 +59,21 @@ fn next_image(scheduler: &mut Scheduler) -> String {
 }
 
 #[test]
+fn restart_that_keeps_the_files_keeps_a_forced_image() {
+    let mut scheduler = deployed(true, Some("old"));
+    submit(
+        &mut scheduler,
+        &json!({"labels": {model::replicas::KEPT_ROOT_LABEL: "true"}}),
+        false,
+        Some("old"),
+    );
+    scheduler.finish_deployment();
+
+    submit(&mut scheduler, &Value::Null, false, Some("new"));
+    assert_eq!(next_image(&mut scheduler), "web:latest@old");
+}
+
+#[test]
 fn moved_tag_is_deployed_only_on_request() {
     let edit = json!({"env": {"A": "1"}});
     for (force, body, pull, pushed, expected) in [

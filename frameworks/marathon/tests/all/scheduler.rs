@@ -223,6 +223,7 @@ impl Scheduler {
             is_agent_gone: false,
             is_interrupted: false,
             is_oom_kill: false,
+            is_refused: false,
             facts: None,
             healthy: None,
             message: "as the test says".to_owned(),

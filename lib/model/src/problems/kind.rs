@@ -72,6 +72,7 @@ kinds! {
     EncryptionOff = "encryption_off",
     EncryptionPending = "encryption_pending",
     FenceFailed = "fence_failed",
+    FilesLost = "files_lost",
     FirewallBlocksContainers = "firewall_blocks_containers",
     FirewallBlocksOverlay = "firewall_blocks_overlay",
     FirewallBlocksTasks = "firewall_blocks_tasks",

@@ -1,6 +1,7 @@
 //! Matches offers with pending launches. The same checks explain why an instance is still waiting.
 
 mod matcher;
+mod returns;
 
 use api::{InstanceId, PathId, Uuid, Version};
 use core::net::Ipv4Addr;
@@ -35,6 +36,8 @@ use matcher::Matcher;
 const MAX_CANDIDATES: usize = 16;
 /// How long an app waits for offers of other agents before one agent may get more than its share.
 const SPREAD_TIME: Duration = Duration::from_secs(2);
+/// Declined resources are offered again within this time. Until then an empty offer doesn't mean that its agent is full.
+const REOFFER_TIME: Duration = Duration::from_secs(10);
 
 /// Whether an offer is made to an app's role.
 pub(super) fn has_role(offer: &Offer, settings: &Settings, spec: &Spec) -> bool {
@@ -64,7 +67,7 @@ pub(super) fn accepted_roles<'a>(settings: &'a Settings, spec: &'a Spec) -> Opti
 }
 
 /// The part of an offer that an app may use; `None` if it may use all of it.
-fn accepted(resources: &Resources, spec: &Spec, settings: &Settings) -> Option<Resources> {
+pub(super) fn accepted(resources: &Resources, spec: &Spec, settings: &Settings) -> Option<Resources> {
     let roles = accepted_roles(settings, spec)?;
     Some(resources.filter(|resource| roles.contains(&resource.reserved_for().as_str())))
 }
@@ -132,6 +135,7 @@ pub(super) struct Allocation {
     /// Its chosen addresses, by network.
     pub addresses: BTreeMap<String, Ipv4Addr>,
     pub reservation: Option<Uuid>,
+    pub replica: Option<u32>,
 }
 
 /// Picks the resources of an instance with these ports, without its volumes.
@@ -157,6 +161,8 @@ pub(super) struct Candidate {
     free: Amounts,
     /// Whether its agent has GPUs, free or not.
     has_gpus: bool,
+    /// Whether it came without resources, only to let replicas use their holds.
+    is_for_holds: bool,
     pub operations: Vec<Operation>,
     pub launches: Vec<Launch>,
 }
@@ -164,7 +170,15 @@ pub(super) struct Candidate {
 impl Candidate {
     fn new(offer: Offer, reserved: Reserved) -> Candidate {
         let free = Amounts::of(&offer.resources);
-        Candidate { offer, reserved, free, has_gpus: false, operations: Vec::new(), launches: Vec::new() }
+        Candidate {
+            offer,
+            reserved,
+            free,
+            has_gpus: false,
+            is_for_holds: false,
+            operations: Vec::new(),
+            launches: Vec::new(),
+        }
     }
 
     /// Whether its ACCEPT has no room for another instance of an app.
@@ -176,24 +190,21 @@ impl Candidate {
     pub(super) fn take(&mut self, resources: &Resources) -> Option<()> {
         self.offer.resources.try_subtract(resources).then(|| self.free = Amounts::of(&self.offer.resources))
     }
+}
 
-    /// Allocates an instance's resources from the offer, and returns them with its ports.
-    fn allocate(
-        &mut self,
-        spec: &Spec,
-        settings: &Settings,
-        published: &ports::PublishedPorts,
-        random: &mut model::random::SeededRng,
-    ) -> Option<(Resources, Vec<u16>)> {
-        let accepted = accepted(&self.offer.resources, spec, settings);
-        let usable = accepted.as_ref().unwrap_or(&self.offer.resources);
-        let preferred = settings.random_ports.as_ref();
-        let ports =
-            ports::choose(spec, &published.avoid(spec, Amounts::of(usable).ports), preferred, random)?;
-        let picked = pick_resources(usable, spec, &ports)?;
-        self.take(&picked)?;
-        Some((picked, ports))
-    }
+/// Chooses an instance's resources among the available ones, and returns them with its ports.
+fn choose_resources(
+    available: &Resources,
+    spec: &Spec,
+    settings: &Settings,
+    published: &ports::PublishedPorts,
+    random: &mut model::random::SeededRng,
+) -> Option<(Resources, Vec<u16>)> {
+    let accepted = accepted(available, spec, settings);
+    let usable = accepted.as_ref().unwrap_or(available);
+    let preferred = settings.random_ports.as_ref();
+    let ports = ports::choose(spec, &published.avoid(spec, Amounts::of(usable).ports), preferred, random)?;
+    Some((pick_resources(usable, spec, &ports)?, ports))
 }
 
 /// Free CPUs and memory.
@@ -264,8 +275,9 @@ impl State {
     pub(super) fn on_offers(&mut self, now: Moment, offers: Vec<Offer>, out: &mut Vec<Effect>) {
         let candidate = |mut offer: Offer| {
             self.set_maintenance(&mut offer);
+            let is_for_holds = offer.resources.is_empty();
             let reserved = self.take_reserved(&mut offer);
-            Candidate::new(offer, reserved)
+            Candidate { is_for_holds, ..Candidate::new(offer, reserved) }
         };
         let mut candidates: Vec<Candidate> = offers.into_iter().map(candidate).collect();
         self.offer_demand.on_offers();
@@ -279,7 +291,12 @@ impl State {
         // Earlier events may have changed the pending launches.
         self.reconcile_dirty(now, out);
         candidates.iter_mut().for_each(|candidate| self.use_reservations(now, candidate, out));
+        self.return_replicas(now, &mut candidates, out);
+
+        let (for_holds, candidates) = candidates.into_iter().partition(|candidate| candidate.is_for_holds);
+        self.answer_offers(now, for_holds, out);
         self.match_offers(now, candidates, out);
+        self.dirty.extend(self.replicas.waiting_apps().cloned());
         self.dirty.extend(self.moves.awaiting_room.iter().cloned());
     }
 
@@ -324,13 +341,17 @@ impl State {
     /// Accepts the offers that were used and declines the others. What is left of each becomes its agent's last offer.
     fn answer_offers(&mut self, now: Moment, candidates: Vec<Candidate>, out: &mut Vec<Effect>) {
         let mut unused = Vec::new();
-        for Candidate { offer, operations, launches, .. } in candidates {
+        for Candidate { offer, operations, launches, is_for_holds, .. } in candidates {
             if operations.is_empty() && launches.is_empty() {
                 unused.push(offer.id.clone());
             } else {
                 out.push(Effect::Accept { offer: offer.id.clone(), operations, launches });
             }
             let id = offer.agent.id.clone();
+            if is_for_holds && self.last_offers.get(&id).is_some_and(|last| now.since(last.at) < REOFFER_TIME)
+            {
+                continue;
+            }
             let size = self.last_offers.get(&id).map(|known| known.size.clone()).unwrap_or_default();
             self.last_offers.insert(id, LastOffer { offer, at: now, size });
         }
@@ -354,12 +375,13 @@ impl State {
         }
 
         let mut spread = Spread::new(&self.instances, &self.reservations, id, &app.record, &goal);
+        let awaited = self.count_awaited(id, launch, &mut spread);
         let mut places = self.volumes.places(&self.settings, &self.apps, &self.instances, id, &goal);
         let patience = self.patience(now, id, launch, round, &spread);
         let matcher = Matcher::new(self, now, id, &goal, &round.avoided);
         let offers: &mut [Candidate] = &mut round.candidates;
-        // A choice that depends on the values of all agents must compare all offers.
-        let limit = if spec.constraints.is_empty() {
+        // A choice that depends on the values of all agents must compare all offers. So must a move, to find its agent.
+        let limit = if spec.constraints.is_empty() && self.destination(now, id).is_none() {
             MAX_CANDIDATES.max(launch.count as usize)
         } else {
             offers.len()
@@ -368,7 +390,7 @@ impl State {
         // Greedy placement: take the best-ranked offer, launch one instance on it, and queue it again with its new rank.
         let mut best = matcher.shortlist(&spread, &places, offers, round.start, limit);
         let initial_count = launch.count;
-        while launch.count > 0
+        while launch.count > awaited
             && let Some(Reverse(queued_rank)) = best.pop()
         {
             let index = queued_rank.index;
@@ -376,9 +398,14 @@ impl State {
                 continue;
             }
             let agent = &offers[index].offer.agent;
-            if patience.skips(spec, &spread, agent)
-                || (patience.awaits_holder && matcher.missing_images(agent) > 0)
-            {
+            let awaits_other_agent = match self.destination(now, id) {
+                Some(destination) => *destination != agent.id,
+                None => {
+                    patience.skips(spec, &spread, agent)
+                        || (patience.awaits_holder && matcher.missing_images(agent) > 0)
+                }
+            };
+            if awaits_other_agent {
                 self.request_other_agents(spec);
                 continue;
             }
@@ -404,6 +431,7 @@ impl State {
                 continue;
             }
 
+            self.moves.destinations.remove(id);
             spread.add(spec, &offers[index].offer.agent, true);
             places = self.volumes.places(&self.settings, &self.apps, &self.instances, id, &goal);
             launch.count -= 1;
@@ -423,11 +451,18 @@ impl State {
         candidate: &mut Candidate,
         out: &mut Vec<Effect>,
     ) -> Option<()> {
-        let (resources, ports) =
-            candidate.allocate(&goal.spec, &self.settings, &self.published_ports, &mut self.random)?;
+        let (resources, ports) = choose_resources(
+            &candidate.offer.resources,
+            &goal.spec,
+            &self.settings,
+            &self.published_ports,
+            &mut self.random,
+        )?;
+        candidate.take(&resources)?;
+
         let replica = self.next_replica(id, goal, &candidate.offer.agent);
         let instance = self.new_instance_id(id, replica);
-        let allocation = Allocation { resources, ports, addresses, reservation: None };
+        let allocation = Allocation { resources, ports, addresses, reservation: None, replica };
         let launch = self.launch(now, instance, goal, &candidate.offer, allocation, out);
         candidate.launches.push(launch);
         Some(())
@@ -494,7 +529,7 @@ impl State {
         let app = &id.app;
         let spec = goal.spec.clone();
         let in_deployment = self.deployment_of(app).is_some() || self.moves.apps.contains(app);
-        let Allocation { resources, ports, addresses, reservation } = allocation;
+        let Allocation { resources, ports, addresses, reservation, replica } = allocation;
         let awaited_ports = self.ports_to_await(app, &spec, &ports);
         let record = Instance {
             config: goal.config,
@@ -513,7 +548,7 @@ impl State {
             delegated_check: spec.delegated_check(),
             adopted: false,
             is_recognized: false,
-            replica: self.next_replica(app, goal, &offer.agent),
+            replica,
             reservation,
         };
 
@@ -524,6 +559,7 @@ impl State {
         instance.is_leaving = self.moves.is_leaving(&offer.agent.id);
         self.instances.insert(id.clone(), instance);
         self.hold_addresses(&id, &record);
+        self.replicas.fill(app, &record);
 
         let enforces_role =
             app.top().and_then(|group| self.groups.get(&group)).is_some_and(|g| g.enforce_role);
@@ -531,6 +567,7 @@ impl State {
         let first_version = oldest.map_or(record.config, |past| past.version);
         let first_config = self.apps.get(app).map_or(goal.config, |app| app.first_config_like(goal));
         Launch {
+            replica: goal.recorded_replica(app, &record),
             id,
             instance: record,
             spec,

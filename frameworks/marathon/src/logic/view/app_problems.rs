@@ -176,7 +176,11 @@ impl View {
                     (ProblemKind::DeploymentStuck, "its deployment has not finished in 10 minutes: ")
                 }
                 None => {
-                    problems.extend(rollback_problem(id, app).or_else(|| oom_problem(now, id, app, goal)));
+                    problems.extend(
+                        self.move_problem(id, &goal.spec)
+                            .or_else(|| rollback_problem(id, app))
+                            .or_else(|| oom_problem(now, id, app, goal)),
+                    );
                     continue;
                 }
             };
@@ -202,7 +206,7 @@ impl View {
     }
 
     /// One line on why an app has a problem. `with_offers` checks each agent, which takes time in a large cluster.
-    fn cause(&self, now: Moment, id: &PathId, app: &AppState, with_offers: bool) -> String {
+    pub(super) fn cause(&self, now: Moment, id: &PathId, app: &AppState, with_offers: bool) -> String {
         if app.missing.is_some()
             && let Some(goal) = &app.record.active
             && let Some(obstacle) =

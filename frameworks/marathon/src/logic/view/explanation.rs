@@ -137,7 +137,7 @@ impl View {
         self.without_agent(now, id, spec).is_some()
             || app.missing.filter(is_due).is_some_and(|(count, _)| {
                 self.awaited_reservations(id, spec).count() >= count as usize
-                    || self.quota_obstacle(spec).is_some()
+                    || self.quota_obstacle(id, spec).is_some()
             })
     }
 
@@ -164,7 +164,10 @@ impl View {
             return failure.fold(explained, Explanation::with_remedy);
         }
 
-        if let Some(why) = self.quota_obstacle(spec) {
+        if let Some(explained) = self.explain_replicas(id, spec, waiting) {
+            return explained;
+        }
+        if let Some(why) = self.quota_obstacle(id, spec) {
             let remedy = "Raise the limit with `tepui quota`, or stop other tasks that share it. Volumes that are kept count, too.";
             return Explanation::new(format!("{waits} for quota: {why}")).with_remedy(remedy);
         }
@@ -334,7 +337,9 @@ impl View {
         let Unfit::Mismatch(why) = unfit else { return unfit.text().to_owned() };
 
         let free = accepted_amounts(&self.settings, spec, &last.offer);
-        let lack = |free: Milli, unit: &str, needed: Milli| format!("{free} {unit} free, {needed} requested");
+        let holds = self.describe_holds(spec, &last.offer.agent.id);
+        let lack =
+            |free: Milli, unit: &str, needed: Milli| format!("{free} {unit} free, {needed} requested{holds}");
         match why {
             Mismatch::Cpus => lack(free.cpus, "cpus", spec.cpus),
             Mismatch::Mem => lack(free.mem, "MiB of memory", spec.mem),
@@ -347,9 +352,9 @@ impl View {
                 let fixed = spec.fixed_ports().map(|port| port.to_string());
                 match &fixed.collect::<Vec<_>>()[..] {
                     [] => why.text().to_owned(),
-                    [port] => format!("port {port} isn't free, or is outside the agent's range"),
+                    [port] => format!("port {port} isn't free, or is outside the agent's range{holds}"),
                     ports => format!(
-                        "one of the ports {} isn't free, or is outside the agent's range",
+                        "one of the ports {} isn't free, or is outside the agent's range{holds}",
                         ports.join(", ")
                     ),
                 }

@@ -9,6 +9,7 @@ mod problems;
 mod progress;
 mod pulls;
 mod queue;
+mod replicas;
 mod restored;
 mod silent_agents;
 mod tasks;

@@ -14,6 +14,7 @@ impl Spec {
         spec.labels.remove(STOPPED_LABEL);
         spec.labels.remove(STOPPED_FOR_VOLUME_LABEL);
         spec.labels.remove(GENERATION_LABEL);
+        spec.labels.remove(model::replicas::RESTARTS_LABEL);
         spec
     }
 }

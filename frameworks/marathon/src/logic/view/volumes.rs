@@ -11,6 +11,7 @@ use sdk::explanation::Explanation;
 use super::explanation::{MAX_INSTANCES, agent_row, instances, with_table};
 use crate::logic::amounts::whole;
 use crate::logic::arrivals::awaited_backups;
+use crate::logic::replicas::Route;
 use crate::logic::reservations::{Reservation, ReservationId, Stage, has_data, reservations_of};
 use crate::logic::resize::exceeded_limit;
 use crate::logic::spec::Spec;
@@ -288,7 +289,12 @@ impl View {
     }
 
     /// The first limit of an app's role, or of a role above it, that leaves too little for another instance.
-    pub(super) fn quota_obstacle(&self, spec: &Spec) -> Option<String> {
+    pub(super) fn quota_obstacle(&self, id: &PathId, spec: &Spec) -> Option<String> {
+        // The hold of a returning replica is part of what the role consumes.
+        if self.replicas.vacancies_of(id).iter().any(|vacancy| vacancy.route == Route::Returns) {
+            return None;
+        }
+
         let volumes =
             spec.persistent_volumes().fold(Milli::ZERO, |sum, (_, volume)| sum + whole(volume.size));
         let needs = [

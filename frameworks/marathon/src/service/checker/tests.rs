@@ -42,6 +42,7 @@ fn running(app: &Value, port: u16) -> (InstanceId, View) {
         is_agent_gone: false,
         is_interrupted: false,
         is_oom_kill: false,
+        is_refused: false,
         facts: None,
         healthy: None,
         message: String::new(),

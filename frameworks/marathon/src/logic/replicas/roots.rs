@@ -1,0 +1,108 @@
+//! Decides which changes of an app keep the root filesystems of its replicas, and notes the roots that moves leave behind.
+
+use api::PathId;
+use api::labels::GENERATION_LABEL;
+use model::Moment;
+use model::replicas::{KEPT_ROOT_LABEL, RESTARTS_LABEL, ReplicaRecord};
+
+use super::KnownReplica;
+use crate::logic::spec::Spec;
+use crate::logic::state::{ConfigId, Goal, InstanceState, State};
+
+/// A root that a replica has lost although its definition is unchanged.
+#[derive(Clone, Debug)]
+pub(in crate::logic) struct LostFiles {
+    pub host: String,
+    /// The app's config at that time.
+    pub config: ConfigId,
+    pub at: Moment,
+    root: String,
+}
+
+impl Spec {
+    pub(in crate::logic) fn keeps_roots(&self) -> bool {
+        self.labels.get(KEPT_ROOT_LABEL).is_some_and(|value| value == "true")
+    }
+
+    fn restarts(&self) -> u64 {
+        self.labels.get(RESTARTS_LABEL).and_then(|count| count.parse().ok()).unwrap_or_default()
+    }
+
+    /// The definition without the parts that a restart with edited project files changes.
+    fn without_project_files(&self) -> Spec {
+        let mut spec = self.clone();
+        spec.labels.clear();
+        spec.secrets.clear();
+        spec.constraints.clear();
+        // Large directories are image volumes, which have pins.
+        spec.pins.images.retain(|name, _| self.docker().is_some_and(|docker| docker.image == *name));
+        if let Some(container) = &mut spec.container {
+            container.volumes.clear();
+        }
+        spec
+    }
+}
+
+impl Goal {
+    /// The config that began the roots which a new definition takes over from this goal; `None` if it gets fresh ones.
+    /// Docker: a container survives `stop`, `start` and `restart`, but no edit and no `--force-recreate`.
+    pub(crate) fn roots_for(&self, new: &Spec) -> Option<ConfigId> {
+        let old = &*self.spec;
+        let is_recreated = old.labels.get(GENERATION_LABEL) != new.labels.get(GENERATION_LABEL);
+        if !old.keeps_roots() || !new.keeps_roots() || is_recreated {
+            return None;
+        }
+
+        let is_same = if new.restarts() > old.restarts() {
+            old.without_project_files() == new.without_project_files()
+        } else {
+            old.without_marks() == new.without_marks()
+        };
+        is_same.then(|| self.roots.unwrap_or(self.config))
+    }
+
+    /// The master keeps a replica's root as long as its launches have the same token.
+    pub(super) fn root_token(&self) -> Option<String> {
+        self.spec.keeps_roots().then(|| self.roots.unwrap_or(self.config).to_string())
+    }
+
+    /// Whether the next instance of a replica would find its files on the recorded agent.
+    pub(in crate::logic) fn reuses_root(&self, record: &ReplicaRecord) -> bool {
+        record.root.is_some() && record.definition == self.root_token()
+    }
+}
+
+impl State {
+    /// Whether the successor of an instance takes over its root, and so can't start beside it.
+    pub(in crate::logic) fn passes_root_on(&self, id: &PathId, instance: &InstanceState) -> bool {
+        let Some(known) = self.replicas.get(id, &instance.record.slot()) else { return false };
+        let Some(goal) = self.apps.get(id).and_then(|app| app.record.active.as_ref()) else { return false };
+
+        goal.reuses_root(&known.state.record)
+            && !instance.is_unreachable()
+            && goal.spec.options().stops_first != Some(false)
+    }
+
+    pub(super) fn note_lost_files(&mut self, now: Moment, id: &PathId, known: &KnownReplica) {
+        let record = &known.state.record;
+        if !known.is_unused
+            && let Some(root) = record.root.clone()
+            && let Some(app) = self.apps.get_mut(id)
+            && let Some(goal) = &app.record.active
+            && goal.reuses_root(record)
+        {
+            app.lost_files =
+                Some(LostFiles { host: record.host.clone(), config: goal.config, at: now, root });
+        }
+    }
+
+    /// Withdraws the note if a record has that root again, because its instance has outlasted the replacement.
+    pub(super) fn recover_files(&mut self, id: &PathId, record: &ReplicaRecord) -> bool {
+        let lost = self.apps.get(id).and_then(|app| app.lost_files.as_ref());
+        let is_back = lost.is_some_and(|lost| record.root.as_ref() == Some(&lost.root));
+        if is_back && let Some(app) = self.apps.get_mut(id) {
+            app.lost_files = None;
+        }
+        is_back
+    }
+}

@@ -1,0 +1,125 @@
+//! Explains what recorded replicas wait for and what is held for them, and reports lost files.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use api::PathId;
+use model::problems::{Problem, ProblemKind, Subject};
+use model::replicas::{AgentStanding, ReplicaRecord};
+use model::{AgentId, Moment, Resources};
+use sdk::explanation::{Explanation, ExplanationRow};
+
+use super::explanation::{MAX_INSTANCES, instances, with_table};
+use crate::logic::amounts::{Amounts, whole};
+use crate::logic::spec::Spec;
+use crate::logic::state::View;
+
+/// Lost files are reported for this time, unless the app is changed or restarted.
+const LOSS_TIME: Duration = Duration::from_secs(24 * 3600);
+/// Most apps that the description of an agent's holds names.
+const MAX_HOLDERS: usize = 3;
+
+fn row(record: &ReplicaRecord, reason: String) -> ExplanationRow {
+    ExplanationRow { place: record.host.clone(), agent_id: Some(record.agent.to_string()), reason }
+}
+
+/// What a definition needs beyond the resources of a replica's last task.
+fn describe_growth(spec: &Spec, record: &ReplicaRecord) -> String {
+    let used = Amounts::of(&record.resources);
+    let mut parts = Vec::new();
+    for (needed, used, unit) in [
+        (spec.cpus, used.cpus, "cpus"),
+        (spec.mem, used.mem, "MiB of memory"),
+        (spec.disk, used.disk, "MiB of disk"),
+        (whole(spec.gpus), used.gpus, "gpus"),
+    ] {
+        if needed > used {
+            parts.push(format!("{} more {unit}", needed - used));
+        }
+    }
+
+    if !crate::logic::ports::fit(spec, &used.ports) {
+        parts.push("other host ports".to_owned());
+    }
+    if parts.is_empty() { "resources of another role".to_owned() } else { parts.join(" and ") }
+}
+
+impl View {
+    /// Explains that an update waits for room, or that all `waiting` instances wait for their absent agents.
+    pub(super) fn explain_replicas(&self, id: &PathId, spec: &Spec, waiting: u32) -> Option<Explanation> {
+        let waits = instances(waiting, "waits", "wait");
+        if let Some(slots) = self.replicas.growing.get(id) {
+            let records =
+                slots.iter().filter_map(|slot| self.replicas.get(id, slot)).map(|known| &known.state.record);
+            let rows = records.take(MAX_INSTANCES).map(|record| {
+                let holds = self.describe_holds(spec, &record.agent);
+                row(record, format!("it needs {}{holds}", describe_growth(spec, record)))
+            });
+            let explained =
+                Explanation::new(format!("{waits} for room, and the old version runs until then"));
+            return Some(with_table(explained, ["Agent", "In the way"], rows).with_remedy(
+                "No other agent can run it. Free resources there or in its role's quota, or request less.",
+            ));
+        }
+
+        let awaited = self.replicas.vacancies_of(id).iter().filter(|vacancy| vacancy.is_awaited());
+        let mut absent: Vec<_> = awaited.filter_map(|vacancy| self.replicas.get(id, &vacancy.slot)).collect();
+        absent.retain(|known| known.state.standing != AgentStanding::Open);
+        if absent.len() < waiting as usize {
+            return None;
+        }
+
+        let rows = absent
+            .iter()
+            .take(MAX_INSTANCES)
+            .map(|known| row(&known.state.record, "it is disconnected".to_owned()));
+        let explained = Explanation::new(format!("{waits} for the agent that has the container's files"));
+        Some(
+            with_table(explained, ["Agent", "In the way"], rows)
+                .with_remedy("`tepui agents list` shows its state."),
+        )
+    }
+
+    /// A clause on what the master holds on an agent; empty if nothing. It names no apps of other roles, such as teams.
+    pub(super) fn describe_holds(&self, spec: &Spec, agent: &AgentId) -> String {
+        let mut held = Resources::none();
+        let mut holders = BTreeSet::new();
+        for replica in self.replicas.holds_on(agent) {
+            held.add(&replica.held);
+            let app = replica.record.key.app.as_str();
+            let is_named = replica.record.role == *self.settings.role_of(spec)
+                && (holders.len() < MAX_HOLDERS || holders.contains(app));
+            holders.insert(if is_named { app } else { "other apps" });
+        }
+
+        if holders.is_empty() {
+            return String::new();
+        }
+        format!(
+            "; {} cpus and {} MiB of memory are held for {}",
+            held.cpus(),
+            held.mem(),
+            Vec::from_iter(holders).join(", ")
+        )
+    }
+
+    pub(super) fn lost_file_problems(&self, now: Moment) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for (id, app, goal) in self.apps_below(&PathId::root()) {
+            let Some(lost) = &app.lost_files else { continue };
+            if lost.config != goal.config || now.since(lost.at) > LOSS_TIME {
+                continue;
+            }
+
+            let cause = format!(
+                "a replica left {} at {}, and lost the files outside its volumes",
+                lost.host, lost.at.wall
+            );
+            let remedy = "keep files that must survive a move in a volume";
+            problems.push(
+                Problem::advice(ProblemKind::FilesLost, Subject::new("app", id), cause, remedy).owned_by(id),
+            );
+        }
+        problems
+    }
+}
