@@ -6,9 +6,11 @@ use std::path::Path;
 use api::definition::{Definition, External, SecretFile};
 use compose::build::packed_repository;
 use model::overview::FieldChange;
-use model::project_files::{OWNERS_LABEL, SINGLE_FILE, SOURCE_PREFIX};
+use model::project_files::{COPIED_LABEL, OWNERS_LABEL, SINGLE_FILE, SOURCE_PREFIX};
 use model::secrets::copies::without_digest;
 use serde_json::json;
+
+use super::edited_files::graft;
 
 /// A mount or an option.
 #[derive(PartialEq, Default)]
@@ -32,6 +34,19 @@ pub(super) fn rewrite(changes: &mut Vec<FieldChange>, old: &Definition, new: &De
         &parameters(old),
         &parameters(new),
     );
+}
+
+/// The fields of [`rewrite`] in which two definitions differ only because mounted files of the project were edited.
+pub(super) fn edited_fields(old: &Definition, new: &Definition) -> BTreeSet<String> {
+    let (edited, _) = graft(old, new);
+    let [old_mounts, edited_mounts, new_mounts] = [old, &edited, new].map(mounts);
+
+    let mut fields: BTreeSet<String> = old_mounts.keys().chain(new_mounts.keys()).cloned().collect();
+    fields.retain(|field| edited_mounts.get(field) == new_mounts.get(field));
+    if json!(edited.copied_directories()) == json!(new.copied_directories()) {
+        fields.insert(format!("labels.{COPIED_LABEL}"));
+    }
+    fields
 }
 
 /// Replaces the raw changes of `fields`, which are prefixes, with one change for each entry that differs.

@@ -9,6 +9,7 @@ use model::overview::FieldChange;
 use model::replicas::{KEPT_ROOT_LABEL, RESTARTS_LABEL};
 use serde_json::Value;
 
+use super::mount_diff::edited_fields;
 use super::plan::{Action, Plan};
 
 /// The field name of the artificial change that a restart or a recreation adds to a plan.
@@ -63,17 +64,20 @@ pub(super) fn recreate(plan: &mut Plan, index: usize) {
     }
 }
 
-/// Makes an update a restart if it only pins or unpins a service. Placement does that to unchanged services too, and
-/// one with kept roots has no `deploy.placement` of its own.
-pub(super) fn restart_if_repinned(plan: &mut Plan, index: usize) {
+/// Makes an update a restart if Docker would keep the container: it only brings edits of mounted files, or a pin.
+/// Placement pins unchanged services too, and one with kept roots has no `deploy.placement` of its own.
+pub(super) fn restart_if_unchanged(plan: &mut Plan, index: usize, deployed: &Definition) {
     let Action::Update(changes) = &plan.actions[index] else { return };
     let definition = &mut plan.stack.objects[index].definition;
-    let is_pin = |change: &FieldChange| change.field.starts_with("constraints");
+    if !keeps_root(definition) || changes.iter().all(is_scaling) {
+        return;
+    }
 
-    if keeps_root(definition)
-        && changes.iter().any(is_pin)
-        && changes.iter().all(|change| is_pin(change) || is_scaling(change))
-    {
+    let edited = edited_fields(deployed, definition);
+    let keeps_container = |change: &FieldChange| {
+        is_scaling(change) || change.field.starts_with("constraints") || edited.contains(&change.field)
+    };
+    if changes.iter().all(keeps_container) {
         raise_restarts(definition);
     }
 }
@@ -88,6 +92,7 @@ fn add_reason(action: &mut Action, reason: &str) {
 
 #[cfg(test)]
 mod tests {
+    use api::definition::SecretFile;
     use serde_json::json;
 
     use super::*;
@@ -124,10 +129,23 @@ mod tests {
     }
 
     #[test]
-    fn a_new_pin_alone_keeps_the_roots() {
-        assert_eq!(raised(&["constraints", "instances", STARTED], restart_if_repinned), [RESTARTS_LABEL]);
+    fn a_new_pin_or_an_edited_file_alone_keeps_the_roots() {
+        let update = |plan: &mut Plan, index: usize| {
+            let file = |path: &str, digit: &str| {
+                let source = format!("/shop/stack-file-{}", digit.repeat(16));
+                (path.to_owned(), SecretFile { source, mode: "0444".to_owned() })
+            };
+            let definition = &mut plan.stack.objects[index].definition;
+            let mut deployed = definition.clone();
+            deployed.set_secret_files(&[file("/edited", "1")].into());
+            definition.set_secret_files(&[file("/edited", "2"), file("/added", "2")].into());
+            restart_if_unchanged(plan, index, &deployed);
+        };
+        assert_eq!(raised(&["mount /edited"], update), [RESTARTS_LABEL]);
+        assert!(raised(&["mount /edited", "mount /added"], update).is_empty());
+        assert_eq!(raised(&["constraints", "instances", STARTED], update), [RESTARTS_LABEL]);
         for fields in [&["constraints", "env.A"][..], &["constraints", RESTART_FIELD], &["instances"]] {
-            assert!(raised(fields, restart_if_repinned).is_empty(), "{fields:?}");
+            assert!(raised(fields, update).is_empty(), "{fields:?}");
         }
     }
 

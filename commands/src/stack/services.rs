@@ -11,7 +11,7 @@ use compose::translate::ids;
 use model::networks::IP_ADDRESS;
 
 use super::plan::{Action, Plan};
-use super::restarts::{COUNTER_LABELS, recreate, restart, restart_if_repinned};
+use super::restarts::{COUNTER_LABELS, recreate, restart, restart_if_unchanged};
 use super::snapshot::{Deployed, Key, Snapshot};
 
 /// The services that a command is about.
@@ -90,7 +90,8 @@ impl ServiceSelection {
         let mut replaced = Vec::new();
         for (&name, &index) in &indexes {
             let object = &plan.stack.objects[index];
-            let is_running = snapshot.find(object).is_some_and(|deployed| !deployed.is_stopped());
+            let deployed = snapshot.find(object);
+            let is_running = deployed.is_some_and(|deployed| !deployed.is_stopped());
             if !selected.contains(name) {
                 plan.skipped.insert(object.id.clone());
                 plan.actions[index] = Action::Keep;
@@ -107,8 +108,8 @@ impl ServiceSelection {
                 plan.actions[index] = Action::Keep;
             } else if self.recreates(name) {
                 recreate(plan, index);
-            } else {
-                restart_if_repinned(plan, index);
+            } else if let Some(deployed) = deployed {
+                restart_if_unchanged(plan, index, &deployed.definition);
             }
             if is_running && plan.actions[index].replaces() {
                 replaced.push(name);

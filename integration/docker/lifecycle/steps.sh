@@ -109,6 +109,10 @@ step stop web
 step up -d --no-deps web
 look 'stop and up' '1 second'
 step stop web
+echo '# edited again' >>server.sh
+step up -d --no-deps web
+look 'stop and up with an edited file' '1 second'
+step stop web
 step up -d --force-recreate --no-deps web
 look 'stop and recreate' '1 second'
 change_root
