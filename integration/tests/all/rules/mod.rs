@@ -396,8 +396,8 @@ fn each_promise_of_the_threat_model_names_tests_that_exist() {
     let model = page.split("\n## ").nth(1).filter(|section| section.starts_with("Guarantees")).unwrap();
     let sources = sources();
     let exists = |name: &str| {
-        // The agent's container tests are rows of a table.
-        let forms = [format!("fn {name}()"), format!("(\"{name}\", |world|")];
+        // The agent's container tests are rows of a table, and property tests have parameters.
+        let forms = [format!("fn {name}("), format!("(\"{name}\", |world|")];
         sources.iter().any(|(_, text)| forms.iter().any(|form| text.contains(form)))
     };
     let promises: Vec<&str> = model.lines().filter_map(|line| line.strip_prefix("- ")).collect();
