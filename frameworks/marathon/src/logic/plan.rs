@@ -202,7 +202,12 @@ fn current_instances(spec: &Spec, instances: &[InstanceView]) -> Vec<usize> {
     let is_current =
         |view: &InstanceView| view.up_to_date && !view.moving && !view.stopping && !view.inactive;
     let mut current: Vec<usize> = (0..instances.len()).filter(|i| is_current(&instances[*i])).collect();
-    current.sort_by_key(|i| (Reverse(instances[*i].availability), age_key(spec, instances, *i)));
+    // The order in which statuses arrive after a failover must not decide which replica loses its files.
+    let presumed = |view: &InstanceView| match view.availability {
+        Availability::Unknown if view.number > 0 && view.reachable => Availability::Serving,
+        availability => availability,
+    };
+    current.sort_by_key(|i| (Reverse(presumed(&instances[*i])), age_key(spec, instances, *i)));
     spread(&mut current, instances);
     current
 }

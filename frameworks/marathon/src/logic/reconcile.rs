@@ -107,7 +107,7 @@ impl State {
         let keeps_addresses = spec.has_replica_addresses() && ids.iter().zip(views).any(is_restarted);
         let keeps_roots = ids.iter().zip(views).any(|(id, view)| {
             !view.up_to_date
-                && self.instances.get(id).is_some_and(|instance| self.passes_root_on(&id.app, instance))
+                && self.instances.get(id).is_some_and(|instance| self.passes_root_on(id, instance))
         });
 
         keeps_addresses

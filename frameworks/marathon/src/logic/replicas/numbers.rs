@@ -68,8 +68,8 @@ impl State {
         }
 
         // A single instance keeps its host name, even if it starts beside its predecessor.
-        let others = instances_of(&self.instances, id).filter(|(_, instance)| {
-            count > 1 && (!instance.record.is_stopping() || self.passes_root_on(id, instance))
+        let others = instances_of(&self.instances, id).filter(|(other, instance)| {
+            count > 1 && (!instance.record.is_stopping() || self.passes_root_on(other, instance))
         });
         let mut taken: BTreeSet<u32> =
             others.map(|(_, instance)| instance.record.replica.unwrap_or(1)).collect();

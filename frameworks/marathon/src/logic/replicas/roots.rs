@@ -1,7 +1,7 @@
 //! Decides which changes of an app keep the root filesystems of its replicas, and notes the roots that moves leave behind.
 
-use api::PathId;
 use api::labels::GENERATION_LABEL;
+use api::{InstanceId, PathId};
 use model::Moment;
 use model::replicas::{KEPT_ROOT_LABEL, RESTARTS_LABEL, ReplicaRecord};
 
@@ -74,11 +74,19 @@ impl Goal {
 
 impl State {
     /// Whether the successor of an instance takes over its root, and so can't start beside it.
-    pub(in crate::logic) fn passes_root_on(&self, id: &PathId, instance: &InstanceState) -> bool {
-        let Some(known) = self.replicas.get(id, &instance.record.slot()) else { return false };
-        let Some(goal) = self.apps.get(id).and_then(|app| app.record.active.as_ref()) else { return false };
+    pub(in crate::logic) fn passes_root_on(&self, id: &InstanceId, instance: &InstanceState) -> bool {
+        let Some(known) = self.replicas.get(&id.app, &instance.record.slot()) else { return false };
+        let Some(goal) = self.apps.get(&id.app).and_then(|app| app.record.active.as_ref()) else {
+            return false;
+        };
 
-        goal.reuses_root(&known.state.record)
+        // During a start-first update the record is already the successor's, which has another root.
+        let first = goal.roots.unwrap_or(goal.config);
+        let has_root =
+            known.instance.as_ref() == Some(id) || (first..=goal.config).contains(&instance.record.config);
+
+        has_root
+            && goal.reuses_root(&known.state.record)
             && !instance.is_unreachable()
             && goal.spec.options().stops_first != Some(false)
     }
