@@ -49,9 +49,7 @@ impl<'a> AgentRoom<'a> {
     fn new(agent: &'a Agent) -> AgentRoom<'a> {
         let roles = agent.reserved_resources.keys().map(String::as_str).chain(["*"]);
         let pools = roles.map(|role| (role, Amounts::from_fn(|name| agent.unused(name, role)))).collect();
-        let mut ports = agent.resources.port_ranges();
-        ports.subtract(&agent.used_resources.port_ranges());
-        AgentRoom { agent, pools, ports }
+        AgentRoom { agent, pools, ports: agent.free_ports() }
     }
 
     fn free_for(&self, demand: &Demand) -> Amounts {

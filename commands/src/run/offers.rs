@@ -111,7 +111,7 @@ pub fn explain_withheld_quota(
     let limited = quotas.roles.iter().find(is_limited)?;
 
     let has_room = |agent: &Agent| {
-        let free = |name: &str| agent.resources.amount(name) - agent.used_resources.amount(name);
+        let free = |name: &str| agent.resources.amount(name) - agent.taken(name);
         requested.iter().all(|want| free(&want.name) >= requested.scalar(&want.name).as_f64())
     };
     if !agents.iter().any(has_room) {

@@ -22,6 +22,8 @@ struct Demand<'a> {
     object: &'a Object,
     action: &'a Action,
     live: Option<&'a App>,
+    /// The agents that may hold resources for its replicas.
+    holders: &'a [Agent],
 }
 
 fn amount_of(app: &App, resource: &str) -> f64 {
@@ -31,6 +33,12 @@ fn amount_of(app: &App, resource: &str) -> f64 {
         "disk" => app.disk,
         _ => app.gpus,
     }
+}
+
+/// What counts against the quota for an app: its instances, and the holds of its replicas.
+fn consumed_by(app: &App, holders: &[Agent], resource: &str) -> f64 {
+    let held: f64 = holders.iter().map(|agent| agent.held_for(&app.id, resource)).sum();
+    amount_of(app, resource) * app.tasks.len() as f64 + held
 }
 
 /// Whether a rolling update starts a new instance before it stops an old one. That is the default for several instances.
@@ -63,7 +71,7 @@ impl Demand<'_> {
 
     /// How much more of a resource the workload holds after the change; negative if it shrinks.
     fn growth(&self, resource: &str) -> f64 {
-        let held = self.live.map_or(0.0, |app| amount_of(app, resource)) * self.running();
+        let held = self.live.map_or(0.0, |app| consumed_by(app, self.holders, resource));
         self.count().unwrap_or(self.running()) * self.each(resource) - held
     }
 
@@ -92,9 +100,11 @@ pub(super) async fn check(
     if !findings.errors.is_empty() || !plan.steps().any(|step| launches(&step)) {
         return Ok(());
     }
-    for _ in 0..READINGS {
+    for reading in 0..READINGS {
+        // The stack's holds can only add to its quota, so they are read once that seems too small.
+        let holders = if reading > 0 { clients.master.agents().await? } else { Vec::new() };
         findings.errors.clear();
-        check_once(clients, plan, agents, findings).await?;
+        check_once(clients, plan, agents, &holders, findings).await?;
         if findings.errors.is_empty() {
             break;
         }
@@ -111,6 +121,7 @@ async fn check_once(
     clients: &Clients,
     plan: &Plan,
     agents: &[AgentState],
+    holders: &[Agent],
     findings: &mut Findings,
 ) -> anyhow::Result<()> {
     let live = Feed::new(&clients.marathon, &plan.stack.name).next().await?.apps;
@@ -122,6 +133,7 @@ async fn check_once(
         object,
         action,
         live: find(&object.id),
+        holders,
     });
     // Resident apps have their reservations, and what an adopted app holds is unknown.
     let is_known = |demand: &Demand<'_>| {
@@ -138,7 +150,7 @@ async fn check_once(
     let stopped: Vec<&App> = stopped.filter_map(|key| find(&key.id)).collect();
 
     for quota in &quotas.roles {
-        check_quota(quota, &demands, &stopped, plan, findings);
+        check_quota(quota, &demands, &stopped, holders, plan, findings);
     }
     if !agents.is_empty() {
         check_room(&demands, &stopped, agents, &plan.roles, findings);
@@ -152,9 +164,10 @@ async fn check_once(
 
 /// Refuses the restart of a service if its quota has no room for the instance that starts first.
 pub(crate) async fn check_restart(clients: &Clients, app: &App) -> anyhow::Result<()> {
-    // Replicas that keep their addresses restart like a single instance.
+    // Replicas that keep their addresses or their files restart like a single instance.
+    let labels = [model::services::ONE_HOST_LABEL, model::replicas::KEPT_ROOT_LABEL];
     let count =
-        if app.labels.contains_key(model::services::ONE_HOST_LABEL) { 1.0 } else { app.instances as f64 };
+        if labels.iter().any(|label| app.labels.contains_key(*label)) { 1.0 } else { app.instances as f64 };
     if app.tasks.len() as u64 != app.instances || !is_start_first(|key| app.labels.get(key)?.as_str(), count)
     {
         return Ok(());
@@ -180,6 +193,7 @@ fn check_quota(
     role: &RoleQuota,
     demands: &[Demand<'_>],
     stopped: &[&App],
+    holders: &[Agent],
     plan: &Plan,
     findings: &mut Findings,
 ) {
@@ -190,7 +204,7 @@ fn check_quota(
     let role_demands: Vec<&Demand<'_>> = demands.iter().filter(has_role).collect();
     for resource in RESOURCES {
         let Some(limit) = role.quota.limit.scalar(resource) else { continue };
-        let held = |app: &&App| amount_of(app, resource) * app.tasks.len() as f64;
+        let held = |app: &&App| consumed_by(app, holders, resource);
         let freed: f64 = stopped.iter().map(held).sum();
         let left = (limit - role.quota.consumed.scalar(resource).unwrap_or_default() + freed).max(0.0);
 
@@ -244,9 +258,12 @@ fn check_room(
     let instances_on = |app: &App, state: &AgentState| {
         app.tasks.iter().filter(|task| task.slave_id == state.agent.id).count() as f64
     };
+    let taken_by = |app: &App, state: &AgentState, name: &str| {
+        amount_of(app, name) * instances_on(app, state) + state.agent.held_for(&app.id, name)
+    };
     let unused = |state: &AgentState| {
         Amounts::from_fn(|name| {
-            let freed: f64 = stopped.iter().map(|app| amount_of(app, name) * instances_on(app, state)).sum();
+            let freed: f64 = stopped.iter().map(|app| taken_by(app, state, name)).sum();
             state.agent.room(name, &roles) + freed
         })
     };
@@ -263,18 +280,20 @@ fn check_room(
         volumes.retain(|path| agents.iter().any(|state| state.has_volume(path)));
         let desired = demand.count().unwrap_or(1.0);
         let mut missing = desired;
+        let mut candidates = Vec::new();
 
         let mut places: Vec<_> = agents.iter().zip(&mut free).collect();
         // Agents that already run the app come first, and get back what its old instances hold.
         places.sort_by_key(|(state, _)| instances_on(app, state) < 1.0);
         for (state, free) in places {
             let instances = instances_on(app, state);
-            free.add(instances, Amounts::from_fn(|name| amount_of(app, name)));
+            free.add(1.0, Amounts::from_fn(|name| taken_by(app, state, name)));
             let has_volumes = instances > 0.0 || volumes.iter().all(|path| state.has_volume(path));
             if demand.accepts(state) && has_volumes {
                 let count = free.places_for(needs).min(missing);
                 free.add(-count, needs);
                 missing -= count;
+                candidates.push(&state.agent);
             }
         }
 
@@ -282,9 +301,10 @@ fn check_room(
             findings.errors.push(demand.object.location.problem(format!(
                 "the stack keeps running as it is: for {}, \
                  no active agent with its constraints and volumes has room for {missing} of {desired} new \
-                 instances ({} each); see `tepui agents list`",
+                 instances ({} each){}; see `tepui agents list`",
                 demand.object.id,
-                needs.describe()
+                needs.describe(),
+                client::describe_holds(candidates)
             )));
         }
     }

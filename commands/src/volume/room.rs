@@ -54,7 +54,7 @@ pub(super) fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) ->
             "{id} allows one instance per host, and has one on {host}"
         );
 
-        let is_taken = |port: &u16| !agent.resources.has_port(*port) || agent.used_resources.has_port(*port);
+        let is_taken = |port: &u16| !agent.resources.has_port(*port) || agent.is_port_taken(*port);
         if count > 0
             && let Some(port) = fixed_ports(app).into_iter().find(is_taken)
         {
@@ -66,10 +66,11 @@ pub(super) fn check(agent: &Agent, moved: &[&Volume], apps: &[WithJson<App>]) ->
         let free = agent.room(name, &Vec::from_iter(apps.iter().map(|app| app.role.as_str())));
         ensure!(
             needed <= free + TOLERANCE,
-            "the users of {} need {}, but {host} has {} free; make room there, or choose another agent",
+            "the users of {} need {}, but {host} has {} free{}; make room there, or choose another agent",
             first.reference(),
             amount_text(name, needed),
-            amount_text(name, free)
+            amount_text(name, free),
+            client::describe_holds([agent])
         );
     }
     Ok(())

@@ -43,6 +43,7 @@ pub use self::error::{Error, Result, error_code, no_server};
 pub use self::marathon::{Details, Marathon, app_path, group_path, pod_path};
 pub use self::master::{Master, Masters};
 pub use self::mesos::*;
+pub use self::placement::describe_holds;
 pub use self::sandbox::{CHUNK, Sandbox};
 pub use self::scheduler::{
     Info as SchedulerInfo, Registration, Rejected, SchedulerClient, SchedulerLocator, VersionHistory,

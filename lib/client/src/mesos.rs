@@ -40,12 +40,17 @@ api::responses! {
         attributes: BTreeMap<String, Value>,
         resources: ResourceSummary,
         used_resources: ResourceSummary,
+        /// What the master keeps for replicas, and no task uses now.
+        held_resources: ResourceSummary,
+        /// Its parts, for the apps that the user may view.
+        holds: Vec<Hold>,
         unreserved_resources: ResourceSummary,
         reserved_resources: BTreeMap<String, ResourceSummary>,
         /// Only in `/slaves`.
         reserved_resources_full: BTreeMap<String, Vec<ListedResource>>,
         used_resources_full: Vec<ListedResource>,
     }
+    struct Hold { app: String, resources: ResourceSummary }
     struct ListedResource { name: String, role: String, scalar: ListedScalar, reservation: ListedReservation }
     struct ListedScalar { value: f64 }
     struct ListedReservation { labels: Option<Value> }

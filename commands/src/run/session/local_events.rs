@@ -153,7 +153,10 @@ impl Run {
                     None => {
                         let holders =
                             offers::describe_holders(&master.frameworks().await.unwrap_or_default());
-                        format!("every agent that is large enough is in use{holders}")
+                        format!(
+                            "every agent that is large enough is in use{holders}{}",
+                            client::describe_holds(&agents)
+                        )
                     }
                 };
                 self.note_once(&format!("waiting for resources: {cause}{only}"));

@@ -501,12 +501,15 @@ impl<'a> Placer<'a> {
         let role = top.as_ref().map_or("", |top| top.as_str().trim_start_matches('/'));
         let rank = |state: &AgentState| {
             let promised = self.promised.get(state.agent.id.as_str()).map_or(&[][..], Vec::as_slice);
-            let used = &state.agent.used_resources;
-            let free = |name| state.agent.room(name, &[role]);
+            let free = |name| {
+                let held = demand.members.iter().map(|member| state.agent.held_for(&member.id, name));
+                state.agent.room(name, &[role]) + held.sum::<f64>()
+            };
             let cpus = free("cpus") - promised.iter().map(|other| other.cpus).sum::<f64>();
             let mem = free("mem") - promised.iter().map(|other| other.mem).sum::<f64>();
-            let is_taken =
-                |port: &u16| used.has_port(*port) || promised.iter().any(|other| other.ports.contains(port));
+            let is_taken = |port: &u16| {
+                state.agent.is_port_taken(*port) || promised.iter().any(|other| other.ports.contains(port))
+            };
             let (all_paths, home_needs) = &self.at_home;
             let needs = if demand.uses_host { *home_needs } else { [set.cpus, set.mem] };
             let has_room = cpus >= needs[0] && mem >= needs[1] && !set.ports.iter().any(is_taken);

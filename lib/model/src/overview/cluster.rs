@@ -32,6 +32,8 @@ answers! {
         frameworks: usize,
         total: Amounts,
         used: Amounts,
+        /// What is kept for replicas, and no task uses now.
+        held: Amounts,
         offered: Amounts,
         roles: Vec<RoleUsage>,
         fill: Fill,

@@ -52,6 +52,7 @@ pub fn overview(about: &ServerInfo, view: &ClientView<'_>, now: Timestamp) -> Cl
         frameworks: view.frameworks.len(),
         total: total.as_f64(),
         used: used.as_f64(),
+        held: Amounts::sum(view.whole.agents.values().flat_map(|agent| agent.holds.values())).as_f64(),
         offered: offered.as_f64(),
         roles: roles.collect(),
         fill: fill(view),

@@ -249,11 +249,13 @@ fn capacity(
 ) -> Option<Capacity> {
     let total = amount_of(&cluster.total);
     let used = amount_of(&cluster.used);
+    let held = amount_of(&cluster.held);
+    let holds = if held > 0.0 { format!("{} held, ", display(held)) } else { String::new() };
     let roles = cluster.roles.iter().enumerate().map(|(at, role)| (colour(at), amount_of(&role.used)));
     (total > 0.0).then(|| Capacity {
         name,
         used: format!("{} of {} requested", display(used), display(total)),
-        free: format!("{} free", display((total - used).max(0.0))),
+        free: format!("{holds}{} free", display((total - used - held).max(0.0))),
         shares: side_by_side(roles, total),
     })
 }

@@ -16,7 +16,7 @@ fn shown(cluster: serde_json::Value) -> String {
 fn healthy_cluster_shows_no_warnings() {
     let html = shown(json!({
         "now": 1000.0, "agents": {"active": 1}, "tasks": {"TASK_RUNNING": 2},
-        "total": {"cpus": 4, "mem": 2048}, "used": {"cpus": 1, "mem": 512},
+        "total": {"cpus": 4, "mem": 2048}, "used": {"cpus": 1, "mem": 512}, "held": {"cpus": 2},
         "roles": [{"name": "*", "tasks": 2, "used": {"cpus": 1, "mem": 512}, "share": 0.25}],
         "fill": {"agents": [{"id": "S0", "hostname": "node-01", "state": "active",
             "total": {"cpus": 4, "mem": 2048}, "used": {"cpus": 1, "mem": 512}, "roles": {"*": 512}}]},
@@ -25,6 +25,7 @@ fn healthy_cluster_shows_no_warnings() {
         "Everything runs as it should",
         "2 tasks on 1 agent.",
         "1 of 4 requested",
+        "2 held, 1 free",
         ">node-01<",
         "0.5 of 2 GiB",
     ] {
