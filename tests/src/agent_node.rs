@@ -314,6 +314,7 @@ impl World {
             Effect::Kill { container, grace } => self.kill(index, container, grace),
             Effect::Evict { container } => self.kill(index, container, Duration::ZERO),
             Effect::Destroy { container } => self.destroy(index, &container),
+            Effect::DeleteRoot { root } => self.delete_root(index, root),
             // No API call launches a container here.
             Effect::Release { .. } | Effect::DeleteSandbox { .. } => {}
             Effect::AssignNetworks(message) => self.agents[index].networks.assign(*message),

@@ -40,6 +40,7 @@ impl World {
             self.report_violation(format!("task {key:?} is started twice"));
         }
         self.check_volumes_of(index, &launch);
+        self.mount_root(index, &launch);
         let node = &mut self.agents[index];
         node.host.create_container(launch);
         let update_checker = &node.update_checker;

@@ -34,6 +34,7 @@ pub fn change_text(change: &RegistryOperation) -> String {
         }
         RegistryOperation::ChangeSecret(change) => format!("change secret {}", change.path),
         RegistryOperation::ChangeVolumes(changes) => format!("change {} volumes", changes.records.len()),
+        RegistryOperation::ChangeReplicas(changes) => format!("change {} replicas", changes.len()),
         RegistryOperation::SetStack(name, _) => format!("change the stack {name}"),
         RegistryOperation::SetRelease(key, _) => format!("change a release of the stack {}", key.stack),
         RegistryOperation::ChangeClaims(changes) => format!("change {} claims", changes.len()),
@@ -148,6 +149,7 @@ pub fn message_text(message: &Body) -> String {
         Body::PullImage(m) => format!("PullImage {}", m.image),
         Body::WatchImages(_) => "WatchImages".to_owned(),
         Body::FromTracker(_) => "FromTracker".to_owned(),
+        Body::KeptRoots(_) => "KeptRoots".to_owned(),
         Body::TeamDiskQuotas(_) => "TeamDiskQuotas".to_owned(),
         Body::TellHistory(_) => "TellHistory".to_owned(),
         Body::OpenTunnel(_) => "OpenTunnel".to_owned(),

@@ -57,6 +57,7 @@ pub struct Host {
     frameworks: BTreeMap<FrameworkId, RecoveredFramework>,
     /// Reservations, volumes and operations on disk.
     pub resources: SavedResources,
+    pub roots: crate::kept_roots::KeptRoots,
     pub ledger: crate::ledger::Ledger,
     /// Whether the host was rebooted, and the consequences are not on disk yet.
     pub rebooted: bool,
@@ -91,6 +92,7 @@ impl Host {
             rebooted: self.rebooted,
             frameworks: self.frameworks.clone(),
             containers: self.containers.iter().map(|(id, c)| (id.clone(), found(c))).collect(),
+            roots: self.roots.present.clone(),
             strays: Vec::new(),
             resources: self.resources.clone(),
             errors: 0,

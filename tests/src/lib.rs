@@ -15,7 +15,7 @@
 //! answers. `faults` counts them by kind. Meanwhile the wall clock of each process jumps by seconds and by months (`clocks`).
 //!
 //! Invariants after each step, and the modules that check them:
-//! - offered + used + free = total on each agent, never more than its resources, and every index agrees with its table:
+//! - offered + used + held + free = total on each agent, never more than its resources, and every index agrees with its table:
 //!   the master's own audit (`master_node`). The resources that the master considers used on a host are those of its
 //!   running containers, and fit into the host (`host_comparison`, `containers`).
 //! - No agent, offer or lost task is reported before it is in the registry. The master's state agrees with the
@@ -80,6 +80,8 @@ mod framework;
 mod host;
 #[cfg(test)]
 mod host_comparison;
+#[cfg(test)]
+mod kept_roots;
 #[cfg(test)]
 mod known_tasks;
 #[cfg(test)]

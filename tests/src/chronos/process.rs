@@ -291,7 +291,7 @@ impl Simulation {
         };
         let Some(process) = self.processes.get_mut(&id) else { return };
         process.connection = Some(connection);
-        self.world.subscribe_framework(connection, "chronos", process.framework.as_ref());
+        self.world.subscribe_framework(connection, "chronos", process.framework.as_ref(), None);
     }
 
     /// Handles an event of the master.

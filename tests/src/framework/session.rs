@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use master::logic::{CallId, Event, OfferOut, SchedulerAction, SchedulerEvent, StreamId, Subscription};
+use model::replicas::ReplicaUpdate;
 use model::{AgentId, FrameworkId, Instant, OfferId, TaskId};
 use scheduling::{Event as LogicEvent, capabilities, read_offer, read_status};
 use wire::v1;
@@ -46,12 +47,19 @@ impl World {
     }
 
     /// Subscribes on a new connection.
-    pub fn subscribe_framework(&mut self, connection: Connection, name: &str, id: Option<&FrameworkId>) {
+    pub fn subscribe_framework(
+        &mut self,
+        connection: Connection,
+        name: &str,
+        id: Option<&FrameworkId>,
+        labels: Option<v1::Labels>,
+    ) {
         let info = v1::FrameworkInfo {
             id: id.map(Into::into),
             roles: vec!["*".to_owned()],
             failover_timeout: Some(604_800.0),
             capabilities: capabilities(),
+            labels,
             ..framework_info(name, &[])
         };
         let event = Event::Subscribe {
@@ -156,11 +164,13 @@ pub fn master_event<S, R, C>(event: &SchedulerEvent) -> Option<LogicEvent<S, R, 
         }
         SchedulerEvent::Update(status, _) => Some(LogicEvent::Status(read_status(status))),
         SchedulerEvent::Failure { agent, executor: None } => Some(LogicEvent::AgentLost(agent.clone())),
+        SchedulerEvent::Message(message) => {
+            Some(LogicEvent::Replicas(ReplicaUpdate::from_message(message)?.into()))
+        }
         SchedulerEvent::Rescind(_)
         | SchedulerEvent::UpdateOperation(_)
         | SchedulerEvent::InverseOffers(_)
         | SchedulerEvent::RescindInverseOffer(_)
-        | SchedulerEvent::Message(_)
         | SchedulerEvent::Failure { .. }
         | SchedulerEvent::Error(_)
         | SchedulerEvent::Heartbeat => None,

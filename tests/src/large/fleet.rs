@@ -147,7 +147,7 @@ impl Member {
             | Effect::SetServices(_) => {}
             // These agents only get command tasks.
             Effect::Resize { .. } | Effect::ToExecutor { .. } | Effect::CloseExecutor { .. } => {}
-            Effect::Release { .. } | Effect::DeleteSandbox { .. } => {}
+            Effect::Release { .. } | Effect::DeleteSandbox { .. } | Effect::DeleteRoot { .. } => {}
             Effect::ToMaster { .. } | Effect::Warn(_) => {}
             Effect::Checkpoint { ticket, write } => {
                 self.host.apply(now, &write);

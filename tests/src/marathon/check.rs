@@ -73,7 +73,11 @@ impl Simulation {
     fn is_proven(&self, id: &InstanceId, task: &Task) -> bool {
         let rollout = self.store.apps.get(&id.app).and_then(|app| app.rollout.as_ref());
         let Some(previous) = rollout.and_then(|rollout| rollout.previous.as_ref()) else { return true };
-        let is_new = previous.config != task.config && count(previous) > 0;
+        // A cancelled deployment may never have reached its goal, so only its instances show that something is replaced.
+        let mut instances = self.store.instances.iter().filter(|(other, _)| other.app == id.app);
+        let replaces = rollout.is_some_and(|rollout| !rollout.cancelled)
+            || instances.any(|(_, other)| other.config != task.config);
+        let is_new = replaces && previous.config != task.config && count(previous) > 0;
         let has_checks = !task.spec.health_checks.is_empty() || !task.spec.readiness_checks.is_empty();
         !is_new || has_checks || task.serves_from.is_some_and(|from| from + MIN_UPTIME <= self.world.now)
     }
@@ -126,6 +130,9 @@ impl Simulation {
             && excused == 0
         {
             return self.fail(format!("{id:?} is to be killed, but no agent has {image} for its successor"));
+        }
+        if excused == 0 && !checker_broken {
+            self.check_drained_kill(id);
         }
         self.checks.counts[1] += 1;
         self.checks.counts[2] += u64::from(excused == 0 && !checker_broken && floor > 0);
@@ -206,13 +213,17 @@ impl Simulation {
         for app in super::apps::all().into_iter().filter(is_due) {
             self.check_final_app(&app, &mut errors);
         }
-        let stored: BTreeSet<_> = self.store.instances.keys().filter(|id| is_due(&id.app)).collect();
+        // An unreachable instance keeps its record until its agent returns or is removed.
+        let reachable =
+            self.store.instances.iter().filter(|(_, instance)| !self.is_partitioned(host_of(instance)));
+        let stored: BTreeSet<_> = reachable.map(|(id, _)| id).filter(|id| is_due(&id.app)).collect();
         let running = self.tasks.iter().filter(|(id, task)| is_due(&id.app) && self.runs(task));
         let running: BTreeSet<_> = running.map(|(id, _)| id).collect();
         if stored != running {
             errors.push(format!("records {stored:?} differ from running tasks {running:?}"));
         }
         self.check_final_reservations(&mut errors);
+        errors.extend(self.check_final_replicas().err());
         let is_used = |(app, _): &(PathId, _)| self.store.apps.contains_key(app);
         if let Some(spec) = self.store.specs.keys().find(|spec| is_due(&spec.0) && !is_used(spec)) {
             errors.push(format!("records hold the definition {spec:?} of an app that is gone"));

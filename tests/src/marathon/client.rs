@@ -61,7 +61,7 @@ impl Simulation {
         self.send_request(Request::Change(change));
     }
 
-    fn send_request(&mut self, mut request: Request) {
+    pub(super) fn send_request(&mut self, mut request: Request) {
         if let Request::Change(change) = &mut request {
             self.resolve_tags(change);
             change.awaits_ports = self.has_routed_ports;
@@ -117,7 +117,7 @@ impl Simulation {
     }
 
     /// Creates a change from the state that the leader shows.
-    fn change(&self, desired: DesiredApps) -> Change {
+    pub(super) fn change(&self, desired: DesiredApps) -> Change {
         let view = self.processes.get(&self.store.epoch).map(|process| process.state.view());
         let seen = |app: &PathId| -> Option<Version> { Some(view.as_ref()?.run_spec(app)?.1.version) };
         let app = |(id, desired_app): (PathId, Option<_>)| {
@@ -156,6 +156,7 @@ impl Simulation {
             _ => {
                 let spec = self.random_spec(app);
                 let spec = self.add_routed_port(spec);
+                let spec = self.add_service_labels(spec);
                 self.add_image(spec)
             }
         };

@@ -73,7 +73,8 @@ impl Simulation {
             return;
         }
         let is_current = self.world.is_current(*instance, *stream, framework);
-        let Some(action) = logic::action_of(effect) else { return };
+        let Some(mut action) = logic::action_of(effect) else { return };
+        self.adapt_to_version(&mut action);
         self.log(|| format!("call on stream {stream}: {effect:?}"));
         if let Effect::Kill { task, .. } = effect
             && is_current
@@ -83,10 +84,13 @@ impl Simulation {
         if let Effect::ReportReadiness { task, is_ready: true, .. } = effect {
             self.check_ready_report(&logic::instance_of(task));
         }
+        let holds = self.holds();
         self.world.send_framework_call(*instance, *stream, framework, action);
+        self.check_held_quota();
         let Effect::Accept { operations, launches, .. } = effect else { return };
         if is_current {
             self.check_operations(operations);
+            self.check_holds(&holds, &Vec::from_iter(launches.iter().map(|launch| launch.id.task_id())));
         }
         for launch in launches {
             let first = launch.spec.tasks().next().flatten().map(|container| container.name.as_str());
@@ -96,6 +100,7 @@ impl Simulation {
             if is_current && let Some(info) = launched.map(|task| task.info.clone()) {
                 self.check_launched_digest(launch, &info);
                 self.check_launched_gate(launch, &info);
+                self.check_launched_root(launch, &info);
                 self.check_launch(&launch.id, &launch.instance);
                 let task = Task {
                     config: launch.instance.config,
@@ -169,12 +174,16 @@ impl Simulation {
 
     pub(super) fn task_fails(&mut self, id: &InstanceId) {
         let Some(task) = self.tasks.get(id).filter(|task| self.runs(task)) else { return };
-        let leftover = behaviour(&task.spec) != Behaviour::SoonFails;
+        if self.is_chaotic() || behaviour(&task.spec) == Behaviour::SoonFails {
+            self.crash(id);
+        }
+    }
+
+    /// Lets a program of an instance exit with an error.
+    pub(super) fn crash(&mut self, id: &InstanceId) {
+        let Some(task) = self.tasks.get(id) else { return };
         let live = self.live_containers(task).next().map(|(host, container)| (host, container.clone()));
         let Some((host, container)) = live else { return };
-        if !self.is_chaotic() && leftover {
-            return;
-        }
         self.record_fault(&id.app);
         let exit = ContainerExit { status: ExitStatus::Code(1), shortage: None, killed: None };
         self.world.container(host, &container, ContainerEvent::Exited(exit));
@@ -205,13 +214,13 @@ impl Simulation {
         is_reached && is_complete && task.serves_from.is_some_and(|from| from <= now)
     }
 
-    fn is_partitioned(&self, host: usize) -> bool {
+    pub(super) fn is_partitioned(&self, host: usize) -> bool {
         self.world.agents[host].partitioned_until > self.world.now
     }
 
     /// Records a fault of a host, since the apps on it may have fewer serving instances, or more than Marathon knows
     /// of.
-    fn record_host_fault(&mut self, host: usize) {
+    pub(super) fn record_host_fault(&mut self, host: usize) {
         let here = |task: &Task| task.containers.as_ref().is_some_and(|(at, _)| *at == host);
         let concerned = self.tasks.iter().filter(|(_, task)| here(task) && self.runs(task));
         let apps: Vec<_> = concerned.map(|(id, _)| id.app.clone()).collect();

@@ -32,6 +32,7 @@ impl Simulation {
         loop {
             self.run_for(CHECK_INTERVAL)?;
             self.world.compare_hosts();
+            self.expire_roots();
             // An operator marks agents as gone whose hosts came back as other agents.
             if self.world.agents.iter().all(|node| node.state.is_some()) {
                 self.world.mark_lost_agents_gone();
@@ -85,7 +86,7 @@ const HANGING_APP: &str = "/back/1";
 const UPDATED_APP: &str = "/front/3";
 
 /// A cluster with images, and without apps and random faults.
-fn idle_cluster(mutation: Option<Mutation>) -> Simulation {
+pub(super) fn idle_cluster(mutation: Option<Mutation>) -> Simulation {
     let mut sim = Simulation { mutation, ..Simulation::with_images(0) };
     sim.end_faults();
     sim.run_for(CHECK_INTERVAL).unwrap();
@@ -93,7 +94,7 @@ fn idle_cluster(mutation: Option<Mutation>) -> Simulation {
 }
 
 /// Deploys an app with one instance, which an update stops before it launches the next.
-fn deploy(sim: &mut Simulation, app: &str, image: &str) {
+pub(super) fn deploy(sim: &mut Simulation, app: &str, image: &str) {
     let mut spec = Spec {
         cmd: Some("run 0".to_owned()),
         cpus: Milli::from_millis(1000),

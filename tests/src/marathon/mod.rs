@@ -8,7 +8,7 @@
 //! has the invariants, which are checked against the disk and the containers, never against the scheduler's memory.
 //! `mutations` removes one protection at a time; then some seed must break an invariant. `resident` adds
 //! persistent volumes and drained agents to some simulations, `images` pulls, `digests` moving tags, and `ports` updates
-//! that must open a port. `convergence` has the deadlines after the last fault.
+//! that must open a port. `replicas` makes apps Compose services. `convergence` has the deadlines after the last fault.
 //! `logic` has all code that depends on the types of the scheduler's events and effects.
 
 mod apps;
@@ -17,11 +17,13 @@ mod client;
 mod cluster;
 mod convergence;
 mod digests;
+mod drains;
 mod images;
 mod logic;
 mod mutations;
 mod ports;
 mod process;
+mod replicas;
 mod resident;
 mod seeds;
 
@@ -102,11 +104,13 @@ struct Simulation {
     /// Whether some apps have persistent volumes, and agents are drained.
     has_volumes: bool,
     residents: resident::Residents,
+    replicas: replicas::Replicas,
     /// Whether apps have images.
     has_images: bool,
     /// The images that some agent has pulled, for a launch or ahead of it.
     pulled: BTreeSet<String>,
     digests: digests::Digests,
+    drains: drains::Drains,
     /// Whether apps have a routed port, which updates await.
     has_routed_ports: bool,
     /// The number of instances that were launched with a port to await.
@@ -132,9 +136,11 @@ impl Simulation {
             checks: check::Checks::default(),
             has_volumes: false,
             residents: resident::Residents::default(),
+            replicas: replicas::Replicas::default(),
             has_images: false,
             pulled: BTreeSet::new(),
             digests: digests::Digests::default(),
+            drains: drains::Drains::default(),
             has_routed_ports: false,
             gated_launches: 0,
         };
@@ -235,6 +241,9 @@ impl framework::simulation::Simulation for Simulation {
 
     fn counts(&self) -> [u64; 3] {
         let [launches, kills, strict_kills] = self.checks.counts;
+        if self.replicas.are_recorded {
+            return [launches, self.replicas.used_holds, self.replicas.reused_roots];
+        }
         [launches, kills, if self.has_routed_ports { self.gated_launches } else { strict_kills }]
     }
 

@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use ::marathon::logic::{CheckEvent, Effect, Event, InstanceId, RecordChange};
 use model::TaskState;
+use model::replicas::Want;
 
 use super::Simulation;
 use super::convergence::CONVERGENCE_TIMEOUT;
 use super::logic::is_stopping;
+use super::replicas::episodes::Episodes;
 use crate::framework::seeds::assert_breaks;
 
 /// A protection to remove.
@@ -42,6 +44,14 @@ pub(super) enum Mutation {
     LostKills,
     /// Orders to pull images are sent only some minutes after the cluster should have converged.
     LatePullOrders,
+    /// No agent pulls an image ahead of a launch.
+    SkippedPulls,
+    /// Marathon doesn't ask the master to record replicas.
+    UnrecordedReplicas,
+    /// A new leader doesn't know which earlier definition began an app's roots.
+    ForgottenRoots,
+    /// No replica's record is released.
+    LostReleases,
 }
 
 impl Simulation {
@@ -67,6 +77,9 @@ impl Simulation {
             (Mutation::ForgottenReservations, Effect::Store(RecordChange::Reservation(..))) => false,
             (Mutation::KeptReservations, Effect::Store(RecordChange::Reservation(_, Some(reservation)))) => {
                 reservation.released.is_none()
+            }
+            (Mutation::LostReleases, Effect::DeclareReplicas(declarations)) => {
+                declarations.iter().all(|declaration| declaration.want != Want::Released)
             }
             (Mutation::LostKills, Effect::Kill { .. }) => false,
             (Mutation::SingleKills, Effect::Kill { task: killed, .. }) => {
@@ -130,5 +143,16 @@ fn reservations_and_their_releases_are_stored() {
         (Mutation::KeptReservations, &["isn't stored as released", "before its release", "has enough"]),
     ] {
         assert_breaks(mutation, expected, &[], |seed| Simulation::with_volumes(seed, Some(mutation)));
+    }
+}
+
+#[test]
+fn replicas_need_records_tokens_and_releases() {
+    for (mutation, expected) in [
+        (Mutation::UnrecordedReplicas, "has taken the database's room"),
+        (Mutation::ForgottenRoots, "the roots"),
+        (Mutation::LostReleases, "left over"),
+    ] {
+        assert_breaks(mutation, &[expected], &[], |seed| Episodes::new(seed, Some(mutation)));
     }
 }

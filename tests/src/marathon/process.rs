@@ -69,6 +69,11 @@ impl Simulation {
         self.log(|| format!("marathon {epoch} is leader"));
         let mut stored = self.read_disk();
         assert_eq!(stored, self.store, "records are read as they were written");
+        if self.mutation == Some(Mutation::ForgottenRoots) {
+            let goals =
+                stored.apps.values_mut().flat_map(|app| app.active.iter_mut().chain(&mut app.desired));
+            goals.for_each(|goal| goal.roots = None);
+        }
         let mut seed = self.world.random.next_u64();
         if self.mutation == Some(Mutation::ReusedTaskIds) {
             (seed, stored.epoch) = (1, 1);
@@ -227,12 +232,13 @@ impl Simulation {
         if id != self.store.epoch || !self.processes.get(&id).is_some_and(can_subscribe) {
             return;
         }
+        let labels = self.framework_labels();
         let Some(connection) = self.world.connect_framework() else {
             return self.schedule_within(5_000, MarathonEvent::Subscribe(id));
         };
         let Some(process) = self.processes.get_mut(&id) else { return };
         (process.connection, process.has_reconciled_all) = (Some(connection), false);
-        self.world.subscribe_framework(connection, "marathon", process.framework.as_ref());
+        self.world.subscribe_framework(connection, "marathon", process.framework.as_ref(), labels);
     }
 
     /// Handles an event of the master.

@@ -33,7 +33,7 @@ pub(super) struct Residents {
     /// Reservations whose release was on disk.
     released: BTreeSet<ReservationId>,
     /// The host that is being drained.
-    drained: Option<usize>,
+    pub drained: Option<usize>,
     /// Until when apps may have extra instances because of a drain.
     moving_until: Instant,
 }

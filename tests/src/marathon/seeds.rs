@@ -2,6 +2,7 @@
 //! [`crate::framework::seeds`].
 
 use super::Simulation;
+use super::replicas::episodes::Episodes;
 use crate::framework::seeds;
 use crate::framework::simulation::Simulation as _;
 
@@ -9,6 +10,8 @@ const DEFAULT_SEEDS: u64 = 8;
 const DEFAULT_SEEDS_WITH_VOLUMES: u64 = 4;
 const DEFAULT_SEEDS_WITH_IMAGES: u64 = 2;
 const DEFAULT_SEEDS_WITH_ROUTED_PORTS: u64 = 4;
+const DEFAULT_SEEDS_WITH_REPLICAS: u64 = 4;
+const DEFAULT_SEEDS_WITH_EPISODES: u64 = 4;
 
 #[test]
 fn apps_converge_under_random_faults() {
@@ -57,4 +60,42 @@ fn new_instances_get_no_traffic_and_replace_nothing_until_their_port_is_open() {
     };
     println!("{seeds} seeds with routed ports: {events} events, {launches} launches, {gated} of them gated");
     assert!(gated > 0, "too little happened");
+}
+
+#[test]
+fn holds_and_roots_serve_only_their_replicas_and_go_with_them() {
+    let Some([seeds, events, launches, holds, roots]) =
+        seeds::run(DEFAULT_SEEDS_WITH_REPLICAS, |seed| Simulation::with_replicas(seed, None))
+    else {
+        return;
+    };
+    println!(
+        "{seeds} seeds with replicas: {events} events, {launches} launches, {holds} on holds, {roots} on kept roots"
+    );
+    assert!(holds > 0 && roots > 0, "too little happened");
+}
+
+#[test]
+fn replicas_keep_their_room_and_files_through_each_episode() {
+    let Some([seeds, events, failovers, holds, roots]) =
+        seeds::run(DEFAULT_SEEDS_WITH_EPISODES, |seed| Episodes::new(seed, None))
+    else {
+        return;
+    };
+    println!(
+        "{seeds} seeds: {events} events, {failovers} failovers, {holds} launches on holds, {roots} on kept roots"
+    );
+    assert!(failovers > 0 && holds > 0 && roots > 0, "too little happened");
+}
+
+/// In this seed a single replica with a kept root is updated start-first, so that two instances have its number.
+#[test]
+fn a_replica_serves_on_while_its_successor_has_the_record() {
+    assert_eq!(Simulation::with_replicas(29, None).run(), Ok(()));
+}
+
+/// In this seed a service is scaled down right after a failover, and the status of an old replica arrives last.
+#[test]
+fn scaling_down_after_a_failover_removes_the_added_replica() {
+    assert_eq!(Episodes::new(14, None).run(), Ok(()));
 }
