@@ -24,6 +24,7 @@ const PASSWORD_HASH: &str = "$2y$04$abcdefghijklmnopqrstuuqHPUDBavRgDQV9hDoEdm56
 pub struct Registry {
     daemon: Option<Daemon>,
     env: TestEnv,
+    address: SocketAddr,
     /// The password that pushes need.
     password: Option<String>,
 }
@@ -50,7 +51,7 @@ impl Registry {
     /// Starts an empty registry.
     #[track_caller]
     pub fn start() -> Registry {
-        let mut registry = Registry { daemon: None, env: TestEnv::new(), password: None };
+        let mut registry = Registry::new();
         registry.configure("");
         registry.resume();
         registry
@@ -59,13 +60,35 @@ impl Registry {
     /// Starts an empty registry that accepts only [`USER`], and returns it with the password.
     #[track_caller]
     pub fn with_password() -> (Registry, String) {
-        let mut registry = Registry { daemon: None, env: TestEnv::new(), password: None };
-        let path = registry.env.dir().join("htpasswd");
-        registry.configure(&format!("auth:\n  htpasswd:\n    realm: test\n    path: {}\n", path.display()));
-        fs::write(&path, format!("{USER}:{PASSWORD_HASH}\n")).or_fail(path.display());
-        registry.resume();
-        registry.password = Some(PASSWORD.to_owned());
-        (registry, PASSWORD.to_owned())
+        (Registry::new().start_private(), PASSWORD.to_owned())
+    }
+
+    /// Starts such a registry at an address that other hosts reach.
+    #[track_caller]
+    pub fn with_password_at(address: SocketAddr) -> Registry {
+        Registry { address, ..Registry::new() }.start_private()
+    }
+
+    fn new() -> Registry {
+        let env = TestEnv::new();
+        Registry { daemon: None, address: env.socket(0), env, password: None }
+    }
+
+    #[track_caller]
+    fn start_private(mut self) -> Registry {
+        let path = self.env.dir().join("htpasswd");
+        self.configure(&format!("auth:\n  htpasswd:\n    realm: test\n    path: {}\n", path.display()));
+        self.password = Some(self.admit_only(USER).to_owned());
+        self.resume();
+        self
+    }
+
+    /// Refuses all users but this one from now on, and returns its password.
+    pub fn admit_only(&self, user: &str) -> &'static str {
+        // The registry reads the file again when it has changed.
+        let path = self.env.dir().join("htpasswd");
+        fs::write(&path, format!("{user}:{PASSWORD_HASH}\n")).or_fail(path.display());
+        PASSWORD
     }
 
     fn configure(&self, more: &str) {
@@ -79,7 +102,7 @@ impl Registry {
 
     /// The registry's address.
     pub fn address(&self) -> SocketAddr {
-        self.env.socket(0)
+        self.address
     }
 
     fn storage(&self) -> PathBuf {

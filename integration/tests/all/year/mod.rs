@@ -10,7 +10,7 @@ use std::io::Read as _;
 use std::time::Duration;
 
 use integration::images::{Layer, busybox};
-use integration::{FreshHost, HostClock, OrFail, needs, within};
+use integration::{FreshHost, HostClock, OrFail, eventually, needs, within};
 
 use self::usage::Usage;
 use crate::server::site::{Site, Size, start_first_server};
@@ -35,6 +35,10 @@ const COMPOSE_FILE: &str = "services:
     labels: {traefik.http.routers.web.rule: Host(`shop.example`)}
     volumes: ['./config:/www/config:ro', './assets:/www/assets:ro']
     deploy: {update_config: {monitor: 0s}}
+  cache:
+    image: tepui.internal/shop/web@${DIGEST}
+    command: sh -c 'cp /program /copy; exec sleep 9999'
+    stop_grace_period: 0s
 ";
 
 struct Year {
@@ -171,6 +175,24 @@ impl Year {
         });
     }
 
+    /// Waits until nothing is held, and the master and the agent have only so many records and kept roots.
+    fn wait_for_replicas(&self, records: usize, roots: usize) {
+        let count = format!(
+            r#"curl -sSk --oauth2-bearer $(tepui context token) https://{}:8000/mesos/metrics/snapshot |
+               jq -c '[."tepui/replicas/records", ."tepui/replicas/holds"] | map(floor)'"#,
+            self.server.network.ip
+        );
+        eventually(format!("{records} records of replicas, and no hold"), || {
+            (self.site.user.run(&count) == format!("[{records},0]")).then_some(())
+        });
+
+        // The agent's disk is mounted only on its host.
+        eventually(format!("{roots} kept roots"), || {
+            let listed = self.agent.run("ls -A /var/lib/tepui/agent/provisioner/roots");
+            (listed.lines().count() == roots).then_some(())
+        });
+    }
+
     /// The schedule has followed the clock. Runs that the clock has passed are skipped, so only the last one is checked.
     fn assert_daily_job_has_run(&self) {
         let age = r#"$(date +%s) - $(date +%s -d "$(tepui job show daily --json | jq -r '.. | .lastSuccess? // empty')")"#;
@@ -193,8 +215,17 @@ fn a_year_on_small_disks_refuses_nothing_and_stops_growing() {
         if round % STATUS_ROUNDS == 0 || round == year.deploys {
             println!("after {round} deploys: {}", usage.describe_last());
             year.wait_until_healthy();
+            year.server.run("tepui compose -p shop restart cache");
         }
     }
     year.assert_daily_job_has_run();
     usage.assert_growth_has_stopped();
+
+    // The first login has expired.
+    let token = year.server.run("tepui token create user --name=admin");
+    year.site.user.run(&format!("tepui login --join={token}"));
+    // `web` is written for Swarm, so only `cache` keeps a root.
+    year.wait_for_replicas(2, 1);
+    year.server.run("tepui delete -p shop");
+    year.wait_for_replicas(0, 0);
 }

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
+use integration::registry::Registry;
 use integration::{FreshHost, OrFail, eventually};
 use model::problems::Problem;
 use serde_json::Value;
@@ -24,6 +25,8 @@ pub const ADD_DEFAULT_ROUTE: &str = "ip route replace default dev eth0";
 /// Extends partitions to mapped ports, whose packets are forwarded to containers.
 const CUT_FORWARDED: &str = "nft 'add chain ip faults forward { type filter hook forward priority 0; }; \
      add rule ip faults forward ip saddr @cut drop'";
+/// With the default headroom, a test machine's fairly full disk would evict the layers that agents keep for their peers.
+const IMAGE_GC: &str = r#"{"image_disk_headroom":0,"image_disk_watch_interval":{"nanoseconds":60000000000}}"#;
 /// Precedes the command of a server or an agent, so that it can be killed without its containers.
 pub const RECORD_PID: &str = "echo $$ >service.pid; exec";
 
@@ -33,6 +36,10 @@ pub struct System {
     pub agents: Vec<FreshHost>,
     pub hostnames: Vec<String>,
     pub server: FreshHost,
+    /// Has the database's image.
+    pub registry: Registry,
+    /// Number of tokens that the team has had for it.
+    pub tokens: usize,
     pub site: Site,
     pub is_encrypted: bool,
     admin_token: String,
@@ -49,6 +56,8 @@ impl System {
             agents: (0..=WORKERS).map(|agent| site.host(2 + agent)).collect(),
             hostnames: (0..=WORKERS).map(|agent| format!("agent{agent}")).collect(),
             admin_token: site.user.run("tepui context token"),
+            registry: Registry::with_password_at(site.user.network.socket(5000)),
+            tokens: 0,
             server,
             site,
             is_encrypted,
@@ -96,9 +105,11 @@ impl System {
         let memory = if agent < WORKERS { 4096 } else { 1 };
         let resources = format!("cpus:8;mem:{memory};disk:1024;ports:[{}-{}]", PORTS.start(), PORTS.end());
         let line = format!(
-            "{RECORD_PID} {command} --hostname={} --resources='{resources}' --local_image_dirs={}",
+            "{RECORD_PID} {command} --hostname={} --resources='{resources}' --local_image_dirs={} \
+             --insecure_registries={} --image_gc_config='{IMAGE_GC}'",
             self.hostnames[agent],
-            self.admin().path("").display()
+            self.admin().path("").display(),
+            self.registry.address()
         );
         self.agents[agent].start(&line);
     }

@@ -16,6 +16,8 @@ x-delays: &delays
 services:
   db:
     <<: *service
+    image: ${REGISTRY}/shop/db
+    mem_limit: 3g
     command: ledger db
     volumes: [data:/data]
     labels:

@@ -22,6 +22,8 @@ pub struct Expected {
     pub returned_volumes: BTreeSet<String>,
     /// An app that must not run, since its volume is missing.
     pub waiting: Option<App>,
+    /// Whether another app waits for the database's memory.
+    pub has_waiting_app: bool,
     pub is_master_isolated: bool,
     /// Number of web instances in the last backup.
     pub saved_instances: usize,

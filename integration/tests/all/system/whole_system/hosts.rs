@@ -29,6 +29,7 @@ impl Run {
         self.expected.waiting = None;
         for disturb in [Run::restart, Run::kill_instance, Run::restart] {
             self.converge();
+            self.add_waiting_app();
             App::STATEFUL.into_iter().for_each(|app| disturb(self, app));
         }
     }

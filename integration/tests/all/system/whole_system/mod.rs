@@ -1,6 +1,7 @@
 //! The whole system as a team sees it: a cluster of `tepui server` runs the team's Compose stack and a native app behind
 //! DNS, VIPs and ingress, under a quota and with steady clients. A member works from an unprivileged account. A plan mixes
-//! operations with faults, and the [`invariants`] are checked after each step.
+//! operations with faults, and the [`invariants`] are checked after each step. The database must return although
+//! its host is full and its registry refuses it ([`scarcity`]).
 //!
 //! To add an operation or a fault, give it a [`Step`], an arm in [`Run::execute`] and a place in the [`plan`]. It records
 //! its intended effect in [`Expected`]. To add an invariant, put a function into one of the two lists in [`invariants`].
@@ -22,6 +23,7 @@ mod operations;
 mod plan;
 mod releases;
 mod restore;
+mod scarcity;
 mod volumes;
 mod workloads;
 
@@ -49,8 +51,8 @@ struct Run {
 
 impl Run {
     fn start(is_encrypted: bool) -> Run {
-        let system = System::start(is_encrypted);
-        workloads::deploy(&system);
+        let mut system = System::start(is_encrypted);
+        workloads::deploy(&mut system);
         let mut run = Run { clients: Clients::start(&system), system, expected: Expected::initial() };
         run.converge();
         invariants::wait_until_green(&run);
@@ -59,9 +61,19 @@ impl Run {
     }
 
     fn execute(&mut self, step: Step) {
+        if step.has_waiting_app() {
+            self.add_waiting_app();
+        } else {
+            self.remove_waiting_app();
+        }
+        if step.needs_registry() {
+            self.system.renew_token();
+        }
+
         let start = Instant::now();
         match step {
             Step::Update => self.update(),
+            Step::ResizeDatabase => self.resize_database(),
             Step::BrokenUpdate => self.update_to_broken_version(),
             Step::Rollback => self.update_and_roll_back(),
             Step::Release(release, rollback) => self.release_and_roll_back(release, rollback),
@@ -89,6 +101,10 @@ impl Run {
         self.converge();
         let failures = self.clients.failures_since(start, step.hitless_routes());
         assert!(failures.is_empty(), "requests failed during {step:?}: {failures:#?}");
+
+        if step.needs_registry() {
+            self.system.expire_token();
+        }
     }
 }
 
@@ -109,7 +125,7 @@ fn data_and_traffic_survive_the_second_plan() {
 }
 
 fn run_plan(offset: u64) {
-    needs!("dig", "restic");
+    needs!("dig", "restic", "docker-registry", "skopeo");
     let seed = number_from_env("SYSTEM_SEED").unwrap_or(1) + offset;
     let count =
         number_from_env("SYSTEM_STEPS").unwrap_or(if testkit::is_soak() { SOAK_STEPS } else { STEPS });

@@ -46,6 +46,7 @@ pub enum Rollback {
 #[derive(Clone, Copy, Debug)]
 pub enum Step {
     Update,
+    ResizeDatabase,
     BrokenUpdate,
     Rollback,
     Release(Release, Rollback),
@@ -72,6 +73,25 @@ pub enum Step {
 }
 
 impl Step {
+    /// Whether the step begins with an app that waits for the database's memory.
+    pub fn has_waiting_app(self) -> bool {
+        let releases_room = matches!(
+            self,
+            Step::RecreateStack
+                | Step::RemoveAgent(_)
+                | Step::Reinstall(_)
+                | Step::MoveVolume
+                | Step::LoseHost
+        );
+        // The backup lacks that app, and a failed disk must be the only reason why `tepui status` fails.
+        !releases_room && !matches!(self, Step::RestoreOldBackup | Step::ReadOnlyDisk)
+    }
+
+    /// Whether the step resolves the tag of the database's image again, or may lose the only host that has it.
+    pub fn needs_registry(self) -> bool {
+        matches!(self, Step::RecreateStack | Step::Reinstall(_) | Step::LoseHost)
+    }
+
     /// The routes on which no request may fail: the step stops no instance that serves, and doesn't cut them.
     pub fn hitless_routes(self) -> &'static [Route] {
         match self {
@@ -119,6 +139,9 @@ pub fn generate(seed: u64, count: usize) -> Vec<Step> {
         0 => [Step::MoveVolume, Step::LoseHost],
         _ => [Step::LoseHost, Step::MoveVolume],
     });
+    if !seed.is_multiple_of(2) {
+        steps.push(Step::ResizeDatabase);
+    }
     if testkit::is_soak() {
         steps.extend([Step::RestoreOldBackup, Step::LoseHost, Step::MoveVolume, Step::RestoreOldBackup]);
     }

@@ -56,6 +56,7 @@ impl Run {
         });
         self.follow_remedies("volume_missing", "tepui volume forget", "");
         self.follow_remedies("restored_tokens", "tepui token keep", "");
+        self.add_waiting_app();
         self.apply_expected();
         let problems = self.system.problems().or_fail("the problems");
         let is_adopted = |problem: &Problem| {
@@ -68,6 +69,7 @@ impl Run {
         self.system.admin().run(&format!("tepui app scale {newer} 0 --force --no-wait"));
         self.expected.is_restored = false;
         self.converge();
+        self.remove_waiting_app();
         self.back_up();
     }
 

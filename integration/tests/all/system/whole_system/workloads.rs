@@ -137,15 +137,21 @@ pub fn apply(system: &System, version: &str, instances: usize) -> TestCommand {
 /// Like [`apply`], with these flags.
 pub fn apply_with(system: &System, version: &str, instances: usize, flags: &str) -> TestCommand {
     let image = system.image_dir();
-    let variables = format!("IMAGE=oci:{} VERSION={version} REPLICAS={instances}", image.display());
+    let registry = system.registry.address();
+    let variables =
+        format!("IMAGE=oci:{} REGISTRY={registry} VERSION={version} REPLICAS={instances}", image.display());
     system.member.spawn(&format!("{variables} tepui apply {flags}"))
 }
 
 /// Creates all apps as the team's member, with both stateful ones on the same agent.
-pub fn deploy(system: &System) {
+pub fn deploy(system: &mut System) {
     let program = env!("CARGO_BIN_EXE_ledger");
     let layer = Layer::new().packed(Packing::Plain).host_programs(program).link("bin/ledger", program);
-    busybox().layer(layer).write(&system.image_dir());
+    let image = busybox().layer(layer);
+    image.write(&system.image_dir());
+    system.registry.push("shop/db", &image.layer(Layer::new().file("private", "db")));
+    system.renew_token();
+
     let archive =
         include_str!("archive.yaml").replace("IMAGE", &format!("oci:{}", system.image_dir().display()));
     for (name, content) in [("compose.yaml", include_str!("compose.yaml")), ("archive.yaml", &archive)] {
@@ -164,4 +170,5 @@ pub fn deploy(system: &System) {
     on_other_workers("deactivate");
     system.member.run("tepui apply -f archive.yaml -p shop/native");
     on_other_workers("reactivate");
+    system.expire_token();
 }

@@ -8,6 +8,7 @@ use integration::eventually;
 use serde_json::json;
 
 use super::super::cluster::System;
+use super::super::scarcity::WAITING_APP;
 use super::{App, Check, Observed, POLL_INTERVAL, Run, compare, ensure};
 
 /// How long the list of problems and the clients may disagree. The master takes 9 s to notice a silent agent.
@@ -61,7 +62,11 @@ pub(super) fn check_outage_is_shown(run: &Run, observed: &Observed) -> Check {
         || problems.iter().any(|problem| problem.kind.as_str() == "volume_missing");
     ensure(is_listed && has_cause, || format!("it is down, but status lists only {problems:#?}"))?;
     ensure(!is_green(run, observed.app), || "it is down, but `app explain` is green".to_owned())?;
-    ensure(!is_console_green(&run.system)?, || "it is down, but the console is green".to_owned())
+    ensure(!is_console_green(&run.system)?, || "it is down, but the console is green".to_owned())?;
+
+    // The waiting app alone keeps the console from being green.
+    let is_named = run.system.get("/ui/cluster")?.contains(&observed.app.id());
+    ensure(is_named, || "it is down, but the console doesn't name it".to_owned())
 }
 
 /// Status lists no problem only while requests succeed.
@@ -73,10 +78,7 @@ pub(super) fn check_no_silent_outage(run: &Run, observed: &Observed) -> Check {
     // The outage may just be ending.
     let start = Instant::now();
     while run.clients.failing_since(observed.app) == Some(since)
-        && run
-            .system
-            .problems()
-            .is_ok_and(|all| all.iter().all(|problem| is_about_returned_volume(run, problem)))
+        && run.system.problems().is_ok_and(|all| all.iter().all(|problem| is_expected(run, problem)))
     {
         ensure(start.elapsed() < limit, || "its requests fail, but status lists no problem".to_owned())?;
         thread::park_timeout(POLL_INTERVAL);
@@ -84,8 +86,12 @@ pub(super) fn check_no_silent_outage(run: &Run, observed: &Observed) -> Check {
     Ok(())
 }
 
-/// Status rightly lists a volume that came back after its app had given it up. That explains no outage.
-fn is_about_returned_volume(run: &Run, problem: &model::problems::Problem) -> bool {
+/// Status rightly lists a volume that came back after its app had given it up, and the waiting app. They explain no outage.
+fn is_expected(run: &Run, problem: &model::problems::Problem) -> bool {
+    if problem.subject.name == WAITING_APP {
+        return run.expected.has_waiting_app;
+    }
+
     ["volume_orphaned", "volume_diverged"].contains(&problem.kind.as_str())
         && run.expected.returned_volumes.contains(&problem.subject.name)
 }
@@ -97,8 +103,7 @@ pub(super) fn check_problems_are_over(run: &Run, observed: &Observed) -> Check {
     }
     let mut problems = run.system.problems()?;
     // Apps whose instances were killed on purpose count as crashing for some minutes.
-    problems
-        .retain(|problem| problem.kind.as_str() != "app_failing" && !is_about_returned_volume(run, problem));
+    problems.retain(|problem| problem.kind.as_str() != "app_failing" && !is_expected(run, problem));
     compare("problems", &problems, &Vec::new())
 }
 
