@@ -7,13 +7,14 @@ use model::replicas::{
     AgentStanding, CHANNEL, Declaration, Need, ROOT_LABEL, Replica, ReplicaKey, ReplicaState, ReplicaUpdate,
     Slot, WATCH_LABEL, Want,
 };
+use model::volumes::VolumeRecord;
 use model::{Moment, Resources, Role, TaskState};
 use serde_json::json;
 use wire::link::from_master::Body;
 use wire::v1;
 use wire::v1::offer::{Operation, operation};
 
-use super::{growth, used_root};
+use super::{follow_volume, growth, used_root};
 use crate::logic::{
     AgentRegistration, AgentReport, CallId, Caller, Effect, Event, LinkId, OperatorAction, RegistryState,
     ReportedTask, RoleAction, RoleQuota, SchedulerAction, SchedulerEvent, State, StreamId, Subscription,
@@ -320,6 +321,36 @@ fn holds_stay_within_the_limit_and_outrank_offers() {
 
     cluster.limit_memory(100.0);
     assert!(cluster.held().is_empty());
+}
+
+#[test]
+fn waiting_replica_takes_its_share_of_the_quota_to_the_new_agent_of_its_volume() {
+    for (total, expected) in [(TOTAL, DB), ("mem:128;ports:[90-91]", "mem:128;ports:[91-91]")] {
+        let mut cluster = Cluster::new();
+        let root = cluster.root();
+        cluster.limit_memory(128.0);
+        let registration = Box::new(AgentRegistration { total: parse(total), ..fixture::registration(2) });
+        cluster.step(Event::AgentRegisters { link: LinkId(2), registration });
+
+        let move_volume = |cluster: &mut Cluster, app: &str| {
+            let copy = VolumeRecord {
+                path: "/shop/data".to_owned(),
+                agent_id: AGENT.to_owned(),
+                workloads: [app.to_owned()].into(),
+                ..VolumeRecord::default()
+            };
+            follow_volume(&mut cluster.state, &copy, &"m-S1".into());
+            cluster.wait(1);
+            cluster.state.agents.get("m-S1").unwrap().held().allocated_to(None)
+        };
+        assert!(move_volume(&mut cluster, "/shop/db").is_empty(), "it still runs");
+        cluster.crash(MARATHON, "db1");
+        assert!(move_volume(&mut cluster, "/shop/web").is_empty());
+
+        assert_eq!(move_volume(&mut cluster, "/shop/db"), parse(expected));
+        assert!(cluster.held().is_empty());
+        assert_eq!(cluster.released, [root]);
+    }
 }
 
 #[test]

@@ -2,7 +2,8 @@
 //!
 //! A replica returns to its agent while that works and has room. Otherwise it may run elsewhere, and gives up its room,
 //! which counts against its quota. Its files stay until it does run elsewhere, since the agent may recover first. A replica
-//! that is *tied*, because no other agent would do, always keeps its room.
+//! that is *tied*, because no other agent would do, always keeps its room. So does one that was stopped for a move: the
+//! master takes its room along with its volumes, and in a drain the launch on the destination ends the hold.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +30,8 @@ use crate::logic::state::{App, Goal, InstanceState, Phase, State};
 const AWAY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Launches that fail before the program starts, after which a replica leaves its files. Crashes never count.
 const MAX_FAILED_LAUNCHES: u32 = 3;
+/// How often a replica that was stopped for a drain checks whether it still has a destination.
+const DESTINATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The decisions about an app's replicas.
 #[derive(Default)]
@@ -67,6 +70,10 @@ impl Wants {
         if !(may_run && is_spared) {
             self.declare(&known.state.record, Want::Released);
         }
+    }
+
+    fn wake_at(&mut self, when: Instant) {
+        self.wakeup = Some(self.wakeup.map_or(when, |wakeup| wakeup.min(when)));
     }
 
     fn add_vacancy(&mut self, record: &ReplicaRecord, route: Route) {
@@ -320,14 +327,25 @@ impl<'a> Planner<'a> {
                 Route::Anywhere
             };
 
-        if route == Route::Anywhere {
-            self.give_up_room(record);
-        } else {
+        let keeps_room = route != Route::Anywhere || self.is_in_transit(&places);
+        if keeps_room {
             self.wants.declare(record, Want::Room(need));
+        } else {
+            self.give_up_room(record);
         }
-        if route != Route::Anywhere || has_files {
+        if keeps_room || has_files {
             self.wants.add_vacancy(record, route);
         }
+    }
+
+    /// Whether giving up a replica's room would only let waiting work take its quota. Either its volumes let it run nowhere,
+    /// as before its host pin has followed them, or a drain has found it a destination that fits beside its hold.
+    fn is_in_transit(&mut self, places: &VolumePlaces) -> bool {
+        let has_destination = self.state.destination(self.now, self.id).is_some();
+        if has_destination {
+            self.wants.wake_at(self.now + DESTINATION_CHECK_INTERVAL);
+        }
+        has_destination || places.placement.is_err()
     }
 
     fn give_up_room(&mut self, record: &ReplicaRecord) {
@@ -489,7 +507,7 @@ impl<'a> Planner<'a> {
         let waits =
             self.now < until && self.goal.reuses_root(record) && !self.state.moves.is_leaving(&record.agent);
         if waits {
-            self.wants.wakeup = Some(self.wants.wakeup.map_or(until, |wakeup| wakeup.min(until)));
+            self.wants.wake_at(until);
         }
         waits
     }

@@ -77,6 +77,11 @@ impl View {
             (WAITING, format!("{why}; `tepui app explain {app}` says more"))
         } else if self.instances_of(app).count() > count as usize {
             (MOVING, "its replacement is starting, and it stops once that is ready".to_owned())
+        } else if let Some(limit) = self.quota_obstacle(app, spec) {
+            (
+                WAITING,
+                format!("a move needs quota for one more instance: {limit}; raise the quota, or {stop_hint}"),
+            )
         } else {
             let why = "its app allows no extra instance, so it stops once enough others are ready and another agent has room";
             (WAITING, why.to_owned())

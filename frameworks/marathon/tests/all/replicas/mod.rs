@@ -1,6 +1,7 @@
 //! Tests that replicas keep their room and their files, and when they give them up.
 
 mod fixture;
+mod moves;
 
 use api::labels::{
     GENERATION_LABEL, RESTART_LABEL, STACK_FORMAT_LABEL, STOPPED_LABEL, UPDATE_PARALLELISM_LABEL,

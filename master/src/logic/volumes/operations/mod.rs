@@ -54,6 +54,7 @@ use security::access::Path;
 use super::backups::{self, unix_secs};
 use super::entries::{BackupEntry, put, remove};
 use super::{is_up, plan_review, replacements};
+use crate::logic::replicas;
 use crate::logic::state::State;
 use crate::logic::tasks::request_kill;
 pub(super) use admission::silence;
@@ -433,6 +434,10 @@ fn switch(state: &mut State, operation: &Operation, elapsed: Duration) -> Next {
     }
 
     for replacement in &replaced_copies {
+        let copies = state.volumes.map.copies(&replacement.path);
+        if let Some(old) = copies.iter().find(|copy| copy.id == replacement.old).cloned() {
+            replicas::follow_volume(state, &old, &AgentId::from(plan.agent_id.as_str()));
+        }
         replacements::apply(state, replacement);
     }
     for (part, part_state) in named_parts().filter(|(part, _)| part.source != Source::OldCopy) {
