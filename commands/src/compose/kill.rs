@@ -13,7 +13,8 @@ use compose::Options;
 use futures_util::future::join_all;
 use http::Method;
 
-use super::project::{Scope, replicas};
+use super::project::Scope;
+use super::replica::replicas;
 use super::services::{self, Change, Services, job_name};
 use super::{services_argument, with_clients};
 use crate::stack::{Clients, MAX_PARALLEL, watch};
@@ -76,7 +77,7 @@ pub(super) async fn stop(
 async fn signal_all(master: &Master, scope: &Scope, tasks: &[Task], signal: u32) -> usize {
     let mut named_replicas: Vec<(String, &Task)> = Vec::new();
     for (service, service_tasks) in scope.tasks(tasks) {
-        for (number, task) in (1..).zip(replicas(&service_tasks)) {
+        for (number, task) in replicas(&service_tasks) {
             named_replicas.push((format!("{}-{number}", visible(&service)), task));
         }
     }

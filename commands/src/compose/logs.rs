@@ -17,7 +17,8 @@ use command_line::print::{self, visible};
 use compose::Options;
 use tokio::sync::watch;
 
-use super::project::{Scope, replicas};
+use super::project::Scope;
+use super::replica::replicas;
 use super::services::Services;
 use super::{earlier_logs, redundant, services_argument, switch};
 use crate::logs::{self, LogOptions, report, stored};
@@ -194,8 +195,8 @@ impl StackLogs {
                 (active.is_empty() || task.state == "TASK_FAILED") && !self.earlier.contains(&task.id)
             });
             for &task in tasks.iter().filter(|task| task.container_id().is_some()) {
-                let index = active.iter().position(|replica| replica.id == task.id);
-                let name = format!("{}-{}", visible(service), index.unwrap_or_default() + 1);
+                let index = active.iter().find(|(_, replica)| replica.id == task.id).map(|(index, _)| *index);
+                let name = format!("{}-{}", visible(service), index.unwrap_or(1));
                 let is_current =
                     index.is_some() || current_terminated.is_some_and(|current| current.id == task.id);
                 let prefix = self.has_prefix.then(|| format!("{name:width$} | "));
@@ -210,8 +211,8 @@ impl StackLogs {
         let all_tasks = master.tasks().await?;
         let mut running = BTreeMap::<&str, usize>::new();
         for tasks in self.scope.tasks(&all_tasks).into_values() {
-            for (index, task) in replicas(&tasks).into_iter().enumerate() {
-                running.insert(&task.id, index + 1);
+            for (index, task) in replicas(&tasks) {
+                running.insert(&task.id, index);
             }
         }
 

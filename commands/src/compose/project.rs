@@ -205,13 +205,6 @@ impl Scope {
     }
 }
 
-/// The tasks that have not terminated, in the order in which replicas are numbered.
-pub(super) fn replicas<'a>(tasks: &[&'a Task]) -> Vec<&'a Task> {
-    let mut active: Vec<&Task> = tasks.iter().copied().filter(|task| !task.is_terminal()).collect();
-    active.sort_by(|a, b| a.id.cmp(&b.id));
-    active
-}
-
 /// A service of the project in the current directory.
 pub(crate) struct LocalService {
     pub scope: Scope,

@@ -1,13 +1,13 @@
 //! `tepui compose ps`: lists the instances of a project's services, in Docker's terms.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal as _;
 
 use api::JobName;
 use api::labels::HEALTH_RETRIES_LABEL;
 use clap::{ArgMatches, Command};
 use client::stack_apps::{ports_of, replica_name, replicas, stop_change, stopped_count};
-use client::{App, HealthResult, History, Instance, WithJson};
+use client::{App, HealthResult, History, Instance, Task, WithJson};
 use command_line::flags::{FlagSet, Flags, all_values, repeatable};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable, visible};
@@ -149,13 +149,28 @@ pub(super) fn app_rows(scope: &Scope, app: &WithJson<App>) -> Vec<Row> {
         rows.push(Row { state: "exited", status: status.to_owned(), ..base });
     }
 
-    for (number, row) in (1..).zip(&mut rows) {
-        row.name = replica_name(&row.service, number);
-        if progress.rolled_back.is_some() {
+    if progress.rolled_back.is_some() {
+        for row in &mut rows {
             row.status.push_str(", update rolled back");
         }
     }
     rows
+}
+
+/// Names and sorts the rows of a service by the indexes of their tasks. A row without one gets the lowest free index.
+fn numbered(rows: Vec<Row>, tasks: &BTreeMap<usize, &Task>) -> Vec<Row> {
+    let indexes: BTreeMap<&str, usize> =
+        tasks.iter().map(|(index, task)| (task.id.as_str(), *index)).collect();
+    let taken: BTreeSet<usize> =
+        rows.iter().filter_map(|row| indexes.get(row.id.as_str()).copied()).collect();
+    let mut free = (1..=rows.len()).filter(|index| !taken.contains(index));
+
+    let mut sorted = BTreeMap::new();
+    for row in rows {
+        let index = indexes.get(row.id.as_str()).copied().or_else(|| free.next()).unwrap_or_default();
+        sorted.insert(index, Row { name: replica_name(&row.service, index), ..row });
+    }
+    sorted.into_values().collect()
 }
 
 /// Fills in `base` from the job's latest run. It stays unchanged if the job is waiting or has never run.
@@ -175,7 +190,14 @@ fn job_row(base: Row, history: &History) -> Row {
 
 pub(super) async fn rows(clients: &Clients, scope: &Scope) -> anyhow::Result<Vec<Row>> {
     let Services { apps, jobs } = Services::fetch(clients, scope).await?;
-    let mut rows: Vec<Row> = apps.iter().flat_map(|app| app_rows(scope, app)).collect();
+    let all_tasks = Box::pin(clients.master.tasks()).await?;
+    let mut tasks = scope.tasks(&all_tasks);
+
+    let mut rows = Vec::new();
+    for app in &apps {
+        let active = super::replica::replicas(&tasks.remove(&scope.name_of(&app.id)).unwrap_or_default());
+        rows.extend(numbered(app_rows(scope, app), &active));
+    }
     for job in &jobs {
         let name = JobName::new(job_name(job)).map_err(anyhow::Error::msg)?;
         let history = clients.chronos.history(&name).await?;
@@ -260,6 +282,15 @@ mod tests {
     use client::stack_apps::STOPPED_LABEL;
 
     use super::*;
+
+    #[test]
+    fn a_replica_that_is_down_keeps_its_name() {
+        let app = json!({"id": "web", "instances": 2, "tasks": [{"id": "b"}]});
+        let second: Task = client::view(&json!({"id": "b"}));
+        let rows = numbered(app_rows(&Scope::default(), &client::view(&app)), &[(2, &second)].into());
+        let names: Vec<_> = rows.iter().map(|row| (row.name.as_str(), row.id.as_str())).collect();
+        assert_eq!(names, [("web-1", ""), ("web-2", "b")]);
+    }
 
     #[test]
     fn an_instance_that_awaits_its_port_is_marked() {

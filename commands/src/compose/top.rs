@@ -11,7 +11,8 @@ use command_line::print::{self, TextTable, visible};
 use compose::Options;
 use file_copy::processes::{COLUMNS, PROGRAM};
 
-use super::project::{Scope, replicas};
+use super::project::Scope;
+use super::replica::replicas;
 use super::services_argument;
 use crate::task::cp::read_builtin;
 use crate::task::find_running;
@@ -39,7 +40,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         let mut code = ExitCode::SUCCESS;
         for (service, service_tasks) in scope.tasks(&tasks) {
             for (number, task) in
-                (1..).zip(replicas(&service_tasks)).filter(|(_, task)| task.state == "TASK_RUNNING")
+                replicas(&service_tasks).into_iter().filter(|(_, task)| task.state == "TASK_RUNNING")
             {
                 let name = format!("{}-{number}", visible(&service));
                 match Box::pin(list(&master, &task.id)).await {

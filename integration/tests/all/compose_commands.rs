@@ -13,7 +13,7 @@ name: tools
 services:
   app:
     image: IMAGE
-    command: [sh, -c, 'trap "echo reloaded" HUP; trap "echo terminated; exit" TERM; echo ready; while :; do sleep 0.1; done']
+    command: [sh, -c, 'trap "echo reloaded" HUP; trap "echo terminated; exit" TERM; echo ready; until [ -e /broken ]; do sleep 0.1; done; exit 1']
     network_mode: host
     restart: always
     scale: 2
@@ -122,5 +122,12 @@ fn assert_replicas_keep_their_files(compose: &dyn Fn(&str, i32) -> CommandOutput
         compose(line, 0);
         assert_eq!(compose("exec -T --index=1 app cat /copied /conf/site", 0).stdout, "contentnew", "{line}");
         assert_eq!(compose("exec -T --index=2 app cat /second", 0).stdout, "content", "{line}");
+        assert_eq!(compose("exec -T app cat /copied", 0).stdout, "content", "{line}");
     }
+
+    compose("exec -d --index=1 app touch /broken", 0);
+    eventually("the first replica is down", || {
+        compose("ps --status=restarting app", 0).stdout.contains("app-1").then_some(())
+    });
+    assert_eq!(compose("exec -T --index=2 app cat /second", 0).stdout, "content");
 }
