@@ -7,6 +7,7 @@
 //! Only when both digests are right is the staged directory renamed into the store. If the content is wrong and came from
 //! another agent, a mirror or several responses, the layer is downloaded again.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::sync_channel;
@@ -128,7 +129,9 @@ async fn fetch(job: &Arc<LayerPull>, mut source: Arc<dyn BlobSource>) -> Result<
         // Retry only if something changes: space is freed, a suspect sender is excluded, or a resumed download starts over.
         if is_first_attempt && error.is_no_space() {
             // Tasks matter more than the blob cache.
-            if job.store.blocking(|store| store.evict_blobs(u64::MAX, false)).await.unwrap_or(0) == 0 {
+            let evicted =
+                job.store.blocking(|store| store.evict_blobs(u64::MAX, &BTreeSet::new(), false)).await;
+            if evicted.unwrap_or(0) == 0 {
                 return Err(error);
             }
         } else if !error.is_content_error() {

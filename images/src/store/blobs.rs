@@ -3,6 +3,7 @@
 //! A blob lies in the directory of the layer that it was verified as. It is therefore removed with that layer, and found
 //! only by those who have access to the layer. Blobs are not synced to the disk, because their receivers verify them.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::os::unix::fs::FileExt as _;
@@ -118,19 +119,26 @@ impl StoreState {
     pub(super) fn trim_blobs(&self, limit: u64) -> Result<u64, StoreError> {
         let space = self.space()?;
         let limit = limit.min(space.f_blocks.saturating_mul(space.f_frsize) / DISK_DIVISOR);
-        let blobs = self.cached_blobs()?;
+        let blobs = self.cached_blobs(&BTreeSet::new())?;
         let total: u64 = blobs.iter().map(|blob| blob.bytes).sum();
         Ok(total - evict(&blobs, total.saturating_sub(limit), false)?)
     }
 
-    /// Evicts the least recently used blobs until this many bytes are freed. Returns the number of bytes freed.
-    pub(crate) fn evict_blobs(&self, bytes: u64, dry_run: bool) -> Result<u64, StoreError> {
-        evict(&self.cached_blobs()?, bytes, dry_run)
+    /// Evicts the least recently used blobs until this many bytes are freed, except those of the `spared` layers.
+    /// Returns the number of bytes freed.
+    pub(crate) fn evict_blobs(
+        &self,
+        bytes: u64,
+        spared: &BTreeSet<Digest>,
+        dry_run: bool,
+    ) -> Result<u64, StoreError> {
+        evict(&self.cached_blobs(spared)?, bytes, dry_run)
     }
 
-    /// All blobs, least recently used first.
-    fn cached_blobs(&self) -> Result<Vec<CachedBlob>, StoreError> {
-        let layers = self.root.digests("layers")?;
+    /// The blobs of all layers but the `spared` ones, least recently used first.
+    fn cached_blobs(&self, spared: &BTreeSet<Digest>) -> Result<Vec<CachedBlob>, StoreError> {
+        let mut layers = self.root.digests("layers")?;
+        layers.retain(|diff_id| !spared.contains(diff_id));
         let mut blobs: Vec<CachedBlob> =
             layers.iter().flat_map(|diff_id| blobs_in(&self.root.by_digest("layers", diff_id))).collect();
         blobs.sort_by_key(|blob| blob.used_at);

@@ -78,7 +78,8 @@ impl StoreState {
 
         let headroom_deficit = self.bytes_to_free(policy.headroom)?;
         // Cached blobs go first: no task on this host needs them.
-        let evicted = self.evict_blobs(headroom_deficit.max(policy.bytes), policy.dry_run)?;
+        let spared = self.layers_for_peers(&records, policy)?;
+        let evicted = self.evict_blobs(headroom_deficit.max(policy.bytes), &spared, policy.dry_run)?;
         let mut bytes = headroom_deficit.saturating_sub(evicted);
 
         let input = self.gc_input(&records, policy)?;
@@ -133,6 +134,22 @@ impl StoreState {
             );
         }
         Ok(PruneReport { names, in_use, layers: removed.layers, bytes: removed.bytes, partial_bytes })
+    }
+
+    /// The layers whose blobs stay. A kept image may have no other source for peers, as after its token has expired, so
+    /// its blobs go only when space is needed, and not for the headroom.
+    fn layers_for_peers(
+        &self,
+        records: &[ImageRecord],
+        policy: &PrunePolicy,
+    ) -> Result<BTreeSet<Digest>, StoreError> {
+        let mut layers = BTreeSet::new();
+        if policy.bytes == 0 {
+            for record in records.iter().filter(|record| policy.keeps(record)) {
+                layers.extend(self.diff_ids(record)?);
+            }
+        }
+        Ok(layers)
     }
 
     /// Collects the names and layers in the store, and which layers are in use.

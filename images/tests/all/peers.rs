@@ -133,8 +133,14 @@ async fn cached_blobs_are_evicted_lru_and_before_images() {
     assert!(store.verify(false).await.unwrap().problems.is_empty());
 
     let keep = store.list().unwrap().iter().map(|image| store.name(&image.name).unwrap()).collect();
-    let report =
-        store.prune(PrunePolicy { headroom: Some(1.0), keep, ..PrunePolicy::default() }).await.unwrap();
+    let policy = PrunePolicy { keep, ..PrunePolicy::default() };
+    store.prune(PrunePolicy { headroom: Some(1.0), ..policy.clone() }).await.unwrap();
+    assert!(served(&store, first, blob, 0).await.is_some(), "the headroom spares the blobs of kept images");
+
+    let unneeded = PrunePolicy { headroom: Some(1.0), dry_run: true, ..PrunePolicy::default() };
+    assert_eq!(store.prune(unneeded).await.unwrap().partial_bytes, size);
+
+    let report = store.prune(PrunePolicy { bytes: 1, ..policy }).await.unwrap();
     assert_eq!((report.partial_bytes, report.layers), (size, 0));
     assert_eq!(served(&store, first, blob, 0).await, None);
 }
