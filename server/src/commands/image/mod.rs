@@ -91,7 +91,11 @@ pub fn describe(command: Command) -> Command {
                 .args(login::login_arguments())
                 .after_help(login::HELP),
             verb(&login::FLAGS, "logout", "Remove a registry's credentials from a path")
-                .args(login::logout_arguments()),
+                .args(login::logout_arguments())
+                .after_help(
+                    "Running tasks continue. Deployed apps that need these credentials can't start again until the next \
+                     login, even after a crash on an agent that has their image.",
+                ),
             verb(&in_cluster::PUSH, "push", "Push an OCI layout or an image archive to a registry")
                 .args(push::arguments()),
             verb(&in_cluster::PUSH, "tags", "List the tags of a repository in a registry")
