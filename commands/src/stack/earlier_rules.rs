@@ -17,6 +17,7 @@ use serde_json::json;
 use super::added_behaviours;
 use super::plan::Plan;
 use super::prepare::Options;
+use super::restarts::keeps_files;
 use super::snapshot::{Key, Snapshot};
 
 /// Keys whose edits the first format may not show.
@@ -41,9 +42,15 @@ pub(super) struct Unchanged {
 }
 
 impl Unchanged {
-    /// Leaves out the services that a plan replaces. Returns whether there were any.
-    pub fn drop_replaced(&mut self, plan: &Plan) -> bool {
-        let replaced = plan.steps().filter(|(_, action)| action.replaces());
+    /// Leaves out the services that get new containers from a plan. Returns whether there were any. One that restarts with
+    /// its files stays, since new rules would discard them.
+    pub fn drop_replaced(&mut self, plan: &Plan, snapshot: &Snapshot) -> bool {
+        let replaced = plan.steps().filter(|(object, action)| {
+            action.replaces()
+                && snapshot
+                    .find(object)
+                    .is_none_or(|old| !keeps_files(action, &old.definition, &object.definition))
+        });
         let replaced: BTreeSet<&String> = replaced.map(|(object, _)| &object.id).collect();
         self.drop_if(|name| ids(&plan.stack.name, name).iter().any(|id| replaced.contains(id)))
     }
@@ -167,6 +174,7 @@ pub(super) fn drop_refused(project: &Project, options: &mut translate::Options) 
 #[cfg(test)]
 mod tests {
     use compose::translate::Behaviour;
+    use model::overview::FieldChange;
 
     use super::*;
     use crate::stack::plan::Action;
@@ -282,18 +290,35 @@ mod tests {
         assert_eq!(lacking(STDIN, &plain_cluster(), &mut options), [Behaviour::OpenStdin]);
     }
 
-    #[test]
-    fn a_service_that_is_replaced_anyway_gets_all_behaviours() {
+    /// Whether `web` gets a behaviour that it lacks, if a plan changes these fields and then takes a step.
+    fn gains(behaviour: Behaviour, fields: &[&str], step: fn(&mut Plan)) -> bool {
         let project = project(STDIN);
-        let mut unchanged = candidates(&project, &plain_cluster(), &mut Options::default());
-        let stack = translate(&project, &translate::Options::default()).unwrap();
+        let lacking = [("web".to_owned(), [behaviour].into())].into();
+        let translation = translate::Options { lacking, ..translate::Options::default() };
+        let snapshot = cluster(&project, &translation);
+
+        let stack = translate(&project, &translation).unwrap();
         let actions = stack.objects.iter().map(|_| Action::Keep).collect();
         let mut plan = Plan { stack, actions, ..Plan::default() };
-        restarts::restart(&mut plan, 0, "db");
-        assert!(!unchanged.drop_replaced(&plan));
-        restarts::restart(&mut plan, 1, "web");
-        assert!(unchanged.drop_replaced(&plan));
-        assert!(unchanged.lacking.is_empty());
+        let change = |field: &&str| FieldChange { field: (*field).to_owned(), old: json!(1), new: json!(2) };
+        plan.actions[1] = Action::Update(fields.iter().map(change).collect());
+        step(&mut plan);
+
+        candidates(&project, &snapshot, &mut Options::default()).drop_replaced(&plan, &snapshot)
+    }
+
+    #[test]
+    fn a_service_that_is_replaced_anyway_gets_all_behaviours() {
+        assert!(!gains(Behaviour::KeptRoot, &[], |plan| restarts::recreate(plan, 0)));
+        assert!(gains(Behaviour::KeptRoot, &[], |plan| restarts::restart(plan, 1, "after db")));
+        assert!(gains(Behaviour::OpenStdin, &[], |plan| restarts::recreate(plan, 1)));
+        assert!(gains(Behaviour::OpenStdin, &["env.A"], |_| {}));
+    }
+
+    #[test]
+    fn a_service_that_keeps_its_files_gets_no_behaviour() {
+        assert!(!gains(Behaviour::OpenStdin, &[], |plan| restarts::restart(plan, 1, "after db")));
+        assert!(!gains(Behaviour::OpenStdin, &["instances", "labels.tepui.stack.stopped"], |_| {}));
     }
 
     #[test]

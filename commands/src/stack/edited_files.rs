@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use api::definition::{Definition, Volume};
+use api::definition::{Definition, Parameter, Volume};
 use command_line::print::{self, visible};
 use compose::build::packed_repository;
 use compose::stack::Stack;
@@ -30,13 +30,17 @@ fn is_packed(volume: &Volume) -> bool {
     packed_repository(volume.image.as_str()).is_some()
 }
 
+/// The mount point of the small read-only directory that an option stands for.
+fn tmpfs_target(parameter: &Parameter) -> Option<&str> {
+    let (target, _) = parameter.value.as_str().rsplit_once(":mode=")?;
+    (parameter.key.as_str() == "tmpfs").then_some(target)
+}
+
 /// The mount points of a project's directories, each with the name of its volume. The name is empty for a read-only
 /// directory, which is a tmpfs.
 fn directories(definition: &Definition) -> BTreeSet<(String, String)> {
-    let tmpfs = definition.parameters().iter().filter(|parameter| parameter.key.as_str() == "tmpfs");
-    let read_only = tmpfs.filter_map(|parameter| {
-        Some((parameter.value.as_str().rsplit_once(":mode=")?.0.to_owned(), String::new()))
-    });
+    let tmpfs = definition.parameters().iter().filter_map(tmpfs_target);
+    let read_only = tmpfs.map(|target| (target.to_owned(), String::new()));
     let is_large = |target: &str| {
         definition
             .volumes()
@@ -106,6 +110,53 @@ pub(super) fn graft(deployed: &Definition, new: &Definition) -> (Definition, BTr
         }
     }
     (result, edited)
+}
+
+/// The mount points whose content is packed into an image in `large`, and sent as single files in `small`.
+pub(super) fn outgrown_targets(small: &Definition, large: &Definition) -> BTreeSet<String> {
+    let small_directories = directories(small);
+    let small_files = small.secret_files();
+
+    let mut targets = BTreeSet::new();
+    for volume in large.volumes().iter().filter(|volume| is_packed(volume)) {
+        let path = volume.container_path.as_str();
+        let target = path.trim_start_matches(SOURCE_PREFIX);
+        let is_read_only = target == path;
+        if small_files.contains_key(path)
+            || small_directories
+                .iter()
+                .any(|(other, name)| other == target && name.is_empty() == is_read_only)
+        {
+            targets.insert(target.to_owned());
+        }
+    }
+    targets
+}
+
+/// A definition without the project's content at these mount points, in either form. Its volumes stay.
+pub(super) fn without_content(definition: &Definition, targets: &BTreeSet<String>) -> Definition {
+    let mut result = definition.clone();
+
+    let mut files = definition.secret_files();
+    files.retain(|path, file| {
+        without_digest(&file.source).is_none()
+            || !targets.iter().any(|target| Path::new(path).starts_with(target))
+    });
+    result.set_secret_files(&files);
+
+    let mut copied = definition.copied_directories();
+    copied.retain(|target, _| !targets.contains(target));
+    result.set_label(COPIED_LABEL, &json!(copied).to_string());
+
+    if let Some(container) = result.container_mut() {
+        container.volumes.edit().retain(|volume| {
+            !is_packed(volume)
+                || !targets.contains(volume.container_path.as_str().trim_start_matches(SOURCE_PREFIX))
+        });
+        let parameters = container.docker.edit().parameters.edit();
+        parameters.retain(|parameter| tmpfs_target(parameter).is_none_or(|target| !targets.contains(target)));
+    }
+    result
 }
 
 /// Whether a definition mounts any secret file, project directory or packed directory.

@@ -10,7 +10,7 @@ use model::project_files::{COPIED_LABEL, OWNERS_LABEL, SINGLE_FILE, SOURCE_PREFI
 use model::secrets::copies::without_digest;
 use serde_json::json;
 
-use super::edited_files::graft;
+use super::edited_files::{graft, outgrown_targets, without_content};
 
 /// A mount or an option.
 #[derive(PartialEq, Default)]
@@ -38,11 +38,17 @@ pub(super) fn rewrite(changes: &mut Vec<FieldChange>, old: &Definition, new: &De
 
 /// The fields of [`rewrite`] in which two definitions differ only because mounted files of the project were edited.
 pub(super) fn edited_fields(old: &Definition, new: &Definition) -> BTreeSet<String> {
-    let (edited, _) = graft(old, new);
-    let [old_mounts, edited_mounts, new_mounts] = [old, &edited, new].map(mounts);
+    let mut fields: BTreeSet<String> = mounts(old).into_keys().chain(mounts(new).into_keys()).collect();
 
-    let mut fields: BTreeSet<String> = old_mounts.keys().chain(new_mounts.keys()).cloned().collect();
+    let resized = &outgrown_targets(old, new) | &outgrown_targets(new, old);
+    let edited = without_content(&graft(old, new).0, &resized);
+    let new = without_content(new, &resized);
+
+    let [edited_mounts, new_mounts] = [&edited, &new].map(mounts);
     fields.retain(|field| edited_mounts.get(field) == new_mounts.get(field));
+    if parameters(&edited).get("tmpfs") == parameters(&new).get("tmpfs") {
+        fields.insert("tmpfs".to_owned());
+    }
     if json!(edited.copied_directories()) == json!(new.copied_directories()) {
         fields.insert(format!("labels.{COPIED_LABEL}"));
     }
@@ -149,7 +155,55 @@ fn parameters(definition: &Definition) -> BTreeMap<String, Entry> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
+
+    /// An app with these volumes, mount points of a tmpfs, and files of the project.
+    fn app(volumes: &[&Value], tmpfs: &[&str], files: &[&str]) -> Definition {
+        let tmpfs = tmpfs.iter().map(|target| json!({"key": "tmpfs", "value": format!("{target}:mode=555")}));
+        let container = json!({"volumes": volumes, "docker": {"parameters": Vec::from_iter(tmpfs)}});
+        let mut app = Definition::of_app(&json!({"container": container}));
+        let file =
+            SecretFile { source: "/shop/stack-a-0123456789abcdef".to_owned(), mode: "0444".to_owned() };
+        app.set_secret_files(&files.iter().map(|path| ((*path).to_owned(), file.clone())).collect());
+        app
+    }
+
+    fn is_only_edited(old: &Definition, new: &Definition) -> bool {
+        let differing = |entries: fn(&Definition) -> BTreeMap<String, Entry>| {
+            let [old, new] = [old, new].map(entries);
+            let fields = old.keys().chain(new.keys()).filter(|field| old.get(*field) != new.get(*field));
+            fields.cloned().collect::<BTreeSet<String>>()
+        };
+        (&differing(mounts) | &differing(parameters)).is_subset(&edited_fields(old, new))
+    }
+
+    #[test]
+    fn a_mount_that_crosses_the_size_limit_is_only_edited() {
+        let image = format!("{}/shop/web_files1:latest", model::cluster_images::HOST);
+        let packed = json!({"containerPath": "/site", "image": image});
+        let staged = json!({"containerPath": format!("{SOURCE_PREFIX}/site"), "image": image});
+        let volume = json!({"containerPath": "/site", "external": {"name": "shop/bind.site"}});
+        let read_only = app(&[&packed], &[], &[]);
+        let writable = app(&[&staged, &volume], &[], &[]);
+
+        for (small, large, is_edit) in [
+            (app(&[], &["/site"], &["/site/a"]), &read_only, true),
+            (app(&[], &[], &["/site"]), &read_only, true),
+            (app(&[&volume], &[], &["/site/a"]), &writable, true),
+            (app(&[], &[], &[]), &read_only, false),
+            (app(&[], &["/site"], &["/site/a"]), &writable, false),
+            (app(&[], &["/site", "/run"], &["/site/a"]), &read_only, false),
+            (app(&[], &["/site"], &["/site/a", "/sites"]), &read_only, false),
+        ] {
+            assert_eq!(
+                [is_only_edited(&small, large), is_only_edited(large, &small)],
+                [is_edit; 2],
+                "{small:?}"
+            );
+        }
+    }
 
     #[test]
     fn only_changed_targets_are_listed() {

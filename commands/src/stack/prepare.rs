@@ -421,7 +421,7 @@ async fn choose_rules(
             earlier_rules::limit(&mut options.earlier, newest, project, snapshot);
         }
         let draft = Box::pin(draft(clients, source, options, snapshot, agents, records)).await?;
-        if !unchanged.drop_replaced(&draft.0) {
+        if !unchanged.drop_replaced(&draft.0, snapshot) {
             return Ok(draft);
         }
     }

@@ -4,7 +4,9 @@
 //! across a change that raises [`RESTARTS_LABEL`], so that must never come with an edit of the service.
 
 use api::definition::Definition;
-use api::labels::{GENERATION_LABEL, INSTANCES_LABEL, STOPPED_FOR_VOLUME_LABEL, STOPPED_LABEL};
+use api::labels::{
+    GENERATION_LABEL, INSTANCES_LABEL, STARTED_LABEL, STOPPED_FOR_VOLUME_LABEL, STOPPED_LABEL,
+};
 use model::overview::FieldChange;
 use model::replicas::{KEPT_ROOT_LABEL, RESTARTS_LABEL};
 use serde_json::Value;
@@ -64,8 +66,12 @@ pub(super) fn recreate(plan: &mut Plan, index: usize) {
     }
 }
 
-/// Makes an update a restart if Docker would keep the container: it only brings edits of mounted files, or a pin.
-/// Placement pins unchanged services too, and one with kept roots has no `deploy.placement` of its own.
+/// Makes an update a restart if Docker would keep the container: it only brings edits of mounted files, a pin, or another
+/// `depends_on`, which Docker Compose leaves out of a service's hash. Placement pins unchanged services too, and one with
+/// kept roots has no `deploy.placement` of its own.
+///
+/// That includes the replacement of [unrecognized](super::unrecognized) instances, since Marathon never reuses the root of
+/// another definition.
 pub(super) fn restart_if_unchanged(plan: &mut Plan, index: usize, deployed: &Definition) {
     let Action::Update(changes) = &plan.actions[index] else { return };
     let definition = &mut plan.stack.objects[index].definition;
@@ -75,11 +81,30 @@ pub(super) fn restart_if_unchanged(plan: &mut Plan, index: usize, deployed: &Def
 
     let edited = edited_fields(deployed, definition);
     let keeps_container = |change: &FieldChange| {
-        is_scaling(change) || change.field.starts_with("constraints") || edited.contains(&change.field)
+        let field = &change.field;
+        is_scaling(change)
+            || ["constraints", "dependencies"].iter().any(|list| field.starts_with(list))
+            || field.contains(STARTED_LABEL)
+            || field == RESTART_FIELD
+            || edited.contains(field)
     };
     if changes.iter().all(keeps_container) {
+        definition.labels_mut().remove(GENERATION_LABEL);
+        if let Some(generation) = deployed.label(GENERATION_LABEL) {
+            definition.set_label(GENERATION_LABEL, generation);
+        }
         raise_restarts(definition);
     }
+}
+
+/// Whether a planned update leaves a service the files of its containers.
+pub(super) fn keeps_files(action: &Action, deployed: &Definition, planned: &Definition) -> bool {
+    let Action::Update(changes) = action else { return false };
+    let is_raised = |label: &str| planned.label(label) != deployed.label(label);
+
+    keeps_root(planned)
+        && !is_raised(GENERATION_LABEL)
+        && (is_raised(RESTARTS_LABEL) || changes.iter().all(is_scaling))
 }
 
 fn add_reason(action: &mut Action, reason: &str) {
@@ -129,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_pin_or_an_edited_file_alone_keeps_the_roots() {
+    fn a_new_pin_or_dependency_or_an_edited_file_alone_keeps_the_roots() {
         let update = |plan: &mut Plan, index: usize| {
             let file = |path: &str, digit: &str| {
                 let source = format!("/shop/stack-file-{}", digit.repeat(16));
@@ -144,9 +169,21 @@ mod tests {
         assert_eq!(raised(&["mount /edited"], update), [RESTARTS_LABEL]);
         assert!(raised(&["mount /edited", "mount /added"], update).is_empty());
         assert_eq!(raised(&["constraints", "instances", STARTED], update), [RESTARTS_LABEL]);
-        for fields in [&["constraints", "env.A"][..], &["constraints", RESTART_FIELD], &["instances"]] {
+        assert_eq!(raised(&["dependencies", "labels.tepui.stack.after-start"], update), [RESTARTS_LABEL]);
+        for fields in [&["constraints", "env.A"][..], &["instances"]] {
             assert!(raised(fields, update).is_empty(), "{fields:?}");
         }
+    }
+
+    #[test]
+    fn unrecognized_instances_of_an_unchanged_service_are_only_restarted() {
+        let update = |plan: &mut Plan, index: usize| {
+            let deployed = plan.stack.objects[index].definition.clone();
+            raise_generation(&mut plan.stack.objects[index].definition);
+            restart_if_unchanged(plan, index, &deployed);
+        };
+        assert_eq!(raised(&[RESTART_FIELD], update), [RESTARTS_LABEL]);
+        assert_eq!(raised(&["env.A", RESTART_FIELD], update), [GENERATION_LABEL]);
     }
 
     #[test]
