@@ -174,7 +174,9 @@ pub(super) fn check_reservation_quota(state: &State, steps: &[Conversion]) -> Re
             continue;
         }
 
-        let usage = role_usage(&state.agents, std::iter::empty()).remove(&role).unwrap_or_default();
+        let usage = role_usage(&state.agents, &state.replicas.absent_holds, std::iter::empty())
+            .remove(&role)
+            .unwrap_or_default();
         let consumed = usage.consumed().plus(state.allocator.missing());
         let room = quota.quantities().limit.minus(&consumed).or_zero();
         if let Some((name, _)) = added.clone().minus(&room).positive().first() {

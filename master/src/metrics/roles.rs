@@ -18,7 +18,8 @@ pub(super) fn add(snapshot: &mut Snapshot, view: &View) {
 
     let subscribed = view.frameworks.values().flat_map(|framework| &framework.roles);
     let subscribed: BTreeSet<&Role> = subscribed.chain(view.refusals.keys()).collect();
-    let usage = role_usage(&view.agents, subscribed.iter().copied().chain(view.roles.keys()));
+    let usage =
+        role_usage(&view.agents, &view.absent_holds, subscribed.iter().copied().chain(view.roles.keys()));
     let capacity = Quantities::of(view.agents.values().flat_map(|agent| &agent.total));
     let capacity = view.sharing.allocator.counted_in_shares(capacity);
 

@@ -9,7 +9,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use model::virtual_addresses::VirtualPort;
-use model::{AgentId, CowMap, FrameworkId, Moment, OfferId, Role};
+use model::{AgentId, CowMap, FrameworkId, Moment, OfferId, Resources, Role};
 use security::Caller;
 use security::access::{Action, Object, Rights};
 use wire::v1;
@@ -31,6 +31,7 @@ pub struct View {
     pub agents: CowMap<AgentId, Agent>,
     pub recovered: CowMap<AgentId, v1::AgentInfo>,
     pub unreachable: CowMap<AgentId, LostAgent>,
+    pub absent_holds: CowMap<AgentId, Vec<Resources>>,
     pub frameworks: CowMap<FrameworkId, Framework>,
     pub completed_frameworks: VecDeque<Arc<Framework>>,
     pub tasks: CowMap<TaskKey, Task>,
@@ -75,6 +76,7 @@ impl View {
             agents: state.agents.clone(),
             recovered: state.agents.recovered().clone(),
             unreachable: state.agents.unreachable().clone(),
+            absent_holds: state.replicas.absent_holds.clone(),
             frameworks: state.frameworks.clone(),
             completed_frameworks: state.frameworks.completed().clone(),
             tasks: state.tasks.clone(),
@@ -114,6 +116,7 @@ impl View {
             agents,
             recovered,
             unreachable,
+            absent_holds,
             frameworks,
             completed_frameworks,
             tasks,
@@ -151,6 +154,7 @@ impl View {
             && tasks.is_same(&state.tasks)
             && recovered.is_same(state.agents.recovered())
             && unreachable.is_same(state.agents.unreachable())
+            && absent_holds.is_same(&state.replicas.absent_holds)
             && frameworks.is_same(&state.frameworks)
             && completed.eq(state.frameworks.completed().iter().map(Arc::as_ptr))
             && unreachable_tasks.is_same(state.tasks.unreachable())

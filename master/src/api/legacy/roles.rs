@@ -42,8 +42,11 @@ pub fn entries<'a>(view: &'a ClientView<'_>) -> Vec<RoleEntry<'a>> {
 
     let star = Role::star();
     let allowed = view.sharing.roles.iter().flat_map(|roles| roles.iter().chain([&star]));
-    let mut usage =
-        role_usage(&view.agents, frameworks_by_role.keys().copied().chain(view.roles.keys()).chain(allowed));
+    let mut usage = role_usage(
+        &view.agents,
+        &view.absent_holds,
+        frameworks_by_role.keys().copied().chain(view.roles.keys()).chain(allowed),
+    );
     if let Some(allowed) = &view.sharing.roles {
         usage.retain(|role, _| *role == star || allowed.contains(role));
     }

@@ -223,6 +223,11 @@ pub(super) fn settle(state: &mut State, agent: &AgentId) {
     }
 
     let holds = holds_on(state, agent);
+    if state.agents.get(agent).is_none() && !holds.is_empty() {
+        state.replicas.absent_holds.insert(agent.clone(), holds.values().cloned().collect::<Vec<_>>());
+    } else if state.replicas.absent_holds.contains(agent) {
+        state.replicas.absent_holds.remove(agent);
+    }
     if state.agents.get(agent).is_some_and(|row| row.holds != holds) {
         state.agents.update(agent, |row| row.holds = holds);
         state.changed_agents.insert(agent.clone());

@@ -5,7 +5,7 @@ use std::mem::take;
 use std::sync::Arc;
 
 use model::replicas::{AgentStanding, ReplicaKey, ReplicaRecord, ReplicaState, Slot};
-use model::{AgentId, FrameworkId, Resources};
+use model::{AgentId, CowMap, FrameworkId, Resources};
 use serde::{Deserialize, Serialize};
 
 use crate::logic::state::State;
@@ -44,6 +44,8 @@ pub struct Replicas {
 
     /// Replicas that have a hold on an open agent, and no live task.
     pub(super) idle: BTreeSet<ReplicaId>,
+    /// The holds on agents that aren't registered. They still count against quota.
+    pub(crate) absent_holds: CowMap<AgentId, Vec<Resources>>,
     /// Agents on which only quota keeps a replica from its room.
     pub(super) short_of_quota: BTreeSet<AgentId>,
     pub(super) is_timer_set: bool,

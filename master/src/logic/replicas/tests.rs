@@ -461,6 +461,24 @@ fn records_go_with_their_agent_or_framework() {
 }
 
 #[test]
+fn reported_consumption_includes_holds_on_lost_agents() {
+    let consumed = |cluster: &Cluster| {
+        let view = crate::view::View::of(&cluster.state);
+        let role = Role::new(MARATHON).unwrap();
+        let usage = crate::logic::role_usage(&view.agents, &view.absent_holds, std::iter::once(&role));
+        usage[&role].consumed().to_string()
+    };
+
+    let mut cluster = Cluster::new();
+    cluster.step(Event::LinkLost { link: LinkId(1) });
+    cluster.wait(601);
+    assert!(consumed(&cluster).contains("mem:128"), "{}", consumed(&cluster));
+
+    cluster.operate(OperatorAction::MarkAgentGone { agent: AGENT.into() });
+    assert!(!consumed(&cluster).contains("mem"), "{}", consumed(&cluster));
+}
+
+#[test]
 fn another_team_neither_sees_holds_nor_gets_any() {
     let mut cluster = Cluster::new();
     cluster.crash(MARATHON, "db1");

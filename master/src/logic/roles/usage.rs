@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::{AgentId, CowMap, Role};
+use model::{AgentId, CowMap, Resources, Role};
 
 use crate::allocator::{Quantities, counted};
 use crate::logic::tables::Agent;
@@ -37,6 +37,7 @@ impl RoleUsage {
 /// Returns the usage of `listed`, of each role with an allocation or a reservation, and of all roles above those.
 pub(crate) fn role_usage<'a>(
     agents: &CowMap<AgentId, Agent>,
+    absent_holds: &CowMap<AgentId, Vec<Resources>>,
     listed: impl Iterator<Item = &'a Role>,
 ) -> BTreeMap<Role, RoleUsage> {
     let mut direct_usage: BTreeMap<Role, RoleUsage> =
@@ -62,11 +63,6 @@ pub(crate) fn role_usage<'a>(
             }
         }
 
-        for held in agent.holds.values() {
-            if let Some(role) = held.allocated_role() {
-                direct_usage.entry(role.clone()).or_default().held.add(&counted(&held.unreserved()));
-            }
-        }
         for offered in agent.offers.values() {
             if let Some(role) = offered.allocated_role() {
                 direct_usage.entry(role.clone()).or_default().offered.add(&counted(offered));
@@ -74,6 +70,13 @@ pub(crate) fn role_usage<'a>(
         }
         for resource in agent.total.iter().filter(|resource| !resource.kind.reservations.is_empty()) {
             direct_usage.entry(resource.reserved_for()).or_default().reserved.add(&counted([resource]));
+        }
+    }
+
+    let holds = agents.values().flat_map(|agent| agent.holds.values());
+    for held in holds.chain(absent_holds.values().flat_map(|holds| holds.iter())) {
+        if let Some(role) = held.allocated_role() {
+            direct_usage.entry(role.clone()).or_default().held.add(&counted(&held.unreserved()));
         }
     }
 

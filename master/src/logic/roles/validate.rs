@@ -114,7 +114,9 @@ fn update_quota(state: &State, configs: &[QuotaConfig], force: bool) -> Result<V
         let limit = quota.quantities().limit;
         // The allocator's sum includes offers. So the tables are read only if the limit may be too low.
         if !force && !state.allocator.consumed(&role).fits_in(&limit) {
-            let usage = usage.get_or_insert_with(|| role_usage(&state.agents, std::iter::empty()));
+            let usage = usage.get_or_insert_with(|| {
+                role_usage(&state.agents, &state.replicas.absent_holds, std::iter::empty())
+            });
             let consumed = usage.get(&role).map(|usage| usage.consumed()).unwrap_or_default();
             if !consumed.fits_in(&limit) {
                 let limits: Vec<String> =
