@@ -3,7 +3,8 @@
 //!
 //! An agent is avoided only if the same config runs elsewhere. A bad command fails everywhere, so it doesn't count
 //! against agents. If only one app fails on an agent, and it also fails elsewhere or has crashed after a successful
-//! launch, other apps keep using the agent.
+//! launch, other apps keep using the agent. So they do after refused launches, which depend on an app's image, credentials
+//! or team.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use model::{AgentId, CowMap, Instant, Moment};
 
 use super::event::Agent;
 use super::state::{ConfigId, InstanceState, Phase, instances_of};
+use super::task_ends::TaskEnd;
 
 /// A launch counts as successful once the instance has run for this long.
 const MIN_RUN_TIME: Duration = Duration::from_secs(10);
@@ -48,6 +50,7 @@ struct FailedLaunches {
     first: Instant,
     last: Instant,
     message: String,
+    is_refused: bool,
 }
 
 impl FailedLaunches {
@@ -80,7 +83,7 @@ impl FailingAgents {
         now: Moment,
         id: &InstanceId,
         instance: &InstanceState,
-        message: &str,
+        end: &TaskEnd,
     ) {
         if instance.has_run(now) || self.crashed.get(&id.app).is_some() {
             self.crashed.insert(id.app.clone(), now.instant);
@@ -102,7 +105,8 @@ impl FailingAgents {
             failing_agent.launches.entry((id.app.clone(), record.config)).or_insert_with(first_failure);
         failed.count += 1;
         failed.last = now.instant;
-        message.clone_into(&mut failed.message);
+        failed.message.clone_from(&end.message);
+        failed.is_refused = end.is_refused;
         self.agents.insert(record.agent.id.clone(), failing_agent);
     }
 
@@ -156,8 +160,8 @@ impl FailingAgents {
         let mut by_config: BTreeMap<&(PathId, ConfigId), BTreeMap<&AgentId, Instant>> = BTreeMap::new();
         let mut avoided = BTreeMap::new();
         for (id, failing) in self.agents.iter() {
-            let mut apps = BTreeSet::new();
-            let mut message = "";
+            let mut apps = BTreeMap::new();
+            let mut witnesses = BTreeSet::new();
             for (config, failed) in &failing.launches {
                 if failed.count < MIN_FAILURES || now >= failed.last + failed.avoid_time() {
                     continue;
@@ -167,21 +171,22 @@ impl FailingAgents {
                 // The config hasn't worked here since it began to fail, but it works on another agent.
                 if failed.is_current(successes.get(id)) && successes.keys().any(|agent| *agent != id) {
                     let (app, _) = config;
-                    apps.insert(app.clone());
-                    message = &failed.message;
+                    apps.insert(app.clone(), failed.message.clone());
+                    if !failed.is_refused {
+                        witnesses.insert(app);
+                    }
                 }
             }
 
             if !apps.is_empty() {
                 let last = failing.last_started.as_ref().and_then(|id| instances.get(id));
                 let works_for_others = last.is_some_and(|instance| instance.runs_well(now));
-                let cause = if message.is_empty() { String::new() } else { format!(": {message}") };
                 let text = format!(
-                    "Launches keep failing on {} ({id}), so other agents are used for a while{cause}",
+                    "Launches keep failing on {} ({id}), so other agents are used for a while",
                     failing.agent.host
                 );
                 let may_be_app_fault =
-                    apps.len() == 1 && apps.iter().any(|app| self.fails_regardless_of(id, app));
+                    witnesses.len() <= 1 && witnesses.iter().all(|app| self.fails_regardless_of(id, app));
                 let concerns_all = !works_for_others && !may_be_app_fault;
                 avoided.insert(id.clone(), AvoidedAgent { apps, concerns_all, text });
             }
@@ -232,7 +237,8 @@ pub(super) struct AvoidedAgents(BTreeMap<AgentId, AvoidedAgent>);
 
 #[derive(Debug)]
 struct AvoidedAgent {
-    apps: BTreeSet<PathId>,
+    /// The apps that fail there, each with its last message.
+    apps: BTreeMap<PathId, String>,
     /// Whether apps that haven't failed there avoid it too.
     concerns_all: bool,
     text: String,
@@ -249,15 +255,20 @@ impl AvoidedAgents {
         self.0.iter().filter(|(_, avoided)| avoided.concerns(app)).map(|(agent, _)| agent.clone()).collect()
     }
 
-    /// An explanation for each agent that an app avoids.
-    pub(super) fn texts(&self, app: &PathId) -> impl Iterator<Item = &str> {
-        self.0.values().filter(move |avoided| avoided.concerns(app)).map(|avoided| avoided.text.as_str())
+    /// An explanation for each agent that an app avoids. It quotes no other app's failure, which may be another team's.
+    pub(super) fn texts(&self, app: &PathId) -> impl Iterator<Item = String> {
+        self.0.values().filter(move |avoided| avoided.concerns(app)).map(move |avoided| {
+            match avoided.apps.get(app) {
+                Some(message) if !message.is_empty() => format!("{}: {message}", avoided.text),
+                _ => avoided.text.clone(),
+            }
+        })
     }
 }
 
 impl AvoidedAgent {
     /// Whether `app` avoids the agent.
     fn concerns(&self, app: &PathId) -> bool {
-        self.concerns_all || self.apps.contains(app)
+        self.concerns_all || self.apps.contains_key(app)
     }
 }

@@ -38,6 +38,7 @@ impl State {
                 state: TaskState::Killed,
                 message,
                 is_unhealthy: false,
+                is_refused: false,
             };
             self.note_failure(now, &id, &instance, end, true, out);
         }

@@ -15,6 +15,8 @@ pub(super) struct TaskEnd {
     pub message: String,
     /// It was killed because its health check failed.
     pub is_unhealthy: bool,
+    /// Its image couldn't be pulled, or its team's disk limit is reached.
+    pub is_refused: bool,
 }
 
 impl State {
@@ -55,7 +57,13 @@ impl State {
 
         // The agent killed the task because its health check failed.
         let is_unhealthy = status.state == TaskState::Killed && status.healthy == Some(false);
-        let end = TaskEnd { task, state: status.state, message: status.message.clone(), is_unhealthy };
+        let end = TaskEnd {
+            task,
+            state: status.state,
+            message: status.message.clone(),
+            is_unhealthy,
+            is_refused: status.is_refused,
+        };
         // A kill by the master, to move or restore a volume, is no failure.
         let is_for_volume = status.state == TaskState::Killed && self.uses_held_volume(id, &instance);
         if instance.record.is_stopping() || is_for_volume {
@@ -121,7 +129,7 @@ impl State {
         let TaskEnd { task, state, .. } = end;
         // A command that succeeded or a task that was killed is no evidence against the agent.
         if (delays_launches && state != TaskState::Finished) || state == TaskState::Dropped {
-            self.failing_agents.on_failure(now, id, instance, &end.message);
+            self.failing_agents.on_failure(now, id, instance, &end);
         }
 
         let Some(app) = self.apps.get_mut(&id.app) else { return };

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use marathon::logic::{InstanceId, PathId};
+use marathon::logic::{Event, InstanceId, PathId, Status};
 use model::TaskState;
 use serde_json::json;
 
@@ -54,6 +54,8 @@ fn instances_move_to_agents_where_launches_succeed() {
         text.contains("Launches keep failing on a0.example.org") && text.contains("as the test says"),
         "{text}"
     );
+    let text = explained(&scheduler, "/new");
+    assert!(text.contains("Launches keep failing") && !text.contains("as the test says"), "{text}");
 
     // Later the agent is tried again.
     scheduler.wait(600);
@@ -84,6 +86,26 @@ fn an_app_that_crashes_after_its_launch_does_not_keep_others_off_the_agent() {
     offer(&mut scheduler, |_, _| false);
     let other = scheduler.instances("/other");
     assert!(other.iter().any(|id| agent_of(&scheduler, id) == "a0"), "{other:?}");
+}
+
+#[test]
+fn refused_launches_keep_only_their_own_apps_off_the_agent() {
+    let mut scheduler = Scheduler::new();
+    for app in ["/web", "/api"] {
+        scheduler.put(app, json!({"cmd": "run 1", "instances": 8, "cpus": 0.1, "mem": 16}));
+    }
+    for launch in scheduler.offer(&[RESOURCES, RESOURCES]) {
+        let is_refused = launch.instance.agent.id.as_str() == "a0";
+        let state = if is_refused { TaskState::Failed } else { TaskState::Running };
+        let status = Status { is_refused, ..scheduler.status(&launch.id, state) };
+        scheduler.step(Event::Status(status));
+    }
+    scheduler.wait(11);
+    assert!(explained(&scheduler, "/web").contains("Launches keep failing on a0"));
+
+    scheduler.put("/other", json!({"cmd": "run 1", "cpus": 0.1, "mem": 16}));
+    let launches = scheduler.offer(&[RESOURCES]);
+    assert_eq!(launches.iter().map(|launch| launch.id.app.as_str()).collect::<Vec<_>>(), ["/other"]);
 }
 
 #[test]
