@@ -11,6 +11,7 @@ use model::{Instant, Moment};
 
 use super::constraints::Spread;
 use super::event::Agent;
+use super::roles::limited_role;
 use super::spec::Spec;
 use super::state::{PendingLaunch, State, instances_of};
 
@@ -55,10 +56,7 @@ impl State {
         launch: &PendingLaunch,
     ) -> Option<AgentSearch> {
         let spec = &*launch.goal.spec;
-        let role = self.settings.role_of(spec).as_str();
-        let mut roles = std::iter::successors(Some(role), |role| Some(role.rsplit_once('/')?.0));
-        // Returns `None` unless the role or one of its ancestors has a quota.
-        roles.find(|role| self.quotas.contains_key(*role))?;
+        limited_role(&self.quotas, self.settings.role_of(spec))?;
         let (_, since) = self.apps.get(id)?.missing?;
         let launches = instances_of(&self.instances, id).map(|(_, instance)| instance.launched_at);
         if now >= launches.fold(since.instant, Instant::max) + SEARCH_TIMEOUT {

@@ -31,6 +31,12 @@ impl Settings {
     }
 }
 
+/// The highest role that has a limit, of a role and those above it.
+pub(super) fn limited_role<'a>(quotas: &Quotas, role: &'a str) -> Option<&'a str> {
+    let roles = std::iter::successors(Some(role), |role| Some(role.rsplit_once('/')?.0));
+    roles.filter(|role| quotas.contains_key(*role)).last()
+}
+
 impl State {
     /// Applies the default `enforceRole` to implicitly created top-level groups.
     pub(super) fn add_new_groups(&self, apps: &BTreeMap<PathId, AppChange>, groups: &mut Groups) {

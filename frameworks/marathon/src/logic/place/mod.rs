@@ -303,12 +303,13 @@ impl State {
     /// Launches pending instances on the best of some matching offers, and declines unused offers.
     fn match_offers(&mut self, now: Moment, candidates: Vec<Candidate>, out: &mut Vec<Effect>) {
         let mut round = self.begin_round(now, candidates);
+        let yielding = self.find_yielding_apps(now);
         let mut pending = std::mem::take(&mut self.pending);
         let mut largest_room = Room::largest(&round.candidates);
         let mut has_launched = false;
         for (app, launch) in &mut pending {
             // Skip apps that are too large for every offer. This takes only nanoseconds per app.
-            if round.candidates.is_empty() || !largest_room.fits(launch) {
+            if round.candidates.is_empty() || !largest_room.fits(launch) || yielding.contains(app) {
                 continue;
             }
             if self.place(now, app, launch, &mut round, out) {

@@ -4,6 +4,7 @@
 //! its goal (see `wants`), and declares the differences until they are gone. An older master sends no records, so nothing
 //! is declared, and no replica waits for an agent.
 
+mod displaced;
 mod needs;
 mod numbers;
 mod roots;
@@ -17,7 +18,7 @@ use api::{InstanceId, PathId};
 use model::replicas::{
     AgentStanding, Declaration, MAX_PER_MESSAGE, Replica, ReplicaKey, ReplicaState, ReplicaUpdate, Slot, Want,
 };
-use model::{AgentId, CowMap, Instant, Moment};
+use model::{AgentId, CowMap, Instant, Moment, Resources};
 
 use super::Effect;
 use super::plan::InstanceView;
@@ -40,6 +41,8 @@ pub(super) struct Replicas {
     holds: CowMap<(AgentId, ReplicaKey), ReplicaState>,
     /// The unmet declarations, with the time at which each was sent.
     declared: CowMap<PathId, BTreeMap<Slot, (Declaration, Instant)>>,
+    /// The apps whose replicas have just left unusable agents, each with the end of its precedence.
+    displaced: CowMap<PathId, Instant>,
     pub vacancies: CowMap<PathId, Vec<Vacancy>>,
     /// The replicas whose old instances run on until there is room for their new definition.
     pub growing: CowMap<PathId, Vec<Slot>>,
@@ -56,6 +59,8 @@ pub(super) struct KnownReplica {
     failed_launches: u32,
     /// Whether no program has run on its root, for certain.
     is_unused: bool,
+    /// Whether its root is newer than a restored backup, and no later instance can take it over.
+    is_stranded: bool,
 }
 
 /// A recorded replica that needs a new instance.
@@ -127,7 +132,7 @@ impl Replicas {
         self.records.get(&(app.clone(), slot.clone()))
     }
 
-    fn records_of<'a>(&'a self, app: &'a PathId) -> impl Iterator<Item = &'a KnownReplica> {
+    pub(super) fn records_of<'a>(&'a self, app: &'a PathId) -> impl Iterator<Item = &'a KnownReplica> {
         let rest = self.records.range((app.clone(), Slot::Number(0))..);
         rest.take_while(move |((id, _), _)| id == app).map(|(_, known)| &**known)
     }
@@ -137,6 +142,20 @@ impl Replicas {
         let first = ReplicaKey { app: String::new(), slot: Slot::Number(0) };
         let rest = self.holds.range((agent.clone(), first)..);
         rest.take_while(move |((id, _), _)| id == agent).map(|(_, state)| &**state)
+    }
+
+    /// The replicas for which the master holds resources of a role.
+    pub(super) fn holds_in<'a>(&'a self, role: &'a str) -> impl Iterator<Item = &'a ReplicaState> {
+        self.holds.values().map(Arc::as_ref).filter(move |state| state.record.role == role)
+    }
+
+    /// The hold that an app's next instance on an agent could use.
+    pub(super) fn own_hold<'a>(&'a self, app: &PathId, agent: &'a AgentId) -> Option<&'a Resources> {
+        let mut holds = self.holds_on(agent).filter(|state| state.record.key.app == app.as_str());
+        let vacancies = self.vacancies_of(app);
+        let idle =
+            holds.find(|state| vacancies.iter().any(|vacancy| vacancy.slot == state.record.key.slot))?;
+        Some(&idle.held)
     }
 
     pub(super) fn vacancies_of(&self, app: &PathId) -> &[Vacancy] {
@@ -193,10 +212,10 @@ impl State {
         for key in update.removed {
             let app = PathId::new(&key.app);
             if let Some(old) = self.replicas.remove(&app, &key) {
-                let is_usable = old.state.standing == AgentStanding::Open
-                    && !self.moves.is_leaving(&old.state.record.agent);
-                let is_surplus = is_usable && self.replicas.is_released(&app, &key.slot);
-                if !is_surplus {
+                let is_surplus =
+                    self.has_usable_agent(&old.state) && self.replicas.is_released(&app, &key.slot);
+                if !is_surplus || old.is_stranded {
+                    self.note_displacement(now, &app, &old);
                     self.note_lost_files(now, &app, &old);
                 }
             }
@@ -208,13 +227,24 @@ impl State {
             let old = self.replicas.remove(&app, &state.record.key);
             if !self.recover_files(&app, &state.record)
                 && let Some(old) = &old
-                && old.state.record.agent != state.record.agent
+                && (old.state.record.agent != state.record.agent
+                    || (old.is_stranded && old.state.record.root != state.record.root))
             {
                 self.note_lost_files(now, &app, old);
+            }
+            if let Some(old) = &old
+                && state.record.need.is_none()
+                && !self.has_usable_agent(&state)
+            {
+                self.note_displacement(now, &app, old);
             }
             self.insert_replica(now, &app, state, old.as_deref());
             self.dirty.insert(app);
         }
+    }
+
+    fn has_usable_agent(&self, replica: &ReplicaState) -> bool {
+        replica.standing == AgentStanding::Open && !self.moves.is_leaving(&replica.record.agent)
     }
 
     fn insert_replica(&mut self, now: Moment, app: &PathId, state: ReplicaState, old: Option<&KnownReplica>) {
@@ -238,6 +268,7 @@ impl State {
                 .map_or(now.instant, |old| old.since),
             failed_launches: on_root.map_or(0, |old| old.failed_launches),
             is_unused: on_root.map_or(is_new, |old| old.is_unused),
+            is_stranded: on_root.is_some_and(|old| old.is_stranded),
             state,
         };
         self.replicas.records.insert(key, known);

@@ -9,10 +9,12 @@ use model::{Milli, Moment};
 use sdk::explanation::{Explanation, ExplanationRow, Mismatch};
 
 use super::queue::CheckedOffer;
+use super::replicas::describe_holds;
 use crate::logic::addresses::{addresses_from, free_places};
 use crate::logic::amounts::whole;
 use crate::logic::event::Agent;
 use crate::logic::place::accepted_amounts;
+use crate::logic::roles::limited_role;
 use crate::logic::spec::{Constraint, Spec};
 use crate::logic::state::{AppState, Goal, InstanceState, LastOffer, View};
 use crate::logic::unfit::Unfit;
@@ -22,6 +24,8 @@ const OFFER_DELAY: Duration = Duration::from_secs(10);
 /// Up to this number agents are listed one by one, otherwise counted by reason.
 const MAX_AGENTS: usize = 60;
 pub(super) const MAX_INSTANCES: usize = 20;
+const UNKNOWN_ROOM: &str =
+    "it hasn't reported its free resources lately; it may be down, deactivated or full";
 
 /// `1 instance waits`, `2 instances wait`.
 pub(super) fn instances(count: u32, singular: &str, plural: &str) -> String {
@@ -99,7 +103,7 @@ impl View {
             .with_remedy(format!(
                 "`tepui app logs {id}` shows their output, and `tepui app restart {id}` starts them again."
             ))
-        } else if let Some(explained) = restored() {
+        } else if let Some(explained) = restored().or_else(|| self.explain_move(now, id)) {
             explained
         } else {
             match goal.count.number().unwrap_or(app.agents) {
@@ -290,11 +294,18 @@ impl View {
             }
         }
 
-        self.add_offers(spec, &offers, explained)
+        self.add_offers(now, id, spec, &offers, explained)
     }
 
     /// Adds why the agents' last offers weren't used: there are none, one fits after all, or none fits.
-    fn add_offers(&self, spec: &Spec, offers: &[CheckedOffer<'_>], explained: Explanation) -> Explanation {
+    fn add_offers(
+        &self,
+        now: Moment,
+        id: &PathId,
+        spec: &Spec,
+        offers: &[CheckedOffer<'_>],
+        explained: Explanation,
+    ) -> Explanation {
         if offers.is_empty() {
             return explained.with_remedy(
                 "No agent has reported free resources yet: `tepui agents list` shows whether there are agents, and what is in use.",
@@ -312,8 +323,9 @@ impl View {
             offers.iter().filter_map(|(last, why)| Some((*last, (*why)?))).collect();
         let rows: Vec<ExplanationRow> = if unfit.len() > MAX_AGENTS {
             let mut by_reason: BTreeMap<&str, usize> = BTreeMap::new();
-            for (_, why) in &unfit {
-                *by_reason.entry(why.text()).or_default() += 1;
+            for (last, why) in &unfit {
+                let reason = if self.hides_room(now, spec, last, *why) { UNKNOWN_ROOM } else { why.text() };
+                *by_reason.entry(reason).or_default() += 1;
             }
             let row = |(reason, count): (&str, usize)| ExplanationRow {
                 place: format!("{count} agents"),
@@ -323,21 +335,48 @@ impl View {
             by_reason.into_iter().map(row).collect()
         } else {
             let row = |(last, why): &(&LastOffer, Unfit)| {
-                agent_row(&last.offer.agent, last.offer.agent.host.clone(), self.reason(spec, last, *why))
+                agent_row(
+                    &last.offer.agent,
+                    last.offer.agent.host.clone(),
+                    self.reason(now, id, spec, last, *why),
+                )
             };
             unfit.iter().map(row).collect()
         };
 
         let explained = with_table(explained, ["Agent", "In the way"], rows);
-        unfit.iter().fold(explained, |explained, (_, why)| explained.with_remedy(why.remedy()))
+        unfit.iter().fold(explained, |explained, (last, why)| {
+            let is_unknown = self.hides_room(now, spec, last, *why);
+            explained.with_remedy(if is_unknown {
+                "`tepui agents list` shows what is in use."
+            } else {
+                why.remedy()
+            })
+        })
+    }
+
+    /// Whether an offer may lack resources only because the master cut it to a quota: another role's, or what was left earlier.
+    fn hides_room(&self, now: Moment, spec: &Spec, last: &LastOffer, unfit: Unfit) -> bool {
+        let Unfit::Mismatch(why) = unfit else { return false };
+        let is_empty = last.offer.resources.is_empty();
+        let is_shortage = matches!(why, Mismatch::Cpus | Mismatch::Mem | Mismatch::Disk | Mismatch::Gpus)
+            || (is_empty && why == Mismatch::Role);
+        let is_current = last.offer.role == *self.settings.role_of(spec) && now.since(last.at) <= OFFER_DELAY;
+
+        is_shortage && (is_empty || !is_current) && limited_role(&self.quotas, &last.offer.role).is_some()
     }
 
     /// Why an agent doesn't fit, with its resources and those that the app requests.
-    fn reason(&self, spec: &Spec, last: &LastOffer, unfit: Unfit) -> String {
+    fn reason(&self, now: Moment, id: &PathId, spec: &Spec, last: &LastOffer, unfit: Unfit) -> String {
         let Unfit::Mismatch(why) = unfit else { return unfit.text().to_owned() };
 
-        let free = accepted_amounts(&self.settings, spec, &last.offer);
-        let holds = self.describe_holds(spec, &last.offer.agent.id);
+        let holds =
+            describe_holds(id, self.settings.role_of(spec), self.replicas.holds_on(&last.offer.agent.id));
+        if self.hides_room(now, spec, last, unfit) {
+            return format!("{UNKNOWN_ROOM}{holds}");
+        }
+
+        let free = accepted_amounts(&self.settings, spec, &self.with_own_hold(id, &last.offer));
         let lack =
             |free: Milli, unit: &str, needed: Milli| format!("{free} {unit} free, {needed} requested{holds}");
         match why {

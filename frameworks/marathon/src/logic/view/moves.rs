@@ -3,7 +3,7 @@
 use api::constraints::{Rule, is_hostname};
 use api::{InstanceId, PathId};
 use model::image_pull::unpinned;
-use model::overview::{AgentMoves, InstanceMove};
+use model::overview::{AgentMoves, Explanation, InstanceMove};
 use model::problems::{Problem, ProblemKind, Subject};
 use model::{AgentId, Moment};
 
@@ -86,6 +86,14 @@ impl View {
             let why = "its app allows no extra instance, so it stops once enough others are ready and another agent has room";
             (WAITING, why.to_owned())
         }
+    }
+
+    /// Explains why a drain doesn't move an app that lacks no instance; `None` if no move waits.
+    pub(super) fn explain_move(&self, now: Moment, app: &PathId) -> Option<Explanation> {
+        let (id, instance) = self.instances_of(app).find(|(_, instance)| instance.is_leaving)?;
+        let (state, reason) = self.move_of(now, id, instance);
+        let host = &instance.record.agent.host;
+        (state == WAITING).then(|| Explanation::new(format!("an instance waits to leave {host}: {reason}")))
     }
 
     /// Says that an app's move waits for an image; `None` if it doesn't. A failure shows until a retry makes progress.

@@ -1,5 +1,6 @@
 //! The launch queue: apps whose instances wait for their launch, and why agents can't run them.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -90,8 +91,9 @@ impl View {
 
         let offer_mismatch = |offer: &Offer| {
             let is_avoided = !places.is_bound() && avoided.has(&offer.agent.id, id);
-            let expected_offer = expected_offer(offer, self.settings.role_of(&goal.spec));
-            let checked_offer = expected_offer.as_ref().unwrap_or(offer);
+            let usable = self.with_own_hold(id, offer);
+            let expected_offer = expected_offer(&usable, self.settings.role_of(&goal.spec));
+            let checked_offer = expected_offer.as_ref().unwrap_or(&usable);
             mismatch(now, &self.settings, &goal.spec, &spread, checked_offer)
                 .or(is_avoided.then_some(Mismatch::LaunchesFail))
         };
@@ -110,6 +112,15 @@ impl View {
         };
 
         self.last_offers.values().map(|last| (&**last, unfit_reason(last))).collect()
+    }
+
+    /// An offer together with what its agent holds for an app's next instance.
+    pub(super) fn with_own_hold<'a>(&self, id: &PathId, offer: &'a Offer) -> Cow<'a, Offer> {
+        let mut usable = Cow::Borrowed(offer);
+        if let Some(held) = self.replicas.own_hold(id, &offer.agent.id) {
+            usable.to_mut().resources.add(held);
+        }
+        usable
     }
 
     /// The offers for an app that only waits for its reservations.
@@ -136,7 +147,10 @@ impl View {
             let awaits_reservations = self.awaited_reservations(id, &goal.spec).count() >= count as usize;
             let (unused, offers) = if awaits_reservations {
                 (self.without_reservation(), Vec::new())
-            } else if !with_offers && let Some(needs) = Needs::of(goal, avoided.agents(id)) {
+            } else if !with_offers
+                && self.replicas.vacancies_of(id).is_empty()
+                && let Some(needs) = Needs::of(goal, avoided.agents(id))
+            {
                 let unused = || UnusedOffers::of(&self.check_offers(now, id));
                 (by_needs.entry(needs).or_insert_with(unused).clone(), Vec::new())
             } else {

@@ -5,18 +5,19 @@ use std::time::Duration;
 
 use api::PathId;
 use model::problems::{Problem, ProblemKind, Subject};
-use model::replicas::{AgentStanding, ReplicaRecord};
-use model::{AgentId, Moment, Resources};
+use model::replicas::{AgentStanding, ReplicaRecord, ReplicaState};
+use model::{Moment, Resources};
 use sdk::explanation::{Explanation, ExplanationRow};
 
 use super::explanation::{MAX_INSTANCES, instances, with_table};
 use crate::logic::amounts::{Amounts, whole};
+use crate::logic::replicas::Route;
 use crate::logic::spec::Spec;
 use crate::logic::state::View;
 
 /// Lost files are reported for this time, unless the app is changed or restarted.
 const LOSS_TIME: Duration = Duration::from_secs(24 * 3600);
-/// Most apps that the description of an agent's holds names.
+/// Most apps that the description of holds names.
 const MAX_HOLDERS: usize = 3;
 
 fn row(record: &ReplicaRecord, reason: String) -> ExplanationRow {
@@ -44,6 +45,32 @@ fn describe_growth(spec: &Spec, record: &ReplicaRecord) -> String {
     if parts.is_empty() { "resources of another role".to_owned() } else { parts.join(" and ") }
 }
 
+/// A clause on those `holds` that aren't an app's own; empty if there are none. It names no apps of other roles, such as teams.
+pub(super) fn describe_holds<'a>(
+    id: &PathId,
+    role: &str,
+    holds: impl Iterator<Item = &'a ReplicaState>,
+) -> String {
+    let mut held = Resources::none();
+    let mut holders = BTreeSet::new();
+    for replica in holds.filter(|replica| replica.record.key.app != id.as_str()) {
+        held.add(&replica.held);
+        let app = replica.record.key.app.as_str();
+        let is_named = replica.record.role == role && (holders.len() < MAX_HOLDERS || holders.contains(app));
+        holders.insert(if is_named { app } else { "other apps" });
+    }
+
+    if holders.is_empty() {
+        return String::new();
+    }
+    format!(
+        "; {} cpus and {} MiB of memory are held for {}",
+        held.cpus(),
+        held.mem(),
+        Vec::from_iter(holders).join(", ")
+    )
+}
+
 impl View {
     /// Explains that an update waits for room, or that all `waiting` instances wait for their absent agents.
     pub(super) fn explain_replicas(&self, id: &PathId, spec: &Spec, waiting: u32) -> Option<Explanation> {
@@ -52,7 +79,8 @@ impl View {
             let records =
                 slots.iter().filter_map(|slot| self.replicas.get(id, slot)).map(|known| &known.state.record);
             let rows = records.take(MAX_INSTANCES).map(|record| {
-                let holds = self.describe_holds(spec, &record.agent);
+                let holds =
+                    describe_holds(id, self.settings.role_of(spec), self.replicas.holds_on(&record.agent));
                 row(record, format!("it needs {}{holds}", describe_growth(spec, record)))
             });
             let explained =
@@ -60,6 +88,21 @@ impl View {
             return Some(with_table(explained, ["Agent", "In the way"], rows).with_remedy(
                 "No other agent can run it. Free resources there or in its role's quota, or request less.",
             ));
+        }
+
+        let idle = self.replicas.vacancies_of(id).iter().filter(|vacancy| vacancy.route != Route::Anywhere);
+        let mut closed: Vec<_> = idle.filter_map(|vacancy| self.replicas.get(id, &vacancy.slot)).collect();
+        closed.retain(|known| known.state.standing == AgentStanding::Closed);
+        if closed.len() >= waiting as usize {
+            let rows = closed
+                .iter()
+                .take(MAX_INSTANCES)
+                .map(|known| row(&known.state.record, "it is deactivated".to_owned()));
+            let explained = Explanation::new(format!("{waits} for the agent of the previous instance"));
+            return Some(
+                with_table(explained, ["Agent", "In the way"], rows)
+                    .with_remedy("`tepui agents reactivate` lets it start tasks again."),
+            );
         }
 
         let awaited = self.replicas.vacancies_of(id).iter().filter(|vacancy| vacancy.is_awaited());
@@ -80,42 +123,21 @@ impl View {
         )
     }
 
-    /// A clause on what the master holds on an agent; empty if nothing. It names no apps of other roles, such as teams.
-    pub(super) fn describe_holds(&self, spec: &Spec, agent: &AgentId) -> String {
-        let mut held = Resources::none();
-        let mut holders = BTreeSet::new();
-        for replica in self.replicas.holds_on(agent) {
-            held.add(&replica.held);
-            let app = replica.record.key.app.as_str();
-            let is_named = replica.record.role == *self.settings.role_of(spec)
-                && (holders.len() < MAX_HOLDERS || holders.contains(app));
-            holders.insert(if is_named { app } else { "other apps" });
-        }
-
-        if holders.is_empty() {
-            return String::new();
-        }
-        format!(
-            "; {} cpus and {} MiB of memory are held for {}",
-            held.cpus(),
-            held.mem(),
-            Vec::from_iter(holders).join(", ")
-        )
-    }
-
     pub(super) fn lost_file_problems(&self, now: Moment) -> Vec<Problem> {
         let mut problems = Vec::new();
         for (id, app, goal) in self.apps_below(&PathId::root()) {
             let Some(lost) = &app.lost_files else { continue };
-            if lost.config != goal.config || now.since(lost.at) > LOSS_TIME {
+            if lost.config != goal.root_config() || now.since(lost.at) > LOSS_TIME {
                 continue;
             }
 
+            let event =
+                if lost.was_stranded { "that was newer than the restored backup ended on" } else { "left" };
             let cause = format!(
-                "a replica left {} at {}, and lost the files outside its volumes",
+                "a replica {event} {} at {}, and lost the files outside its volumes",
                 lost.host, lost.at.wall
             );
-            let remedy = "keep files that must survive a move in a volume";
+            let remedy = "keep files that must survive in a volume";
             problems.push(
                 Problem::advice(ProblemKind::FilesLost, Subject::new("app", id), cause, remedy).owned_by(id),
             );

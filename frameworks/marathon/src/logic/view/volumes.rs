@@ -5,13 +5,13 @@ use model::overview::VolumeRow;
 use model::overview::VolumeState;
 use model::volumes::SCAN_REMEDY;
 use model::volumes::transfers::VolumeRef;
-use model::{Milli, Moment, Resource};
+use model::{Milli, Moment, Resource, Resources};
 use sdk::explanation::Explanation;
 
 use super::explanation::{MAX_INSTANCES, agent_row, instances, with_table};
+use super::replicas::describe_holds;
 use crate::logic::amounts::whole;
 use crate::logic::arrivals::awaited_backups;
-use crate::logic::replicas::Route;
 use crate::logic::reservations::{Reservation, ReservationId, Stage, has_data, reservations_of};
 use crate::logic::resize::exceeded_limit;
 use crate::logic::spec::Spec;
@@ -290,11 +290,6 @@ impl View {
 
     /// The first limit of an app's role, or of a role above it, that leaves too little for another instance.
     pub(super) fn quota_obstacle(&self, id: &PathId, spec: &Spec) -> Option<String> {
-        // The hold of a returning replica is part of what the role consumes.
-        if self.replicas.vacancies_of(id).iter().any(|vacancy| vacancy.route == Route::Returns) {
-            return None;
-        }
-
         let volumes =
             spec.persistent_volumes().fold(Milli::ZERO, |sum, (_, volume)| sum + whole(volume.size));
         let needs = [
@@ -303,8 +298,22 @@ impl View {
             ("disk", spec.disk + volumes),
             ("gpus", whole(spec.gpus)),
         ];
-        let needs = needs.into_iter().map(|(name, amount)| Resource::scalar(name, amount)).collect();
-        let (limit, needed) = exceeded_limit(&self.quotas, self.settings.role_of(spec), &needs)?;
-        Some(format!("{limit}; an instance needs {needed}"))
+
+        // The app's own hold is part of what the role consumes.
+        let mut own_holds = self.replicas.records_of(id).map(|known| &known.state.held);
+        let own_hold = own_holds.find(|held| !held.is_empty());
+        let mut lacking = Vec::new();
+        for (name, amount) in needs {
+            let held = own_hold.map_or(Milli::ZERO, |held| held.scalar(name));
+            if amount > held {
+                lacking.push(Resource::scalar(name, amount - held));
+            }
+        }
+
+        let role = self.settings.role_of(spec);
+        let (limit, needed) = exceeded_limit(&self.quotas, role, &Resources::from_iter(lacking))?;
+        let more = if own_hold.is_some() { " more" } else { "" };
+        let holds = describe_holds(id, role, self.replicas.holds_in(role));
+        Some(format!("{limit}; an instance needs {needed}{more}{holds}"))
     }
 }

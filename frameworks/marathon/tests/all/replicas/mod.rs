@@ -2,6 +2,8 @@
 
 mod fixture;
 mod moves;
+mod quota;
+mod restores;
 
 use api::labels::{
     GENERATION_LABEL, RESTART_LABEL, STACK_FORMAT_LABEL, STOPPED_LABEL, UPDATE_PARALLELISM_LABEL,
@@ -190,6 +192,7 @@ fn only_a_raised_restart_counter_keeps_roots_through_a_change() {
     for (app, keeps_root) in [
         (with_label(restarted(), "files", "edited"), true),
         (with_label(service(1), "files", "edited"), false),
+        (with_field(restarted(), "dependencies", json!(["/shop/cache"])), true),
         (with_field(restarted(), "cmd", json!("other")), false),
         (with_label(service(1), GENERATION_LABEL, "1"), false),
         (with_label(restarted(), GENERATION_LABEL, "1"), false),
@@ -200,6 +203,20 @@ fn only_a_raised_restart_counter_keeps_roots_through_a_change() {
 
         assert_eq!(fixture.offer(0, "")[0].replica == launches[0].replica, keeps_root, "{app}");
         assert!(!fixture.reports_lost_files());
+    }
+}
+
+#[test]
+fn restart_keeps_roots_if_no_option_but_a_tmpfs_changes() {
+    let app = |parameters: Value| {
+        with_field(service(1), "container", json!({"docker": {"image": "db", "parameters": parameters}}))
+    };
+    for (key, keeps_root) in [("tmpfs", true), ("workdir", false)] {
+        let (mut fixture, launches) = Fixture::running(&app(json!([])));
+        fixture.put(&with_label(app(json!([{"key": key, "value": "/site"}])), RESTARTS_LABEL, "1"));
+        fixture.report(&launches[0], TaskState::Killed);
+
+        assert_eq!(fixture.offer(0, "")[0].replica == launches[0].replica, keeps_root, "{key}");
     }
 }
 
