@@ -99,14 +99,7 @@ impl State {
         let spec = SharedSpec::new(spec);
         app.specs.insert(config, spec.clone());
 
-        let record = &mut app.record;
-        let earlier = record.rollout.iter_mut().flat_map(|rollout| {
-            rollout
-                .previous
-                .iter_mut()
-                .chain(rollout.replaced.iter_mut().filter_map(|replaced| replaced.goal.as_mut()))
-        });
-        for goal in record.desired.iter_mut().chain(&mut record.active).chain(earlier) {
+        for goal in app.record.goals_mut() {
             if goal.config == config {
                 goal.spec = spec.clone();
             }

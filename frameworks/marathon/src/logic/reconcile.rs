@@ -31,6 +31,7 @@ impl State {
     /// Kills instances, and sets the pending launches.
     pub(super) fn reconcile_app(&mut self, now: Moment, id: &PathId, out: &mut Vec<Effect>) {
         self.check_reservations(now, id, out);
+        self.adopt_roots(id, out);
         self.stop_surplus_replicas(now, id, out);
         self.advance_survey(now, id, out);
 
@@ -248,6 +249,7 @@ impl State {
             state: TaskState::Killed,
             message,
             is_unhealthy: true,
+            is_refused: false,
         };
         self.note_failure(now, id, &instance, end, false, out);
         // Marathon: there are events about the checks of apps only.

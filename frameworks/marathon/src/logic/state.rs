@@ -104,7 +104,7 @@ pub struct Goal {
     /// The version in which the definition was last changed.
     pub config: ConfigId,
     pub count: Count,
-    /// The earlier config whose root filesystems the replicas keep, after a stop or a restart.
+    /// The other config whose root filesystems the replicas keep, after a stop, a restart or a restore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub roots: Option<ConfigId>,
     /// The definition. It has a record of its own.
@@ -143,6 +143,15 @@ impl App {
     /// Whether instances of a config match the active goal.
     pub fn is_up_to_date(&self, config: ConfigId) -> bool {
         self.active.as_ref().is_some_and(|goal| self.any_config || goal.config == config)
+    }
+
+    /// Its goals, including those to which a deployment may return.
+    pub(super) fn goals_mut(&mut self) -> impl Iterator<Item = &mut Goal> {
+        let earlier = self.rollout.iter_mut().flat_map(|rollout| {
+            let replaced = rollout.replaced.iter_mut().filter_map(|replaced| replaced.goal.as_mut());
+            rollout.previous.iter_mut().chain(replaced)
+        });
+        self.desired.iter_mut().chain(&mut self.active).chain(earlier)
     }
 }
 

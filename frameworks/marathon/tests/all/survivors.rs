@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use crate::resident::{self, Fixture};
 use crate::scheduler::{Scheduler, cluster, kills, launches};
 
-fn back_up(old: &Scheduler) -> StoredState {
+pub fn back_up(old: &Scheduler) -> StoredState {
     let point = RestorePoint { epoch: 100, backup_millis: old.now.wall.micros() / 1000 };
     StoredState { epoch: 101, restore_point: Some(point), ..old.stored.clone() }
 }
@@ -35,7 +35,7 @@ fn restore(old: &Scheduler, backup: StoredState, running: &[Launch]) -> Schedule
 }
 
 /// The master's status of a running task, and its answer to the reconciliation that follows.
-fn announce(scheduler: &mut Scheduler, launch: &Launch) -> Vec<Effect> {
+pub fn announce(scheduler: &mut Scheduler, launch: &Launch) -> Vec<Effect> {
     let facts = TaskFacts {
         agent: launch.instance.agent.clone(),
         group: vec![launch.id.task_id()],

@@ -1,4 +1,4 @@
-//! Decides which changes of an app keep the root filesystems of its replicas, and notes the roots that moves leave behind.
+//! Decides which changes of an app keep the root filesystems of its replicas, and notes the roots that are lost.
 
 use api::labels::GENERATION_LABEL;
 use api::{InstanceId, PathId};
@@ -6,6 +6,7 @@ use model::Moment;
 use model::replicas::{KEPT_ROOT_LABEL, RESTARTS_LABEL, ReplicaRecord};
 
 use super::KnownReplica;
+use crate::logic::Effect;
 use crate::logic::spec::Spec;
 use crate::logic::state::{ConfigId, Goal, InstanceState, State};
 
@@ -13,9 +14,11 @@ use crate::logic::state::{ConfigId, Goal, InstanceState, State};
 #[derive(Clone, Debug)]
 pub(in crate::logic) struct LostFiles {
     pub host: String,
-    /// The app's config at that time.
+    /// The config that began the app's roots at that time, so that the note outlasts a restart.
     pub config: ConfigId,
     pub at: Moment,
+    /// Whether a restore is the cause, rather than a move.
+    pub was_stranded: bool,
     root: String,
 }
 
@@ -28,16 +31,21 @@ impl Spec {
         self.labels.get(RESTARTS_LABEL).and_then(|count| count.parse().ok()).unwrap_or_default()
     }
 
-    /// The definition without the parts that a restart with edited project files changes.
-    fn without_project_files(&self) -> Spec {
+    /// The definition without the parts that may change at a restart: project files, placement and dependencies.
+    fn container_identity(&self) -> Spec {
         let mut spec = self.clone();
         spec.labels.clear();
         spec.secrets.clear();
         spec.constraints.clear();
+        spec.dependencies.clear();
         // Large directories are image volumes, which have pins.
         spec.pins.images.retain(|name, _| self.docker().is_some_and(|docker| docker.image == *name));
         if let Some(container) = &mut spec.container {
             container.volumes.clear();
+            if let Some(docker) = &mut container.docker {
+                // A small read-only directory is a tmpfs.
+                docker.parameters.retain(|parameter| parameter.key != "tmpfs");
+            }
         }
         spec
     }
@@ -54,16 +62,21 @@ impl Goal {
         }
 
         let is_same = if new.restarts() > old.restarts() {
-            old.without_project_files() == new.without_project_files()
+            old.container_identity() == new.container_identity()
         } else {
             old.without_marks() == new.without_marks()
         };
-        is_same.then(|| self.roots.unwrap_or(self.config))
+        is_same.then(|| self.root_config())
+    }
+
+    /// The config that began its roots.
+    pub(in crate::logic) fn root_config(&self) -> ConfigId {
+        self.roots.unwrap_or(self.config)
     }
 
     /// The master keeps a replica's root as long as its launches have the same token.
     pub(super) fn root_token(&self) -> Option<String> {
-        self.spec.keeps_roots().then(|| self.roots.unwrap_or(self.config).to_string())
+        self.spec.keeps_roots().then(|| self.root_config().to_string())
     }
 
     /// Whether the next instance of a replica would find its files on the recorded agent.
@@ -81,7 +94,7 @@ impl State {
         };
 
         // During a start-first update the record is already the successor's, which has another root.
-        let first = goal.roots.unwrap_or(goal.config);
+        let first = goal.root_config();
         let has_root =
             known.instance.as_ref() == Some(id) || (first..=goal.config).contains(&instance.record.config);
 
@@ -91,16 +104,65 @@ impl State {
             && goal.spec.options().stops_first != Some(false)
     }
 
+    /// Handles an app's containers that were created after a restored backup. The app takes over their roots if they are
+    /// recognized, unless it has launched replicas on its own since the restore. Otherwise those roots are stranded.
+    pub(in crate::logic) fn adopt_roots(&mut self, id: &PathId, out: &mut Vec<Effect>) {
+        if self.restore_point.is_none() {
+            return;
+        }
+
+        let newer = self.replicas.records_of(id).filter_map(|known| {
+            let instance = &self.instances.get(known.instance.as_ref()?)?.record;
+            let roots: ConfigId = known.state.record.definition.as_ref()?.parse().ok()?;
+            let is_newer = instance.adopted && roots > instance.config && !known.is_stranded;
+            is_newer.then(|| {
+                (known.state.record.key.slot.clone(), roots, instance.config, instance.is_recognized)
+            })
+        });
+
+        for (slot, roots, config, is_recognized) in Vec::from_iter(newer) {
+            let Some(goal) = self.apps.get(id).and_then(|app| app.record.active.as_ref()) else { return };
+            let current = goal.root_config();
+            let is_edited = is_recognized && current > config && goal.config != config;
+            if current == roots || is_edited {
+                continue;
+            }
+
+            let is_in_use = self.replicas.records_of(id).any(|known| {
+                known.instance.as_ref().is_some_and(|instance| !self.precedes_restore(instance))
+                    && goal.reuses_root(&known.state.record)
+            });
+            if is_recognized && current <= config && !is_in_use {
+                self.replace_roots(id, current, roots, out);
+            } else if let Some(known) = self.replicas.records.get_mut(&(id.clone(), slot)) {
+                known.is_stranded = true;
+            }
+        }
+    }
+
+    fn replace_roots(&mut self, id: &PathId, old: ConfigId, new: ConfigId, out: &mut Vec<Effect>) {
+        let Some(app) = self.apps.get_mut(id) else { return };
+        for goal in app.record.goals_mut().filter(|goal| goal.root_config() == old) {
+            goal.roots = Some(new);
+        }
+        self.store_app(id, out);
+    }
+
     pub(super) fn note_lost_files(&mut self, now: Moment, id: &PathId, known: &KnownReplica) {
         let record = &known.state.record;
         if !known.is_unused
             && let Some(root) = record.root.clone()
             && let Some(app) = self.apps.get_mut(id)
             && let Some(goal) = &app.record.active
-            && goal.reuses_root(record)
+            && (goal.reuses_root(record) || known.is_stranded)
         {
-            app.lost_files =
-                Some(LostFiles { host: record.host.clone(), config: goal.config, at: now, root });
+            app.lost_files = Some(LostFiles {
+                host: record.host.clone(),
+                config: goal.root_config(),
+                at: now,
+                was_stranded: known.is_stranded,
+                root,
+            });
         }
     }
 
