@@ -140,5 +140,6 @@ async fn team_quota(world: &mut World) {
     world.stop().await;
     world.start().await;
     restrict(world).await;
-    wait_for_usage(world, 8 << 20).await;
+    // The filler may have been killed as soon as the team had 4 MiB.
+    wait_for_usage(world, 3 << 20).await;
 }
