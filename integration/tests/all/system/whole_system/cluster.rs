@@ -25,8 +25,6 @@ pub const ADD_DEFAULT_ROUTE: &str = "ip route replace default dev eth0";
 /// Extends partitions to mapped ports, whose packets are forwarded to containers.
 const CUT_FORWARDED: &str = "nft 'add chain ip faults forward { type filter hook forward priority 0; }; \
      add rule ip faults forward ip saddr @cut drop'";
-/// With the default headroom, a test machine's fairly full disk would evict the layers that agents keep for their peers.
-const IMAGE_GC: &str = r#"{"image_disk_headroom":0,"image_disk_watch_interval":{"nanoseconds":60000000000}}"#;
 /// Precedes the command of a server or an agent, so that it can be killed without its containers.
 pub const RECORD_PID: &str = "echo $$ >service.pid; exec";
 
@@ -106,7 +104,7 @@ impl System {
         let resources = format!("cpus:8;mem:{memory};disk:1024;ports:[{}-{}]", PORTS.start(), PORTS.end());
         let line = format!(
             "{RECORD_PID} {command} --hostname={} --resources='{resources}' --local_image_dirs={} \
-             --insecure_registries={} --image_gc_config='{IMAGE_GC}'",
+             --insecure_registries={}",
             self.hostnames[agent],
             self.admin().path("").display(),
             self.registry.address()
