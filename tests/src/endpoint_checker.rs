@@ -2,7 +2,7 @@
 //! uses the master's real messages and the real logic of `discovery`.
 
 use discovery::logic::{Event, State as Tables};
-use discovery::{Directory, messages};
+use discovery::{Directory, Task, messages};
 use master::endpoint_stream;
 use master::logic::{OperatorEvent, State};
 use model::Instant;
@@ -29,8 +29,26 @@ impl EndpointChecker {
         let views: [&Directory; 2] = [tables.directory(), fresh.directory()];
         compare(views.map(Directory::agents))?;
         compare(views.map(Directory::frameworks))?;
-        compare(views.map(Directory::tasks))
+        compare(views.map(|view| view.tasks().map(|(key, _)| key)))?;
+
+        for ((key, built), (_, fresh)) in views[0].tasks().zip(views[1].tasks()) {
+            if built != fresh && *built != corrected(fresh, built) {
+                return Err(format!("for {key:?} events give {built:?}, a snapshot {fresh:?}"));
+            }
+        }
+        Ok(())
     }
+}
+
+/// A snapshot's task as a subscriber takes it: one that it knows wasn't ready doesn't become so by a new leader's assumption.
+fn corrected(fresh: &Task, known: &Task) -> Task {
+    let mut task = fresh.clone();
+    if let (Some(endpoint), Some(former)) = (&mut task.published, known.published)
+        && endpoint.is_assumed
+    {
+        endpoint.status = endpoint.status.assumed_after(former.status);
+    }
+    task
 }
 
 fn from_snapshot(state: &State) -> Tables {
