@@ -30,6 +30,9 @@ impl Period {
     /// Parses `P1M`, `P1DT12H` or `PT30S`. Negative periods are refused.
     pub fn new(text: &str) -> Result<Period, String> {
         let text = text.trim().to_ascii_uppercase();
+        // Chronos: a period without fields is zero, and is written as `PT0S`. Earlier versions can read only that form.
+        let text = if text == "P" { "PT0S".to_owned() } else { text };
+
         let bad = || format!("'{text}' is not a valid period; expected one such as PT24H, P1D or P1M");
         let span: Span = text.parse().map_err(|_| bad())?;
         if span.is_negative() || !text.starts_with('P') {
@@ -369,12 +372,20 @@ mod tests {
             ("R/tomorrow/P1D", "'tomorrow' is not a valid time"),
             ("R/2026-01-01T00:00:00Z/1D", "not a valid period"),
             ("R/2026-01-01T00:00:00Z/PT0S", "greater than zero"),
+            ("R//P", "greater than zero"),
+            ("R2//P", "greater than zero"),
             ("R/1969-01-01T00:00:00Z/P1D", "after 1970"),
             ("R/9999-12-31T12:00:00Z/P1D", "before the year 9999"),
         ] {
             assert!(why(text).contains(expect), "{text}: {}", why(text));
         }
         assert_eq!(interval("R//PT2S", "").due(0), Some(NOW));
+    }
+
+    #[test]
+    fn single_run_may_have_an_empty_period() {
+        assert_eq!(interval("R1//P", ""), interval("R1//PT0S", ""));
+        assert_eq!(interval("R1/2030-01-01/P", "").text(0), "R1/2030-01-01T00:00:00.000Z/PT0S");
     }
 
     /// Joda accepts all of these.
