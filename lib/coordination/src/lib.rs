@@ -109,6 +109,11 @@ pub use master_locator::MasterLocatorError as BadWhereabouts;
 pub trait LeaderDetector: Send + Sync {
     /// The current leader, if any; the receiver is notified of each change.
     fn leader(&self) -> watch::Receiver<Option<Leader>>;
+
+    /// The last known candidates in the order of succession, the leader first. Empty without an election.
+    fn candidates(&self) -> watch::Receiver<Vec<Leader>> {
+        watch::channel(Vec::new()).1
+    }
 }
 
 /// Whether this process leads.

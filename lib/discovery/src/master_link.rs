@@ -40,7 +40,7 @@ const ZOOKEEPER_SESSION: Duration = Duration::from_secs(10);
 /// Ways to find the leading master.
 pub enum Masters {
     /// By a leader detector. Its session lasts as long as the detector.
-    Detected { _detector: Arc<dyn LeaderDetector>, leader: watch::Receiver<Option<Leader>> },
+    Detected { detector: Arc<dyn LeaderDetector>, leader: watch::Receiver<Option<Leader>> },
     /// By a list of masters, which are tried in turn. Each redirects to the leader.
     Listed(Vec<HostPort>),
 }
@@ -50,7 +50,15 @@ impl Masters {
     pub fn detected(master: &MasterLocator) -> Masters {
         let detector = master.detector(ZOOKEEPER_SESSION);
         let leader = detector.leader();
-        Masters::Detected { _detector: detector, leader }
+        Masters::Detected { detector, leader }
+    }
+
+    /// All masters that take part in the election, as far as a detector knows them.
+    pub fn candidates(&self) -> watch::Receiver<Vec<Leader>> {
+        match self {
+            Masters::Detected { detector, .. } => detector.candidates(),
+            Masters::Listed(_) => watch::channel(Vec::new()).1,
+        }
     }
 
     /// The master to try next: the detected leader, once there is one, or the next of the list in turn.

@@ -1,17 +1,18 @@
 //! Takes part in the election within one ZooKeeper session: reads the masters' nodes when they change and, as a leader,
 //! often enough to renew its lease.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::sync::watch;
 use zookeeper_client::{Client, CreateMode, Error, Permission, WatchedEvent};
 
 use super::{ElectionRequest, LeadershipPublisher, Session};
-use crate::election::{Candidate, Election, ElectionResult, LABEL};
+use crate::election::{Candidate, Election, ElectionResult, LABEL, parse_candidate};
 use crate::lease::{BootInstant, Lease};
 use crate::mesos_masters::MesosMasters;
 use crate::store_guard::StoreLoss;
-use crate::{CandidateInfo, Eligibility, LeaderTerm, Leadership, StoreGuard, ZooKeeperStore};
+use crate::{CandidateInfo, Eligibility, Leader, LeaderTerm, Leadership, StoreGuard, ZooKeeperStore};
 
 /// Pause after a failed reading.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -40,7 +41,7 @@ pub(super) struct Group<'a> {
     /// Node of the previous session, which the ensemble may keep until that session would have timed out.
     former_node: &'a mut Option<String>,
     election: Election,
-    /// Only known to a candidate.
+    addresses: BTreeMap<Candidate, Leader>,
     mesos_masters: MesosMasters,
     guard: Option<&'a mut StoreGuard>,
     requests: &'a mut watch::Receiver<ElectionRequest>,
@@ -68,6 +69,7 @@ impl<'a> Group<'a> {
             session,
             former_node,
             election: Election::new(timeout),
+            addresses: BTreeMap::new(),
             mesos_masters: MesosMasters::default(),
             guard,
             requests,
@@ -227,16 +229,23 @@ impl<'a> Group<'a> {
         self.guard.as_ref()?.loss()
     }
 
-    /// Reads the nodes of new candidates, to find those of Mesos.
+    /// Reads the nodes of new candidates, to find those of Mesos and to publish the addresses of all.
     async fn read_candidates(&mut self, nodes: &[String]) -> Result<(), Error> {
         for node in self.mesos_masters.update(nodes) {
             match self.session.client.get_data(&format!("{}/{node}", self.session.path())).await {
-                Ok((content, _)) => self.mesos_masters.read(node, &content),
+                Ok((content, _)) => {
+                    self.mesos_masters.read(node, &content);
+                    self.addresses.extend(Candidate::parse(node).zip(parse_candidate(node, &content)));
+                }
                 // Mesos: its nodes are readable for all.
                 Err(Error::NoNode | Error::NoAuth) => {}
                 Err(error) => return Err(error),
             }
         }
+
+        self.addresses.retain(|candidate, _| nodes.iter().any(|node| node == candidate.name()));
+        let addresses: Vec<Leader> = self.addresses.values().cloned().collect();
+        self.publisher.candidates.send_if_modified(|known| std::mem::replace(known, addresses) != *known);
         Ok(())
     }
 
@@ -252,9 +261,7 @@ impl<'a> Group<'a> {
                 other => break other?,
             }
         };
-        if matches!(&*self.requests.borrow(), ElectionRequest::Contend(_)) {
-            self.read_candidates(&nodes).await?;
-        }
+        self.read_candidates(&nodes).await?;
         Ok(self.election.update(requested, nodes.iter().map(String::as_str)))
     }
 

@@ -224,7 +224,12 @@ impl ZooKeeper {
     ) -> ZooKeeper {
         let (request, requests) = watch::channel(ElectionRequest::Watch);
         let (leader, leadership) = (watch::Sender::new(None), watch::Sender::new(Leadership::Standby));
-        let publisher = LeadershipPublisher { leader, leadership, eligibility: watch::Sender::default() };
+        let publisher = LeadershipPublisher {
+            leader,
+            candidates: watch::Sender::default(),
+            leadership,
+            eligibility: watch::Sender::default(),
+        };
         let task = background::spawn(run_sessions(url, session_timeout, requests, publisher.clone(), guard));
         ZooKeeper { request, publisher, task }
     }
@@ -239,6 +244,10 @@ impl Drop for ZooKeeper {
 impl LeaderDetector for ZooKeeper {
     fn leader(&self) -> watch::Receiver<Option<Leader>> {
         self.publisher.leader.subscribe()
+    }
+
+    fn candidates(&self) -> watch::Receiver<Vec<Leader>> {
+        self.publisher.candidates.subscribe()
     }
 }
 
@@ -266,6 +275,7 @@ impl LeaderContender for ZooKeeper {
 #[derive(Clone, Debug)]
 struct LeadershipPublisher {
     leader: watch::Sender<Option<Leader>>,
+    candidates: watch::Sender<Vec<Leader>>,
     leadership: watch::Sender<Leadership>,
     eligibility: watch::Sender<Eligibility>,
 }

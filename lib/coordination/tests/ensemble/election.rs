@@ -54,7 +54,9 @@ async fn the_first_candidate_leads_and_all_detectors_learn_of_it() {
     // It joins again, behind the other.
     first.wait_until_standby().await;
     first.leadership = contend(&first.zookeeper, 1);
-    while session.candidates().await.unwrap().len() < 2 {}
+    let mut candidates = watcher.candidates();
+    let is_swapped = |known: &Vec<Leader>| known.iter().map(|master| master.address.port).eq([2, 1]);
+    assert!(with_timeout("both candidates", candidates.wait_for(is_swapped)).await.is_ok());
     // A master that ends without withdrawing disappears with its session.
     drop(second);
     first.wait_until_leading().await;

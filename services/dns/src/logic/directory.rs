@@ -36,6 +36,8 @@ pub struct Directory {
     pub(super) virtual_zone: Zone,
     pub(super) serial: u32,
     pub(super) tables: Tables,
+    /// Host names or addresses of the masters in the election.
+    pub(super) candidates: Arc<[String]>,
     /// Resolved addresses of masters and frameworks that are known by host name.
     pub(super) hosts: CowMap<String, Vec<IpAddr>>,
 }
@@ -57,6 +59,7 @@ impl Directory {
             virtual_zone: Zone::default(),
             serial: 0,
             tables: Tables::default(),
+            candidates: Arc::default(),
             hosts: CowMap::new(),
         }
     }
@@ -133,6 +136,12 @@ impl Directory {
         named.map(|(name, address)| records::of_virtual_address(name, *address)).collect()
     }
 
+    /// The hosts of all masters. Mesos-DNS: those in ZooKeeper get names, the leader first. They replace the configured
+    /// ones there, whereas here these keep their numbers.
+    pub(super) fn masters(&self) -> impl Iterator<Item = &str> {
+        self.rules.masters.iter().chain(self.candidates.iter()).map(String::as_str)
+    }
+
     /// The addresses of a host that is given by address or by name. Empty while the name isn't resolved.
     fn addresses_of(&self, host: &str) -> Vec<IpAddr> {
         match host.parse() {
@@ -156,7 +165,7 @@ impl Directory {
         let tables = &self.tables;
         Some(match row {
             Row::Masters => {
-                let masters = self.rules.masters.iter().map(|host| self.addresses_of(host));
+                let masters = self.masters().map(|host| self.addresses_of(host));
                 records::of_masters(&self.rules, masters, tables.leader()?)
             }
             Row::Agent(id) => records::of_agent(&self.rules, tables.agent(id)?),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use background::JoinError;
+use coordination::Leader;
 use model::{Instant, Moment};
 use serving::clock;
 use tokio::sync::{mpsc, watch};
@@ -18,6 +19,8 @@ const MAX_BATCH: usize = 1024;
 pub(super) struct EventLoop {
     pub state: State,
     pub events: mpsc::Receiver<Event>,
+    /// The masters in the election.
+    pub candidates: watch::Receiver<Vec<Leader>>,
     pub directory: watch::Sender<Directory>,
     /// Interval at which host names are looked up again.
     pub refresh: Duration,
@@ -29,6 +32,7 @@ impl EventLoop {
         let mut hosts = HostNames::default();
         let mut batch = Vec::new();
         let mut refresh = tokio::time::interval(self.refresh);
+        self.read_candidates();
         loop {
             let mut needs_lookup = false;
             tokio::select! {
@@ -38,6 +42,10 @@ impl EventLoop {
                     }
                 }
                 Some((host, addresses)) = hosts.next() => self.state.set_host(clock::now(), host, addresses),
+                Ok(()) = self.candidates.changed() => {
+                    self.read_candidates();
+                    needs_lookup = true;
+                }
                 () = wait(self.state.next_wakeup()) => batch.push(Event::Timer),
                 _ = refresh.tick() => {
                     hosts.forget();
@@ -55,6 +63,12 @@ impl EventLoop {
             }
             self.directory.send_replace(self.state.directory().clone());
         }
+    }
+
+    fn read_candidates(&mut self) {
+        let hosts =
+            self.candidates.borrow_and_update().iter().map(|master| master.address.host.clone()).collect();
+        self.state.set_candidates(clock::now(), hosts);
     }
 
     async fn apply(&mut self, now: Moment, events: Vec<Event>) -> Result<(), JoinError> {

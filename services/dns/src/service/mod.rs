@@ -65,7 +65,7 @@ impl NameServer {
 
     /// Like [`NameServer::start`], but `detector` finds the leading master.
     pub fn start_with(config: Config, detector: Arc<dyn LeaderDetector>) -> Result<NameServer, DnsError> {
-        NameServer::follow(Masters::Detected { leader: detector.leader(), _detector: detector }, config)
+        NameServer::follow(Masters::Detected { leader: detector.leader(), detector }, config)
     }
 
     /// Binds the sockets and spawns all parts of the server, which gets its tables from `masters`.
@@ -133,7 +133,10 @@ impl NameServer {
             parts.spawn(query_server.serve_tcp(sockets.tcp));
         }
 
-        parts.spawn(EventLoop { state, events, directory: publisher, refresh: config.refresh }.run());
+        let candidates = masters.candidates();
+        parts.spawn(
+            EventLoop { state, events, candidates, directory: publisher, refresh: config.refresh }.run(),
+        );
         let mut watched_files = JoinSet::new();
         watched_files.spawn(config.client.follow_files());
         if config.http.is_some() {

@@ -88,7 +88,7 @@ impl Gateway {
         let mut watched_files = watch_files(&config, &guard, tls.as_ref(), client_tls.as_ref());
         let masters = match &config.cluster_server {
             Some(server) => {
-                Masters::Detected { leader: server.masters.leader(), _detector: server.masters.clone() }
+                Masters::Detected { leader: server.masters.leader(), detector: server.masters.clone() }
             }
             None => Masters::detected(&config.master),
         };

@@ -36,7 +36,7 @@ impl State {
     /// Host names that have to be resolved.
     pub fn hosts(&self) -> BTreeSet<&str> {
         let hosts = self.directory.tables.frameworks().map(|(_, framework)| framework.host.as_str());
-        let hosts = hosts.chain(self.directory.rules.masters.iter().map(String::as_str));
+        let hosts = hosts.chain(self.directory.masters());
         hosts.filter(|host| !host.is_empty() && host.parse::<IpAddr>().is_err()).collect()
     }
 
@@ -70,10 +70,16 @@ impl State {
     pub fn set_host(&mut self, now: Moment, host: String, addresses: Vec<IpAddr>) {
         let frameworks = self.directory.tables.frameworks().filter(|(_, framework)| framework.host == host);
         let mut rows: BTreeSet<Row> = frameworks.map(|(id, _)| Row::Framework(id.clone())).collect();
-        if self.directory.rules.masters.contains(&host) {
+        if self.directory.masters().any(|master| master == host) {
             rows.insert(Row::Masters);
         }
         self.change(&rows, |directory| _ = directory.hosts.insert(host, addresses));
+        self.set_serial(now);
+    }
+
+    /// Sets the hosts of the masters in the election.
+    pub fn set_candidates(&mut self, now: Moment, hosts: Vec<String>) {
+        self.change(&BTreeSet::from([Row::Masters]), |directory| directory.candidates = hosts.into());
         self.set_serial(now);
     }
 

@@ -197,6 +197,22 @@ fn masters_can_be_given_by_hostname() {
     assert_eq!((ips(&state, "master0.mesos."), ips(&state, "master1.mesos.")), (vec![8], vec![100]));
 }
 
+#[test]
+fn masters_in_the_election_are_numbered_after_the_listed_ones() {
+    let numbered = |state: &State| [0, 1, 2].map(|number| ips(state, &format!("master{number}.mesos.")));
+    let mut state = with_masters(&["10.0.0.8"]);
+    state.set_candidates(at(0), ["10.0.0.100", "10.0.0.8", "m3.example"].map(str::to_owned).into());
+    state.step(at(0), snapshot(&[], &[], &[]));
+    assert!(state.hosts().into_iter().eq(["m3.example"]));
+    state.set_host(at(0), "m3.example".to_owned(), vec![[10, 0, 0, 9].into()]);
+    assert_eq!(numbered(&state), [vec![8], vec![100], vec![9]]);
+    assert_eq!(ips(&state, "master.mesos."), [8, 9, 100]);
+
+    state.set_candidates(at(1), vec!["10.0.0.100".to_owned()]);
+    assert_eq!(numbered(&state), [vec![8], vec![100], vec![]]);
+    assert_eq!(ips(&state, "master.mesos."), [8, 100]);
+}
+
 /// A new leader knows at first only the ids of the agents.
 #[test]
 fn records_are_kept_while_a_new_leader_waits_for_agents() {
