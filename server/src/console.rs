@@ -1,4 +1,4 @@
-//! Builds the web console for the master, Marathon and the gateway, which don't depend on it themselves.
+//! Builds the web console for the master, the schedulers and the gateway, which don't depend on it themselves.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -6,11 +6,12 @@ use std::time::Duration;
 use command_line::invocation::CommandError;
 use coordination::{HostPort, Leader, LeaderDetector as _, MasterLocator, Standalone, without_login};
 use model::flags::Setting;
+use scheduling::ServiceConfig;
 use sdk::http::HttpClient;
 use security::{ClientTls, TlsSettings};
 use serving::Pages;
 use tokio::sync::watch;
-use web_console::{ConsoleSettings, Server};
+use web_console::{ConsoleHost, ConsoleSettings, Server};
 
 /// Time after which ZooKeeper expires the gateway's session if the gateway is silent.
 const ZOOKEEPER_SESSION: Duration = Duration::from_secs(10);
@@ -63,7 +64,7 @@ pub fn of_master(
         cluster_service: None,
         port: config.port,
         is_encrypted: config.tls.is_some(),
-        begins_with_apps: false,
+        host: ConsoleHost::Cluster,
         cluster: config.cluster.clone().unwrap_or_default(),
         master: Server::new(leader, client),
         marathon,
@@ -71,23 +72,29 @@ pub fn of_master(
     })
 }
 
-/// Adds a console to a Marathon. `address` is Marathon's own address, once it is known.
-pub fn with_console(config: marathon::Config, address: watch::Receiver<Option<Leader>>) -> marathon::Config {
-    let service = &config.service;
-    let Some(client) = client(service.http.tls.as_ref()) else { return config };
+/// Adds a console to a scheduler. `address` is the scheduler's own address, once it is known.
+pub fn add_to_scheduler(
+    service: &mut ServiceConfig,
+    host: ConsoleHost,
+    address: watch::Receiver<Option<Leader>>,
+) {
+    let Some(client) = client(service.http.tls.as_ref()) else { return };
+    let server = Some(Server::new(address, client));
+    let (marathon, chronos) = if host == ConsoleHost::Chronos { (None, server) } else { (server, None) };
+
     let leader = leading_master(&service.master, service.zk_session_timeout);
     let pages = web_console::pages(ConsoleSettings {
         cluster_service: None,
         port: service.http.port,
         is_encrypted: service.http.tls.is_some(),
-        begins_with_apps: true,
+        host,
         cluster: String::new(),
         // Requests to masters use the scheduler's TLS, but the credentials of the user who views the pages.
         master: Server::new(leader, service.client.without_login()),
-        marathon: Some(Server::new(address, client)),
-        chronos: None,
+        marathon,
+        chronos,
     });
-    config.with_console(pages)
+    service.set_console(pages);
 }
 
 /// The leading master, as long as this process runs.
@@ -115,7 +122,7 @@ pub fn with_gateway_console(
         cluster_service: None,
         port: config.port,
         is_encrypted: tls.is_some(),
-        begins_with_apps: false,
+        host: ConsoleHost::Cluster,
         cluster: flags.cluster.non_empty().unwrap_or_default().to_owned(),
         master: Server::new(leading_master(&config.master, ZOOKEEPER_SESSION), client),
         marathon,

@@ -17,6 +17,7 @@ use gateway::Gateway;
 use master::{Coordination, Master, RunningMaster};
 use scheduling::SchedulerProcess;
 use tokio::sync::watch;
+use web_console::ConsoleHost;
 
 use crate::console;
 
@@ -26,7 +27,7 @@ pub struct Config {
     pub ensemble: Option<ensemble::Config>,
     pub master: Option<MasterPart>,
     pub marathon: Option<MarathonPart>,
-    pub chronos: Option<chronos::Config>,
+    pub chronos: Option<ChronosPart>,
     pub dns: Option<DnsPart>,
     pub gateway: Option<gateway::Config>,
     pub agent: Option<AgentPart>,
@@ -52,6 +53,11 @@ impl MasterPart {
 
 pub struct MarathonPart {
     pub config: marathon::Config,
+    pub has_console: bool,
+}
+
+pub struct ChronosPart {
+    pub config: chronos::Config,
     pub has_console: bool,
 }
 
@@ -112,8 +118,8 @@ impl Running {
         if let Some(part) = config.marathon {
             self.marathon = Some(Box::pin(start_marathon(part)).await?);
         }
-        if let Some(config) = config.chronos {
-            self.chronos = Some(Box::pin(chronos::start(config)).await?);
+        if let Some(part) = config.chronos {
+            self.chronos = Some(Box::pin(start_chronos(part)).await?);
         }
 
         if let Some(DnsPart { config, master }) = config.dns {
@@ -196,11 +202,25 @@ pub fn run(configure: impl FnOnce() -> Result<Config, CommandError>) -> CommandR
     Ok(ExitCode::SUCCESS)
 }
 
-async fn start_marathon(part: MarathonPart) -> Result<SchedulerProcess, StartError> {
-    // The console needs Marathon's address, which is known only after the start.
+async fn start_marathon(mut part: MarathonPart) -> Result<SchedulerProcess, StartError> {
+    // The console needs the scheduler's address, which is known only after the start.
     let (sender, address) = watch::channel(None);
-    let config = if part.has_console { console::with_console(part.config, address) } else { part.config };
-    let started = marathon::start(config).await?;
+    if part.has_console {
+        console::add_to_scheduler(&mut part.config.service, ConsoleHost::Marathon, address);
+    }
+
+    let started = marathon::start(part.config).await?;
+    sender.send_replace(console::own_address(started.address()));
+    Ok(started)
+}
+
+async fn start_chronos(mut part: ChronosPart) -> Result<SchedulerProcess, StartError> {
+    let (sender, address) = watch::channel(None);
+    if part.has_console {
+        console::add_to_scheduler(&mut part.config.service, ConsoleHost::Chronos, address);
+    }
+
+    let started = chronos::start(part.config).await?;
     sender.send_replace(console::own_address(started.address()));
     Ok(started)
 }

@@ -9,11 +9,13 @@ use std::time::Duration;
 use coordination::{
     BadUrl, FileStore, Leader, MasterLocator, MasterLocatorError, StoreExpectation, ZooKeeperUrl,
 };
+use http::HeaderMap;
+use http::header::ACCEPT;
 use model::flags::{BadFlag, Setting};
 use model::{FrameworkId, Role};
 use sdk::http::HttpClient;
-use serving::HttpSettings;
 use serving::audit::AuditSettings;
+use serving::{HttpSettings, Pages};
 use wire::v1::FrameworkInfo;
 
 use crate::capabilities;
@@ -48,6 +50,8 @@ pub struct ServiceConfig {
     pub failover_timeout: Duration,
     /// URL of the framework's web page for the master; `None` uses the API's address.
     pub webui_url: Option<String>,
+    /// The web console, which serves all paths below `/ui/`.
+    pub(crate) console: Option<Pages>,
 }
 
 /// Properties that differ between schedulers.
@@ -114,7 +118,21 @@ impl ServiceConfig {
             user: flags.mesos_user.non_empty().to_owned(),
             failover_timeout: duration_flag(flags.failover_timeout, Duration::from_secs(1))?,
             webui_url: flags.webui_url.non_empty().map(str::to_owned),
+            console: None,
         })
+    }
+
+    /// Adds a web console, which does its own authentication.
+    pub fn set_console(&mut self, console: Pages) {
+        self.http.public_paths = &["/ping", "/", "/ui", "/ui/*"];
+        self.console = Some(console);
+    }
+
+    /// Where `GET /` redirects to: browsers to the console if there is one, and other clients to `api_path`.
+    pub fn start_page(&self, headers: &HeaderMap, api_path: &'static str) -> &'static str {
+        let accept = headers.get(ACCEPT).map(|accept| String::from_utf8_lossy(accept.as_bytes()));
+        let is_browser = accept.is_some_and(|accept| accept.contains("text/html"));
+        if is_browser && self.console.is_some() { "/ui/" } else { api_path }
     }
 
     /// The URL scheme of the API: `http` or `https`.

@@ -14,6 +14,7 @@ use sdk::grants::GrantsCopy;
 use sdk::http::HttpClient;
 use tokio::sync::{oneshot, watch};
 
+use crate::handover::Handover;
 use crate::{LeadershipState, LoopHandle, SchedulerError, SchedulerLogic, Term};
 
 /// How long a process that gave up leadership waits before it takes part in the election again, so that another one
@@ -66,6 +67,7 @@ pub(crate) struct LeaderContext<S: Service> {
     /// The store for the records, if they aren't in ZooKeeper.
     pub store: Option<FileStore>,
     pub detector: Arc<dyn LeaderDetector>,
+    pub handover: Handover,
     pub state: watch::Sender<LeadershipState<S::Handle>>,
 }
 
@@ -144,14 +146,30 @@ async fn next_term<S: Service>(
 
 /// Starts the term's parts, and returns when the first of them exits.
 async fn run_term<S: Service>(context: &LeaderContext<S>, term: &LeaderTerm) -> TermEnd {
-    let mut parts = match start_term(context, term).await {
-        Ok(parts) => parts,
+    let (handle, mut parts) = match start_term(context, term).await {
+        Ok(started) => started,
         Err(end) => return end,
     };
+
+    let event_loop = S::event_loop(&handle);
+    let handover = async {
+        // Without ZooKeeper there are no standbys.
+        if let Some(session) = &term.session {
+            context.handover.wait_until_due(session, &|| event_loop.problem().is_none()).await;
+            tracing::info!("cut off from the master; handing over to a standby");
+            event_loop.abdicate().await;
+        }
+        // The outbox ends the term, after it has executed all earlier effects.
+        std::future::pending::<TermEnd>().await
+    };
+
     // The other parts are aborted when this returns.
-    match parts.join_next().await {
-        Some(Ok(end)) => end,
-        _ => TermEnd::Failed(SchedulerError::Stopped("main loop")),
+    tokio::select! {
+        exited = parts.join_next() => match exited {
+            Some(Ok(end)) => end,
+            _ => TermEnd::Failed(SchedulerError::Stopped("main loop")),
+        },
+        end = handover => end,
     }
 }
 
@@ -159,7 +177,7 @@ async fn run_term<S: Service>(context: &LeaderContext<S>, term: &LeaderTerm) -> 
 async fn start_term<S: Service>(
     context: &LeaderContext<S>,
     term: &LeaderTerm,
-) -> Result<JoinSet<TermEnd>, TermEnd> {
+) -> Result<(S::Handle, JoinSet<TermEnd>), TermEnd> {
     let mut store = open(context, term)?;
     let contents = store.lead(1).await?;
     let new_term = Term {
@@ -172,8 +190,8 @@ async fn start_term<S: Service>(
         grants: context.grants.clone(),
     };
     let (handle, parts) = context.service.start_term(new_term)?;
-    context.state.send_replace(LeadershipState::Leading(handle));
-    Ok(parts)
+    context.state.send_replace(LeadershipState::Leading(handle.clone()));
+    Ok((handle, parts))
 }
 
 /// The store for this term: the local file if there is one, or else ZooKeeper through the election's session.

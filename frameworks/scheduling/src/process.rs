@@ -19,6 +19,7 @@ use serving::responses::Encoders;
 use tokio::sync::{oneshot, watch};
 
 use crate::change_log::log_change;
+use crate::handover::{Handover, MasterProbe, answer_survey};
 use crate::leader::{LeaderContext, lead};
 use crate::leader_proxy::LeaderProxy;
 use crate::{
@@ -39,6 +40,7 @@ pub struct SchedulerProcess {
     cluster_ends: EndOfCluster,
     stop: oneshot::Sender<()>,
     leading: JoinSet<Result<(), SchedulerError>>,
+    _probing: JoinSet<()>,
 }
 
 impl fmt::Debug for SchedulerProcess {
@@ -60,6 +62,11 @@ impl SchedulerProcess {
         let leadership = LeadershipHandle::new(current_state.clone(), leader);
         let grants = GrantsCopy::default();
 
+        let master = MasterClient { client: config.client.clone(), leader: detector.leader() };
+        let probe = Arc::new(MasterProbe::default());
+        let mut probing = JoinSet::new();
+        probing.spawn(probe.clone().run(master.clone()));
+
         let requires_authentication = config.http.guard.protects(config.http.realm);
         let via =
             HeaderName::try_from(format!("x-{}-via", S::NAME)).expect("scheduler names are lower-case words");
@@ -67,12 +74,13 @@ impl SchedulerProcess {
             store: S::NAME,
             leadership: leadership.clone(),
             permissions: Permissions { grants: grants.clone(), requires_authentication },
-            master: MasterClient { client: config.client.clone(), leader: detector.leader() },
+            master: master.clone(),
             proxy: LeaderProxy { client: config.client.clone(), via },
             encoders: Encoders::new(MAX_ENCODERS),
         };
 
-        let router = router(api).layer(axum::middleware::from_fn(crate::full_disk::refuse_growth));
+        let router = config.console.clone().unwrap_or_default().merge(router(api));
+        let router = router.layer(axum::middleware::from_fn_with_state(probe, answer_survey));
         let router = router.layer(axum::middleware::from_fn(log_change));
         let copy = grants.clone();
         let policy = move || copy.current_access_policy().unwrap_or_default();
@@ -85,7 +93,12 @@ impl SchedulerProcess {
             service,
             client: config.client.clone(),
             grants,
-            candidate: candidate(local_address),
+            candidate: candidate(local_address.clone()),
+            handover: Handover {
+                master,
+                own_address: local_address,
+                session_timeout: config.zk_session_timeout,
+            },
             store: open_store::<S>(config).await?,
             detector,
             contender,
@@ -103,7 +116,7 @@ impl SchedulerProcess {
                 }
             })
         });
-        Ok(SchedulerProcess { server, cluster_ends, stop, leading })
+        Ok(SchedulerProcess { server, cluster_ends, stop, leading, _probing: probing })
     }
 
     pub fn address(&self) -> SocketAddr {

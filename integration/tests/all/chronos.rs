@@ -7,7 +7,7 @@ use integration::client::{Request, get};
 use integration::ensemble::session_timeout_flag;
 use integration::images::busybox;
 use integration::webhook::Webhook;
-use integration::{Chronos, Cluster, Ensemble, OrFail, eventually, needs};
+use integration::{Chronos, Cluster, Ensemble, OrFail, Proxy, eventually, needs};
 use rustix::process::Signal;
 use scheduling::time::parse_millis;
 use serde_json::{Value, json};
@@ -132,6 +132,9 @@ fn image_job_works_through_all_api_versions() {
     assert_eq!(curl(&["-L", "-X", "PUT", &path("/scheduler/job/image")]), " 204");
     chronos.wait_for_runs("image", 1, "succeeded");
     chronos.wait_for_runs("after", 1, "succeeded");
+    let page = curl(&["-L", "-H", "Accept: text/html", &path("/")]);
+    assert!(page.contains("/ui/job/after") && page.ends_with(" 200"), "{page}");
+    assert_eq!(get(at, "/").expect(302).header("location"), Some("/v1/scheduler/jobs"));
     let graph = get(at, "/scheduler/graph/csv").expect(200);
     assert_eq!(graph.text(), "node,after,success,idle\nnode,image,success,idle\nlink,image,after\n");
     assert_eq!(get(at, "/v1/scheduler/jobs").expect(200).text().lines().count(), 1);
@@ -150,13 +153,17 @@ fn standby_process_takes_over_the_jobs() {
     needs!("java");
     let (ensemble, cluster) = (Ensemble::shared(), Cluster::start());
     let flags = [format!("--zk={}", ensemble.url("/chronos")), session_timeout_flag()];
-    let [instance, other] = [(); 2].map(|()| Chronos::start(&cluster, &flags));
-    let known = eventually("both know the same leader", || {
-        let known = instance.leader()?;
-        (other.leader()? == known).then_some(known)
-    });
-    let (mut first, second) =
-        if known == instance.address().to_string() { (instance, other) } else { (other, instance) };
+    let proxy = Proxy::to(cluster.master());
+    let second = Chronos::start(&cluster, &[&flags[..], &[format!("--master={}", proxy.address())]].concat());
+    second.wait_until_it_leads();
+    let mut first = Chronos::start(&cluster, &flags);
+
+    // A leader that is cut off from the master becomes the standby.
+    proxy.stall();
+    first.wait_until_it_leads();
+    proxy.release();
+    eventually("both know the same leader", || (second.leader()? == first.leader()?).then_some(()));
+
     // The standby forwards requests to the leader.
     second.put(&frequent_job());
     first.wait_for_runs("clock", 2, "succeeded");

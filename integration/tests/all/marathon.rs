@@ -236,6 +236,11 @@ fn a_standby_process_forwards_requests_to_the_leader() {
     let proxied = Request::new("GET", "/v2/events").header("X-Forwarded-For", "192.0.2.1");
     drop(proxied.events(standby).or_fail("the leader's events"));
 
+    for query in ["backup=file:///backup.tar", "restore=s3://bucket/100%"] {
+        let refused = second.send("DELETE", &format!("/v2/leader?{query}"), &Value::Null).expect(422).text();
+        assert!(refused.contains("tepui backup"), "{refused}");
+    }
+
     // The leader gives up its leadership, is stopped, is killed: each time the other process continues with the same
     // task.
     let task = ids(&second.wait_running("web", 1).into());

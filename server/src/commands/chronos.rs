@@ -9,7 +9,7 @@ use security::tls::flags as tls;
 
 use super::scheduler::{self, login};
 use super::service::{LOGGING, raise_open_files};
-use crate::process;
+use crate::process::{self, ChronosPart};
 
 model::flags! {
     pub struct ChronosFlags {
@@ -38,5 +38,10 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     }
     let (client, principal) = login::client(&flags)?;
     let config = Config::from_flags(&chronos_flags, client, principal)?;
-    process::run(|| Ok(process::Config { chronos: Some(config), ..process::Config::default() }))
+    process::run(|| {
+        Ok(process::Config {
+            chronos: Some(ChronosPart { config, has_console: true }),
+            ..process::Config::default()
+        })
+    })
 }

@@ -38,6 +38,15 @@ pub use client::delegated::Server;
 /// Maximum size of a submitted form in bytes, enough for three copies of a long app definition.
 const MAX_FORM: usize = 2 << 20;
 
+/// The server that hosts a console. It decides the start page, and whose credentials a user needs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ConsoleHost {
+    /// A master or a gateway.
+    Cluster,
+    Marathon,
+    Chronos,
+}
+
 /// Configuration of a console.
 #[derive(Debug)]
 pub struct ConsoleSettings {
@@ -45,8 +54,7 @@ pub struct ConsoleSettings {
     pub port: u16,
     /// Whether the port uses TLS.
     pub is_encrypted: bool,
-    /// Whether the start page lists the apps instead of the cluster.
-    pub begins_with_apps: bool,
+    pub host: ConsoleHost,
     /// Name of the cluster; empty if it is unset or unknown.
     pub cluster: String,
     /// The leading master.

@@ -15,8 +15,8 @@ use serving::ErrorResponse;
 use serving::server::ConnectionHandle;
 use wire::query::Query;
 
-use crate::Console;
 use crate::frame::{NavItem, plain_error, session_ended, sign_in};
+use crate::{Console, ConsoleHost};
 
 /// A user's `Authorization` headers. Each server may need different credentials.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -123,7 +123,11 @@ impl FromRequestParts<Arc<Console>> for UncheckedRequest {
 impl PageRequest {
     /// Whether the server that hosts the console accepts these credentials.
     pub fn is_known_by(&self, logins: &SessionCredentials) -> bool {
-        let login = if self.console.settings.begins_with_apps { &logins.marathon } else { &logins.master };
+        let login = match self.console.settings.host {
+            ConsoleHost::Cluster => &logins.master,
+            ConsoleHost::Marathon => &logins.marathon,
+            ConsoleHost::Chronos => &logins.chronos,
+        };
         self.guard.knows(login.as_deref())
     }
 

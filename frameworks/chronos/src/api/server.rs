@@ -7,7 +7,7 @@ use axum::Router;
 use axum::extract::{Request, State as Shared};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, LOCATION, RETRY_AFTER};
 use http::{Method, StatusCode};
 use model::Instant;
 use scheduling::{ApiContext, LoopHandle, RequestTarget, metrics, subject_of, with_body};
@@ -61,6 +61,10 @@ impl Api {
             Route::Metrics => Some(Ok(ok(&metrics::to_json("3.0.0", &self.gauges())))),
             Route::Prometheus => Some(Ok(metrics::prometheus(&self.gauges()))),
             Route::Leader => Some(self.show_leader()),
+            Route::Start if request.method().is_safe() => {
+                let page = self.config.service.start_page(request.headers(), "/v1/scheduler/jobs");
+                Some(Ok((StatusCode::FOUND, [(LOCATION, page)]).into_response()))
+            }
             _ => None,
         };
 

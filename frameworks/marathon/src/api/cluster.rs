@@ -6,6 +6,7 @@ use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
 use security::access::{Action, Path, PathPolicy};
 use serde_json::json;
+use wire::query::decode;
 
 use super::Refusal;
 use super::server::{Api, ApiRequest, deployment, ok};
@@ -108,10 +109,25 @@ impl Api {
 }
 
 impl ApiRequest {
-    /// `DELETE /v2/leader`
-    pub(super) async fn abdicate(&self) -> Response {
+    /// `DELETE /v2/leader`. Marathon: with `backup` or `restore`, the next leader writes or reads an archive at that URL.
+    pub(super) async fn abdicate(&self) -> Result<Response, Refusal> {
+        // `parameters` lacks those whose values can't be decoded.
+        let mut names = self
+            .uri
+            .query()
+            .unwrap_or_default()
+            .split('&')
+            .filter_map(|pair| decode(pair.split('=').next()?, true));
+        if let Some(name) = names.find(|name| name == "backup" || name == "restore") {
+            let why = format!(
+                "The parameter '{name}' is not supported, and the leader is unchanged. Use `tepui backup` and \
+                 `tepui restore`, or for a separate Marathon `GET /v2/groups` and `tepui marathon import`"
+            );
+            return Err(Refusal::new(422, why));
+        }
+
         self.leader.event_loop.abdicate().await;
-        ok(&json!({"message": "Leadership abdicated"}))
+        Ok(ok(&json!({"message": "Leadership abdicated"})))
     }
 
     /// `GET /v2/queue`. Marathon always lists all apps and pods; here `id` selects some, as in `/v2/apps`. Clients fail

@@ -129,12 +129,12 @@ impl Api {
             ("GET", Route::Deployments) => Ok(ok(&request.view().deployments_json())),
             ("DELETE", Route::Deployment(id)) => self.end_deployment(request, id).await,
 
-            ("GET", Route::Start) if self.config.console.is_some() && request.is_from_browser() => {
-                Ok(with_location(StatusCode::FOUND.into_response(), "/ui/"))
+            ("GET", Route::Start) => {
+                let page = self.config.service.start_page(&request.headers, "/v2/apps");
+                Ok(with_location(StatusCode::FOUND.into_response(), page))
             }
-            ("GET", Route::Start) => Ok(with_location(StatusCode::FOUND.into_response(), "/v2/apps")),
             ("GET", Route::Info) => Ok(self.info(request)),
-            ("DELETE", Route::Leader) => Ok(request.abdicate().await),
+            ("DELETE", Route::Leader) => request.abdicate().await,
             ("GET", Route::Events) => Ok(self.events(request)),
             ("GET", Route::Logging) => Ok(log_level()),
             ("POST", Route::Logging) => request.set_log_level(),

@@ -70,9 +70,8 @@ impl Api {
             default_network: config.default_network.clone(),
             ..Cluster::default()
         };
-        let console = config.console.clone().unwrap_or_default();
         let api = Api { cluster, config, started: clock::now().instant, context };
-        console.merge(Router::new().fallback(handle).with_state(Arc::new(api)))
+        Router::new().fallback(handle).with_state(Arc::new(api))
     }
 
     /// The leader's address as it is shown to clients.
@@ -224,11 +223,6 @@ fn ping(headers: &HeaderMap) -> Response {
 }
 
 impl ApiRequest {
-    pub(super) fn is_from_browser(&self) -> bool {
-        let accept = self.headers.get(ACCEPT).map(|accept| String::from_utf8_lossy(accept.as_bytes()));
-        accept.is_some_and(|accept| accept.contains("text/html"))
-    }
-
     /// The part of the state that the client may see.
     pub(super) fn view(&self) -> Arc<View> {
         visible(self.leader.event_loop.view(), &self.rights)

@@ -9,7 +9,6 @@ use model::flags::{BadFlag, Setting};
 use model::time::format_duration;
 use scheduling::{ServiceConfig, ServiceDefaults, duration_flag};
 use sdk::http::HttpClient;
-use serving::Pages;
 
 use super::Flags;
 use crate::api::ImageRegistry;
@@ -27,8 +26,6 @@ pub struct Config {
     /// The default network for apps that request an overlay network without naming one.
     pub default_network: Option<String>,
     pub max_health_checks: usize,
-    /// The web console, which serves all paths below `/ui/`.
-    pub console: Option<Pages>,
     /// The gateway's ingress address, once it is known. Only set if ingress host names aren't in DNS.
     pub gateway: Arc<OnceLock<SocketAddr>>,
     /// The HTTP and HTTPS ports of the ingress, if this is a server that has one.
@@ -48,14 +45,6 @@ impl Flags {
 }
 
 impl Config {
-    /// Adds a web console, which does its own authentication.
-    #[must_use]
-    pub fn with_console(mut self, console: Pages) -> Config {
-        self.service.http.public_paths = &["/ping", "/", "/ui", "/ui/*"];
-        self.console = Some(console);
-        self
-    }
-
     /// Reads the flags. `client` connects to the masters, with the credentials of `principal` if there is one. The
     /// error names the invalid flag.
     pub fn from_flags(
@@ -91,7 +80,6 @@ impl Config {
             master_url: flags.mesos_leader_ui_url.non_empty().map(str::to_owned),
             default_network: flags.default_network_name.non_empty().map(str::to_owned),
             max_health_checks: flags.max_concurrent_marathon_health_checks.get()?.max(1),
-            console: None,
             gateway: Arc::default(),
             ingress_ports: Vec::new(),
             image_registry: None,

@@ -29,7 +29,7 @@ use super::registry::{Sources, Surroundings};
 use super::{DevFlags, dcos_network};
 use crate::console;
 use crate::history::History;
-use crate::process::{AgentPart, Config, MarathonPart, MasterPart, Running, StartError};
+use crate::process::{AgentPart, ChronosPart, Config, MarathonPart, MasterPart, Running, StartError};
 
 /// Time limit for tasks and agents to exit after Ctrl-C.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -166,7 +166,7 @@ impl Cluster {
             chronos_flags.work_dir.set(work.join("chronos").display());
             let mut config = chronos::Config::from_flags(&chronos_flags, HttpClient::new(), None)?;
             config.service.open_store = Some(sources.chronos.clone());
-            Ok(Config { chronos: Some(config), ..Config::default() })
+            Ok(Config { chronos: Some(ChronosPart { config, has_console: true }), ..Config::default() })
         })
         .await?;
         let chronos = running.chronos.as_ref().expect("it has just started").address();

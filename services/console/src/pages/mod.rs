@@ -49,13 +49,18 @@ use model::overview::Task;
 use model::random::parse_uuid;
 use wire::query::encode;
 
+use crate::ConsoleHost;
 use crate::amounts::count;
 use crate::frame::{NavItem, error_page, go_to};
 use crate::session::PageRequest;
 
 /// Redirects to the start page.
 pub async fn home(request: PageRequest) -> Response {
-    go_to(if request.console.settings.begins_with_apps { "/ui/apps" } else { "/ui/cluster" })
+    go_to(match request.console.settings.host {
+        ConsoleHost::Cluster => "/ui/cluster",
+        ConsoleHost::Marathon => "/ui/apps",
+        ConsoleHost::Chronos => "/ui/jobs",
+    })
 }
 
 /// Handles unknown paths.

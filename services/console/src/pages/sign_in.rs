@@ -13,6 +13,7 @@ use serving::audit;
 use sso::{BrowserSignIn, Redirect, SIGN_IN_PATH};
 use wire::query::{Query, encode};
 
+use crate::ConsoleHost;
 use crate::frame::{Frame, NavItem, go_to, page};
 use crate::session::{PageRequest, SessionCredentials, UncheckedRequest};
 
@@ -39,7 +40,11 @@ fn own_page(next: Option<&str>) -> String {
 /// signed in there.
 fn scheduler(request: &PageRequest, parameters: &Query) -> &'static str {
     if !request.is_known_by(&request.logins) {
-        return if request.console.settings.begins_with_apps { "marathon" } else { "" };
+        return match request.console.settings.host {
+            ConsoleHost::Cluster => "",
+            ConsoleHost::Marathon => "marathon",
+            ConsoleHost::Chronos => "chronos",
+        };
     }
     let name = parameters.get("for").unwrap_or_default();
     ["marathon", "chronos"].into_iter().find(|candidate| *candidate == name).unwrap_or_default()
