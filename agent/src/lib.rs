@@ -21,6 +21,7 @@
 #![forbid(unsafe_code)]
 
 mod api;
+mod capacity;
 mod cdi;
 mod config;
 mod containerizer;

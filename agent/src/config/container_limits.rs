@@ -5,10 +5,12 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use model::flags::{BadFlag, Setting, invalid_flag};
 use model::size::parse_bytes;
 use model::{Milli, Resources, Role};
+use runtime::cgroups::{Layout, Supply};
 use runtime::{Controller, HugetlbLimit, IdRange, IoMax, Limits};
 
-use crate::Flags;
 use crate::isolation::Isolators;
+use crate::logic::host_share::{MAX_DEFAULT_PROCESSES, default_processes};
+use crate::{Flags, capacity};
 
 /// Limits with nothing set, not even the default limit of processes.
 fn no_limits() -> Limits {
@@ -29,6 +31,10 @@ impl FlagLimits {
     /// Returns `None` if the flag was not given.
     fn new<T>(flag: &Setting<T>, limits: Limits, remedy: &'static str) -> Option<FlagLimits> {
         Some(FlagLimits { flag: flag.name(), value: flag.given()?.to_owned(), limits, remedy })
+    }
+
+    pub(super) fn needs_controller(&self) -> bool {
+        !self.limits.needed_controllers().is_empty()
     }
 }
 
@@ -66,20 +72,42 @@ pub(super) fn limits_by_flag(flags: &Flags, limits: &Limits) -> impl Iterator<It
     parts.into_iter().flatten()
 }
 
-/// Default limit of processes and threads in a container: enough for large Java servers, and half of Linux' smallest
-/// limit for the whole host.
-const DEFAULT_PIDS_MAX: u64 = 16_384;
 /// Values that `pids.max` accepts and with which a container can start.
 const PIDS_MAX_RANGE: std::ops::RangeInclusive<u64> = 10..=4_194_304;
 
 fn pids_max(flags: &Flags, isolators: &Isolators) -> Result<u64, BadFlag> {
-    let Some(text) = flags.container_pids_max.text() else { return Ok(DEFAULT_PIDS_MAX) };
+    let Some(text) = flags.container_pids_max.text() else { return Ok(MAX_DEFAULT_PROCESSES) };
     let refuse = |why: &str| flags.container_pids_max.invalid(why);
     if !isolators.runtime.controllers.contains(&Controller::Pids) {
         return Err(refuse("it needs cgroups/pids in --isolation"));
     }
     let limit = text.parse().ok().filter(|limit_value| PIDS_MAX_RANGE.contains(limit_value));
     limit.ok_or_else(|| refuse("expected a number from 10 to 4194304"))
+}
+
+/// What the defaults of containers take from the host's size, as far as that is known.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct HostDefaults {
+    /// The bytes to which OOM scores are relative.
+    pub(crate) memory: Option<u64>,
+    /// The process limit of a container that sets none. `--container_pids_max` replaces it.
+    pub(crate) processes: Option<u64>,
+}
+
+impl HostDefaults {
+    pub(super) fn read(flags: &Flags, cgroups_root: &str) -> HostDefaults {
+        let Ok(layout) = Layout::host() else { return HostDefaults::default() };
+
+        let read = |supply| capacity::read(&layout, cgroups_root, supply);
+        let processes =
+            if flags.container_pids_max.text().is_some() { None } else { read(Supply::Processes) };
+        HostDefaults { memory: read(Supply::Memory), processes: processes.map(default_processes) }
+    }
+
+    /// Lowers the process limit to the default. Containers without one stay unlimited.
+    pub(crate) fn limit_processes(self, limits: &mut Limits) {
+        limits.pids_max = limits.pids_max.map(|max| max.min(self.processes.unwrap_or(max)));
+    }
 }
 
 /// Resources that containers get beyond their tasks' requests.

@@ -56,7 +56,16 @@ fn limits_are_set_in_the_hosts_cgroups() {
     }
     assert_setting(("cpu.shares", "512"), ("cpu.weight", "20"));
     assert_setting(("cpu.cfs_quota_us", "150000"), ("cpu.max", "150000 100000"));
-    assert_setting(("pids.max", "16384"), ("pids.max", "16384"));
+
+    let kernel = |name: &str| fs::read_to_string(format!("/proc/sys/kernel/{name}")).or_fail(name);
+    let number = |text: String| text.trim().parse::<u64>().or_fail("a number");
+    let processes = number(kernel("pid_max")).min(number(kernel("threads-max")));
+    assert_eq!(read("pids.max").map(number), Some((processes / 4).min(16_384)));
+    eventually("the limit of all containers", || {
+        let limit = read("../pids.max").and_then(|text| text.parse::<u64>().ok());
+        limit.filter(|limit| *limit < processes)
+    });
+
     // The container's processes are in these cgroups.
     let process_counts = eventually("its processes", || {
         let procs = roots(cluster.cgroups_root()).into_iter().flat_map(|root| {

@@ -33,6 +33,7 @@ use crate::isolators::devices;
 use crate::kernel::bpf;
 use crate::spec::{ContainerId, Controller, Device, Isolation, Limits};
 
+mod common_limit;
 mod error;
 mod files;
 mod join;
@@ -51,6 +52,7 @@ mod watch;
 #[cfg(test)]
 mod tests;
 
+pub use common_limit::{CommonLimit, Supply};
 pub use error::Error;
 pub use layout::Layout;
 pub(crate) use nested::NestedCgroup;

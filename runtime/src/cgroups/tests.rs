@@ -108,6 +108,39 @@ fn output(mut child: Child) -> (String, std::process::ExitStatus) {
 
 #[test]
 #[ignore = "needs root"]
+fn fork_refused_at_the_common_limit_is_not_blamed_on_the_container() {
+    let root = Root::new("blame");
+    let cgroups = root.create("victim", &limits(64 << 20, 10)).unwrap();
+    root.layout.common_limit(&root.name, Supply::Processes).unwrap().set(1).unwrap();
+
+    let (_, status) = output(shell(&cgroups, "true | true"));
+    assert!(!status.success());
+
+    let has_peak = cgroups.controller_path("pids").unwrap().join("pids.peak").exists();
+    assert_eq!(cgroups.refused_threads().unwrap() == 0, has_peak);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn common_limit_is_raised_unless_an_admin_has_set_it() {
+    let root = Root::new("common");
+    let cgroups = root.create("first", &limits(64 << 20, 10)).unwrap();
+    let set = |supply, value| {
+        let limit = root.layout.common_limit(&root.name, supply).unwrap();
+        limit.set(value).unwrap();
+        limit.current().unwrap()
+    };
+
+    assert_eq!(set(Supply::Memory, (100 << 20) + 1), Some(100 << 20));
+    assert_eq!(set(Supply::Memory, 200 << 20), Some(200 << 20));
+    assert_eq!(set(Supply::Processes, 100), Some(100));
+
+    files::write(&cgroups.controller_path("pids").unwrap().with_file_name("pids.max"), "50").unwrap();
+    assert_eq!(set(Supply::Processes, 100), Some(50));
+}
+
+#[test]
+#[ignore = "needs root"]
 fn limits_are_written_and_cgroups_are_removed() {
     let root = Root::new("limits");
     let cgroups = root.create("c1", &limits(64 << 20, 10)).unwrap();
@@ -254,6 +287,7 @@ fn oom_events_are_counted() {
     assert_eq!(child.wait().unwrap().signal(), Some(9));
     assert!(cgroups.oom_kills().unwrap() >= 1);
     assert!(cgroups.statistics().unwrap().oom_kills >= Some(1));
+    assert!(!cgroups.statistics().unwrap().has_host_oom_kills);
     cgroups.remove(wait_timeout()).unwrap();
 }
 

@@ -54,6 +54,12 @@ impl Cgroups {
         files::tree(&dir)?.iter().map(|path| oom_kill(&path.join("memory.oom_control"))).sum()
     }
 
+    /// The most memory that the container has used, in bytes. cgroup v2 reports it since Linux 5.19.
+    pub(crate) fn memory_peak(&self) -> Option<u64> {
+        let file = if self.layout.is_hybrid() { "memory.max_usage_in_bytes" } else { "memory.peak" };
+        files::read_number(&self.controller_path("memory")?.join(file)).ok()?
+    }
+
     /// Whether the container itself has reached its memory limit. Otherwise its processes were killed because the host
     /// or a parent cgroup ran out.
     pub fn reached_memory_limit(&self) -> Result<bool, Error> {
@@ -87,6 +93,12 @@ impl Cgroups {
     /// How often a fork in the container failed because of its limit of processes and threads.
     pub fn refused_threads(&self) -> Result<u64, Error> {
         let Some(dir) = self.controller_path("pids") else { return Ok(0) };
+
+        // v1 also counts the forks that a parent's limit has refused. The peak exists since Linux 6.1.
+        let number = |name: &str| files::read_number(&dir.join(name));
+        if number("pids.peak")?.zip(number("pids.max")?).is_some_and(|(peak, limit)| peak < limit) {
+            return Ok(0);
+        }
         Ok(files::read_table(&dir.join("pids.events"))?.get("max").copied().unwrap_or(0))
     }
 }

@@ -74,6 +74,10 @@ impl Container {
             let _guard = self.request_lock.lock().await;
             let Some(limits) = lock(&self.pending_limits).take() else { return };
             let resized = call_runtime(&self.runtime, &self.id, move |runtime, id| {
+                // The process limit stays as at the start: today's default may be below what the container uses.
+                let pids_max = runtime.statistics(id).map_or(limits.pids_max, |usage| usage.pids_limit);
+                let limits = Limits { pids_max, ..limits };
+
                 // Executors often exit just after their last task.
                 let has_exited = || !runtime.has_keeper(id) || runtime.outcome(id).is_some();
                 runtime.resize(id, &limits).or_else(|error| if has_exited() { Ok(()) } else { Err(error) })

@@ -50,7 +50,6 @@ pub(super) fn add_to_spec(
     spec.read_only_rootfs = options.read_only;
     spec.sysctls = options.sysctls;
     spec.stop_signal = options.stop_signal;
-    spec.oom_score_adj = options.oom_score_adj;
 
     let mut names = options.names;
     if network::has_resolver(&spec.isolation.network) {
@@ -73,6 +72,9 @@ pub(super) fn add_to_spec(
         hosts: hosts.chain(aliases).collect(),
     };
 
+    if options.limits.pids.is_none() {
+        config.host_defaults.limit_processes(&mut spec.limits);
+    }
     tighten_limits(options.limits, &mut spec.limits)
 }
 

@@ -100,6 +100,10 @@ pub(super) fn config_for<'a>(config: &'a Config, confinement: &Confinement) -> C
         config.privileges.default.retain(|capability| defaults.contains(capability));
         config.privileges.bounding.retain(|capability| defaults.contains(capability));
     }
+    if !restrictions.allows(Rule::Privileged) {
+        // No quota covers processes, so `pids-limit` must not raise the default.
+        config.host_defaults.limit_processes(&mut config.limits);
+    }
     if !restrictions.allows(Rule::HostPaths) {
         config.host_volumes.dirs.clear();
         config.host_volumes.created_in.clear();

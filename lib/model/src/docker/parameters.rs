@@ -58,7 +58,7 @@ pub struct Parameters {
     /// `stop-timeout`.
     pub stop_timeout: Option<Duration>,
     /// `oom-score-adj`.
-    pub oom_score_adj: u16,
+    pub oom_score_adj: Option<u16>,
     /// `network`, which the master [resolves](super::resolve_network).
     pub network: Option<String>,
     /// `ip`, which the master resolves as well.
@@ -282,7 +282,7 @@ impl Parameters {
             "oom-score-adj" => {
                 let score = value.parse().ok().filter(|score| *score <= 1000);
                 self.oom_score_adj =
-                    parameter.expect(score, "0 to 1000; a lower score would endanger the agent")?;
+                    Some(parameter.expect(score, "0 to 1000; a lower score would endanger the agent")?);
             }
             _ => return Ok(false),
         }

@@ -17,6 +17,7 @@ use super::start::Prepared;
 use super::user::first_user;
 use super::{checks, command, docker, environment, parameters, privileges, process};
 use crate::config::{Config, Logger, Overhead};
+use crate::logic::host_share::oom_score;
 use crate::logic::{Launch, Program, SandboxName};
 use crate::rotation;
 
@@ -85,7 +86,10 @@ pub(super) fn spec(
         share_limits(launch, task, parent.as_ref(), &mut spec)?;
     }
 
-    parameters::add_to_spec(config, parameters::options(task)?, prepared, &mut spec)?;
+    let options = parameters::options(task)?;
+    let requested_score = options.oom_score_adj;
+    parameters::add_to_spec(config, options, prepared, &mut spec)?;
+    spec.oom_score_adj = requested_score.unwrap_or_else(|| default_oom_score(config, &launch.program, &spec));
     if config.networks.blocks_egress {
         // The host's resolvers are blocked. The network's rules lead port 53 to the servers' actual port.
         spec.host_network_dns = config.networks.dns.get().iter().map(SocketAddr::ip).collect();
@@ -106,6 +110,17 @@ pub(super) fn spec(
         health.chain(&mut spec.check).for_each(|check| check.other_address = Some(config.endpoint().ip()));
     }
     Ok(spec)
+}
+
+/// Mesos: the memory isolator scores command tasks and nested containers with their own cgroups, but no executors.
+fn default_oom_score(config: &Config, program: &Program, spec: &ContainerSpec) -> u16 {
+    let is_task = matches!(program, Program::Task(_)) || program.is_nested();
+    if !is_task || !spec.isolation.controllers.contains(&runtime::Controller::Memory) {
+        return 0;
+    }
+
+    let request = spec.limits.memory_request_bytes.unwrap_or(0);
+    config.host_defaults.memory.map_or(0, |memory| oom_score(request, spec.limits.memory_limit_bytes, memory))
 }
 
 /// Adds the first process, and the files that it sees.

@@ -10,8 +10,8 @@ use wire::v1::container_info::Type as ContainerType;
 use wire::v1::r_limit_info::r_limit::Type as RlimitType;
 
 use super::*;
-use crate::config::Privileges;
 use crate::config::tests::with;
+use crate::config::{HostDefaults, Privileges};
 use crate::logic::RunId;
 
 /// The configuration of an agent with few flags.
@@ -20,6 +20,7 @@ pub(in crate::service::containerizer) fn defaults() -> Config {
         ip: [10, 0, 0, 1].into(),
         isolation: Isolation::default(),
         limits: Limits::default(),
+        host_defaults: HostDefaults::default(),
         cgroups_enable_cfs: false,
         environment: BTreeMap::from([
             ("OPERATOR".to_owned(), "o".to_owned()),
@@ -458,6 +459,26 @@ fn user_namespace_requires_an_image_and_no_shared_namespaces() {
         let why = of(task, Some(&(image.clone(), overlay()))).unwrap_err();
         assert!(why.contains(word) && why.contains("namespaces/user"), "{why}");
     }
+}
+
+#[test]
+fn oom_score_and_process_limit_follow_the_host_unless_the_task_sets_them() {
+    let host_defaults = HostDefaults { memory: Some(1 << 30), processes: Some(375) };
+    let config = Config { host_defaults, ..defaults() };
+    let settings = |key: &str, value: &str| {
+        let mut task = task("cpus:1;mem:128");
+        task.limits.insert("mem".to_owned(), v1::value::Scalar { value: f64::INFINITY });
+        let docker = task.container.get_or_insert_default().docker.get_or_insert_default();
+        docker.parameters.push(v1::Parameter { key: key.to_owned(), value: value.to_owned() });
+        let spec = spec(&config, &launch(task), Path::new("/s"), None, Network::Host).unwrap();
+        (spec.oom_score_adj, spec.limits.pids_max)
+    };
+
+    assert_eq!(settings("memory", "256m"), (875, Some(375)));
+    assert_eq!(settings("memory", "128m"), (0, Some(375)));
+    assert_eq!(settings("oom-score-adj", "0"), (0, Some(375)));
+    assert_eq!(settings("pids-limit", "1000"), (875, Some(1000)));
+    assert_eq!(settings("pids-limit", "9000"), (875, Some(4096)));
 }
 
 #[test]
