@@ -52,6 +52,8 @@ pub enum Behaviour {
     Propagation,
     /// A replica keeps its root filesystem until its definition changes, unless the service is written for Swarm.
     KeptRoot,
+    /// A negative `oom_score_adj` counts as 0, instead of leaving the score to the agent.
+    LowestOomScore,
 }
 
 impl Behaviour {
@@ -75,6 +77,7 @@ impl Behaviour {
             | Self::RootWorkdir
             | Self::Propagation
             | Self::KeptRoot
+            | Self::LowestOomScore
             | Self::TmpfsOwner
             | Self::ReadOnlyTmpfs => Earlier::SecondFormat,
         }
@@ -95,7 +98,7 @@ pub struct Addition {
 }
 
 /// The behaviours that were added after the last format.
-pub const ADDITIONS: [Addition; 6] = [
+pub const ADDITIONS: [Addition; 7] = [
     Addition {
         behaviour: Behaviour::OpenStdin,
         name: Some("open-stdin"),
@@ -131,6 +134,14 @@ pub const ADDITIONS: [Addition; 6] = [
         name: None,
         is_requested: super::kept_root::is_requested,
         is_applied: super::kept_root::is_applied,
+    },
+    Addition {
+        behaviour: Behaviour::LowestOomScore,
+        name: Some("lowest-oom-score"),
+        is_requested: |service| {
+            service.get("oom_score_adj").and_then(Node::as_i64).is_some_and(i64::is_negative)
+        },
+        is_applied: |deployed| parameter_values(deployed, "oom-score-adj").next().is_some(),
     },
 ];
 

@@ -73,6 +73,7 @@ mod tests {
             ("restart: always", Behaviour::KeptRoot),
             ("tmpfs: '/a:ro'", Behaviour::ReadOnlyTmpfs),
             ("tmpfs: '/a:uid=7,mode=700'", Behaviour::TmpfsOwner),
+            ("oom_score_adj: -500", Behaviour::LowestOomScore),
             (
                 "volumes: [{type: tmpfs, target: /a, read_only: true, tmpfs: {mode: 365}}]",
                 Behaviour::ReadOnlyTmpfs,
