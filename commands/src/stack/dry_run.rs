@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 use api::ErrorCode;
 use api::definition::Definition;
 use api::fields::{APP, JOB, POD};
-use client::{Diff, Rejected, StackDiff};
+use client::{Diff, Error, Rejected, StackDiff};
 use compose::stack::{Kind, Object, Stack};
 use compose::{Location, Node, Problem};
 use futures_util::future::join_all;
+use http::StatusCode;
 use model::networks::Subnet;
 use model::overview::FieldChange;
 use serde_json::{Value, json};
@@ -149,6 +150,38 @@ pub(super) async fn compare(
                 }
             }
         }
+    }
+    Ok(changes)
+}
+
+/// Like [`compare`]. A full disk may refuse the `skipped` services, which won't be sent, so then they are left out.
+pub(super) async fn compare_selected(
+    clients: &Clients,
+    located: Located<'_>,
+    skipped: &BTreeSet<usize>,
+    snapshot: &Snapshot,
+    secrets: &[NewSecret],
+    findings: &mut Findings,
+) -> anyhow::Result<Vec<Vec<FieldChange>>> {
+    let compared = Box::pin(compare(clients, located, snapshot, secrets, findings)).await;
+    let is_disk_full = compared.as_ref().is_err_and(|error| {
+        matches!(
+            error.downcast_ref::<Error>(),
+            Some(Error::Refused { status: StatusCode::INSUFFICIENT_STORAGE, .. })
+        )
+    });
+    if !is_disk_full || skipped.is_empty() {
+        return compared;
+    }
+
+    let mut stack = located.stack.clone();
+    for index in skipped.iter().rev() {
+        stack.objects.remove(*index);
+    }
+    let selected = Located { stack: &stack, nodes: &[] };
+    let mut changes = Box::pin(compare(clients, selected, snapshot, secrets, findings)).await?;
+    for index in skipped {
+        changes.insert(*index, Vec::new());
     }
     Ok(changes)
 }

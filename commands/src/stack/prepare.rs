@@ -496,10 +496,14 @@ async fn draft(
     let directories = super::project_files::list(&stack, source.project());
     let secrets = secrets::resolve(&clients.master, &mut stack, &mut findings).await?;
     let located = Located { stack: &stack, nodes: &nodes };
-    let mut changes = dry_run::compare(clients, located, snapshot, &secrets, &mut findings).await?;
+    let skipped = source.project().map(|project| options.selection.skipped(project, &stack));
+    let skipped = skipped.transpose()?.unwrap_or_default();
+    let mut changes =
+        dry_run::compare_selected(clients, located, &skipped, snapshot, &secrets, &mut findings).await?;
     if placed.unpin_changed(&mut stack, &changes) {
         let located = Located { stack: &stack, nodes: &nodes };
-        changes = dry_run::compare(clients, located, snapshot, &secrets, &mut Findings::default()).await?;
+        let repeated = &mut Findings::default();
+        changes = dry_run::compare_selected(clients, located, &skipped, snapshot, &secrets, repeated).await?;
     }
 
     let mut plan = Plan {

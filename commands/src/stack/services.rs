@@ -82,6 +82,13 @@ impl ServiceSelection {
         Ok(())
     }
 
+    /// The positions of the other services among the stack's objects.
+    pub fn skipped(&self, project: &Project, stack: &Stack) -> anyhow::Result<BTreeSet<usize>> {
+        let selected = self.resolve(project)?;
+        let others = indexes(project, stack).into_iter().filter(|(name, _)| !selected.contains(name));
+        Ok(others.map(|(_, index)| index).collect())
+    }
+
     /// Skips the other services, and adds the restarts of `--force-recreate` and `depends_on.restart`.
     pub fn adapt(&self, plan: &mut Plan, project: &Project, snapshot: &Snapshot) -> anyhow::Result<()> {
         let selected = self.resolve(project)?;

@@ -1,28 +1,13 @@
-//! On a full disk, a scheduler accepts only the changes that stop or delete something.
+//! On a full disk, a scheduler refuses only the changes that add definitions or instances.
 
-use axum::extract::Request;
-use axum::middleware::Next;
-use axum::response::{IntoResponse as _, Response};
-use http::Method;
-use serde_json::{Value, json};
+use http::StatusCode;
 
-/// Largest body that is examined, in bytes.
-const MAX_SUSPENSION: usize = 256;
+use crate::ApiError;
 
-/// Middleware: on a full disk, only reads, deletions, kills, the console and a scale to 0 instances get through.
-pub(crate) async fn refuse_growth(request: Request, next: Next) -> Response {
-    let path = request.uri().path();
-    let is_removal = request.method() == Method::DELETE || path == "/v2/tasks/delete";
-    if request.method().is_safe() || is_removal || path.starts_with("/ui/") {
-        return next.run(request).await;
+/// Refuses a change that needs room while the disk is full. `needs_room` is called only then.
+pub fn check_disk(needs_room: impl FnOnce() -> bool) -> Result<(), ApiError> {
+    match serving::full_disk::refusal() {
+        Some(why) if needs_room() => Err(ApiError::new(StatusCode::INSUFFICIENT_STORAGE, why)),
+        _ => Ok(()),
     }
-    let Err(refusal) = serving::full_disk::require_room() else { return next.run(request).await };
-    let (head, body) = request.into_parts();
-    let body = axum::body::to_bytes(body, MAX_SUSPENSION).await.unwrap_or_default();
-    let scales_to_zero =
-        serde_json::from_slice::<Value>(&body).is_ok_and(|change| change == json!({"instances": 0}));
-    if scales_to_zero {
-        return next.run(Request::from_parts(head, body.into())).await;
-    }
-    refusal.into_response()
 }

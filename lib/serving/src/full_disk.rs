@@ -17,12 +17,17 @@ pub fn set_check(check: impl Fn() -> Option<String> + Send + Sync + 'static) {
     CHECK.get_or_init(|| Box::new(check));
 }
 
+/// The message for refused requests, while the disk is full.
+pub fn refusal() -> Option<String> {
+    CHECK.get().and_then(|check| check())
+}
+
 pub fn is_full() -> bool {
-    require_room().is_err()
+    refusal().is_some()
 }
 
 pub fn require_room() -> Result<(), ErrorResponse> {
-    match CHECK.get().and_then(|check| check()) {
+    match refusal() {
         Some(why) => Err(ErrorResponse::new(StatusCode::INSUFFICIENT_STORAGE, &why)),
         None => Ok(()),
     }

@@ -97,6 +97,16 @@ impl Admission<'_> {
         self.check_limits(name, spec)
     }
 
+    /// Whether a full disk refuses a definition: it is a new one, and doesn't stop its job.
+    pub(super) fn needs_room(&self, name: &JobName, definition: &Definition) -> bool {
+        let Some(job) = self.view.jobs.get(name) else { return true };
+        if definition.disabled && !job.record.disabled {
+            return false;
+        }
+
+        self.view.job_changes(name, definition.clone()).iter().any(|change| change.field != "disabled")
+    }
+
     /// Checks the request to run a job now.
     pub fn check_run(&self, name: &JobName, job: &JobState, arguments: &[String]) -> Result<(), Refusal> {
         self.check_policy(name, &job.spec)?;

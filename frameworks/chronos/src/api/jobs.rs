@@ -123,6 +123,7 @@ impl Api {
             definition.spec.role = has_quota.then_some(role);
         }
         admission.admit(&name, &mut definition, &body)?;
+        scheduling::check_disk(|| admission.needs_room(&name, &definition))?;
 
         let may_edit = |path: &str| stack_volumes::may_edit(&request.rights, path);
         let requested_volumes = view.volumes_beyond_reach(&name, &definition.spec, &may_edit);
@@ -250,8 +251,6 @@ impl ApiRequest {
                     "'{figure}' is not a valid statistic, such as 99thPercentile or mean"
                 ))),
             },
-            // There is no web page yet.
-            Route::Start => Ok((StatusCode::FOUND, [("location", "/v1/scheduler/jobs")]).into_response()),
             _ => Err(no_method()),
         }
     }

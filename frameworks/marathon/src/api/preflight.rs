@@ -220,7 +220,10 @@ impl Api {
         let admission =
             Admission { view: &view, grants: &request.grants, rights: &request.rights, quotas: &quotas };
         // A client that may not make the change learns nothing about the policy there.
-        admission.admit(change).or_else(|refusal| request.check_change(change).and(Err(refusal)))
+        let admitted = admission
+            .admit(change)
+            .and_then(|()| scheduling::check_disk(|| view.needs_room(change)).map_err(Refusal::from));
+        admitted.or_else(|refusal| request.check_change(change).and(Err(refusal)))
     }
 
     /// Refuses new mounts of volumes whose stack the client may not edit.

@@ -97,6 +97,7 @@ impl Api {
             return Err(Refusal::rule("/reservation", format!("is not an id for {}", target.app)));
         }
         target.check_room(request, Resources::none())?;
+        scheduling::check_disk(|| true)?;
         let creation = Creation { id: target.label, agent: target.agent, roots: target.disks };
         request.submit(Request::CreateVolumes(Box::new(creation))).await?;
         Ok(ok(&json!({})))

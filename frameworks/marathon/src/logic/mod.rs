@@ -20,6 +20,7 @@ mod effect;
 mod event;
 mod exits;
 mod failing_agents;
+mod growth;
 mod health;
 mod history;
 mod instance_tasks;

@@ -12,6 +12,7 @@ mod failing_agents;
 mod failures;
 mod gpus;
 mod groups;
+mod growth;
 mod history;
 mod image_volumes;
 mod json;

@@ -48,13 +48,17 @@ fn one_server_survives_a_full_disk_damaged_stores_and_new_addresses() {
     site.user.run(&printed.login);
     site.wait_until_healthy(Size { servers: 1, agents: 1 });
     let shop = Shop::deploy(&site, &server);
-    site.user.run("tepui app create --id=/spare --cpus=0.1 --mem=32 -- sleep 1000");
+    site.user.run("tepui app create --id=/spare --instances=2 --cpus=0.1 --mem=32 -- sleep 1000");
+    site.user.run("tepui job create --name=tidy --schedule=@yearly --command=true");
 
     let fill = "cat /dev/zero >>/var/lib/tepui/fill";
     assert_fails(&server, fill, "No space left");
     assert_fails(&site.user, "echo value | tepui secret set /new", "is full");
-    assert_fails(&site.user, "tepui app scale /spare 2", "is full");
-    site.user.run("tepui app scale /spare 0");
+    assert_fails(&site.user, "tepui app scale /spare 3", "is full");
+    assert_fails(&site.user, "tepui job create --name=new --schedule=@yearly --command=true", "is full");
+    let disabled = r#"{"name": "tidy", "schedule": "@yearly", "command": "true", "disabled": true}"#;
+    site.user.run(&format!("echo '{disabled}' | tepui job create - && tepui job delete tidy"));
+    site.user.run("tepui app scale /spare 1 && tepui app scale /spare 0");
     stop(&server);
     assert_fails(&server, fill, "No space left");
     server.start(&daemon("tepui server"));

@@ -21,7 +21,8 @@ const WORKING_ROOM: u64 = 512 << 10;
 /// The bytes that a free inode counts for, so that a lack of inodes is a full disk too.
 const INODE_BYTES: u64 = 128 << 10;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-const REMEDY: &str = "free space there, such as with `tepui image prune` on that host, or by deleting apps and purging volumes";
+const REMEDY: &str = "free space there: stop or delete what fills it, empty the trash with `tepui volume purge`, or run \
+                      `tepui image prune` on that host";
 
 #[derive(Clone)]
 struct Reserve(PathBuf);

@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use api::constraints::is_host_pin;
-use api::labels::{STOPPED_FOR_VOLUME_LABEL, STOPPED_LABEL};
 use api::{InstanceId, PathId};
 use model::replicas::{AgentStanding, Declaration, Need, ReplicaKey, ReplicaRecord, Slot, Want};
 use model::resources::Ranges;
@@ -315,17 +314,26 @@ impl<'a> Planner<'a> {
         let is_full = self.is_open(known) && record.need.as_ref() == Some(&need) && !known.state.has_room;
         let is_usable =
             places.admits(record, has_files) && self.takes_instance(record) && self.awaits_agent(known);
+        // An outdated root goes with its record or at the next launch, which a disk that it has filled would never allow.
+        // An agent without any space looks like one that restarts, so there only a replica that holds no room gives up.
+        let is_disk_full =
+            places.placement.as_ref().is_ok_and(|placement| placement.is_disk_full(record.agent.as_str()));
+        let is_away_without_room = known.state.standing == AgentStanding::Away && record.need.is_none();
+        let blocks_successor = record.root.is_some() && !has_files && (is_disk_full || is_away_without_room);
 
-        let route =
-            if !self.may_stay(record, &places) || is_renumbered || (!is_tied && self.keeps_failing(known)) {
-                Route::Anywhere
-            } else if is_usable && !is_full {
-                Route::Returns
-            } else if is_tied || (is_usable && has_files) {
-                Route::PrefersAgent
-            } else {
-                Route::Anywhere
-            };
+        let route = if !self.may_stay(record, &places)
+            || is_renumbered
+            || blocks_successor
+            || (!is_tied && self.keeps_failing(known))
+        {
+            Route::Anywhere
+        } else if is_usable && !is_full {
+            Route::Returns
+        } else if is_tied || (is_usable && has_files) {
+            Route::PrefersAgent
+        } else {
+            Route::Anywhere
+        };
 
         let keeps_room = route != Route::Anywhere || self.is_in_transit(&places);
         if keeps_room {
@@ -366,11 +374,7 @@ impl<'a> Planner<'a> {
 
     /// Whether a replica is stopped, finished or held, so that only a user starts it again.
     fn is_paused(&self, known: &KnownReplica) -> bool {
-        let is_stopped = self.goal.count == Count::Number(0)
-            && [STOPPED_LABEL, STOPPED_FOR_VOLUME_LABEL]
-                .iter()
-                .any(|label| self.goal.spec.labels.contains_key(*label));
-        is_stopped
+        self.goal.is_stopped()
             || known.instance.as_ref().is_some_and(|instance| self.app.exits.has_finished(instance))
             || self.state.survivors.holds.contains(self.id)
     }

@@ -13,6 +13,7 @@ use marathon::messages::task_info;
 use model::TaskState;
 use model::replicas::{AgentStanding, KEPT_ROOT_LABEL, Need, RESTARTS_LABEL, Replica, Slot, Want};
 use model::services::STACK_LABEL;
+use model::volumes::{MapContext, VolumeUpdate};
 use scheduling::RestorePoint;
 use serde_json::{Value, json};
 
@@ -60,6 +61,33 @@ fn crashed_replica_returns_to_its_hold_although_another_offer_comes_first() {
         assert_eq!(successor.replica, launches[1].replica);
         assert_eq!(successor.resources, launches[1].resources);
     }
+}
+
+#[test]
+fn root_on_a_full_disk_stays_until_its_replica_is_recreated() {
+    let app = with_field(service(1), "constraints", json!([["hostname", "IS", "a0.example.org"]]));
+    let mut fixture = crashed(&app);
+    let context = MapContext { low_on_disk: ["a0".to_owned()].into(), ..MapContext::default() };
+    let update = VolumeUpdate { context, ..VolumeUpdate::default() };
+    let effects = fixture.scheduler.step(Event::Volumes(update.into()));
+    fixture.answer(&effects);
+    fixture.wait(600);
+    assert!(fixture.first().root.is_some());
+
+    fixture.put(&with_field(app, "cmd", json!("serve quietly")));
+    assert!(fixture.records.is_empty());
+}
+
+#[test]
+fn recreating_a_stopped_replica_frees_its_root_on_an_agent_that_takes_no_tasks() {
+    let app = with_field(service(1), "constraints", json!([["hostname", "IS", "a0.example.org"]]));
+    let mut fixture = crashed(&app);
+    fixture.change(|replica| replica.standing = AgentStanding::Away);
+    fixture.put(&with_label(with_field(app.clone(), "instances", json!(0)), STOPPED_LABEL, "1"));
+    assert!(fixture.first().root.is_some());
+
+    fixture.put(&with_label(app, GENERATION_LABEL, "1"));
+    assert!(fixture.records.is_empty());
 }
 
 #[test]
