@@ -11,7 +11,7 @@ use command_line::print::{self, TextTable};
 use model::overview::VolumeState;
 use serde_json::json;
 
-use super::{Kind, Volume, fetch_all};
+use super::{Kind, Volume, dependents, fetch_all};
 
 model::flags! {
     pub struct ListFlags {
@@ -38,6 +38,12 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let volumes = with_master(flags, async |master| {
         let mut listed = fetch_all(&master, &marathon).await?;
         listed.extend(Box::pin(fetch_unreachable(&master, &marathon, &listed)).await?);
+        if listed.iter().any(|volume| volume.state == VolumeState::Unused && !volume.past_users.is_empty()) {
+            match Box::pin(dependents::fetch_apps(flags, &marathon)).await {
+                Ok(apps) => dependents::mark_waiting(&mut listed, &apps),
+                Err(error) => print::note(format_args!("the apps of unused volumes are unknown: {error:#}")),
+            }
+        }
         anyhow::Ok(listed)
     })?;
     finish(if as_json { print::json(&json!({"volumes": volumes})) } else { table(volumes, is_wide).print() })
