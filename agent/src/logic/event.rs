@@ -112,9 +112,9 @@ pub enum Event {
     DiskUsage {
         used: f64,
     },
-    /// The disk is short of bytes or inodes, so this many of the oldest sandboxes of finished tasks go now.
+    /// The disk is short of bytes or inodes, so these sandboxes of finished tasks go now.
     SpaceNeeded {
-        sandboxes: usize,
+        sandboxes: Vec<Arc<RunId>>,
     },
     /// A problem that keeps the agent from running new tasks has appeared or gone.
     ProblemChanged {

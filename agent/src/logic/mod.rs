@@ -8,6 +8,7 @@ mod clients;
 mod containers;
 mod counts;
 mod deliveries;
+pub(crate) mod disk_guard;
 pub mod effect;
 pub mod event;
 mod executor;
@@ -16,6 +17,7 @@ mod executors;
 mod garbage;
 mod held_tasks;
 mod history;
+pub(crate) mod host_share;
 mod identity;
 mod kept_roots;
 mod kills;
@@ -25,10 +27,12 @@ mod networks;
 mod operations;
 mod permissions;
 mod problem;
+mod reclaim;
 mod reconfiguration;
 mod recovery;
 pub mod registration;
 mod report;
+pub mod shortages;
 mod shutdown;
 pub mod state;
 mod status;
@@ -64,6 +68,7 @@ pub use kills::DEFAULT_GRACE;
 pub use limits::{disk_quota, to_bytes, volume_quota};
 pub use operations::{SavedResources, VolumeChange};
 pub use permissions::{ContainerOwner, Workload};
+pub(crate) use reclaim::{FinishedSandbox, Spared, deletion_order};
 pub use reconfiguration::Reconfiguration;
 pub use state::{
     Executor, ExecutorKind, ExecutorStage, Framework, LaunchId, LaunchKey, Settings, Stage, State, Task,
@@ -104,7 +109,7 @@ impl State {
             streams: BTreeMap::new(),
             tickets: BTreeMap::new(),
             next_ticket: 0,
-            garbage: VecDeque::new(),
+            garbage: garbage::GarbageQueues::default(),
             roots: Default::default(),
             unsaved_completions: VecDeque::new(),
             completion_retry_due: None,
@@ -156,7 +161,7 @@ impl State {
             Event::RemoveContainer { container } => self.remove_container(&container),
             Event::ExitReported { container } => self.exit_reported(&container),
             Event::DiskUsage { used } => self.disk_used = used,
-            Event::SpaceNeeded { sandboxes } => (0..sandboxes).for_each(|_| self.collect_oldest()),
+            Event::SpaceNeeded { sandboxes } => self.collect_early(&sandboxes.into_iter().collect()),
             Event::ProblemChanged { problem } => self.set_problem(problem),
             Event::Collected { removed: true } => self.counts.removals += 1,
             Event::Collected { removed: false } => self.counts.failed_removals += 1,

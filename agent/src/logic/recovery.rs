@@ -98,7 +98,7 @@ impl State {
             let logs = RunLogs::without_checkpoint(&run, self.now.wall_of(finished));
             self.garbage.push_back(Garbage { finished, run, logs });
         }
-        self.garbage.make_contiguous().sort_by_key(|garbage| garbage.finished);
+        self.garbage.sort();
 
         self.effects.push(Effect::Connect);
     }

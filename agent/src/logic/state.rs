@@ -22,7 +22,7 @@ use super::counts::Counts;
 use super::effect::{Effect, RunId};
 use super::event::{ConnectionId, LinkId, Ticket};
 use super::executor_updates::ReceivedUpdates;
-use super::garbage::Garbage;
+use super::garbage::GarbageQueues;
 use super::held_tasks::HeldTasks;
 use super::history::RecentlyCompleted;
 use super::kept_roots::KeptRoots;
@@ -348,7 +348,7 @@ pub struct State {
     pub(super) streams: BTreeMap<TaskKey, UpdateStream>,
     pub(super) tickets: BTreeMap<Ticket, AfterCheckpoint>,
     pub(super) next_ticket: u64,
-    pub(super) garbage: VecDeque<Garbage>,
+    pub(super) garbage: GarbageQueues,
     pub(super) roots: KeptRoots,
     /// Runs whose completion could not be written to disk.
     pub(super) unsaved_completions: VecDeque<Arc<RunId>>,

@@ -37,7 +37,7 @@ pub struct TaskLog {
 #[derive(Debug)]
 pub struct SelectedLogs {
     pub runs: Vec<Arc<RunLogs>>,
-    /// The sandboxes of tasks that ended before this time are deleted, in milliseconds since 1970.
+    /// The sandboxes of tasks that ended before this time may be deleted, in milliseconds since 1970.
     pub kept_since: i64,
 }
 

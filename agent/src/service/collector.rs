@@ -26,19 +26,15 @@ pub(super) struct Collector {
 }
 
 impl Collector {
-    /// Deletes up to `count` of the oldest sandboxes, but not the `kept` newest, and waits for that. Returns how many it tried.
-    pub(super) async fn delete_oldest(&self, count: usize, kept: usize) -> usize {
-        let Some(view) = self.reader.view().await else { return 0 };
-        let count = count.min(view.garbage.saturating_sub(kept));
-        if count > 0 {
-            self.reader.send(Event::SpaceNeeded { sandboxes: count }).await;
-            // The event loop answers only after it has queued the event's deletions.
-            self.reader.view().await;
-            let (done, notified) = oneshot::channel();
-            let _ = self.jobs.send(Job::Notify(done));
-            let _ = notified.await;
-        }
-        count
+    /// Deletes sandboxes of finished tasks, and waits for that.
+    pub(super) async fn delete(&self, sandboxes: Vec<Arc<RunId>>) {
+        self.reader.send(Event::SpaceNeeded { sandboxes }).await;
+        // The event loop answers only after it has queued the event's deletions.
+        self.reader.view().await;
+
+        let (done, notified) = oneshot::channel();
+        let _ = self.jobs.send(Job::Notify(done));
+        let _ = notified.await;
     }
 }
 

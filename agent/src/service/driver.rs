@@ -20,8 +20,8 @@ use super::waiters::Waiters;
 use crate::AgentError;
 use crate::containerizer::{Containerizer, EventSink, KillRequest};
 use crate::logic::{
-    ClientLaunch, ClientLaunchError, Effect, Ending, Event, FoundSandbox, LaunchFailure, Recovered, RunId,
-    RunName, SelectedLogs, State, View,
+    ClientLaunch, ClientLaunchError, Effect, Ending, Event, FinishedSandbox, FoundSandbox, LaunchFailure,
+    Recovered, RunId, RunName, SelectedLogs, State, View,
 };
 
 /// Timeout for removals of containers when the agent stops.
@@ -39,6 +39,8 @@ pub(crate) enum Input {
     FindSandbox(RunName, oneshot::Sender<Option<FoundSandbox>>),
     /// A request for the runs whose output is on disk.
     StoredLogs(Box<LogQuery>, oneshot::Sender<SelectedLogs>),
+    /// A request for the sandboxes that wait for garbage collection.
+    FinishedSandboxes(oneshot::Sender<Vec<FinishedSandbox>>),
     /// A request to wait for the exit of a container.
     Wait(ContainerId, oneshot::Sender<Ending>),
     /// A request to launch a container, which is checked and applied in one step.
@@ -90,6 +92,11 @@ impl Handle {
     /// See [`State::find_sandbox`]. The outer `None` means that the agent has stopped, the inner one that nothing matches.
     pub(crate) async fn find_sandbox(&self, name: RunName) -> Option<Option<FoundSandbox>> {
         self.request(|response| Input::FindSandbox(name, response)).await
+    }
+
+    /// See [`State::finished_sandboxes`].
+    pub(crate) async fn finished_sandboxes(&self) -> Option<Vec<FinishedSandbox>> {
+        self.request(Input::FinishedSandboxes).await
     }
 
     /// See [`State::stored_logs`].
@@ -218,6 +225,9 @@ impl EventLoop {
             Input::Event(event) => return Some(event),
             Input::View(response) => drop(response.send(Arc::new(self.state.view()))),
             Input::FindSandbox(name, response) => drop(response.send(self.state.find_sandbox(&name))),
+            Input::FinishedSandboxes(response) => {
+                drop(response.send(self.state.finished_sandboxes(clock::now().instant)));
+            }
             Input::StoredLogs(query, response) => drop(response.send(self.state.stored_logs(&query))),
             Input::FindRun(name, response) => drop(response.send(self.state.find_run(&name).cloned())),
             Input::Wait(container, response) => self.waiters.add(&self.state, container, response),

@@ -66,9 +66,20 @@ fn output_is_listed_and_served_until_its_sandbox_is_collected() {
     assert!(world.state.find_run(&run_name(0)).is_none());
     assert!(world.state.find_sandbox(&run_name(0)).is_some());
 
-    world.step(Event::SpaceNeeded { sandboxes: 1 });
+    let oldest = world.state.finished_sandboxes(world.now.instant).remove(0);
+    world.step(Event::SpaceNeeded { sandboxes: vec![oldest.run] });
     assert_eq!(listed(&world, &stack_query()), [1, 2, 3, 4].map(task_id));
     assert!(world.state.find_sandbox(&run_name(0)).is_none());
+}
+
+#[test]
+fn a_filling_disk_does_not_shorten_the_retention_of_logs() {
+    let mut world = after_five_instances();
+    world.step(Event::DiskUsage { used: 0.95 });
+    assert_eq!(listed(&world, &stack_query()), [0, 1, 2, 3, 4].map(task_id));
+
+    world.pass(settings().gc_delay.as_secs_f64() - 25.0);
+    assert_eq!(listed(&world, &stack_query()), [2, 3, 4].map(task_id));
 }
 
 #[test]

@@ -456,7 +456,7 @@ fn finished_sandboxes_are_deleted_by_age_or_disk_pressure() {
 }
 
 #[test]
-fn needed_space_takes_the_oldest_sandboxes_and_never_a_running_one() {
+fn needed_space_takes_the_chosen_sandboxes_and_never_a_running_one() {
     let mut world = World::registered();
     for id in ["first", "second", "running"] {
         world.run(&framework("F", true), task(id));
@@ -469,9 +469,12 @@ fn needed_space_takes_the_oldest_sandboxes_and_never_a_running_one() {
         }
     }
     world.take_log();
-    world.step(Event::SpaceNeeded { sandboxes: 1 });
+    let finished = world.state.finished_sandboxes(world.now.instant);
+    let mut sandboxes: Vec<_> = finished.into_iter().map(|sandbox| sandbox.run).collect();
+    sandboxes.extend(world.state.view().executors().map(|executor| executor.run.clone()));
+    world.step(Event::SpaceNeeded { sandboxes: sandboxes[..1].to_vec() });
     assert_eq!(world.take_log(), "collect first\n");
-    world.step(Event::SpaceNeeded { sandboxes: 5 });
+    world.step(Event::SpaceNeeded { sandboxes });
     assert_eq!(world.take_log(), "collect second\n");
 }
 
