@@ -8,7 +8,7 @@ use api::PathId;
 use api::stored_logs::LogQuery;
 use background::JoinSet;
 use clap::{ArgMatches, Command};
-use client::{App, Instance, InstanceList, Marathon, Masters, Outage};
+use client::{App, Instance, InstanceList, Marathon, Master, Masters, Outage};
 use command_line::connection::{self, Connection, MarathonFlag};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
@@ -57,7 +57,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
 
         let app = marathon.app(&id).await?;
-        let logs = TaskLogs::new(marathon.registration(master).await?, options);
+        let registration = marathon.registration(master).await?;
+        let master = registration.master.clone();
+        let logs = TaskLogs::new(registration, options);
         let running: Vec<TaskLocation> = app.tasks.iter().flat_map(started).collect();
         let ended = ended_to_show(marathon.details(&id).await.ended, &app, !running.is_empty());
         let mut past = ended.as_ref().map(locations).unwrap_or_default();
@@ -75,8 +77,26 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if running.is_empty() && past.is_empty() {
             return Err(no_instance(&id));
         }
-        print_all(&logs, [running, past].concat()).await
+
+        let printed = print_all(&logs, [running.as_slice(), past.as_slice()].concat()).await;
+        // An instance that its agent has refused has no output.
+        if printed.is_err()
+            && running.is_empty()
+            && let Some(last) = Box::pin(last_stored(&master, &id)).await
+            && past.iter().all(|shown| shown.task != last.task)
+        {
+            print::note("its output can't be read; this is that of an earlier instance");
+            return print_all(&logs, vec![last]).await;
+        }
+        printed
     })
+}
+
+/// The app's last task whose output an agent has.
+async fn last_stored(master: &Master, id: &PathId) -> Option<TaskLocation> {
+    let query = LogQuery { app: Some(id.to_string()), ..LogQuery::default() };
+    let found = stored::find(master, query, &LogOptions::default(), &|_| true).await.ok()?;
+    found.tasks.first().map(|last| location(&last.task.id, &last.agent.id, &last.agent.hostname))
 }
 
 /// Prints from all stored instances, even if the app is deleted, and then follows the current ones if that is wanted.

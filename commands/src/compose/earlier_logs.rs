@@ -41,7 +41,15 @@ async fn of_service(marathon: &Marathon, tasks: &[&Task]) -> Option<Vec<String>>
     // In seconds since the epoch, like the timestamps of task statuses.
     let since = last_recreation(&history.changes)?.parse::<Version>().ok()?.millis() as f64 / 1000.0;
     let is_later = |task: &&&Task| task.statuses.iter().all(|status| status.timestamp >= Some(since));
+    let tasks = without_failed_starts(tasks);
     Some(tasks.iter().rev().filter(is_later).take(MAX_INSTANCES).map(|task| task.id.clone()).collect())
+}
+
+/// A service's tasks without those that ended before they ran, which would hide the last output. All if none has run.
+pub(super) fn without_failed_starts<'a>(tasks: &[&'a Task]) -> Vec<&'a Task> {
+    let has_run = |task: &Task| task.statuses.iter().any(|status| status.state == "TASK_RUNNING");
+    let has_output = tasks.iter().any(|task| has_run(task));
+    tasks.iter().copied().filter(|task| !has_output || !task.is_terminal() || has_run(task)).collect()
 }
 
 /// The newest version that is more than a restart, stop or start. `versions` begins with the newest.

@@ -189,6 +189,7 @@ impl StackLogs {
         let mut sources = Vec::new();
         for (service, tasks) in &services {
             let active = replicas(tasks);
+            let tasks = earlier_logs::without_failed_starts(tasks);
             // The last terminated task counts as current if it failed or no replica runs, unless `earlier` has it already.
             let last_terminated = tasks.iter().rfind(|task| task.is_terminal());
             let current_terminated = last_terminated.filter(|task| {
@@ -338,6 +339,21 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+
+    #[test]
+    fn failed_starts_do_not_hide_the_last_output() {
+        let tasks: Vec<Task> = client::view(&serde_json::json!([
+            {"id": "ran", "state": "TASK_FAILED", "statuses": [{"state": "TASK_RUNNING"}]},
+            {"id": "refused", "state": "TASK_FAILED"},
+            {"id": "next", "state": "TASK_STAGING"},
+        ]));
+        let shown = |tasks: &[Task]| -> Vec<String> {
+            let tasks: Vec<&Task> = tasks.iter().collect();
+            earlier_logs::without_failed_starts(&tasks).iter().map(|task| task.id.clone()).collect()
+        };
+        assert_eq!(shown(&tasks), ["ran", "next"]);
+        assert_eq!(shown(&tasks[1..]), ["refused", "next"]);
+    }
 
     #[test]
     fn instances_share_a_number_unless_they_ran_together() {
