@@ -31,6 +31,11 @@ pub(super) fn runs_apps(framework: &v1::FrameworkInfo) -> bool {
     labels.any(|label| label.key == WATCH_LABEL && label.value() == "*")
 }
 
+/// The images of the apps and jobs that have a volume on the agent with these directories. Blocks.
+pub fn images_of_residents(paths: &Paths) -> Vec<String> {
+    ImageUsers::load(paths).images_of_residents()
+}
+
 /// A container of an app, a pod or a job.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Workload {

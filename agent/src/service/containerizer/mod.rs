@@ -6,9 +6,11 @@
 pub(super) mod admission;
 mod checks;
 mod command;
+mod common_limits;
 mod container;
 mod devices;
 mod dirs;
+mod disk_limits;
 mod docker;
 mod environment;
 mod fence;
@@ -40,7 +42,6 @@ mod sandbox;
 mod spec;
 mod start;
 mod steps;
-mod team_disk;
 mod user;
 mod volumes;
 
@@ -55,7 +56,7 @@ use locking::lock;
 use model::{ContainerId, Resources};
 use runtime::protocol::JoinRequest;
 use runtime::{Runtime, Statistics};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, broadcast};
 use wire::v1;
 
 use super::executors::ExecutorTokens;
@@ -65,8 +66,9 @@ use crate::AgentError;
 use crate::config::{Config, Overhead};
 use crate::containerizer::{ContainerMetrics, Containerizer, EventSink, KillRequest, Pending};
 use crate::joined::{InputEnd, JoinError, Joined};
+use crate::logic::shortages::HostOomExit;
 use crate::logic::{ContainerState, Event, Launch, LaunchFailure, RunId};
-use crate::service::disk::TeamDisks;
+use crate::service::disk::DiskGuard;
 use crate::service::named_volumes::NamedVolumes;
 use crate::service::root_dirs::RootDir;
 
@@ -75,6 +77,7 @@ use devices::DeviceManager;
 use fetch::FileFetcher;
 use follow::follow;
 use gpu_records::GpuRecords;
+pub use image_users::images_of_residents;
 use outcome::{SharedMetrics, blocking, failed, state_of};
 pub(crate) use prepull::Prepuller;
 pub(crate) use process::join_request;
@@ -83,11 +86,13 @@ use removals::Removals;
 pub(crate) use sandbox::close_earlier_sandboxes;
 use start::Start;
 use steps::{Started, Step, Steps};
+pub(crate) use volumes::{host_path_targets, is_mounted_read_only};
 
 /// Pause between two updates of the protected memory, since many containers may start and exit at once.
 const PROTECTION_INTERVAL: Duration = Duration::from_secs(1);
-/// Longest time between two updates. A reload of systemd resets the protection of its units' cgroups.
+/// Longest time between two updates. A reload of systemd resets the settings of its units' cgroups.
 const PROTECTION_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+const MAX_QUEUED_OOM_EXITS: usize = 4;
 
 /// Runs containers with the crates `runtime` and `images`. Clones share their state.
 #[derive(Clone)]
@@ -99,6 +104,7 @@ pub(crate) struct RuntimeContainerizer {
     removals: Removals,
     /// Notified when a container was started, resized or removed.
     changes: Arc<Notify>,
+    oom_exits: broadcast::Sender<HostOomExit>,
 }
 
 impl RuntimeContainerizer {
@@ -116,7 +122,7 @@ impl RuntimeContainerizer {
 
         let steps = Steps {
             network: network::manager(runtime.clone(), &config, &paths, &policy)?,
-            team_disks: Arc::new(TeamDisks::new(&config, provisioner.clone(), runtime.clone())),
+            disk_guard: Arc::new(DiskGuard::new(&config, provisioner.clone(), runtime.clone())),
             provisioner,
             fetcher: FileFetcher::new(&config, paths.clone(), metrics.clone()),
             devices: Arc::new(DeviceManager {
@@ -136,6 +142,7 @@ impl RuntimeContainerizer {
             containers: Arc::default(),
             removals: Removals::default(),
             changes: Arc::default(),
+            oom_exits: broadcast::Sender::new(MAX_QUEUED_OOM_EXITS),
         })
     }
 
@@ -151,15 +158,22 @@ impl RuntimeContainerizer {
         Prepuller::new(self.steps.clone(), self.policy.clone())
     }
 
-    /// Protects the memory that all containers requested from being reclaimed for other processes; never returns.
-    pub(crate) async fn protect_requests(self) {
+    /// Protects the containers' requested memory from the host, and the host's reserve from them; never returns.
+    pub(crate) async fn maintain_root_cgroup(self) {
         let mut has_warned = false;
         loop {
-            let runtime = self.steps.runtime.clone();
-            if let Ok(Err(error)) = blocking(move || runtime.protect_requests()).await
+            let steps = self.steps.clone();
+            let update = move || {
+                let limited = common_limits::update(&steps.config, &steps.runtime.host().layout);
+                steps.runtime.protect_requests().and(limited)
+            };
+            if let Ok(Err(error)) = blocking(update).await
                 && !std::mem::replace(&mut has_warned, true)
             {
-                tracing::warn!("requested memory is not protected: {}", model::error_chain(&error));
+                tracing::warn!(
+                    "can't update the cgroup around all containers: {}",
+                    model::error_chain(&error)
+                );
             }
             let _ = tokio::time::timeout(PROTECTION_REFRESH_INTERVAL, self.changes.notified()).await;
             tokio::time::sleep(PROTECTION_INTERVAL).await;
@@ -199,7 +213,8 @@ impl RuntimeContainerizer {
         };
         self.changes.notify_one();
         let last_event =
-            follow(container, Some(keeper), reports, &self.steps.paths, &self.steps.metrics).await;
+            follow(container, Some(keeper), reports, &self.steps.paths, &self.steps.metrics, &self.oom_exits)
+                .await;
         NamedVolumes::new(&self.steps.paths).report_changes(id.clone()).await;
         // After an exit the logic decides when to clean up: the task's terminal status has to be on disk first.
         if matches!(last_event, Event::ContainerFailed { .. } | Event::ContainerLost { .. }) {
@@ -295,7 +310,9 @@ impl Containerizer for RuntimeContainerizer {
             network::report_addresses(id, containerizer.steps.network.network_infos(id).await, &reports);
             let _held = containerizer.steps.network.reattach(id).await;
             let Steps { paths, metrics, .. } = &*containerizer.steps;
-            let last_event = follow(&container, container.connect().await, &reports, paths, metrics).await;
+            let keeper = container.connect().await;
+            let last_event =
+                follow(&container, keeper, &reports, paths, metrics, &containerizer.oom_exits).await;
             NamedVolumes::new(paths).report_changes(id.clone()).await;
             last_event
         });
@@ -425,6 +442,10 @@ impl Containerizer for RuntimeContainerizer {
             let holders = read.ok().and_then(Result::ok).unwrap_or_default().into_iter();
             holders.map(|(id, held)| (id, held.into_iter().map(|gpu| gpu.name).collect())).collect()
         })
+    }
+
+    fn host_oom_exits(&self) -> Option<broadcast::Receiver<HostOomExit>> {
+        Some(self.oom_exits.subscribe())
     }
 
     fn metrics(&self) -> ContainerMetrics {

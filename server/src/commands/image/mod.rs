@@ -161,6 +161,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         if verb != "pull" {
             store_flags::check_store(&flags, &config.root)?;
         }
+        let root = config.root.clone();
         let store = ImageStore::open(config).await.map_err(failed)?;
 
         let name = || store.name(image).map_err(|error| command_line::invocation::usage(error.to_string()));
@@ -170,7 +171,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             "show" => show::inspect(&store, &name()?, as_json)?,
             "history" => show::history(&store, &name()?, as_json)?,
             "pin" | "unpin" => pin(&store, &name()?, verb == "pin", as_json)?,
-            "prune" => prune::run(&store, &flags).await?,
+            "prune" => prune::run(&store, &root, &flags).await?,
             "verify" => return verify::run(&store, &flags).await,
             _ => remove(&store, &name()?, as_json).await?,
         }

@@ -1,8 +1,10 @@
 //! `tepui image prune`: removes images and layers that aren't needed.
 
 use std::io::Write as _;
+use std::path::Path;
 use std::time::Duration;
 
+use agent::service::{Paths, images_of_residents};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, failed};
 use command_line::{connection, print};
@@ -26,13 +28,19 @@ model::flags! {
 
 pub const TABLE: FlagSet = FlagSet::of::<PruneFlags>();
 
-/// Prunes the store and prints what was removed.
-pub async fn run(store: &ImageStore, flags: &Flags) -> Result<(), CommandError> {
+/// Prunes the store at `root` and prints what was removed.
+pub async fn run(store: &ImageStore, root: &Path, flags: &Flags) -> Result<(), CommandError> {
     let prune_flags: PruneFlags = flags.typed();
     let all = prune_flags.scope.all.get()?;
     let dry_run = prune_flags.scope.dry_run.get()?;
     let unused_for = if all { Some(Duration::ZERO) } else { prune_flags.unused_for.get()? };
-    let policy = PrunePolicy { unused_for, dry_run, ..PrunePolicy::default() };
+
+    // A database that a full disk has stopped has no container, and no room to pull its image again.
+    let work_dirs = root.parent().into_iter().chain(prune_flags.store.work_dir.text().map(Path::new));
+    let needed: Vec<String> =
+        work_dirs.flat_map(|work_dir| images_of_residents(&Paths::new(work_dir))).collect();
+    let keep = needed.iter().filter_map(|name| store.name(name).ok()).collect();
+    let policy = PrunePolicy { unused_for, keep, dry_run, ..PrunePolicy::default() };
 
     let report = store.prune(policy).await.map_err(failed)?;
     if flags.json()? {
@@ -51,6 +59,10 @@ pub async fn run(store: &ImageStore, flags: &Flags) -> Result<(), CommandError> 
     report_lines(&report, dry_run).iter().try_for_each(|line| writeln!(out, "{line}")).map_err(failed)?;
     if unused_for.is_none() {
         print::note("images were kept; --all also removes images that no container uses");
+    } else if !needed.is_empty() {
+        print::note(
+            "apps and jobs with a volume on this host keep their images; `tepui image delete` removes one",
+        );
     }
     Ok(())
 }
