@@ -8,6 +8,7 @@ mod encryption;
 mod image_sharing;
 mod invited_viewer;
 mod many_tasks;
+mod neighbours;
 mod network_separation;
 mod revocation;
 mod rolling_upgrade;
