@@ -121,7 +121,8 @@ fn build(scenario: &Scenario<'_>) -> PathBuf {
     let dir = build_dir().join("vm").join(scenario.name);
     fs::create_dir_all(&dir).or_fail(dir.display());
 
-    let names: &[&str] = if scenario.name == "shell" { &DOWNLOADS } else { &["kernel", "debian"] };
+    let is_stock = matches!(scenario.name, "shell" | "pressure");
+    let names: &[&str] = if is_stock { &DOWNLOADS } else { &["kernel", "debian"] };
     let shared = download_only(names);
     for name in names {
         if !dir.join(name).exists() {

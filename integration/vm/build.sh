@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the virtual machine's initramfs and root disk: Debian with systemd, the binary under test or TEST_PACKAGE, an image,
 # and the test scripts. Nothing is mounted or installed on the host.
-# Usage: SCENARIO=cgroups|units|shell build.sh DIR TEPUI OCI_LAYOUT [PROGRAM PATH]...   (DIR has kernel/, debian/ and stock/; PATH is where a program goes)
+# Usage: SCENARIO=cgroups|units|pressure|shell build.sh DIR TEPUI OCI_LAYOUT [PROGRAM PATH]...   (DIR has kernel/, debian/ and stock/; PATH is where a program goes)
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 dir=$(cd "$1" && pwd)
@@ -11,7 +11,10 @@ shift 3
 
 root="$dir/root"
 rm -rf "$root"
-if [ "$SCENARIO" = shell ]; then cp -a "$dir/stock/." "$root"; else cp -a "$dir/debian/." "$root"; fi
+case $SCENARIO in
+shell | pressure) cp -a "$dir/stock/." "$root" ;;
+*) cp -a "$dir/debian/." "$root" ;;
+esac
 # Copies a program without its debug information, since the emulated disk is slow.
 add_program() {
     mkdir -p "$root$(dirname "$2")" && strip -o "$root$2" "$1"
@@ -33,7 +36,7 @@ case $SCENARIO in
 cgroups) add_program "$tepui" /usr/bin/tepui ;;
 units) add_packages ;;
 # `units` tests the first installation, so it needn't be emulated again.
-shell)
+shell | pressure)
     add_packages
     chroot "$root" /usr/bin/dpkg --force-depends --force-unsafe-io --install /packages/tepui_1_tested.deb
     ;;
@@ -42,7 +45,7 @@ while [ $# -ge 2 ]; do
     add_program "$1" "$2"
     shift 2
 done
-cp "$here"/{guest,cluster,gpus,units}.sh "$root/"
+cp "$here"/{guest,cluster,gpus,pressure,units}.sh "$root/"
 printf '%s\n' "${RUNTIME_TESTS:-}" | sed '/^$/d' >"$root/runtime-tests.list"
 cp -r "$layout" "$root/image"
 [ -z "${SOAK:-}" ] || touch "$root/soak"

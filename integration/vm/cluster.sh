@@ -99,12 +99,13 @@ done </runtime-tests.list
 
 before=$(processes)
 
-# A fork bomb reaches the pids limit, and all its processes end when it is killed. 16384 processes don't fit into its
+# A fork bomb reaches the pids limit, and all its processes end when it is killed. That many may not fit into its
 # memory, so the limit is checked and then lowered.
 run --name=bomb --resources='cpus:2;mem:900' --kill_grace=1secs \
     -- sh -c 'echo up >lit; until [ -e go ]; do sleep 1; done; f() { f | f & }; f & exec sleep 1000' >/tmp/bomb.out 2>&1 &
 runner=$!
 within 30 find_sandbox lit
+result threads_max "$(cat /proc/sys/kernel/threads-max)"
 result pids_max "$(cat "$(group)/pids.max")"
 if [ -e /soak ]; then echo 2000; else echo 100; fi >"$(group)/pids.max"
 touch "$sandbox/go"

@@ -18,7 +18,7 @@ elif [ "$(cat /scenario)" = shell ]; then
     mark 'the shell'
     HOME=/root nc -ll -p 23 -e /bin/sh
 else
-    /units.sh
+    "/$(cat /scenario).sh"
 fi
 mark 'all'
 sync

@@ -11,8 +11,11 @@ rm -rf "$initrd" && mkdir -p "$initrd"/{bin,proc,sys,dev,newroot,modules}
 cp /bin/busybox "$initrd/bin/busybox"
 order=""
 networks='veth bridge vxlan nft_ct nft_nat nft_masq nft_numgen nft_fib_inet nft_chain_nat nft_reject_inet nf_conntrack_netlink'
-# The scenario `shell` loads them on demand, as a real host does.
-if [ "${SCENARIO:-}" = shell ]; then preloaded=; else preloaded="overlay $networks"; fi
+# Machines from stock.sh load them on demand, as a real host does.
+case ${SCENARIO:-} in
+shell | pressure) preloaded= ;;
+*) preloaded="overlay $networks" ;;
+esac
 for module in virtio_pci virtio_blk virtio_net ext4 $preloaded; do
     while read -r verb path _; do
         [ "$verb" = insmod ] || continue

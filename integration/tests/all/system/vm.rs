@@ -109,7 +109,8 @@ fn check_cluster_limits(results: &Results) {
     assert!(value("memory_message").to_lowercase().contains("memory"), "{}", value("memory_message"));
     let device = value("device");
     assert!(device.contains("null-ok") && device.contains("Operation not permitted"), "{device}");
-    assert_eq!(value("pids_max"), "16384");
+    let threads: u32 = value("threads_max").parse().unwrap_or_default();
+    assert_eq!(value("pids_max"), (threads / 4).to_string(), "a quarter of this small host's processes");
     let pids = value("pids");
     assert!(pids.starts_with("max ") && !pids.starts_with("max 0"), "{pids}");
     assert_ne!(value("bomb_code"), "0");

@@ -1,6 +1,7 @@
 //! Tests of the package that a release publishes. `make test-packages` runs them, and names it in `TEST_PACKAGE`.
 
 mod encryption;
+mod pressure;
 mod readme;
 mod stock_host;
 mod units;
