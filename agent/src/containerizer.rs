@@ -10,10 +10,11 @@ use network::NetworkManager;
 use runtime::KillReason;
 use runtime::protocol::JoinRequest;
 use serving::metrics::Timer;
-use tokio::sync::mpsc;
+use tokio::sync::{broadcast, mpsc};
 use wire::v1;
 
 use crate::joined::{InputEnd, JoinError, Joined};
+use crate::logic::shortages::HostOomExit;
 use crate::logic::{ContainerState, Event, Launch, RunId};
 
 /// Sends events of containers to the agent's event loop.
@@ -157,6 +158,11 @@ pub trait Containerizer: Send + Sync {
 
     /// Resource usage of a container, if available.
     fn statistics<'a>(&'a self, container: &'a ContainerId) -> Pending<'a, Option<runtime::Statistics>>;
+
+    /// Subscribes to the exits of containers that were hit by the host's lack of memory, if these are known.
+    fn host_oom_exits(&self) -> Option<broadcast::Receiver<HostOomExit>> {
+        None
+    }
 
     /// The CDI names of the GPUs that each container holds.
     fn gpus(&self) -> Pending<'_, BTreeMap<ContainerId, Vec<String>>>;

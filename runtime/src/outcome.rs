@@ -55,6 +55,9 @@ pub struct ExitRecord {
     /// Number of the container's processes that the OOM killer has killed.
     #[serde(default)]
     pub oom_kills: u64,
+    /// After an OOM kill, the most memory that it has used, page cache included.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory_peak_bytes: Option<u64>,
     /// The resource that it ran out of, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shortage: Option<Shortage>,
@@ -182,6 +185,7 @@ mod tests {
         let record = ContainerOutcome::Exited(ExitRecord {
             status: Exit::Signal(9),
             oom_kills: 1,
+            memory_peak_bytes: None,
             shortage: Some(Shortage::Memory(1 << 25)),
             killed_by_us: Some(KillReason::CompletionTime),
             forced: true,

@@ -59,7 +59,7 @@ use client::{ClientPages, ClientView};
 use drivers::Drivers;
 pub(crate) use drivers::NetworkPort;
 use routes::{PROCESS, Page, ROUTES, Route};
-use usage::{History, RecentUsage};
+use usage::{DiskSizes, History, RecentUsage};
 
 /// Facts about the agent process that the API shows.
 #[derive(Clone, Debug)]
@@ -117,6 +117,7 @@ pub(crate) struct Api {
     statistics_rate: RateLimiter,
     recent_usage: RecentUsage,
     history: History,
+    disk_sizes: DiskSizes,
     encoders: Encoders,
     searches: Encoders,
     budget: ResponseBudget,
@@ -145,6 +146,7 @@ impl Api {
             statistics_rate: RateLimiter::default(),
             recent_usage: RecentUsage::default(),
             history: History::default(),
+            disk_sizes: DiskSizes::default(),
             encoders: Encoders::new(ENCODERS),
             searches: Encoders::new(log_search::MAX_SEARCHES),
             budget: ResponseBudget::default(),
@@ -368,7 +370,7 @@ impl Api {
             Page::History => usage::history(self, query, caller).await?,
             Page::Statistics => {
                 self.statistics_rate.acquire().await;
-                usage::statistics(self, caller).await?
+                usage::statistics(self, query, caller).await?
             }
             // The page shows only image pulls: other launch steps have deadlines of seconds.
             Page::Containerizer => {

@@ -188,8 +188,9 @@ fn to_status(
         limitation,
         healthy: draft.healthy,
         check_status: draft.check_status,
-        labels: draft.cause_label.map(|key| v1::Labels {
-            labels: vec![v1::Label { key: key.to_owned(), value: Some("true".to_owned()) }],
+        labels: (!draft.cause_labels.is_empty()).then(|| {
+            let label = |key: &str| v1::Label { key: key.to_owned(), value: Some("true".to_owned()) };
+            v1::Labels { labels: draft.cause_labels.iter().copied().map(label).collect() }
         }),
         ..Default::default()
     }

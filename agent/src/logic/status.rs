@@ -1,6 +1,6 @@
 //! Translates the exit of a command to a task state, with Mesos' reasons, sources and messages.
 
-use api::labels::{PULL_FAILED_LABEL, SHORTAGE_LABEL};
+use api::labels::{HOST_OOM_LABEL, PULL_FAILED_LABEL, SHORTAGE_LABEL};
 use model::{Resources, TaskState};
 use wire::v1;
 use wire::v1::agent::response::WaitContainer;
@@ -24,8 +24,8 @@ pub(super) struct StatusDraft {
     pub(super) healthy: Option<bool>,
     /// Result of its other check.
     pub(super) check_status: Option<v1::CheckStatusInfo>,
-    /// Key of a label that tells programs the cause, where Mesos has no reason for it.
-    pub(super) cause_label: Option<&'static str>,
+    /// Keys of labels that tell programs the cause, where Mesos has no reason for it.
+    pub(super) cause_labels: &'static [&'static str],
 }
 
 impl StatusDraft {
@@ -39,7 +39,7 @@ impl StatusDraft {
             limitation: Vec::new(),
             healthy: None,
             check_status: None,
-            cause_label: None,
+            cause_labels: &[],
         }
     }
 
@@ -83,13 +83,14 @@ pub(super) fn of_exit(exit: ContainerExit, task: &v1::TaskInfo, resources: &Reso
     }
 
     let failed = |why: String| StatusDraft::executor(TaskState::Failed).message(why);
-    let starved = |why: String| StatusDraft { cause_label: Some(SHORTAGE_LABEL), ..failed(why) };
+    let starved = |why: String| StatusDraft { cause_labels: &[SHORTAGE_LABEL], ..failed(why) };
     match (exit.status, exit.shortage) {
         (ExitStatus::Code(0), _) => StatusDraft::executor(TaskState::Finished).message(message),
         (_, Some(Shortage::Memory(limit))) => out_of_memory(&message, limit, task, resources),
-        (_, Some(Shortage::HostMemory)) => starved(format!(
-            "{message}: the host ran out of memory, while the container was within its own limit"
-        )),
+        (_, Some(Shortage::HostMemory)) => StatusDraft {
+            cause_labels: &[SHORTAGE_LABEL, HOST_OOM_LABEL],
+            ..failed(format!("{message}: the host ran out of memory"))
+        },
         (_, Some(Shortage::Threads(limit))) => starved(format!(
             "{message}: the container reached its limit of {limit} processes and threads (--container_pids_max of \
              the agent)"
@@ -107,11 +108,11 @@ pub(super) fn of_failure(failure: &LaunchFailure) -> StatusDraft {
             StatusDraft::agent(TaskState::Failed, Reason::ContainerLaunchFailed, message)
         }
         LaunchFailureKind::User => StatusDraft {
-            cause_label: Some(model::user::UNUSABLE_USER_LABEL),
+            cause_labels: &[model::user::UNUSABLE_USER_LABEL],
             ..StatusDraft::agent(TaskState::Failed, Reason::ContainerLaunchFailed, message)
         },
         LaunchFailureKind::Pull | LaunchFailureKind::Unauthorized => StatusDraft {
-            cause_label: Some(PULL_FAILED_LABEL),
+            cause_labels: &[PULL_FAILED_LABEL],
             ..StatusDraft::agent(TaskState::Failed, Reason::ContainerLaunchFailed, message)
         },
         LaunchFailureKind::DiskLimit => {
@@ -313,8 +314,7 @@ mod tests {
         assert!(draft(killed, Shortage::Memory(Some(96 << 20))).contains("its limit is 96 MiB"));
         assert_eq!(
             draft(killed, Shortage::HostMemory),
-            "TASK_FAILED SOURCE_EXECUTOR - Command terminated with signal Killed: the host ran out of memory, while the \
-             container was within its own limit"
+            "TASK_FAILED SOURCE_EXECUTOR - Command terminated with signal Killed: the host ran out of memory"
         );
         let threads = draft(ExitStatus::Code(1), Shortage::Threads(100));
         assert!(threads.contains("limit of 100 processes and threads (--container_pids_max"), "{threads}");

@@ -21,6 +21,8 @@ pub(crate) struct AgentContext {
     pub(crate) image_sharing: Option<Arc<ImageSharing>>,
     /// None with the components of tests.
     pub(crate) transfers: Option<Arc<Transfers>>,
+    /// None with the components of tests.
+    pub(crate) runtime: Option<Arc<runtime::Runtime>>,
     pub(crate) disk: DiskUsage,
     pub(crate) policy: AgentPolicy,
     pub(crate) sessions: Sessions,

@@ -193,6 +193,15 @@ async fn statistics(world: &mut World) {
     }
     let containers = get(at, "/containers").await.json();
     assert!(containers[0]["statistics"]["mem_total_bytes"].as_f64().unwrap() > 0.0);
+    for page in ["/containers", "/monitor/statistics"] {
+        eventually("the footprint is measured", async || {
+            let list = get(at, &format!("{page}?footprint=true")).await.json();
+            list[0]["tepui_disk_bytes"].as_u64() > Some(1_000_000)
+                && list[0]["tepui_processes"].as_u64() > Some(0)
+        })
+        .await;
+        assert!(!get(at, page).await.text().contains("tepui_disk_bytes"));
+    }
     // With PSI in the kernel, how long the task waited for its CPU.
     if fs::exists("/proc/pressure/cpu").unwrap() {
         let total = list[0]["tepui_pressure"]["cpu"]["some"]["total_secs"].as_f64();

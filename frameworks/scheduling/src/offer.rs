@@ -74,7 +74,7 @@ pub struct Status {
     pub is_agent_gone: bool,
     /// Whether the task has failed without an exit of its program, as after a reboot.
     pub is_interrupted: bool,
-    /// Whether the task was killed because it exceeded its memory limit.
+    /// Whether the task was killed because it or its host ran out of memory.
     pub is_oom_kill: bool,
     /// Whether the task has failed on a disk limit, or because its image was not pulled.
     pub is_refused: bool,
@@ -163,15 +163,18 @@ pub fn read_status(status: &v1::TaskStatus) -> Status {
         NetworkAddresses { network: info.name.clone(), addresses: addresses.collect() }
     };
     let networks = infos.map(network).filter(|network| !network.addresses.is_empty());
+    let has_label = |key: &str| model::services::label(status.labels.as_ref(), key).is_some();
+
     Status {
         task: (&status.task_id).into(),
         agent: status.agent_id.as_ref().map(AgentId::from),
         state: TaskState::from(status.state()),
         is_agent_gone: matches!(status.reason(), Reason::AgentRemoved | Reason::AgentDisconnected),
         is_interrupted: status.reason() == Reason::ExecutorTerminated,
-        is_oom_kill: status.reason() == Reason::ContainerLimitationMemory,
+        is_oom_kill: status.reason() == Reason::ContainerLimitationMemory
+            || has_label(api::labels::HOST_OOM_LABEL),
         is_refused: status.reason() == Reason::ContainerLimitationDisk
-            || model::services::label(status.labels.as_ref(), api::labels::PULL_FAILED_LABEL).is_some(),
+            || has_label(api::labels::PULL_FAILED_LABEL),
         healthy: status.healthy,
         message: status.message.clone().unwrap_or_default(),
         networks: networks.collect(),
@@ -191,6 +194,16 @@ mod tests {
         let expected = [("level", "2.5"), ("ports", "[1-5,7-9]"), ("rack", "r1"), ("tags", "{a,b}")];
         let expected = expected.map(|(name, value)| (name.to_owned(), value.to_owned()));
         assert_eq!(attributes(&read), expected.into());
+    }
+
+    #[test]
+    fn lack_of_host_memory_is_an_oom_kill_unlike_other_shortages() {
+        let is_oom_kill = |key: &str| {
+            let labels = v1::Labels { labels: vec![v1::Label { key: key.to_owned(), value: None }] };
+            read_status(&v1::TaskStatus { labels: Some(labels), ..Default::default() }).is_oom_kill
+        };
+        assert!(is_oom_kill(api::labels::HOST_OOM_LABEL));
+        assert!(!is_oom_kill(api::labels::SHORTAGE_LABEL));
     }
 
     #[test]

@@ -239,7 +239,9 @@ fn tables_fit_the_terminal_and_top_shows_cpu_usage() {
     eventually("the task is busy", || {
         let expected = cluster.cli(&["top", "--json", "--interval=500ms"]).wait().expect(0).stdout;
         let expected: Value = serde_json::from_str(&expected).or_fail(&expected);
-        (expected["tasks"][0]["cpus"].as_f64()? > 0.1).then_some(())
+        let task = &expected["tasks"][0];
+        let has_footprint = task["disk_bytes"].is_u64() && task["processes"].as_u64()? > 0;
+        (has_footprint && task["cpus"].as_f64()? > 0.1).then_some(())
     });
     let mut terminal = cluster.cli_at_terminal(&["top"]);
     terminal.wait_for("tasks: 1");

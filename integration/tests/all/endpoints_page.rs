@@ -183,6 +183,7 @@ const REQUESTS: &[(&str, &str)] = &[
         "/cluster/tokens",
         "GET, POST. DELETE `/ID`. POST `/ID` takes one over. GET `/uses` has the last use of logins",
     ),
+    ("/containers", "`footprint=true` adds `tepui_disk_bytes` and `tepui_processes`"),
     (
         "/files/logs",
         "`stack`, `app` or `job`, and `since` and `until` in milliseconds; returns `tasks`, newest first",
@@ -207,6 +208,7 @@ const REQUESTS: &[(&str, &str)] = &[
         "/monitor/history",
         "`framework_id`, `executor_prefix`; returns `points` with `age` (s), `cpus`, `mem` (MiB)",
     ),
+    ("/monitor/statistics", "`footprint`, as for `/containers`"),
     ("/networks", "GET, POST. DELETE `/NAME`"),
     ("/overview/agents", "`q`, `state`, `sort`, `order`, `offset`, `limit`, `agent_id`"),
     ("/overview/offers", "`role`"),

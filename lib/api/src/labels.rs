@@ -14,6 +14,8 @@ pub const RESERVATION_LABEL: &str = "marathon_task_id";
 pub const PULL_FAILED_LABEL: &str = "tepui.pull_failed";
 /// In the last status of a task that failed for lack of host memory or of processes. Mesos has no reason for these.
 pub const SHORTAGE_LABEL: &str = "tepui.shortage";
+/// Beside [`SHORTAGE_LABEL`], if the task was OOM-killed because its host ran out of memory.
+pub const HOST_OOM_LABEL: &str = "tepui.host_oom";
 /// Marks a task whose stdout goes to a client's pipe or file. It is data, which log rotation must not delete unread.
 pub const PIPED_OUTPUT_LABEL: &str = "tepui.piped_output";
 /// Marks a Compose service in the current format of the translation. Those of the first format lack it.

@@ -162,12 +162,15 @@ api::responses! {
         default_container_dns: String,
     }
 
-    /// An entry of an agent's `/monitor/statistics` or `/containers`. `source` is the task's id.
+    /// An entry of an agent's `/monitor/statistics` or `/containers`. `source` is the task's id. Disk and processes need
+    /// `footprint=true`.
     struct ExecutorUsage {
         framework_id: String,
         source: String,
         statistics: Statistics,
         tepui_pressure: BTreeMap<String, Pressure>,
+        tepui_disk_bytes: Option<u64>,
+        tepui_processes: Option<u64>,
         status: ContainerStatus,
     }
     /// Pressure stall information: percentage of time in which tasks waited for a resource.

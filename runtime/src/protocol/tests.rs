@@ -31,6 +31,7 @@ fn protocol_v1_matches_golden_frames() {
         shortage: None,
         status: Exit::Code(7),
         oom_kills: 0,
+        memory_peak_bytes: None,
         killed_by_us: Some(KillReason::Requested),
         forced: false,
         unhealthy: false,

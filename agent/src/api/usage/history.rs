@@ -14,7 +14,8 @@ use serde_json::json;
 use wire::query::Query;
 
 use super::super::{Api, ErrorResponse};
-use super::measure::measure;
+use super::measure::{Measured, measure};
+use super::shortages::ShortageWatch;
 use super::statistics::seconds;
 use crate::logic::{RunId, View};
 
@@ -108,9 +109,8 @@ fn runs(view: &View) -> impl Iterator<Item = &RunId> {
     executors.map(|executor| &*executor.run)
 }
 
-/// Adds a sample of each wanted executor to the history. Returns the time of sampling, in seconds since the agent started.
-async fn sample(api: &Api, view: &View, is_wanted: impl Fn(&RunId) -> bool) -> f64 {
-    let measurements = measure(api, view, is_wanted).await;
+/// Adds a sample of each executor to the history. Returns the time of sampling, in seconds since the agent started.
+fn sample(api: &Api, measurements: &[Measured]) -> f64 {
     let now = api.about.since.elapsed().as_secs_f64();
     let mut history = api.history.lock();
     for measured in measurements {
@@ -122,12 +122,21 @@ async fn sample(api: &Api, view: &View, is_wanted: impl Fn(&RunId) -> bool) -> f
 }
 
 impl Api {
-    /// Samples all executors at each step, and forgets those that are no longer listed or exited an hour ago.
+    /// Samples all executors at each step, and at once after a kill for the host's memory. Forgets those that are no
+    /// longer listed or exited an hour ago.
     pub(crate) async fn record_usage(self: Arc<Self>) {
+        let mut shortages = ShortageWatch::new(&self);
+        // The first sample follows the recovery, and tells earlier OOM kills from new ones.
+        let mut pause = Duration::ZERO;
         loop {
-            tokio::time::sleep(Duration::from_secs(HISTORY_STEP.into())).await;
+            let exit = tokio::time::timeout(pause, shortages.next_exit()).await.ok();
+            pause = Duration::from_secs(HISTORY_STEP.into());
+
             let Some(view) = self.context.reader.view().await else { return };
-            let now = sample(&self, &view, |_| true).await;
+            let measurements = measure(&self, &view, |_| true).await;
+            shortages.report(&self, &view, &measurements, exit);
+
+            let now = sample(&self, &measurements);
             let mut history = self.history.lock();
             let listed = runs(&view).filter_map(|run| history.remove_entry(&run.container));
             let recent =
@@ -148,7 +157,7 @@ pub(in crate::api) async fn history(
         query.get("framework_id").is_none_or(|id| run.framework.as_str() == id)
             && run.executor.as_str().starts_with(query.get("executor_prefix").unwrap_or_default())
     };
-    let now = sample(api, &view, is_wanted).await;
+    let now = sample(api, &measure(api, &view, is_wanted).await);
     let history = api.history.lock();
     let executors = runs(&view).filter(|run| is_wanted(run)).filter_map(|run| {
         let points = history.get(&run.container)?.points(now);

@@ -1,7 +1,9 @@
 //! Resource usage of containers: `/containers`, `/monitor/statistics` and GET_CONTAINERS.
 
+mod footprint;
 mod history;
 mod measure;
+mod shortages;
 mod statistics;
 
 use std::collections::BTreeMap;
@@ -20,6 +22,8 @@ use wire::v1::agent::{call, response};
 
 use super::{Api, ErrorResponse, pressure};
 use crate::logic::{Container, Executor, RunId, View, disk_quota, to_bytes};
+pub(super) use footprint::DiskSizes;
+use footprint::Footprints;
 pub(super) use history::{History, history};
 pub(super) use measure::RecentUsage;
 use measure::{Measured, measure, measure_all};
@@ -45,6 +49,7 @@ pub(super) async fn containers(api: &Api, query: &Query, caller: &Caller) -> Res
             && executor_id.is_none_or(|id| run.executor.as_str() == id)
     };
     let measurements = measure(api, &view, is_wanted).await;
+    let footprints = Footprints::measure(api, query, &view, &measurements).await;
     let gpus = api.context.containers.gpus().await;
 
     Ok(objects(measurements, |o, measured| {
@@ -62,18 +67,23 @@ pub(super) async fn containers(api: &Api, query: &Query, caller: &Caller) -> Res
         if let Some(usage) = usage_of(api, &view, &measured) {
             usage.write(o);
         }
+        footprints.write(o, container);
     }))
 }
 
 /// `/monitor/statistics`. Mesos: containers without statistics are left out.
-pub(super) async fn statistics(api: &Api, caller: &Caller) -> Result<Vec<u8>, ErrorResponse> {
+pub(super) async fn statistics(api: &Api, query: &Query, caller: &Caller) -> Result<Vec<u8>, ErrorResponse> {
     let view = api.view(caller).await?.visible(View::containers_visible_to);
-    let measurements = measure(api, &view, |_| true).await.into_iter();
-    let usages =
-        measurements.filter_map(|measured| Some((usage_of(api, &view, &measured)?, measured.executor)));
+    let measurements = measure(api, &view, |_| true).await;
+    let footprints = Footprints::measure(api, query, &view, &measurements).await;
+
+    let usages = measurements
+        .into_iter()
+        .filter_map(|measured| Some((usage_of(api, &view, &measured)?, measured.executor)));
     Ok(objects(usages, |o, (usage, executor)| {
         describe(o, &executor);
         usage.write(o);
+        footprints.write(o, &executor.run.container);
     }))
 }
 

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use locking::lock;
 use runtime::protocol::{Command, Report};
-use runtime::{ContainerOutcome, Statistics};
+use runtime::{ContainerOutcome, Shortage, Statistics};
+use tokio::sync::broadcast;
 
 use super::container::Container;
 use super::keeper::KeeperConnection;
@@ -13,6 +14,7 @@ use super::kept_root::MountHold;
 use super::outcome::{LOST, SharedMetrics, exit_of, failure_of};
 use crate::containerizer::{EventSink, KillRequest};
 use crate::logic::Event;
+use crate::logic::shortages::HostOomExit;
 use crate::service::paths::Paths;
 
 /// Timeout for a keeper's statistics.
@@ -41,6 +43,7 @@ pub(super) async fn follow(
     reports: &EventSink,
     paths: &Paths,
     metrics: &SharedMetrics,
+    oom_exits: &broadcast::Sender<HostOomExit>,
 ) -> Event {
     let mut mount = MountHold::new(paths, container.id());
     let mut reconnects = ReconnectLimit::default();
@@ -64,6 +67,14 @@ pub(super) async fn follow(
     match outcome {
         Some(ContainerOutcome::Exited(record)) => {
             lock(metrics).destroy_errors += u64::from(!record.left_behind.is_empty());
+            if record.shortage == Some(Shortage::HostMemory) {
+                // Fails when the agent stops.
+                let _ = oom_exits.send(HostOomExit {
+                    container: container.clone(),
+                    kills: record.oom_kills,
+                    peak_bytes: record.memory_peak_bytes,
+                });
+            }
             Event::ContainerExited { container, exit: exit_of(&record) }
         }
         Some(ContainerOutcome::Failed(failure)) => {

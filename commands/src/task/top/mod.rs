@@ -35,6 +35,8 @@ model::flags! {
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<TopFlags>();
 
+/// Agents of earlier versions ignore the parameter.
+const STATISTICS_PATH: &str = "/monitor/statistics?footprint=true";
 /// Maximum number of concurrent requests to agents.
 const MAX_REQUESTS: usize = 64;
 /// Timeout for an agent. If it passes, only that agent's tasks are missing.
@@ -47,7 +49,8 @@ const QUIT: [u8; 4] = [3, 4, b'q', b'Q'];
 pub(super) fn describe(command: Command) -> Command {
     command.about("Show the resource usage of running tasks, busiest first").after_help(
         "On a terminal this is shown until you press q. Otherwise it is printed once, after one interval. CPU is in \
-         percent of one processor.",
+         percent of one processor. DISK includes logs and writable volumes, and is a dash until it is measured. PIDS \
+         counts processes and threads.",
     )
 }
 
@@ -123,8 +126,7 @@ async fn take_snapshot(master: &Master) -> anyhow::Result<Snapshot> {
         if requests.len() >= MAX_REQUESTS {
             statistics.extend(next(&mut requests).await);
         }
-        requests
-            .spawn(async move { timeout(AGENT_TIMEOUT, agent.get("/monitor/statistics")).await.ok()?.ok() });
+        requests.spawn(async move { timeout(AGENT_TIMEOUT, agent.get(STATISTICS_PATH)).await.ok()?.ok() });
     }
     while !requests.is_empty() {
         statistics.extend(next(&mut requests).await);

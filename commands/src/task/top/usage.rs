@@ -17,6 +17,8 @@ struct Sample {
     cpu: f64,
     memory: u64,
     limit: Option<u64>,
+    disk: Option<u64>,
+    processes: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -52,6 +54,8 @@ pub(super) struct Usage {
     cpus: Option<f64>,
     memory: u64,
     limit: Option<u64>,
+    disk: Option<u64>,
+    processes: Option<u64>,
 }
 
 impl Snapshot {
@@ -88,8 +92,8 @@ impl Snapshot {
                 let time = now.at - earlier.at;
                 (time > 0.0).then(|| ((now.cpu - earlier.cpu) / time).max(0.0))
             });
-            let (memory, limit) = (now.memory, now.limit);
-            Some(Usage { task: task.clone(), about: about.clone(), cpus, memory, limit })
+            let Sample { memory, limit, disk, processes, .. } = *now;
+            Some(Usage { task: task.clone(), about: about.clone(), cpus, memory, limit, disk, processes })
         };
         let mut usages: Vec<Usage> = self.tasks.iter().filter_map(usage).collect();
         let busy = |usage: &Usage| usage.cpus.unwrap_or_default();
@@ -103,11 +107,19 @@ fn sample(executor: &ExecutorUsage) -> Option<(TaskName, Sample)> {
     let figures = &executor.statistics;
     let cpu = figures.cpus_user_time_secs? + figures.cpus_system_time_secs;
     let memory = figures.mem_rss_bytes.or(figures.mem_total_bytes).unwrap_or_default();
-    Some((task, Sample { at: figures.timestamp?, cpu, memory, limit: figures.mem_limit_bytes }))
+    let sample = Sample {
+        at: figures.timestamp?,
+        cpu,
+        memory,
+        limit: figures.mem_limit_bytes,
+        disk: executor.tepui_disk_bytes,
+        processes: executor.tepui_processes,
+    };
+    Some((task, sample))
 }
 
 pub(super) fn table(usages: &[Usage]) -> TextTable {
-    let mut table = TextTable::new(&["ID", "NAME", "CPU", "MEMORY", "LIMIT", "AGENT"]);
+    let mut table = TextTable::new(&["ID", "NAME", "CPU", "MEMORY", "LIMIT", "AGENT", "DISK", "PIDS"]);
     for usage in usages {
         table.row([
             usage.task.id.clone(),
@@ -116,6 +128,8 @@ pub(super) fn table(usages: &[Usage]) -> TextTable {
             bytes(usage.memory),
             usage.limit.map_or_else(|| "-".to_owned(), bytes),
             usage.about.agent.clone(),
+            usage.disk.map_or_else(|| "-".to_owned(), bytes),
+            usage.processes.map_or_else(|| "-".to_owned(), |count| count.to_string()),
         ]);
     }
     table
@@ -131,6 +145,8 @@ pub(super) fn json(usages: &[Usage]) -> Value {
             "cpus": usage.cpus,
             "mem_bytes": usage.memory,
             "mem_limit_bytes": usage.limit,
+            "disk_bytes": usage.disk,
+            "processes": usage.processes,
         })
     };
     json!({ "tasks": usages.iter().map(task).collect::<Vec<_>>() })
@@ -156,7 +172,12 @@ mod tests {
         };
         let agent =
             json!({"resources": {"cpus": 4.0, "mem": 1024.0}, "used_resources": {"cpus": 0.2, "mem": 64}});
-        Snapshot::new(&tasks, &[view(&agent)], &[view(&used("a", cpu[0])), view(&used("b", cpu[1]))])
+        let measured = ExecutorUsage {
+            tepui_disk_bytes: Some(5 << 20),
+            tepui_processes: Some(7),
+            ..view(&used("b", cpu[1]))
+        };
+        Snapshot::new(&tasks, &[view(&agent)], &[view(&used("a", cpu[0])), measured])
     }
 
     #[test]
@@ -168,7 +189,11 @@ mod tests {
             shown.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
         assert_eq!(
             lines,
-            ["ID NAME CPU MEMORY LIMIT AGENT", "b b 150.0 % 1.4 MiB 32 MiB S", "a a 0.0 % 1.4 MiB 32 MiB S"]
+            [
+                "ID NAME CPU MEMORY LIMIT AGENT DISK PIDS",
+                "b b 150.0 % 1.4 MiB 32 MiB S 5 MiB 7",
+                "a a 0.0 % 1.4 MiB 32 MiB S - -"
+            ]
         );
         let json = json(&now.usages(&before));
         assert_eq!((&json["tasks"][0]["id"], &json["tasks"][0]["cpus"]), (&json!("b"), &json!(1.5)));

@@ -71,6 +71,9 @@ pub struct Statistics {
     pub threads: Option<u64>,
     /// Processes killed because memory ran out.
     pub oom_kills: Option<u64>,
+    /// Whether there were such kills although the container has never reached a memory limit of its own.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_host_oom_kills: bool,
     /// I/O of block devices, at most 64.
     pub io: Option<Vec<DeviceIo>>,
     /// Time in which processes waited for a CPU.
@@ -97,6 +100,10 @@ impl Cgroups {
             v2::read(&mut v2_directory, &mut statistics)?;
         }
         pressure::read(&mut v2_directory, &mut statistics)?;
+
+        statistics.has_host_oom_kills = statistics.oom_kills > Some(0)
+            && matches!(self.reached_memory_limit(), Ok(false))
+            && matches!(self.reached_shared_memory_limit(), Ok(None));
         Ok(statistics)
     }
 

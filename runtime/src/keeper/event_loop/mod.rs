@@ -509,6 +509,7 @@ impl<'a> EventLoop<'a> {
         ContainerOutcome::Exited(ExitRecord {
             status,
             oom_kills,
+            memory_peak_bytes: if oom_kills > 0 { self.cgroups.memory_peak() } else { None },
             shortage: self.shortage(oom_kills),
             killed_by_us: if why == Some(KillReason::Requested) { self.kill_reason.or(why) } else { why },
             forced,

@@ -9,15 +9,17 @@ use client::delegated::RequestError;
 use client::{ExecutorUsage, NamedVolumeRow, NamedVolumes, Pressure};
 use http::StatusCode;
 use model::overview::{Agent, AgentMoves, Agents, InstanceMove, Reservations, Tasks};
+use model::problems::{PROBLEMS_PATH, ProblemList, Subject};
 use sdk::http::HttpResponse;
 use wire::query::encode;
 
-use super::task::{STATISTICS_TIMEOUT, TaskRow, memory_use};
+use super::task::{STATISTICS_TIMEOUT, TaskRow};
 use super::{Pager, agent_link, agents, link};
 use crate::amounts::number;
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::instance_names::InstanceNames;
 use crate::parts::{Status, Time, UsageBar};
+use crate::prose::Prose;
 use crate::session::PageRequest;
 use crate::time;
 
@@ -36,6 +38,8 @@ pub struct AgentPage {
     frame: Frame,
     agent: Agent,
     status: Status,
+    /// What the agent reports about its host and workloads.
+    problems: Vec<(Subject, Prose)>,
     registered: Time,
     allocated: Vec<(&'static str, UsageBar)>,
     tasks: Vec<TaskRow>,
@@ -56,16 +60,17 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
     let offset = request.parameter("offset").unwrap_or_default();
     let agent_path = link("/overview/agents", &[("agent_id", &id)]);
     let tasks_path = link("/overview/tasks", &[("agent_id", &id), ("offset", offset)]);
-    let containers = format!("/agent/{}/containers", encode(&id));
+    let containers = format!("/agent/{}/containers?footprint=true", encode(&id));
     let reservations_path = link(RESERVATIONS, &[("agent_id", &id)]);
     let volumes = format!("/agent/{}/volumes", encode(&id));
 
-    let (reserved, agent, tasks, containers, volumes, names) = tokio::join!(
+    let (reserved, agent, tasks, containers, volumes, problems, names) = tokio::join!(
         master.get::<Reservations>(&reservations_path),
         master.get::<Agents>(&agent_path),
         master.get::<Tasks>(&tasks_path),
         master.get_within::<Vec<ExecutorUsage>>(&containers, STATISTICS_TIMEOUT),
         master.get_within::<NamedVolumes>(&volumes, STATISTICS_TIMEOUT),
+        Box::pin(master.get_within::<ProblemList>(PROBLEMS_PATH, STATISTICS_TIMEOUT)),
         Box::pin(InstanceNames::fetch_all(&request)),
     );
 
@@ -81,6 +86,14 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
     let reserved = reserved.unwrap_or_default();
     let mut agent_page =
         AgentPage { reserved, volumes, ..AgentPage::new(frame, agent, &tasks, containers, time::now()) };
+
+    for problem in problems.unwrap_or_default().problems {
+        // The page's status already says why the agent itself is down or not ready.
+        if problem.agent_id.as_ref() == Some(&id) && problem.subject.noun != "agent" && !problem.is_advice() {
+            let text = Prose::of_problem(&problem, &agent_page.frame.roles);
+            agent_page.problems.push((problem.subject, text));
+        }
+    }
 
     let names = names.unwrap_or_default();
     for row in &mut agent_page.tasks {
@@ -152,7 +165,7 @@ impl AgentPage {
         let rows = tasks.tasks.iter().map(|task| {
             let row = TaskRow::new(task, now);
             match usage_by_task.get(task.id.as_str()) {
-                Some(container) => row.using(memory_use(&container.statistics)),
+                Some(container) => row.using(container),
                 None if is_silent && task.state == "TASK_RUNNING" => {
                     TaskRow { status: Status::of_task("TASK_UNREACHABLE", None), ..row }
                 }
@@ -163,6 +176,7 @@ impl AgentPage {
         AgentPage {
             frame,
             status: agents::status(&agent, now),
+            problems: Vec::new(),
             registered: agents::registered(&agent, Time::ago, now),
             allocated: vec![
                 ("CPUs", UsageBar::cpus(agent.used.cpus, agent.total.cpus)),

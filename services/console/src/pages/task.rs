@@ -18,7 +18,7 @@ use wire::query::encode;
 use super::app_log::{self, MergedLog};
 use super::files::{self, Files, Log};
 use super::{agent_link, app_link, app_of, framework_link, job_link, link, task_link, task_name};
-use crate::amounts::{megabytes, number};
+use crate::amounts::{bytes, megabytes, number};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::instance_names::InstanceNames;
 use crate::labels::Labels;
@@ -43,6 +43,8 @@ pub struct TaskRow {
     /// Empty if the agent was not asked, or hasn't answered.
     pub mem_used: String,
     pub age: Time,
+    pub disk: Option<String>,
+    pub processes: Option<String>,
 }
 
 impl TaskRow {
@@ -58,15 +60,19 @@ impl TaskRow {
             mem: megabytes(task.resources.mem),
             mem_used: String::new(),
             age: if task.began > 0.0 { Time::age(task.began, now) } else { Time::unknown() },
+            disk: None,
+            processes: None,
         }
     }
 
-    /// Adds the memory usage.
+    /// Adds what its container uses.
     #[must_use]
-    pub fn using(mut self, memory: Option<f64>) -> TaskRow {
-        if let Some(used) = memory {
+    pub fn using(mut self, container: &ExecutorUsage) -> TaskRow {
+        if let Some(used) = memory_use(&container.statistics) {
             self.mem_used = megabytes(used);
         }
+        self.disk = container.tepui_disk_bytes.map(|size| bytes(size as f64));
+        self.processes = container.tepui_processes.map(|count| count.to_string());
         self
     }
 }
@@ -84,7 +90,7 @@ fn to_megabytes(bytes: u64) -> f64 {
 }
 
 /// Memory in use, in MB.
-pub fn memory_use(statistics: &Statistics) -> Option<f64> {
+fn memory_use(statistics: &Statistics) -> Option<f64> {
     statistics.mem_total_bytes.map(to_megabytes)
 }
 

@@ -63,7 +63,7 @@ fn oom_problem(now: Moment, id: &PathId, app: &AppState, goal: &Goal) -> Option<
     let why = kill.message.lines().next().unwrap_or("it ran out of memory");
     let cause = format!("an instance on {} was OOM-killed at {}: {why}", kill.agent.host, kill.at.wall);
     let remedy =
-        format!("raise its memory limit, or look for a leak; `tepui app restart {id}` clears this warning");
+        format!("give it more memory, or look for a leak; `tepui app restart {id}` clears this warning");
     let subject = Subject::new(if goal.spec.is_pod() { "pod" } else { "app" }, id);
     Some(Problem::warning(ProblemKind::AppOomKilled, subject, cause, remedy).owned_by(id))
 }
