@@ -57,16 +57,26 @@ pub fn explain_shortage(agents: &[Agent], wanted: &Resources, role: &Role) -> Op
 }
 
 /// Explains why none of these agents takes tasks. None if one does.
-pub fn explain_absence(agents: &[Agent]) -> Option<String> {
+pub fn explain_absence(agents: &[Agent], requested: &Resources) -> Option<String> {
     let describe = |agent: &Agent| match agent.problem.as_str() {
         "" if agent.deactivated => Some(format!("{} is deactivated", agent.hostname)),
         "" => None,
+        // A full disk doesn't bar a task whose volume is there, so the lack of room may be all that is in the way.
+        problem if !has_room(agent, requested) => Some(format!(
+            "{} takes no tasks: {problem}; it also lacks the free resources for this one, so stop a workload there",
+            agent.hostname
+        )),
         problem => Some(format!("{} takes no tasks: {problem}", agent.hostname)),
     };
     // Collecting into an `Option` gives `None` as soon as one agent takes tasks.
     let mut causes = agents.iter().map(describe).collect::<Option<Vec<_>>>()?;
     causes.truncate(3);
     Some(causes.join("; "))
+}
+
+fn has_room(agent: &Agent, requested: &Resources) -> bool {
+    let free = |name: &str| agent.resources.amount(name) - agent.taken(name);
+    requested.iter().all(|want| free(&want.name) >= requested.scalar(&want.name).as_f64())
 }
 
 /// A quota limit that keeps a task waiting.
@@ -110,11 +120,7 @@ pub fn explain_withheld_quota(
     };
     let limited = quotas.roles.iter().find(is_limited)?;
 
-    let has_room = |agent: &Agent| {
-        let free = |name: &str| agent.resources.amount(name) - agent.taken(name);
-        requested.iter().all(|want| free(&want.name) >= requested.scalar(&want.name).as_f64())
-    };
-    if !agents.iter().any(has_room) {
+    if !agents.iter().any(|agent| has_room(agent, requested)) {
         return None;
     }
 
@@ -204,6 +210,15 @@ mod tests {
             "; 'marathon' holds offers of cpus:2 mem:512"
         );
         assert_eq!(describe_holders(&[]), "");
+    }
+
+    #[test]
+    fn full_disk_does_not_hide_a_lack_of_room() {
+        let agent = json!({"problem": "full", "resources": {"mem": 512}, "used_resources": {"mem": 480}});
+        let cause =
+            |wanted: &str| explain_absence(&[view(&agent)], &parse(wanted, &Role::star()).unwrap()).unwrap();
+        assert!(cause("mem:32").ends_with("takes no tasks: full"));
+        assert!(cause("mem:33").ends_with("stop a workload there"));
     }
 
     #[test]

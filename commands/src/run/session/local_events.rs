@@ -148,7 +148,7 @@ impl Run {
                     requested,
                     &self.options.role,
                 );
-                let cause = match offers::explain_absence(&agents).or(withheld) {
+                let cause = match offers::explain_absence(&agents, requested).or(withheld) {
                     Some(cause) => cause,
                     None => {
                         let holders =

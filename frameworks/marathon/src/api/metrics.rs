@@ -27,7 +27,7 @@ fn gauges(leader: &LeaderHandle, view: &View, now: Moment) -> [(&'static str, f6
     let waiting: usize = waiting.map(|(missing, _)| missing as usize).sum();
     let started = view.instances.values().filter(|instance| instance.has_started()).count();
     let count_with_health = |alive| view.instances.values().filter(|i| i.is_alive() == Some(alive)).count();
-    let looping = view.apps.values().filter(|app| app.is_crash_looping(now)).count();
+    let looping = view.apps.values().filter(|app| app.keeps_failing(now)).count();
     let restarts: usize = view.apps.values().map(|app| app.restarts.count as usize).sum();
 
     [

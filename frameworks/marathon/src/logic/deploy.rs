@@ -285,7 +285,7 @@ impl State {
     /// Keeps the last failure of a failing definition in the version history, if `new_goal` replaces that definition.
     fn keep_last_failure(&mut self, now: Moment, app: &PathId, new_goal: Option<&Goal>) {
         let Some(state) = self.apps.get_mut(app) else { return };
-        let is_failing = state.is_crash_looping(now) || state.record.exits.failed() > 0;
+        let is_failing = state.keeps_failing(now) || state.record.exits.failed() > 0;
         let old_config = state.record.desired.as_ref().map(|goal| goal.config);
         if is_failing && old_config != new_goal.map(|goal| goal.config) {
             state.record_failure();

@@ -30,6 +30,8 @@ pub struct Restarts {
     /// The number of them since the app was last stable, and the time of the first.
     series: u32,
     series_began: Instant,
+    /// The launches in the series that an agent has refused. They say nothing about the program.
+    refusals: u32,
     /// An instance that was launched during the series has failed, too. Instances that fail together are no loop.
     has_repeated: bool,
     stable_at: Instant,
@@ -77,13 +79,19 @@ pub struct EndedInstance {
 
 impl AppState {
     /// Whether instances have failed repeatedly in the last minutes, whether or not one runs now.
-    pub fn is_crash_looping(&self, now: Moment) -> bool {
+    pub fn keeps_failing(&self, now: Moment) -> bool {
         let restarts = &self.restarts;
         restarts.is_recent(now)
             && restarts.has_repeated
             && restarts.series >= LOOP_FAILURES
             && !self.is_suspended()
             && self.record.exits.failed() == 0
+    }
+
+    /// Whether it keeps failing even without its refused launches.
+    pub fn is_crash_looping(&self, now: Moment) -> bool {
+        self.keeps_failing(now)
+            && self.restarts.series.saturating_sub(self.restarts.refusals) >= LOOP_FAILURES
     }
 
     /// The last instances that have terminated, newest first.
@@ -121,6 +129,9 @@ impl State {
         if is_failure && app.record.is_up_to_date(record.config) {
             app.restarts.add(now, instance.launched_at, app.backoff.until);
             app.restarts.has_exited = record.started.is_some();
+            if end.is_refused && record.started.is_none() {
+                app.restarts.refusals = app.restarts.refusals.saturating_add(1);
+            }
         }
 
         let ended = EndedInstance {

@@ -136,17 +136,20 @@ impl State {
         let record = &instance.record;
         let config = record.config;
         let started = instance.started_at.unwrap_or(instance.launched_at);
-        app.last_failure = Some(Failure {
-            instance: Some(id.clone()),
-            container: instance.container_of(task).map(str::to_owned),
-            config,
-            agent: record.agent.clone(),
-            started: record.started.unwrap_or(record.launched),
-            run_time: now.since(started),
-            state,
-            message: end.message.clone(),
-            at: now,
-        });
+        // A launch that was dropped, as for a rescinded offer, must not hide why the app is failing.
+        if state != TaskState::Dropped || !app.restarts.is_recent(now) {
+            app.last_failure = Some(Failure {
+                instance: Some(id.clone()),
+                container: instance.container_of(task).map(str::to_owned),
+                config,
+                agent: record.agent.clone(),
+                started: record.started.unwrap_or(record.launched),
+                run_time: now.since(started),
+                state,
+                message: end.message.clone(),
+                at: now,
+            });
+        }
 
         let is_current = app.record.is_up_to_date(config);
         let is_new_failure = delays_launches

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use marathon::logic::{PathId, STABLE_AFTER};
+use marathon::logic::{Event, PathId, STABLE_AFTER, Status};
 use model::TaskState;
 use model::overview::{AppRow, Apps, EndedInstance, ListQuery};
 use serde_json::json;
@@ -59,6 +59,24 @@ fn a_crash_loop_lasts_until_the_app_is_stable() {
     let stable = row(&scheduler);
     assert_eq!((stable.state.as_str(), stable.restarts), ("running", 3));
     assert!(shown(&scheduler, true).is_none());
+}
+
+#[test]
+fn refused_and_dropped_launches_are_no_problem_once_the_app_runs() {
+    let mut scheduler = running(1);
+    for state in [TaskState::Failed; 4].into_iter().chain([TaskState::Dropped]) {
+        let status = scheduler.status(&scheduler.instances("/web")[0], state);
+        scheduler.step(Event::Status(Status { is_refused: state == TaskState::Failed, ..status }));
+        scheduler.wait(20);
+        assert_eq!(scheduler.offer(&["cpus:64;mem:64000;ports:[31000-32000]"; 4]).len(), 1);
+    }
+    scheduler.report(&scheduler.instances("/web")[0], TaskState::Running);
+
+    let view = scheduler.view();
+    assert_eq!(view.problems(scheduler.now), []);
+    let app = view.apps.get(&PathId::new("/web")).unwrap();
+    assert!(app.keeps_failing(scheduler.now));
+    assert_eq!(app.last_failure.as_ref().unwrap().state, TaskState::Failed);
 }
 
 #[test]

@@ -6,6 +6,7 @@
 mod kind;
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
 use serde::{Deserialize, Serialize};
@@ -258,10 +259,26 @@ impl From<SplitList> for ProblemList {
     }
 }
 
-/// Sorts the problems, and merges those that several hosts report.
+/// Removes the problems of a workload that quote why the disk guard stopped it. They are its scheduler's view of the same
+/// event, and advise a restart that the agent would refuse. A failure with another cause stays.
+fn remove_echoes(problems: &mut Vec<Problem>) {
+    let is_stop = |problem: &Problem| problem.kind == ProblemKind::DiskWriterStopped;
+    let mut causes = BTreeMap::<Option<String>, Vec<String>>::new();
+    for stop in problems.iter().filter(|problem| is_stop(problem)) {
+        causes.entry(stop.path.clone()).or_default().push(stop.cause.clone());
+    }
+
+    problems.retain(|problem| {
+        let mut stops = causes.get(&problem.path).into_iter().flatten();
+        is_stop(problem) || !stops.any(|cause| problem.cause.contains(cause.as_str()))
+    });
+}
+
+/// Sorts the problems, and merges those that several hosts or components report.
 impl FromIterator<Problem> for ProblemList {
     fn from_iter<I: IntoIterator<Item = Problem>>(problems: I) -> ProblemList {
         let mut problems: Vec<Problem> = problems.into_iter().collect();
+        remove_echoes(&mut problems);
         problems.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
         problems.dedup_by(|next, kept| {
             let is_same = next.sort_key() == kept.sort_key();
@@ -301,6 +318,25 @@ mod tests {
             "app /web: no port (on a, b); add one",
         ];
         assert_eq!(lines, expected);
+    }
+
+    #[test]
+    fn stopped_writer_hides_only_its_own_echo() {
+        let problem = |kind: ProblemKind, path: &str, cause: &str| {
+            Problem::warning(kind, Subject::new("app", path), cause, "").owned_by(path)
+        };
+        let list = ProblemList::from_iter([
+            problem(ProblemKind::DiskWriterStopped, "/a", "it filled the disk"),
+            problem(ProblemKind::AppDown, "/a", "down (it filled the disk)"),
+            problem(ProblemKind::AppDown, "/b", "down (it filled the disk)"),
+            problem(ProblemKind::AppFailing, "/a", "it crashes"),
+        ]);
+
+        let lines: Vec<String> = list.problems.iter().map(Problem::to_string).collect();
+        assert_eq!(
+            lines,
+            ["app /b: down (it filled the disk)", "app /a: it crashes", "app /a: it filled the disk"]
+        );
     }
 
     #[test]

@@ -12,10 +12,14 @@ const MIN_FREE_BYTES: u64 = 1_000_000_000;
 const MIN_FREE_PERCENT: u64 = 5;
 
 pub(super) fn problems(work_dir: &Path) -> ProblemList {
-    serving::problems::current().problems.into_iter().chain(disk_problem(work_dir)).collect()
+    let problems = serving::problems::current().problems;
+    let has_agent_warning = problems
+        .iter()
+        .any(|problem| matches!(problem.kind, ProblemKind::DiskNearlyFull | ProblemKind::DiskBelowMinimum));
+    problems.into_iter().chain(disk_problem(work_dir, has_agent_warning)).collect()
 }
 
-fn disk_problem(work_dir: &Path) -> Option<Problem> {
+fn disk_problem(work_dir: &Path, has_agent_warning: bool) -> Option<Problem> {
     let disk = format!("the disk of --work_dir={}", work_dir.display());
     let failed = |cause: String| {
         let remedy = "check the mount and the kernel's log there";
@@ -31,11 +35,16 @@ fn disk_problem(work_dir: &Path) -> Option<Problem> {
     let free = usage.f_bavail.saturating_mul(usage.f_frsize);
     let total = usage.f_blocks.saturating_mul(usage.f_frsize);
     let cause = if free < MIN_FREE_BYTES.min(total / 100 * MIN_FREE_PERCENT) {
-        format!("only {} MB are free on {disk}", free / 1_000_000)
+        format!("only {} MiB are free on {disk}", free >> 20)
     } else if usage.f_files > 0 && usage.f_favail == 0 {
         format!("no inodes are free on {disk}")
     } else {
         return None;
     };
-    Some(Problem::critical(ProblemKind::DiskFull, Subject::this_host(), cause, "free some space"))
+    let remedy = if has_agent_warning {
+        "free some space; this host's warning names who holds most"
+    } else {
+        "free some space"
+    };
+    Some(Problem::critical(ProblemKind::DiskFull, Subject::this_host(), cause, remedy))
 }

@@ -20,12 +20,20 @@ const REGISTRATION_TIMEOUT: u64 = 60;
 /// The kinds that show that a workload needs an agent.
 const NEEDS_AGENT: [ProblemKind; 3] =
     [ProblemKind::AppDown, ProblemKind::AppWaiting, ProblemKind::JobWaiting];
+/// The kinds that an agent reports with figures that keep changing, and with the names of any team's workloads.
+pub(super) const SHORTAGES: [ProblemKind; 5] = [
+    ProblemKind::DiskBelowMinimum,
+    ProblemKind::DiskNearlyFull,
+    ProblemKind::DiskWriterStopped,
+    ProblemKind::HostOomKill,
+    ProblemKind::ProcessLimitNear,
+];
 const BACKUP_REMEDY: &str = "run `tepui backup FILE`, or schedule backups with --backup_dir";
 const LOG: &str = "`journalctl -u tepui-server`";
 
 pub(super) fn list(facts: &Facts, now: u64) -> Vec<Problem> {
     let hosts = facts.hosts.as_deref().unwrap_or_default();
-    let mut problems: Vec<Problem> =
+    let ProblemList { mut problems } =
         facts.view.servers.iter().flat_map(|server| of_server(facts, server)).collect();
     problems.extend(of_leaders(facts));
     problems.extend(of_storage(facts));
@@ -198,7 +206,22 @@ pub(super) fn listed_by(facts: &Facts, probe: &Probe) -> Vec<Problem> {
         }
         _ => problem.clone().seen_on(host),
     };
-    problems.iter().map(locate).collect()
+    // The master's copy of a shortage is a heartbeat older, so its figures would keep the two from merging.
+    let is_copy = |problem: &Problem| {
+        SHORTAGES.contains(&problem.kind) && agent.is_some_and(|agent| is_relayed(facts, agent, problem))
+    };
+    problems.iter().filter(|problem| !is_copy(problem)).map(locate).collect()
+}
+
+/// Whether the master lists an agent's problem of the same kind and path.
+fn is_relayed(facts: &Facts, agent: &Agent, problem: &Problem) -> bool {
+    let Some(Listing::Listed(relayed)) = facts.leader_of(Component::Master).map(|probe| &probe.listing)
+    else {
+        return false;
+    };
+    relayed.iter().any(|other| {
+        other.kind == problem.kind && other.path == problem.path && other.agent_id.as_ref() == Some(&agent.id)
+    })
 }
 
 /// The problems of a component that is too old to list them. A rolling upgrade waits for the status after each host, so
@@ -305,6 +328,9 @@ fn no_ready_agent(facts: &Facts, other_problems: &[Problem]) -> Option<Problem> 
             "wait for the host that has joined to register"
         }
         0 => "join one with a token from `tepui token create agent`, or start a server with --agent",
+        _ if other_problems.iter().any(|problem| problem.kind == ProblemKind::AgentNotReady) => {
+            "fix the agents' problems in this list"
+        }
         _ => "see `tepui agents list`, and start one or run `tepui agents reactivate AGENT`",
     };
     let is_needed = other_problems.iter().any(|problem| NEEDS_AGENT.contains(&problem.kind));

@@ -25,7 +25,9 @@ pub(super) fn status(facts: &Facts, reader: &Reader, now: u64) -> Status {
     let mut problems = problems::list(facts, now);
     match reader {
         Reader::Operator => {}
-        Reader::Unverified => problems.retain(|problem| problem.path.is_none()),
+        Reader::Unverified => {
+            problems.retain(|problem| problem.path.is_none() && !problems::SHORTAGES.contains(&problem.kind));
+        }
         Reader::Member(rights) => {
             problems.retain(|problem| rights.shows_problem(problem));
             problems.splice(..0, unknown_workloads(facts));

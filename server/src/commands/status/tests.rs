@@ -242,6 +242,23 @@ fn lost_majority_advises_recovery_instead_of_removal() {
 }
 
 #[test]
+fn shortage_of_a_servers_agent_is_listed_once_and_only_for_operators() {
+    let mut facts = Facts { agents: Some(vec![agent(1), agent(9)]), ..healthy(1) };
+    let full = |cause: &str| Problem::warning(ProblemKind::DiskNearlyFull, Subject::this_host(), cause, "");
+    let lines = |facts: &Facts, reader: &Reader| -> Vec<String> {
+        status(facts, reader, NOW).problems.iter().map(Problem::to_string).collect()
+    };
+
+    probe(&mut facts, 1, Component::Cluster).listing = Listing::Listed(vec![full("/blog holds 2GB")]);
+    assert_eq!(lines(&facts, &Reader::Operator), ["host a1: /blog holds 2GB"]);
+    assert!(lines(&facts, &Reader::Unverified).is_empty());
+
+    let relayed = full("/blog holds 1GB").seen_on("a1").on_agent("S1");
+    probe(&mut facts, 1, Component::Master).listing = Listing::Listed(vec![relayed]);
+    assert_eq!(lines(&facts, &Reader::Operator), ["host a1: /blog holds 1GB"]);
+}
+
+#[test]
 fn app_that_is_down_is_an_outage_only_without_a_ready_agent() {
     let mut facts = healthy(1);
     let down =

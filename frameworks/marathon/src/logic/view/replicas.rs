@@ -19,6 +19,9 @@ use crate::logic::state::View;
 const LOSS_TIME: Duration = Duration::from_secs(24 * 3600);
 /// Most apps that the description of holds names.
 const MAX_HOLDERS: usize = 3;
+const FREE_SPACE: &str = "It starts once space is freed there.";
+const FREE_SPACE_OR_RECREATE: &str = "It starts once space is freed there. `tepui compose up -d --force_recreate SERVICE` \
+    discards its files outside volumes, and lets it start on any agent that its volumes allow.";
 
 fn row(record: &ReplicaRecord, reason: String) -> ExplanationRow {
     ExplanationRow { place: record.host.clone(), agent_id: Some(record.agent.to_string()), reason }
@@ -72,7 +75,7 @@ pub(super) fn describe_holds<'a>(
 }
 
 impl View {
-    /// Explains that an update waits for room, or that all `waiting` instances wait for their absent agents.
+    /// Explains that an update waits for room, or that all `waiting` instances wait for their absent or full agents.
     pub(super) fn explain_replicas(&self, id: &PathId, spec: &Spec, waiting: u32) -> Option<Explanation> {
         let waits = instances(waiting, "waits", "wait");
         if let Some(slots) = self.replicas.growing.get(id) {
@@ -105,21 +108,26 @@ impl View {
             );
         }
 
+        let mut rows = Vec::new();
+        let mut remedy = "`tepui agents list` shows its state.";
         let awaited = self.replicas.vacancies_of(id).iter().filter(|vacancy| vacancy.is_awaited());
-        let mut absent: Vec<_> = awaited.filter_map(|vacancy| self.replicas.get(id, &vacancy.slot)).collect();
-        absent.retain(|known| known.state.standing != AgentStanding::Open);
-        if absent.len() < waiting as usize {
+        for known in awaited.filter_map(|vacancy| self.replicas.get(id, &vacancy.slot)) {
+            let record = &known.state.record;
+            if known.state.standing != AgentStanding::Open {
+                rows.push(row(record, "it is down or can't start tasks".to_owned()));
+            } else if self.is_low_on_disk(&record.agent) {
+                rows.push(row(record, "its disk is full".to_owned()));
+                remedy = if record.root.is_some() { FREE_SPACE_OR_RECREATE } else { FREE_SPACE };
+            }
+        }
+        if rows.len() < waiting as usize {
             return None;
         }
 
-        let rows = absent
-            .iter()
-            .take(MAX_INSTANCES)
-            .map(|known| row(&known.state.record, "it is disconnected".to_owned()));
         let explained = Explanation::new(format!("{waits} for the agent that has the container's files"));
         Some(
-            with_table(explained, ["Agent", "In the way"], rows)
-                .with_remedy("`tepui agents list` shows its state."),
+            with_table(explained, ["Agent", "In the way"], rows.into_iter().take(MAX_INSTANCES))
+                .with_remedy(remedy),
         )
     }
 

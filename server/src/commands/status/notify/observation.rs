@@ -29,7 +29,7 @@ impl Topic {
             kind @ (ProblemKind::AppRolledBack | ProblemKind::AppHeld | ProblemKind::AppOomKilled) => {
                 kind.as_str()
             }
-            ProblemKind::TaskCutOff | ProblemKind::DeploymentStuck => "app",
+            ProblemKind::TaskCutOff | ProblemKind::DeploymentStuck | ProblemKind::DiskWriterStopped => "app",
             // By name, to include the states that a newer version reports.
             kind if kind.as_str().starts_with("app_") => "app",
             ProblemKind::JobFailed | ProblemKind::JobMissed | ProblemKind::JobWaiting => "job",

@@ -196,6 +196,17 @@ fn open_problem_hides_no_other_or_graver_one_of_its_subject() {
 }
 
 #[test]
+fn app_that_is_stopped_for_the_disk_has_not_recovered() {
+    let mut world = World::new(1);
+    world.list(Component::Marathon, &[app("app_down", "/web")]);
+    world.expect(LONG, &["1: +app_down"]);
+
+    world.list(Component::Marathon, &[]);
+    world.list(Component::Master, &[app("disk_writer_stopped", "/web")]);
+    world.expect(LONG, &[]);
+}
+
+#[test]
 fn old_oom_kill_and_other_limit_hide_nothing() {
     let mut world = World::new(1);
     world.list(Component::Marathon, &[app("app_oom_killed", "/web")]);
