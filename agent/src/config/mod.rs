@@ -37,6 +37,7 @@ mod resources;
 mod unsupported;
 
 use container_limits::FlagLimits;
+pub(crate) use container_limits::HostDefaults;
 pub use container_limits::Overhead;
 pub use devices::Devices;
 pub use dirs::HostVolumes;
@@ -113,6 +114,7 @@ pub struct Config {
     pub limits: runtime::Limits,
     /// The same limits, split by flag, for errors about what the host lacks.
     pub(crate) limits_by_flag: Vec<FlagLimits>,
+    pub(crate) host_defaults: HostDefaults,
     /// Resources that containers get beyond their tasks' requests.
     pub overhead: Overhead,
     /// Refuse to start if the host lacks any of the isolation.
@@ -169,6 +171,8 @@ pub struct Config {
     pub enforces_team_disk_quota: bool,
     /// Free space below which the agent takes no new tasks.
     pub min_free_disk: MinFreeDisk,
+    /// Whether a workload is stopped for taking a disk below that.
+    pub enforces_min_free_disk: bool,
     /// First back-off of the registration. Mesos: 1 s.
     pub registration_backoff: Duration,
     /// Grace period of tasks and executors when they, their framework or the agent are shut down. Mesos: 5 s.
@@ -267,12 +271,12 @@ impl Config {
             user_namespace: isolators.users.then_some(user_ids),
             user_ids,
             limits,
-            limits_by_flag: by_flag
-                .filter(|setting| !setting.limits.needed_controllers().is_empty())
-                .collect(),
+            limits_by_flag: by_flag.filter(FlagLimits::needs_controller).collect(),
+            host_defaults: HostDefaults::read(flags, &cgroups_root),
             overhead: container_limits::overhead(flags)?,
             disk_quota: disk_space::disk_quota(flags, isolators.disk)?,
             enforces_team_disk_quota: flags.enforce_team_disk_quota.get()?,
+            enforces_min_free_disk: flags.enforce_min_free_disk.get()?,
             min_free_disk: disk_space::min_free_disk(flags)?,
             privileges: privileges::privileges(flags, &isolators)?,
             isolation: isolators.runtime,

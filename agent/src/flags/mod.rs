@@ -72,7 +72,7 @@ model::flags! {
         /// CPUs and memory that containers get beyond what their tasks request, such as cpus:0.1;mem:32, which Mesos
         /// adds for the command executor. Default: none.
         task_overhead: Option<String>,
-        /// Maximum number of processes and threads in each container. Default: 16384.
+        /// Maximum number of processes and threads in each container. Default: a quarter of the host's, at most 16384.
         container_pids_max: Option<u64>,
         /// CPUs that containers may run on, such as 0-3,5.
         container_cpuset_cpus: Option<String>,
@@ -240,6 +240,8 @@ model::flags! {
         /// Take no new tasks while a disk with --work_dir, --docker_store_dir or --runtime_dir has less free space: a
         /// size, a percentage, or both (the lower one applies). 0 turns this off.
         min_free_disk: String = "5%,1GB",
+        /// Below --min_free_disk, kill a workload whose own growth fills the disk. On in new clusters of `tepui server`.
+        enforce_min_free_disk: bool,
         /// Fail an image pull before it takes the disk below --min_free_disk. Unused images are removed first.
         pulls_keep_min_free_disk: bool,
         /// Interval between checks of free disk space, for --gc_delay.

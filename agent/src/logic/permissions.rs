@@ -130,9 +130,23 @@ pub struct Workload {
 
 impl View {
     /// The executor whose own container this is; none for a nested or standalone container.
-    fn executor_of(&self, container: &Container) -> Option<&Executor> {
+    pub(crate) fn executor_of(&self, container: &Container) -> Option<&Executor> {
         let Owner::Executor(run) = &container.owner else { return None };
         self.frameworks.get(&run.framework)?.executors.get(&run.key()).map(|executor| &**executor)
+    }
+
+    /// The task that describes a container; for an executor, one with only its `ContainerInfo`.
+    pub(crate) fn description_of(&self, container: &Container) -> Option<Arc<v1::TaskInfo>> {
+        match &container.owner {
+            Owner::Task((framework, key)) => {
+                Some(self.frameworks.get(framework)?.tasks.get(key)?.info.clone())
+            }
+            Owner::Client(client) => client.task.clone(),
+            Owner::Executor(_) | Owner::Session => Some(match &self.executor_of(container)?.kind {
+                ExecutorKind::Command(task) => task.clone(),
+                kind => Arc::new(v1::TaskInfo { container: kind.container().cloned(), ..Default::default() }),
+            }),
+        }
     }
 
     /// The workload of a running container; none if it is standalone, or within a standalone one.

@@ -127,7 +127,7 @@ pub(crate) fn start(
             HostCheck::new(&config, containers.runtime(), containers.network()).map(Box::new);
 
         // These tasks stop with the agent, before the locks on its directories are released.
-        let mut tasks = vec![Background::spawn(containers.clone().protect_requests())];
+        let mut tasks = vec![Background::spawn(containers.clone().maintain_root_cgroup())];
         tasks.push(Background::spawn(images.watch_inventory()));
         tasks.extend(containers.network().map(|network| Background::spawn(network.clone().run())));
         tasks.extend(
@@ -150,20 +150,21 @@ pub async fn start_with(
     begin(config, detector, parts, frontend, Box::new(())).await
 }
 
-/// Starts the tasks that measure the disk usage of teams and of single tasks, and look for missing volumes.
+/// Starts the tasks that guard the disks, measure single tasks, and look for missing volumes.
 /// Also returns a receiver with the failure of a volume's disk, if any. Tests have no `prepuller`, and get fewer tasks.
 fn watch_disk_usage(
     config: &Config,
     prepuller: Option<&Prepuller>,
     context: AgentContext,
 ) -> (Vec<Background>, watch::Receiver<Option<String>>) {
-    let teams = prepuller.map(|puller| Background::spawn(puller.team_disks().run(context.clone())));
+    let guard = prepuller.map(|puller| Background::spawn(puller.disk_guard().run(context.clone())));
     let volumes = prepuller.map(|_| Background::spawn(watch_persistent_volumes(context.clone())));
     let (sender, failure) = watch::channel(None);
-    let probe = prepuller.map(|_| Background::spawn(probe_volumes(context.clone(), sender)));
+    let probe = prepuller
+        .map(|puller| Background::spawn(probe_volumes(context.clone(), puller.disk_guard(), sender)));
     let quota = config.disk_quota;
     let tasks = quota.measured.then(|| Background::spawn(DiskWatch { quota, context }.run()));
-    (teams.into_iter().chain(volumes).chain(probe).chain(tasks).collect(), failure)
+    (guard.into_iter().chain(volumes).chain(probe).chain(tasks).collect(), failure)
 }
 
 fn sweep_trash(config: &Config, paths: &Paths) -> Background {
@@ -196,7 +197,7 @@ async fn begin(
     let context = AgentContext {
         transfers: prepuller
             .as_ref()
-            .map(|puller| Transfers::start(&config, &reader, &policy, puller.team_disks())),
+            .map(|puller| Transfers::start(&config, &reader, &policy, puller.disk_guard())),
         sessions: Sessions::new(reader.clone(), parts.containers.clone()),
         reader,
         paths: paths.clone(),
@@ -204,6 +205,7 @@ async fn begin(
         containers: parts.containers.clone(),
         images: parts.images.clone(),
         image_sharing: image_sharing.clone(),
+        runtime: prepuller.as_ref().map(|puller| puller.runtime()),
         disk: DiskUsage::default(),
         policy,
         executors: executors.clone(),
@@ -237,7 +239,8 @@ async fn begin(
         .as_ref()
         .map(|pulls| Reclaimer::start(&config, collector, pulls.provisioner(), context.policy.now().grants));
     let (disk_watches, failure) = watch_disk_usage(&config, prepuller.as_deref(), context);
-    let (problem, space_watch) = watch_free_space(&config, failure, relief);
+    let (problem, space_watch) =
+        watch_free_space(&config, failure, relief, prepuller.as_deref().map(Prepuller::disk_guard));
 
     let sharing = image_sharing.map(|sharing| Background::spawn(sharing.run(problem.clone())));
     let (refusal, host_check) = host_check.map(|check| check.start(problem.clone())).unzip();

@@ -124,7 +124,7 @@ pub(super) fn disk_root(paths: &Paths, disk: &Resource) -> PathBuf {
 }
 
 /// Whether a file system is mounted at a path: then opening it from its parent with `RESOLVE_NO_XDEV` fails.
-fn is_mount_point(path: &Path) -> bool {
+pub(super) fn is_mount_point(path: &Path) -> bool {
     let (Some(Ok(parent)), Some(name)) = (path.parent().map(File::open), path.file_name()) else {
         return false;
     };

@@ -108,7 +108,7 @@ pub const AGENT: Part = Part {
         default_container_shm_size default_role disallow_sharing_agent_ipc_namespace
         disallow_sharing_agent_pid_namespace disk_watch_interval dns docker_config docker_ignore_runtime
         docker_registry docker_stop_timeout docker_store_dir domain effective_capabilities enforce_container_disk_quota
-        enforce_team_disk_quota
+        enforce_min_free_disk enforce_team_disk_quota
         environment_variable_prefix executor_environment_variables executor_registration_timeout
         executor_reregistration_timeout executor_shutdown_grace_period external_log_file fetcher_cache_dir
         fetcher_cache_size fetcher_local_dirs fetcher_stall_timeout firewall_rules frameworks_home gc_delay

@@ -18,7 +18,7 @@ use super::provisioner::{Provisioner, check_cpu};
 use super::pulls::PullProgress;
 use super::steps::Steps;
 use crate::logic::{LaunchFailure, LaunchFailureKind};
-use crate::service::disk::{TeamDisks, bounded_team};
+use crate::service::disk::{DiskGuard, bounded_team};
 use crate::service::grants::AgentPolicy;
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -41,12 +41,16 @@ impl Prepuller {
         self.steps.provisioner.inventory.names()
     }
 
+    pub(crate) fn runtime(&self) -> Arc<runtime::Runtime> {
+        self.steps.runtime.clone()
+    }
+
     pub(crate) fn provisioner(&self) -> Arc<Provisioner> {
         self.steps.provisioner.clone()
     }
 
-    pub(crate) fn team_disks(&self) -> Arc<TeamDisks> {
-        self.steps.team_disks.clone()
+    pub(crate) fn disk_guard(&self) -> Arc<DiskGuard> {
+        self.steps.disk_guard.clone()
     }
 
     /// Starts a pull, which reports to `outbox`. The store merges it with equal ones.
@@ -111,7 +115,7 @@ async fn pull(
 
     let team = bounded_team(&confinement.path, confinement.restrictions());
     if let Some(team) = &team {
-        steps.team_disks.track(team.clone(), None);
+        steps.disk_guard.track(team.clone(), None);
     }
     let app = confinement.image_grantee();
     let image = steps.provisioner.pull_image(&confinement, app, wanted_image, fence, progress).await?;
@@ -122,7 +126,7 @@ async fn pull(
         return Ok(None);
     };
     // An image that doesn't fit into the team's disk quota gets no lease, so garbage collection may remove it.
-    if !steps.provisioner.inventory.lease_for_team(image, steps.team_disks.room(&team), team) {
+    if !steps.provisioner.inventory.lease_for_team(image, steps.disk_guard.room(&team), team) {
         steps.provisioner.collect().await;
     }
     Ok(None)

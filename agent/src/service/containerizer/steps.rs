@@ -26,7 +26,7 @@ use super::user::{fetch_user, first_user};
 use super::{dirs, fence, launch, network, policy, sandbox, spec, volumes};
 use crate::config::Config;
 use crate::logic::{LaunchFailure, Program};
-use crate::service::disk::TeamDisks;
+use crate::service::disk::DiskGuard;
 use crate::service::executors::ExecutorTokens;
 use crate::service::named_volumes::NamedVolumes;
 use crate::service::paths::Paths;
@@ -62,7 +62,7 @@ pub(super) struct Steps {
     pub(super) paths: Paths,
     pub(super) runtime: Arc<Runtime>,
     pub(super) provisioner: Arc<Provisioner>,
-    pub(super) team_disks: Arc<TeamDisks>,
+    pub(super) disk_guard: Arc<DiskGuard>,
     pub(super) fetcher: FileFetcher,
     pub(super) devices: Arc<DeviceManager>,
     pub(super) network: NetworkManager,
@@ -81,7 +81,7 @@ impl Steps {
     /// Runs all steps. After a failure only the sandbox is left.
     pub(super) async fn run(self: &Arc<Self>, start: Start) -> Result<Started, LaunchFailure> {
         self.check(&start)?;
-        super::team_disk::admit(&self.team_disks, &self.paths, &start)?;
+        super::disk_limits::admit(&self.disk_guard, &self.paths, &start)?;
         let start = Arc::new(start);
         let mut last_begun = None;
         let begin = |step| {

@@ -4,6 +4,7 @@
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use background::spawn_blocking;
@@ -13,9 +14,9 @@ use model::size::format_bytes;
 use rustix::fs::{StatVfs, StatVfsMountFlags};
 use tokio::sync::watch;
 
+use super::guard::{DiskGuard, Space};
 use super::measure::INODE_BYTES;
 use super::reclaim::Relief;
-use super::teams::Space;
 use super::usage::Usage;
 use crate::config::{Config, MinFreeDisk};
 use crate::service::port::Background;
@@ -46,6 +47,7 @@ pub(crate) fn watch_free_space(
     config: &Config,
     failure: watch::Receiver<Option<String>>,
     relief: Option<Relief>,
+    guard: Option<Arc<DiskGuard>>,
 ) -> (watch::Receiver<Option<String>>, Background) {
     let directories = vec![
         ("work_dir", config.work_dir.clone()),
@@ -64,10 +66,11 @@ pub(crate) fn watch_free_space(
             }
 
             let failure = failure.borrow().clone();
+            let guard = guard.clone();
             // A network file system may be slow.
             let checked = spawn_blocking(move || {
                 let shortages = check.find_shortages();
-                check.report_usage(failure.is_some());
+                check.report_usage(failure.is_some(), guard.as_deref());
                 let latest = failure.or(shortages);
                 (check, latest)
             });
@@ -108,7 +111,7 @@ impl SpaceCheck {
 
     /// Lists the disks that are nearly full as problems. Their kind tells the master whether tasks may return to their
     /// volumes.
-    fn report_usage(&self, has_failed_disk: bool) {
+    fn report_usage(&self, has_failed_disk: bool, guard: Option<&DiskGuard>) {
         let disks: Vec<_> = self.directories.iter().map(|(_, path)| file_system(path).ok()).collect();
         let can_start_tasks = !has_failed_disk
             && disks.iter().all(|disk| disk.as_ref().is_some_and(|(_, space)| has_room(space)));
@@ -124,7 +127,12 @@ impl SpaceCheck {
             } else {
                 ProblemKind::DiskNearlyFull
             };
-            problems.extend(Usage::new(space, Some(self.limit)).problem(kind, &self.directories[index].1));
+            let usage = Usage::new(space, Some(self.limit));
+            let directory = &self.directories[index].1;
+            problems.extend(match guard {
+                Some(guard) => guard.problem(*device, usage, kind, directory),
+                None => usage.problem(kind, directory),
+            });
         }
         serving::problems::set("disk space of the agent", problems);
     }
@@ -224,6 +232,7 @@ impl Supply {
 }
 
 /// Describes why a file system can't take more data, if it can't. `was_short` is the result of the previous check.
+/// The master recognizes a lack of space by `is full: `.
 fn shortage(limit: MinFreeDisk, space: &StatVfs, was_short: bool) -> Option<String> {
     if space.f_flag.contains(StatVfsMountFlags::RDONLY) {
         return Some("is read-only".to_owned());

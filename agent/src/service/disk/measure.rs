@@ -34,32 +34,73 @@ pub(crate) enum MeasureError {
     Io(Errno),
 }
 
+/// What files take of a file system.
+#[derive(Clone, Copy, Default, Debug)]
+pub(super) struct Content {
+    pub(super) bytes: u64,
+    pub(super) inodes: u64,
+}
+
+impl Content {
+    /// A file counts at most its length in whole blocks: XFS can preallocate 128 MB for a small append.
+    pub(super) fn file(allocated: u64, length: u64) -> Content {
+        Content { bytes: allocated.min(length.next_multiple_of(INODE_BYTES)), inodes: 1 }
+    }
+
+    pub(super) fn add(&mut self, other: Content) {
+        self.bytes = self.bytes.saturating_add(other.bytes);
+        self.inodes += other.inodes;
+    }
+}
+
+/// The result of a walk.
+#[derive(Default)]
+pub(super) struct Tally {
+    pub(super) device: u64,
+    /// The bytes of all blocks.
+    pub(super) allocated: u64,
+    pub(super) content: Content,
+    /// Whether directories were left out for their depth.
+    pub(super) is_too_deep: bool,
+}
+
+impl Tally {
+    fn total(&self) -> Result<u64, MeasureError> {
+        if self.is_too_deep { Err(MeasureError::TooDeep) } else { Ok(self.allocated) }
+    }
+}
+
 /// The disk usage of a directory and everything below it, in bytes.
 pub(crate) fn measure(directory: &Path) -> Result<u64, MeasureError> {
     measure_up_to(directory, MAX_DEPTH, MAX_ENTRIES)
 }
 
 fn measure_up_to(directory: &Path, max_depth: usize, max_entries: usize) -> Result<u64, MeasureError> {
-    sum_blocks(directory, max_depth, max_entries, 0)
+    walk_tree(directory, max_depth, max_entries, 0)?.total()
 }
 
 /// Like [`measure`], for any number of files, each of which counts as at least [`INODE_BYTES`].
 pub(crate) fn measure_with_inodes(directory: &Path) -> Result<u64, MeasureError> {
-    sum_blocks(directory, MAX_DEPTH, usize::MAX, INODE_BYTES / 512)
+    tally(directory)?.total()
 }
 
-/// Walks a tree and returns its size in bytes. Each entry counts as at least `min_blocks` blocks of 512 bytes.
-fn sum_blocks(
+/// Like [`measure_with_inodes`], with all that the walk has found.
+pub(super) fn tally(directory: &Path) -> Result<Tally, MeasureError> {
+    walk_tree(directory, MAX_DEPTH, usize::MAX, INODE_BYTES)
+}
+
+/// Each entry adds at least `min_bytes` to the allocated bytes.
+fn walk_tree(
     directory: &Path,
     max_depth: usize,
     max_entries: usize,
-    min_blocks: u64,
-) -> Result<u64, MeasureError> {
+    min_bytes: u64,
+) -> Result<Tally, MeasureError> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let root = rustix::fs::open(directory, flags, Mode::empty()).map_err(open_error)?;
-    let mut walk =
-        Walk { blocks: 0, min_blocks, entries: max_entries, linked: BTreeSet::new(), open: Vec::new() };
     let stat = rustix::fs::fstat(&root).map_err(MeasureError::Io)?;
+    let tally = Tally { device: stat.st_dev, ..Tally::default() };
+    let mut walk = Walk { tally, min_bytes, entries: max_entries, linked: BTreeSet::new(), open: Vec::new() };
     walk.count(&stat)?;
     walk.enter(root)?;
 
@@ -86,12 +127,13 @@ fn sum_blocks(
         let Some(inner) = inner(parent, name)? else { continue };
         walk.count(&stat)?;
         if walk.open.len() >= max_depth {
-            return Err(MeasureError::TooDeep);
+            walk.tally.is_too_deep = true;
+            continue;
         }
         walk.enter(inner)?;
     }
 
-    Ok(walk.blocks.saturating_mul(512))
+    Ok(walk.tally)
 }
 
 /// Opens a subdirectory; none if it is gone, was replaced, or is a mount point.
@@ -114,10 +156,9 @@ fn open_error(error: Errno) -> MeasureError {
 
 /// State of the walk.
 struct Walk {
-    /// Blocks of 512 bytes.
-    blocks: u64,
-    /// Blocks that each file counts at least.
-    min_blocks: u64,
+    tally: Tally,
+    /// Bytes that each file counts at least.
+    min_bytes: u64,
     /// Entries that may still be counted.
     entries: usize,
     /// Files with several hard links that were counted.
@@ -138,8 +179,9 @@ impl Walk {
         let is_directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
         // A file with several hard links counts only the first time.
         if is_directory || stat.st_nlink < 2 || self.linked.insert((stat.st_dev, stat.st_ino)) {
-            self.blocks =
-                self.blocks.saturating_add(u64::try_from(stat.st_blocks).unwrap_or(0).max(self.min_blocks));
+            let allocated = u64::try_from(stat.st_blocks).unwrap_or(0).saturating_mul(512);
+            self.tally.allocated = self.tally.allocated.saturating_add(allocated.max(self.min_bytes));
+            self.tally.content.add(Content::file(allocated, u64::try_from(stat.st_size).unwrap_or(0)));
         }
         Ok(())
     }
@@ -173,6 +215,10 @@ mod tests {
         let measured = measure(dir.path()).unwrap();
         assert_eq!(measured, du(dir.path()));
         assert!((300_000..400_000).contains(&measured), "{measured}");
+
+        let content = tally(dir.path()).unwrap().content;
+        assert!(content.inodes == 9 && (300_000..=measured).contains(&content.bytes), "{content:?}");
+        assert_eq!(Content::file(128 << 20, 5000).bytes, 8192);
     }
 
     #[test]

@@ -5,10 +5,10 @@
 //! Each persistent volume has its own quota.
 
 mod free_space;
+mod guard;
 mod measure;
 mod missing_volumes;
 mod reclaim;
-mod teams;
 mod usage;
 mod volume_probe;
 
@@ -30,10 +30,10 @@ use crate::service::volume_dirs::VolumeDir;
 use measure::MeasureError;
 
 pub(crate) use free_space::{is_short_of_space, pull_reserve, spare_bytes, watch_free_space};
+pub(crate) use guard::{DISK_REMEDY, DiskGuard, bounded_team, measure_run, writable_persistent_volumes};
 pub(crate) use measure::{measure, measure_with_inodes};
 pub(crate) use missing_volumes::watch_persistent_volumes;
 pub(crate) use reclaim::Reclaimer;
-pub(crate) use teams::{DISK_REMEDY, TeamDisks, bounded_team};
 pub(crate) use volume_probe::probe_volumes;
 
 /// The latest disk usage of each running container, in bytes.

@@ -5,12 +5,30 @@
 use std::path::Path;
 
 use model::problems::{Problem, ProblemKind, Subject};
+use model::size::format_bytes;
 use rustix::fs::StatVfs;
 
+use super::free_space::rounded;
 use crate::config::MinFreeDisk;
+use crate::logic::disk_guard::Level;
 
 /// The second mark, in percent, unless `--min_free_disk` is close to it.
 const NEARLY_FULL_PERCENT: u64 = 92;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Unit {
+    Bytes,
+    Inodes,
+}
+
+impl Unit {
+    pub(super) fn format(self, amount: u64) -> String {
+        match self {
+            Unit::Bytes => format_bytes(rounded(amount)),
+            Unit::Inodes => format!("{amount} inodes"),
+        }
+    }
+}
 
 /// The bytes or the inodes of a file system.
 #[derive(Clone, Copy, Debug)]
@@ -87,18 +105,30 @@ impl Usage {
         (bytes > 0).then_some(bytes)
     }
 
+    pub(super) fn level(self, unit: Unit) -> Level {
+        let gauge = if unit == Unit::Bytes { self.bytes } else { self.inodes };
+        Level {
+            size: gauge.size,
+            free: gauge.free,
+            minimum: gauge.minimum,
+            is_nearly_full: gauge.is_nearly_full(),
+        }
+    }
+
+    /// What is beyond the second mark. If both are, one below its minimum comes first.
+    pub(super) fn scarce_unit(self) -> Option<Unit> {
+        let scarce = [Unit::Bytes, Unit::Inodes].into_iter().filter(|unit| self.level(*unit).is_nearly_full);
+        scarce.min_by_key(|unit| self.level(*unit).free >= self.level(*unit).minimum)
+    }
+
     /// The problem of the disk with this directory, if it is beyond the second mark.
     pub(super) fn problem(self, kind: ProblemKind, directory: &Path) -> Option<Problem> {
-        let fullness = if self.bytes.is_nearly_full() {
-            format!("is {}% full", self.bytes.percent())
-        } else if self.inodes.is_nearly_full() {
-            format!("has used {}% of its inodes", self.inodes.percent())
-        } else {
-            return None;
+        let fullness = match self.scarce_unit()? {
+            Unit::Bytes => format!("is {}% full", self.bytes.percent()),
+            Unit::Inodes => format!("has used {}% of its inodes", self.inodes.percent()),
         };
         let cause = format!("the disk with {} {fullness}", directory.display());
-        let remedy =
-            "enlarge it, or free space: see `tepui volume list`, and run `tepui image prune` on that host";
+        let remedy = "enlarge it, or free space: see `tepui volume list --wide`, and run `tepui image prune` on that host";
         Some(Problem::warning(kind, Subject::this_host(), cause, remedy))
     }
 }

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use background::spawn_blocking;
@@ -17,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::free_space::file_system;
+use super::guard::DiskGuard;
 use super::usage::Usage;
 use crate::service::AgentContext;
 use crate::service::named_volumes::NamedVolumes;
@@ -36,18 +38,23 @@ const FAILURES: [Errno; 6] =
 type Directories = BTreeMap<VolumeRef, PathBuf>;
 
 /// Probes the disks periodically until the agent stops. While one fails, `refusal` holds the reason to refuse new tasks.
-pub(crate) async fn probe_volumes(context: AgentContext, refusal: watch::Sender<Option<String>>) {
+pub(crate) async fn probe_volumes(
+    context: AgentContext,
+    guard: Arc<DiskGuard>,
+    refusal: watch::Sender<Option<String>>,
+) {
     let mut known_dirs = Directories::new();
     loop {
         sleep(INTERVAL).await;
         let Some(total) = context.reader.view().await.map(|view| view.total.clone()) else { return };
 
         let paths = context.paths.clone();
+        let guard = guard.clone();
         let previous = known_dirs.clone();
         let mut probe = spawn_blocking(move || {
             let directories = find_directories(&paths, &total, previous);
             let failures = find_failures(&directories);
-            report_usage(&paths, &directories);
+            report_usage(&guard, &paths, &directories);
             (directories, failures)
         });
 
@@ -86,14 +93,19 @@ fn report(refusal: &watch::Sender<Option<String>>, failures: &[(VolumeRef, Strin
 }
 
 /// Lists the nearly full disks that have volumes, except for that of the work directory, which has its own check.
-fn report_usage(paths: &Paths, directories: &Directories) {
+fn report_usage(guard: &DiskGuard, paths: &Paths, directories: &Directories) {
     let mut seen: Vec<u64> = fs::metadata(paths.work_dir()).iter().map(fs::Metadata::dev).collect();
     let mut problems = Vec::new();
     for directory in directories.values() {
         let Ok((device, space)) = file_system(directory) else { continue };
         if !seen.contains(&device) {
             seen.push(device);
-            problems.extend(Usage::new(&space, None).problem(ProblemKind::DiskNearlyFull, directory));
+            problems.extend(guard.problem(
+                device,
+                Usage::new(&space, None),
+                ProblemKind::DiskNearlyFull,
+                directory,
+            ));
         }
     }
     serving::problems::set("space of volume disks", problems.into_iter().take(MAX_REPORTED));

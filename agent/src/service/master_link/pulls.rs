@@ -31,7 +31,7 @@ impl LinkImages {
 
     /// Applies the quotas. The first message shows that the master accepts reports of usage.
     pub(super) fn set_disk_quotas(&mut self, quotas: TeamDiskQuotas) {
-        let Some(disks) = self.prepuller.as_ref().map(|prepuller| prepuller.team_disks()) else { return };
+        let Some(disks) = self.prepuller.as_ref().map(|prepuller| prepuller.disk_guard()) else { return };
         disks.set_quotas(quotas);
         self.disk_reporter.get_or_insert_with(|| Background::spawn(disks.report(self.outbox.clone())));
     }

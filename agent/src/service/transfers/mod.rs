@@ -35,7 +35,7 @@ use model::volumes::transfers::{Order, Progress, Step, Transfer, VolumeRef};
 use runtime::Runtime;
 
 use super::checkpoint::CheckpointError;
-use super::disk::TeamDisks;
+use super::disk::DiskGuard;
 use super::named_volumes::{NamedVolumeError, NamedVolumes};
 use super::{AgentPolicy, Handle, Paths};
 use crate::config::MinFreeDisk;
@@ -101,7 +101,7 @@ pub(crate) struct Transfers {
     runtime_dir: PathBuf,
     reader: Handle,
     policy: AgentPolicy,
-    disks: Arc<TeamDisks>,
+    disks: Arc<DiskGuard>,
     runtime: Arc<Runtime>,
     min_free: MinFreeDisk,
     executor: tokio::runtime::Handle,
@@ -117,7 +117,7 @@ impl Transfers {
         config: &Config,
         reader: &Handle,
         policy: &AgentPolicy,
-        disks: Arc<TeamDisks>,
+        disks: Arc<DiskGuard>,
     ) -> Arc<Transfers> {
         let transfers = Arc::new(Transfers {
             paths: Paths::new(&config.work_dir),

@@ -1,6 +1,8 @@
 //! Parses the volumes of a task, from Mesos' messages and from parameters of `docker run`. Does no I/O.
 
-use model::named_volumes::{check_driver, named_source};
+use std::path::PathBuf;
+
+use model::named_volumes::{VolumePath, check_driver, named_source};
 use runtime::{MemoryDir, Secret, Volume, VolumeSource};
 use wire::v1;
 use wire::v1::mount_propagation::Mode as Propagation;
@@ -26,6 +28,22 @@ pub(super) struct WantedVolume {
 pub(super) fn messages(task: &v1::TaskInfo) -> Result<Vec<v1::Volume>, String> {
     let container_volumes = task.container.iter().flat_map(|container| &container.volumes).cloned();
     Ok(container_volumes.chain(parameters::options(task)?.run.volumes).collect())
+}
+
+/// Whether a task mounts a named volume, and only read-only.
+pub(crate) fn is_mounted_read_only(task: &v1::TaskInfo, volume: &VolumePath) -> bool {
+    let names = [volume.relative(), volume.relative().rsplit('/').next().unwrap_or_default()];
+    let mut mounts = messages(task).unwrap_or_default();
+    mounts.retain(|mount| {
+        named_source(mount).is_some_and(|source| names.contains(&source.name.trim_start_matches('/')))
+    });
+    !mounts.is_empty() && mounts.iter().all(|mount| mount.mode() == Mode::Ro)
+}
+
+/// Where a task mounts paths of the host.
+pub(crate) fn host_path_targets(task: &v1::TaskInfo) -> Vec<PathBuf> {
+    let all = volumes(task).unwrap_or_default().into_iter().map(|wanted| wanted.volume);
+    all.filter(|volume| matches!(volume.source, VolumeSource::Host(_))).map(|volume| volume.target).collect()
 }
 
 /// All volumes but images and the [named](super::named) ones.

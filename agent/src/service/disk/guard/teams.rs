@@ -1,73 +1,45 @@
-//! Bounds the disk space of each team: its sandboxes, logs, writable layers, volumes and trash.
-//!
-//! Stock file systems have no project quotas, so usage is measured. Polling the free space is cheap, and a team's
-//! directories are walked only when enough has been written to the disk that the team may have reached its limit.
-//! Each team has its own task, so that one with many files doesn't delay the others.
+//! The disk usage and quota of each team: its sandboxes, logs, writable layers, volumes and trash.
 
-mod budget;
-mod deleted;
-mod items;
-mod monitor;
-
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
-use background::{JoinSet, spawn_blocking};
+use background::spawn_blocking;
 use locking::lock;
 use model::problems::{Problem, ProblemKind, Subject};
-use runtime::Runtime;
 use security::access::{Path, Restrictions, Rule};
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use wire::link::{FromAgent, TeamDiskQuota, TeamDiskQuotas, TeamDiskUsage};
 
-use crate::config::{Config, MinFreeDisk};
+use super::DiskGuard;
+use super::budget::Verdict;
 use crate::logic::RunId;
 use crate::service::AgentContext;
-use crate::service::containerizer::Provisioner;
 use crate::service::named_volumes::NamedVolumes;
-pub(super) use budget::Space;
-use budget::Verdict;
-use monitor::Monitor;
 
 /// Interval between reports to the master, whose answers bring changes of quota.
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// What to do about a team that exceeds its limit.
-pub(crate) const DISK_REMEDY: &str = "delete files in a task with `tepui run --ulimit=fsize=0 -v VOLUME:/data`, or \
+pub(crate) const DISK_REMEDY: &str = "delete files with `tepui run --user=root --ulimit=fsize=0 -v VOLUME:/data \
+    IMAGE rm /data/FILE`, or \
     whole volumes with `tepui volume delete` and `tepui volume purge`, or a service's own files with \
     `tepui compose up --force_recreate`, or have an admin add quota or disk space";
 
-/// The disk usage of all teams on this agent.
-pub(crate) struct TeamDisks {
-    teams: Mutex<BTreeMap<Path, Team>>,
-    pub(crate) min_free: MinFreeDisk,
-    enforces_quota: bool,
-    provisioner: Arc<Provisioner>,
-    pub(crate) runtime: Arc<Runtime>,
-    /// Notified when a team needs a monitor.
-    added: Notify,
-    /// Notified when a team's quota is unknown.
-    report_now: Notify,
-}
-
 #[derive(Default)]
-struct Team {
-    /// Runs that the monitor has not taken yet.
-    new_runs: Vec<Arc<RunId>>,
-    quota: TeamDiskQuota,
+pub(super) struct Team {
+    /// Runs that the monitor has not taken yet, with their paths.
+    pub(super) new_runs: Vec<(Path, Arc<RunId>)>,
+    pub(super) quota: TeamDiskQuota,
     used: u64,
     room: Option<u64>,
     /// The message while the team exceeds its limit.
     excess: Option<String>,
     /// The volumes that tasks may still mount meanwhile.
     quiet: BTreeSet<PathBuf>,
-    has_monitor: bool,
     has_quota: bool,
     is_measured: bool,
-    /// Notified when the runs or the quota change.
-    changed: Arc<Notify>,
 }
 
 /// The team whose disk limit applies to a workload: its top-level path. `None` without a policy that enforces quota.
@@ -76,29 +48,27 @@ pub(crate) fn bounded_team(path: &Path, restrictions: Option<Restrictions<'_>>) 
     is_bounded.then(|| path.top_level())
 }
 
-impl TeamDisks {
-    pub(crate) fn new(config: &Config, provisioner: Arc<Provisioner>, runtime: Arc<Runtime>) -> TeamDisks {
-        TeamDisks {
-            teams: Mutex::default(),
-            min_free: config.min_free_disk,
-            enforces_quota: config.enforces_team_disk_quota || config.disk_quota.enforced,
-            provisioner,
-            runtime,
-            added: Notify::new(),
-            report_now: Notify::new(),
-        }
-    }
-
+impl DiskGuard {
     /// Starts monitoring a team unless that is done already, and adds the sandbox of `run` to it.
-    pub(crate) fn track(&self, team: Path, run: Option<Arc<RunId>>) {
+    pub(crate) fn track(&self, team: Path, run: Option<(Path, Arc<RunId>)>) {
         let mut teams = lock(&self.teams);
         let team = teams.entry(team).or_insert_with(|| {
-            self.added.notify_one();
             self.report_now.notify_one();
             Team::default()
         });
         team.new_runs.extend(run);
-        team.changed.notify_one();
+        self.changed.notify_one();
+    }
+
+    /// Forgets a team, unless it has a new run. Returns whether it was forgotten.
+    pub(super) fn retire(&self, team: &Path) -> bool {
+        let mut teams = lock(&self.teams);
+        teams.retain(|path, state| path != team || !state.new_runs.is_empty());
+        !teams.contains_key(team)
+    }
+
+    pub(super) fn quota(&self, team: &Path) -> TeamDiskQuota {
+        lock(&self.teams).get(team).map(|team| team.quota).unwrap_or_default()
     }
 
     /// The message if a team exceeds its limit, and one of these volumes has caused that or is new.
@@ -125,7 +95,7 @@ impl TeamDisks {
         lock(&self.teams).get(team)?.room
     }
 
-    /// Like [`TeamDisks::room`], but `None` until the team's usage and quota are known, and `u64::MAX` without a limit.
+    /// Like [`DiskGuard::room`], but `None` until the team's usage and quota are known, and `u64::MAX` without a limit.
     pub(crate) fn known_room(&self, team: &Path) -> Option<u64> {
         let teams = lock(&self.teams);
         let team =
@@ -135,8 +105,8 @@ impl TeamDisks {
         Some(quota_left.into_iter().chain(team.room).min().unwrap_or(u64::MAX))
     }
 
-    /// Stores a monitor's result, and lists the teams beyond their limits as problems.
-    fn record(&self, team: &Path, verdict: &Verdict, excess: Option<String>) {
+    /// Stores a verdict, and lists the teams beyond their limits as problems.
+    pub(super) fn record(&self, team: &Path, verdict: &Verdict, excess: Option<String>) {
         let mut teams = lock(&self.teams);
         let Some(team) = teams.get_mut(team) else { return };
         team.used = verdict.used;
@@ -156,7 +126,7 @@ impl TeamDisks {
         serving::problems::set("disk limits of teams", problems.collect::<Vec<_>>());
     }
 
-    /// Stores the master's quotas of the monitored teams, and wakes the monitors whose quota has changed.
+    /// Stores the master's quotas of the monitored teams, and wakes the monitor if one has changed.
     pub(crate) fn set_quotas(&self, quotas: TeamDiskQuotas) {
         if !self.enforces_quota {
             return;
@@ -166,7 +136,7 @@ impl TeamDisks {
             let Some(team) = teams.get_mut(&Path::of(&role)) else { continue };
             team.has_quota = true;
             if std::mem::replace(&mut team.quota, quota) != quota {
-                team.changed.notify_one();
+                self.changed.notify_one();
             }
         }
     }
@@ -190,27 +160,8 @@ impl TeamDisks {
         }
     }
 
-    /// Runs a monitor for each team, until the agent stops.
-    pub(crate) async fn run(self: Arc<Self>, context: AgentContext) {
-        let mut monitors = JoinSet::new();
-        let mut policy = context.policy.subscribe();
-        policy.mark_changed();
-        loop {
-            tokio::select! {
-                Ok(()) = policy.changed() => self.track_existing(&context).await,
-                () = self.added.notified() => {}
-                Some(_) = monitors.join_next() => {}
-            }
-            for (path, team) in lock(&self.teams).iter_mut().filter(|(_, team)| !team.has_monitor) {
-                team.has_monitor = true;
-                let monitor = Monitor::new(path.clone(), self.clone(), context.clone());
-                monitors.spawn(monitor.run(team.changed.clone()));
-            }
-        }
-    }
-
     /// Tracks the runs, volumes and kept roots that are older than this process or than their policy.
-    async fn track_existing(&self, context: &AgentContext) {
+    pub(super) async fn track_existing(&self, context: &AgentContext) {
         let Some(view) = context.reader.view().await else { return };
         let store = NamedVolumes::new(&context.paths);
         let volumes = spawn_blocking(move || store.all().unwrap_or_default()).await.unwrap_or_default();
@@ -221,7 +172,7 @@ impl TeamDisks {
             view.runs_by_path().map(|(path, run)| (path, Some(run))).chain(volumes).chain(roots)
         {
             if let Some(team) = bounded_team(&path, grants.restrictions_at(&path)) {
-                self.track(team, run);
+                self.track(team, run.map(|run| (path, run)));
             }
         }
     }

@@ -1,0 +1,380 @@
+//! Decides when the workloads' directories are walked, and which workload is stopped for filling a disk.
+//!
+//! Below `--min_free_disk`, a workload is stopped if its growth exceeds both the free space and half the minimum. Growth
+//! counts since free space fell below twice the minimum, or over the last minute if that is more. The workload is then
+//! refused until twice the minimum is free.
+//!
+//! Growth is the difference between two walks of a directory, and goes to those who could write there in between. What
+//! can't be attributed counts for nobody.
+
+mod growth;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use api::stored_logs::service_of;
+use model::{FrameworkId, Instant};
+use security::access;
+
+use super::effect::RunId;
+use growth::{Change, Directory, Growth};
+
+/// The period of recent growth.
+const WINDOW: Duration = Duration::from_secs(60);
+/// Shortest time between the periodic walks of a tight disk, which give growth its date.
+const WALK_INTERVAL: Duration = Duration::from_secs(15);
+/// Periodic walks pause this many times as long as they have taken.
+const PAUSE_FACTOR: u32 = 50;
+const OUTSIDE: &str = "data outside tepui's workloads";
+
+/// A workload: all tasks of an app, pod or job, or else one executor. Other frameworks' tasks share a path, although they
+/// may be unrelated.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) struct Writer {
+    pub(crate) name: String,
+    pub(crate) path: access::Path,
+    framework: FrameworkId,
+}
+
+impl Writer {
+    pub(crate) fn new(path: access::Path, run: &RunId) -> Writer {
+        let id = if run.is_of_client() { run.container.as_str() } else { run.executor.as_str() };
+        // Marathon: a pod's executor has this prefix. An app's name may begin with it too.
+        let pod = id.strip_prefix("instance-").and_then(service_of).filter(|pod| pod == path.as_str());
+        let name = pod.or_else(|| service_of(id)).unwrap_or_else(|| id.to_owned());
+        Writer { name, path, framework: run.framework.clone() }
+    }
+}
+
+/// What a directory is for.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Purpose {
+    /// Includes what ends with its containers: their writable layers and deleted files.
+    Sandbox,
+    KeptRoot,
+    /// With its name, as `--volume` takes it.
+    NamedVolume(String),
+    PersistentVolume,
+    /// The trash, and volumes in transit.
+    Storage,
+}
+
+/// The bytes or the inodes of a file system.
+#[derive(Clone, Copy, Default, Debug)]
+pub(crate) struct Level {
+    pub(crate) size: u64,
+    pub(crate) free: u64,
+    /// 0 if `--min_free_disk` is off.
+    pub(crate) minimum: u64,
+    /// Whether status reports the disk.
+    pub(crate) is_nearly_full: bool,
+}
+
+impl Level {
+    /// Twice the minimum, or less if the file system could hardly have that much free.
+    fn mark(self) -> u64 {
+        self.minimum.saturating_add(self.minimum.min(self.size.saturating_sub(self.minimum) / 2))
+    }
+
+    /// The free amount below which directories are walked.
+    fn watch_line(self) -> u64 {
+        (self.size / 5).max(self.mark())
+    }
+
+    fn is_watched(self) -> bool {
+        self.free < self.watch_line()
+    }
+
+    /// Whether growth may soon be reported or judged. Many disks stay for years between this and the watch line.
+    fn is_tight(self) -> bool {
+        self.is_watched() && (self.is_nearly_full || self.free / 2 < self.mark())
+    }
+
+    /// The amount that the fastest writer may take between two polls.
+    pub(crate) fn slack(self) -> u64 {
+        self.free.saturating_sub(self.watch_line()).max(self.free.max(self.minimum) / 2)
+    }
+}
+
+/// The result of walking one directory.
+#[derive(Clone, Debug)]
+pub(crate) struct Reading {
+    pub(crate) purpose: Purpose,
+    /// Who holds it while it has no writer.
+    pub(crate) holder: String,
+    pub(crate) amount: u64,
+    /// Changes when the agent replaces or fills the directory, as in a restore. Always 0 for a sandbox.
+    pub(crate) edition: u64,
+    /// Who could write there at `begun`.
+    pub(crate) writers: Vec<Writer>,
+    pub(crate) begun: Instant,
+    pub(crate) ended: Instant,
+}
+
+/// Why a workload was stopped.
+#[derive(Clone, Debug)]
+pub(crate) struct Stop {
+    pub(crate) growth: u64,
+    /// The directory that has grown most.
+    pub(crate) directory: PathBuf,
+    pub(crate) purpose: Purpose,
+    /// The free amount that ends the refusal.
+    pub(crate) needed: u64,
+    /// The part of `growth` that is still there, and doesn't stop the workload a second time.
+    settled: u64,
+}
+
+/// What a new container can write to, besides its sandbox.
+#[derive(Default)]
+pub(crate) struct Destinations {
+    pub(crate) directories: Vec<PathBuf>,
+    /// Whether it starts with a new kept root, for which its replica's old one is deleted.
+    pub(crate) has_new_root: bool,
+}
+
+/// Who holds most, and who has grown most in the last minute, each with the amount.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub(crate) struct Ranking {
+    pub(crate) largest: Option<(String, u64)>,
+    pub(crate) fastest: Option<(String, u64)>,
+    /// The largest directory of each of the two; none for data outside.
+    pub(crate) places: BTreeMap<String, Option<(PathBuf, Purpose)>>,
+}
+
+/// A request to walk all directories.
+#[derive(Clone, Copy)]
+struct Sweep {
+    at: Instant,
+    used: u64,
+    /// The least that was used since. Unlike the free space, usage still moves while root fills its reserved blocks.
+    least_used: u64,
+}
+
+/// The accounts of one file system's bytes, or of its inodes. It is empty above the watch line.
+#[derive(Default)]
+pub(crate) struct Ledger {
+    level: Level,
+    watched_since: Option<Instant>,
+    /// Since when less than twice the minimum is free.
+    marked_since: Option<Instant>,
+    sweep: Option<Sweep>,
+    directories: BTreeMap<PathBuf, Directory>,
+    /// What no directory has accounted for, at the rankings of the last minute and the one before.
+    outside: VecDeque<(Instant, u64)>,
+    ranking: Ranking,
+    stops: BTreeMap<Writer, Stop>,
+}
+
+impl Ledger {
+    pub(crate) fn is_watched(&self) -> bool {
+        self.watched_since.is_some()
+    }
+
+    pub(crate) fn ranking(&self) -> &Ranking {
+        &self.ranking
+    }
+
+    /// The workloads that are refused.
+    pub(crate) fn stops(&self) -> &BTreeMap<Writer, Stop> {
+        &self.stops
+    }
+
+    /// Takes the result of a poll, and returns whether all directories should be walked. That last took `cost`.
+    pub(crate) fn observe(&mut self, now: Instant, level: Level, cost: Duration) -> bool {
+        if !level.is_watched() {
+            *self = Ledger { level, ..Ledger::default() };
+            return false;
+        }
+
+        let previous = std::mem::replace(&mut self.level, level);
+        self.watched_since.get_or_insert(now);
+        if level.free < level.mark() {
+            self.marked_since.get_or_insert(now);
+        } else if self.marked_since.take().is_some() {
+            self.stops.clear();
+            self.directories.values_mut().for_each(Directory::clear_mark);
+        }
+
+        let used = level.size.saturating_sub(level.free);
+        if let Some(sweep) = &mut self.sweep {
+            sweep.least_used = sweep.least_used.min(used);
+            let lost = used - sweep.least_used;
+            let has_shrunk = lost > ((level.free + lost) / 8).max(level.minimum / 64);
+            let has_crossed =
+                [level.mark(), level.minimum].iter().any(|line| level.free < *line && previous.free >= *line);
+            let is_outdated =
+                level.is_tight() && now.since(sweep.at) >= WALK_INTERVAL.max(cost * PAUSE_FACTOR);
+            if !(has_shrunk || has_crossed || is_outdated) {
+                return false;
+            }
+        }
+        self.sweep = Some(Sweep { at: now, used, least_used: used });
+        true
+    }
+
+    /// Forgets the directories that a complete list lacks. A refusal ends with the volume or root that has caused it.
+    pub(crate) fn retain(&mut self, listed_at: Instant, listed: &BTreeSet<&Path>) {
+        self.directories
+            .retain(|path, directory| listed.contains(path.as_path()) || directory.last.begun >= listed_at);
+        self.stops
+            .retain(|_, stop| stop.purpose == Purpose::Sandbox || listed.contains(stop.directory.as_path()));
+    }
+
+    pub(crate) fn record(&mut self, path: &Path, reading: Reading) {
+        // An earlier walk may have skipped this file system.
+        if self.watched_since.is_none_or(|since| reading.begun < since) {
+            return;
+        }
+
+        if let Some(directory) = self.directories.get_mut(path) {
+            directory.update(reading, self.marked_since);
+        } else {
+            self.directories.insert(path.to_owned(), Directory::new(reading));
+        }
+    }
+
+    /// The stop that forbids a launch: the workload's own, or that for a volume to which it would write.
+    pub(crate) fn refusal(&self, writer: &Writer, destinations: &Destinations) -> Option<(&Writer, &Stop)> {
+        let is_discarded = |stop: &Stop| destinations.has_new_root && stop.purpose == Purpose::KeptRoot;
+        self.stops.get_key_value(writer).filter(|(_, stop)| !is_discarded(stop)).or_else(|| {
+            self.stops.iter().find(|(_, stop)| destinations.directories.contains(&stop.directory))
+        })
+    }
+
+    /// Notes a launch, since no walk may find a crash-looping writer alive. A new `sandbox` starts empty.
+    pub(crate) fn on_launch(
+        &mut self,
+        now: Instant,
+        writer: &Writer,
+        sandbox: Option<&Path>,
+        destinations: &Destinations,
+    ) {
+        // Without periodic walks these notes would pile up.
+        if !self.level.is_tight() {
+            return;
+        }
+
+        for path in &destinations.directories {
+            if let Some(directory) = self.directories.get_mut(path) {
+                directory.add_writer(writer, now);
+            }
+        }
+        if let Some(sandbox) = sandbox {
+            let empty = Reading {
+                purpose: Purpose::Sandbox,
+                holder: writer.name.clone(),
+                amount: 0,
+                edition: 0,
+                writers: vec![writer.clone()],
+                begun: now,
+                ended: now,
+            };
+            self.record(sandbox, empty);
+        }
+    }
+
+    /// Applies the rule, and returns the workloads to kill.
+    pub(crate) fn judge(&mut self, now: Instant, is_exempt: &dyn Fn(&Writer) -> bool) -> Vec<(Writer, Stop)> {
+        self.stops.retain(|writer, _| !is_exempt(writer));
+        let Level { free, minimum, .. } = self.level;
+        if free >= minimum {
+            return Vec::new();
+        }
+
+        let mut shares: BTreeMap<&Writer, Vec<(&PathBuf, &Directory, Growth)>> = BTreeMap::new();
+        for (path, directory) in &self.directories {
+            for (writer, growth) in directory.growth(now) {
+                shares.entry(writer).or_default().push((path, directory, growth));
+            }
+        }
+
+        let mut stops = Vec::new();
+        for (writer, shares) in shares {
+            let growth = Growth::total(shares.iter().map(|(_, _, growth)| *growth));
+            let settled = self.stops.get_mut(writer).map_or(0, |stop| {
+                stop.settled = stop.settled.min(growth);
+                stop.settled
+            });
+            // What an old walk has found may have been deleted since.
+            let proven = Growth::total(shares.iter().map(|(_, directory, growth)| {
+                if directory.is_current(now) { *growth } else { growth.without_gains() }
+            }));
+
+            if proven.saturating_sub(settled) > free.max(minimum / 2)
+                && shares.iter().any(|(_, directory, _)| directory.has_writer(writer))
+                && !is_exempt(writer)
+                && let Some(&(path, directory, _)) =
+                    shares.iter().max_by_key(|(_, _, growth)| growth.amount())
+            {
+                let stop = Stop {
+                    growth,
+                    directory: path.clone(),
+                    purpose: directory.last.purpose.clone(),
+                    needed: self.level.mark(),
+                    settled: growth,
+                };
+                self.stops.insert(writer.clone(), stop.clone());
+                stops.push((writer.clone(), stop));
+            }
+        }
+        stops
+    }
+
+    /// Updates the ranking, once every directory has been walked.
+    pub(crate) fn rank(&mut self, now: Instant) {
+        let Some(sweep) = self.sweep else { return };
+        let inside: u64 = self.directories.values().map(|directory| directory.last.amount).sum();
+        let outside = sweep.used.saturating_sub(inside);
+        while self.outside.get(1).is_some_and(|(at, _)| sweep.at.since(*at) >= WINDOW) {
+            self.outside.pop_front();
+        }
+        let (from, earlier) = self.outside.front().copied().unwrap_or((sweep.at, outside));
+        let change = Change { from, to: sweep.at, amount: i128::from(outside) - i128::from(earlier) };
+        self.outside.push_back((sweep.at, outside));
+
+        let mut held = BTreeMap::from([(OUTSIDE, i128::from(outside))]);
+        let mut grown = BTreeMap::from([(OUTSIDE, change.recent_part(sweep.at))]);
+        for directory in self.directories.values() {
+            let mut holders = BTreeSet::new();
+            for (writer, growth) in directory.growth(now) {
+                holders.insert(writer.name.as_str());
+                *grown.entry(writer.name.as_str()).or_default() += growth.recent;
+            }
+            if holders.is_empty() {
+                holders.insert(directory.last.holder.as_str());
+            }
+            for holder in holders {
+                *held.entry(holder).or_default() += i128::from(directory.last.amount);
+            }
+        }
+
+        // Metadata and log lines make something grow on every disk.
+        let noise = self.level.free.max(self.level.minimum) / 1000;
+        let largest = find_most(held, 0);
+        let fastest = find_most(grown, noise);
+        let places = largest
+            .iter()
+            .chain(&fastest)
+            .map(|(name, _)| (name.clone(), self.find_place(now, name)))
+            .collect();
+        self.ranking = Ranking { largest, fastest, places };
+    }
+
+    fn find_place(&self, now: Instant, holder: &str) -> Option<(PathBuf, Purpose)> {
+        let held = self.directories.iter().filter(|(_, directory)| {
+            directory.last.holder == holder || directory.growth(now).any(|(writer, _)| writer.name == holder)
+        });
+        let (path, directory) = held.max_by_key(|(_, directory)| directory.last.amount)?;
+        Some((path.clone(), directory.last.purpose.clone()))
+    }
+}
+
+/// The name with the highest amount, if that exceeds `floor`.
+fn find_most(amounts: BTreeMap<&str, i128>, floor: u64) -> Option<(String, u64)> {
+    let (name, amount) = amounts.into_iter().max_by_key(|(_, amount)| *amount)?;
+    let amount = u64::try_from(amount).ok()?;
+    (amount > floor).then(|| (name.to_owned(), amount))
+}

@@ -1,0 +1,57 @@
+//! Applies the disk guard to the start of a container.
+
+use security::access::Rule;
+
+use super::limits::rlimits;
+use super::start::Start;
+use super::volumes::WantedNamedVolumes;
+use crate::logic::disk_guard::{Destinations, Writer};
+use crate::logic::{LaunchFailure, LaunchFailureKind, Program};
+use crate::service::disk::{DISK_REMEDY, DiskGuard, bounded_team, writable_persistent_volumes};
+use crate::service::paths::Paths;
+use crate::service::root_dirs::RootDir;
+
+/// Tells the guard of a container. One that has filled a disk or its team's limit is refused: it would add data at each
+/// restart, before it is stopped.
+pub(super) fn admit(guard: &DiskGuard, paths: &Paths, start: &Start) -> Result<(), LaunchFailure> {
+    let Start { launch, confinement, .. } = start;
+    let team = bounded_team(&confinement.path, confinement.restrictions());
+    let parent = launch.parent();
+    let writer =
+        Writer::new(confinement.path.clone(), parent.as_ref().map_or(&launch.run, |parent| &parent.run));
+
+    let mut volumes = WantedNamedVolumes::of(start).unwrap_or_default().writable_directories(paths);
+    volumes.extend(writable_persistent_volumes(&launch.resources, paths));
+    let root = launch.kept_root().map(|id| RootDir::new(paths, id).upper());
+    let destinations = Destinations {
+        directories: volumes.iter().chain(&root).cloned().collect(),
+        has_new_root: root.as_ref().is_some_and(|root| !root.exists()),
+    };
+
+    let excess = team
+        .as_ref()
+        .and_then(|team| guard.excess(team, volumes.into_iter()).or_else(|| guard.root_excess(team, &root?)));
+    let refusal = excess
+        .map(|excess| format!("{excess}; {DISK_REMEDY}"))
+        .or_else(|| guard.refusal(&writer, &destinations));
+    if let Some(message) = refusal
+        && can_grow_files(start)
+        && !confinement.restrictions().is_some_and(|policy| policy.allows(Rule::BeyondQuota))
+    {
+        return Err(LaunchFailure { kind: LaunchFailureKind::DiskLimit, message });
+    }
+
+    let is_executor = matches!(launch.program, Program::Task(_) | Program::Executor(_) | Program::Shared(_));
+    let sandbox = is_executor.then(|| paths.sandbox(&launch.run));
+    guard.on_launch(&writer, sandbox.as_deref(), &destinations);
+    if is_executor && let Some(team) = team {
+        guard.track(team, Some((confinement.path.clone(), launch.run.clone())));
+    }
+    Ok(())
+}
+
+/// Whether a container may write data at all: a hard `RLIMIT_FSIZE` of 0 prevents that.
+fn can_grow_files(start: &Start) -> bool {
+    let limits = rlimits(&start.task).unwrap_or_default();
+    !limits.iter().any(|limit| limit.name == "RLIMIT_FSIZE" && limit.hard == 0)
+}
