@@ -9,6 +9,10 @@ use crate::{CLUSTER_PORT, GATEWAY_PORT};
 pub struct Settings {
     pub ports: Ports,
     pub defaults: Defaults,
+    /// Whether the production defaults include `--enforce_min_free_disk`. It is set when a cluster is created, so that an
+    /// upgrade kills nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stops_disk_writers: bool,
 }
 
 /// The ports at which other hosts reach a server. They are the same on all servers.

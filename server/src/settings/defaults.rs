@@ -1,6 +1,6 @@
 //! The defaults in which a cluster of `tepui server` differs from the separate daemons.
 
-use cluster::Defaults;
+use cluster::{Defaults, Settings};
 use model::flags::{Flag, FlagValues};
 
 /// The defaults of every server, which also replace an empty value.
@@ -71,11 +71,37 @@ pub fn apply(defaults: Defaults, table: &[Flag], values: &mut FlagValues) {
     }
 }
 
+/// Sets the agent's default that only new clusters have.
+pub fn apply_disk_guard(settings: Settings, values: &mut FlagValues) {
+    let flag = agent::Flags::from(&*values).enforce_min_free_disk;
+    if settings.stops_disk_writers && settings.defaults == Defaults::Production && !flag.is_given() {
+        values.set(flag.name(), "true");
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use model::flags::FlagGroup as _;
 
     use super::*;
+
+    #[test]
+    fn only_new_clusters_stop_disk_writers_unless_the_flag_is_given() {
+        let stops_writers = |stored: &str, given: Option<&str>| {
+            let mut values = FlagValues::defaults(agent::Flags::table());
+            if let Some(given) = given {
+                values.set("enforce_min_free_disk", given);
+            }
+            apply_disk_guard(serde_json::from_str(stored).unwrap(), &mut values);
+            agent::Flags::from(&values).enforce_min_free_disk.get().unwrap()
+        };
+
+        let new = r#"{"defaults": "production", "stops_disk_writers": true}"#;
+        let upgraded = r#"{"defaults": "production"}"#;
+        assert!(stops_writers(new, None) && !stops_writers(new, Some("false")));
+        assert!(!stops_writers(upgraded, None) && stops_writers(upgraded, Some("true")));
+        assert!(!stops_writers(&new.replace("production", "legacy"), None));
+    }
 
     #[test]
     fn an_agents_own_flags_narrow_the_default_host_access() {

@@ -128,7 +128,10 @@ fn components_get_their_flags_and_the_clusters_defaults() {
     assert_eq!(server_agent["container_network_mtu"], "1300");
     assert_eq!(server_agent["container_logger"], "sandbox");
     assert_eq!(server_agent["pulls_keep_min_free_disk"], "true");
-    assert_eq!(agent_flags(&site, &server, &agent)["container_logger"], "rotate");
+    assert_eq!(server_agent["enforce_min_free_disk"], "true");
+    let joined_agent = agent_flags(&site, &server, &agent);
+    assert_eq!(joined_agent["container_logger"], "rotate");
+    assert_eq!(joined_agent["enforce_min_free_disk"], "true");
 
     for flag in ["--defaults=legacy", ""] {
         stop(&server);

@@ -13,15 +13,16 @@ use sdk::http::HttpClient;
 use security::access::SERVER_PRINCIPAL;
 use serving::{HttpFlags, Pages};
 use tokio::sync::watch;
-use web_console::{ConsoleSettings, Server};
+use web_console::{ConsoleHost, ConsoleSettings, Server};
 
 use super::ensemble::Access;
 use super::flags::ServerFlags;
 use super::stores::{Component, Files};
 use crate::commands::join;
 use crate::history::History;
-use crate::process::{AgentPart, Config, DnsPart, MarathonPart, MasterPart};
+use crate::process::{AgentPart, ChronosPart, Config, DnsPart, MarathonPart, MasterPart};
 use crate::settings::catalog::{AGENT, CHRONOS, DNS, GATEWAY, MARATHON, MASTER, Part};
+use crate::settings::defaults::apply_disk_guard;
 
 /// The storage on which the control plane runs.
 #[derive(Clone, Copy)]
@@ -118,7 +119,7 @@ impl<'a> Components<'a> {
         Ok(Box::new(Config {
             master: Some(self.master(records)?),
             marathon: Some(self.marathon(records)?),
-            chronos: Some(self.chronos(records)?),
+            chronos: Some(ChronosPart { config: self.chronos(records)?, has_console: false }),
             ..Config::default()
         }))
     }
@@ -316,7 +317,13 @@ impl<'a> Components<'a> {
     }
 
     fn agent(&self, membership: &Membership) -> Result<AgentPart, CommandError> {
-        let mut flags: agent::Flags = self.flags_of(&AGENT);
+        let mut values = AGENT.values(self.values, self.defaults);
+        apply_disk_guard(
+            cluster::Settings { defaults: self.defaults, ..membership.view.settings },
+            &mut values,
+        );
+        let mut flags = agent::Flags::from(&values);
+
         // A symlink points to the directory of a separate agent, whose checkpoints contain the resolved path.
         let dir = membership.layout.agent();
         let target = if dir.is_symlink() { dir.canonicalize().ok() } else { None };
@@ -337,7 +344,7 @@ impl<'a> Components<'a> {
         web_console::pages(ConsoleSettings {
             port,
             is_encrypted: true,
-            begins_with_apps: false,
+            host: ConsoleHost::Cluster,
             cluster: cluster.unwrap_or_default().to_owned(),
             marathon: scheduler(self.handle.ports().marathon),
             chronos: scheduler(self.handle.ports().chronos),

@@ -63,6 +63,7 @@ impl ServerFlags {
         Ok(Settings {
             ports: self.ports.apply(view.settings.ports, view.is_standalone())?,
             defaults: self.given_defaults()?.unwrap_or(view.settings.defaults),
+            ..view.settings
         })
     }
 }

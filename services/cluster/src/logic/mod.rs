@@ -170,7 +170,11 @@ impl State {
             keys: Default::default(),
             rehearsal: None,
             encryption: Default::default(),
-            settings: Settings { defaults: Defaults::Production, ..Settings::default() },
+            settings: Settings {
+                defaults: Defaults::Production,
+                stops_disk_writers: true,
+                ..Settings::default()
+            },
         };
         let mut state = State::empty(view);
         state.add_host(first_server, None, now);
