@@ -263,6 +263,7 @@ pub(super) fn add_registered_agent(
         silent_since: None,
         is_cut_off: false,
         reported_problem: None,
+        is_out_of_disk: false,
         images: Default::default(),
         incarnation: registration.incarnation.clone(),
     });

@@ -8,7 +8,17 @@ use super::state::State;
 use super::tables::AgentProblem;
 use super::{endpoints, offers};
 
+/// Marks a lack of space in an agent's reason to refuse tasks. A failed disk may have the same kinds of host problems.
+const FULL_DISK_MARK: &str = " is full: ";
+
 impl State {
+    /// Whether a connected agent refuses some or all tasks for lack of space. Its replicas wait for it.
+    pub(super) fn has_full_disk(&self, agent: &AgentId) -> bool {
+        let connected = self.agents.get(agent).filter(|row| row.link.is_some());
+        let problem = connected.and_then(|row| row.reported_problem.as_ref());
+        problem.is_some_and(|problem| problem.text.contains(FULL_DISK_MARK)) || self.is_low_on_disk(agent)
+    }
+
     /// Whether an agent takes only tasks whose volumes it has, because its disk is below `--min_free_disk`.
     pub(super) fn is_low_on_disk(&self, agent: &AgentId) -> bool {
         let Some(row) = self.agents.get(agent).filter(|row| row.reported_problem.is_some()) else {
@@ -197,7 +207,7 @@ mod tests {
     fn agent_below_min_free_disk_is_offered_only_to_frameworks_that_place_by_volumes() {
         let watch = v1::Label { key: model::volumes::WATCH_LABEL.to_owned(), value: Some("*".to_owned()) };
         for (labels, offers) in [(None, 0), (Some(v1::Labels { labels: vec![watch] }), 1)] {
-            let mut cluster = Cluster::with_labels(Some("disk full"), labels);
+            let mut cluster = Cluster::with_labels(Some("the disk is full: less than 1GB are free"), labels);
             let low = Problem::warning(
                 ProblemKind::DiskBelowMinimum,
                 Subject::this_host(),
@@ -209,13 +219,18 @@ mod tests {
                 (offers, 0)
             );
             assert_eq!(cluster.state.volumes.map.context.low_on_disk.len(), 1);
+            assert!(!cluster.state.agents.values().any(|agent| agent.is_out_of_disk));
+
             // The disk has no room at all.
             assert_eq!(
                 cluster.give(Event::HostProblems { link: LinkId(1), problems: Vec::new() }),
                 (0, offers)
             );
-            assert!(cluster.state.volumes.map.context.low_on_disk.is_empty());
+            assert_eq!(cluster.state.volumes.map.context.low_on_disk.len(), 1);
+            assert!(cluster.state.agents.values().all(|agent| agent.is_out_of_disk));
+
             assert_eq!(cluster.pong(None), (1, 0));
+            assert!(cluster.state.volumes.map.context.low_on_disk.is_empty());
         }
     }
 

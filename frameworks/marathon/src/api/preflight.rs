@@ -62,6 +62,8 @@ pub(super) struct AgentState {
     pub is_deactivated: bool,
     /// Why it takes no new tasks although it is connected, such as a full disk.
     problem: Option<String>,
+    /// Whether its disk is too full even for the tasks whose volumes it has.
+    is_out_of_disk: bool,
     /// Unreserved resources that are neither used nor held for a replica.
     pub free: Resources,
     pub used: Resources,
@@ -86,6 +88,7 @@ impl AgentState {
             host: agent["hostname"].as_str()?.to_owned(),
             is_deactivated: agent["deactivated"] == true,
             problem: if is_active { agent["problem"].as_str().map(str::to_owned) } else { None },
+            is_out_of_disk: agent["out_of_disk"] == true,
             free,
             used,
             reserved: read_resources(by_role.into_iter().flat_map(|roles| roles.values())),
@@ -93,13 +96,13 @@ impl AgentState {
     }
 
     /// Why an instance with a volume here would get no successor, once it is stopped.
-    fn refusal(&self, is_low_on_disk: bool) -> Option<String> {
+    fn refusal(&self, is_low_on_disk: bool, frees_roots: bool) -> Option<String> {
         let host = &self.host;
         if self.is_deactivated {
             return Some(format!("its agent on {host} is deactivated or drained; reactivate it first"));
         }
         // An agent that is low on disk still takes the tasks whose volumes it has.
-        if is_low_on_disk {
+        if is_low_on_disk && (!self.is_out_of_disk || frees_roots) {
             return None;
         }
         Some(format!("its agent on {host} takes no new tasks: {}", self.problem.as_ref()?))
@@ -306,7 +309,9 @@ impl Api {
             }
             if obstacle.is_none() && kills_first(target) {
                 obstacle = match view.bound_agents(id, goal, target) {
-                    Ok(agents) => self.first_refusal(view, agents).await,
+                    Ok(agents) => {
+                        self.first_refusal(view, agents, target.spec.recreates_roots(&goal.spec)).await
+                    }
                     Err(why) => Some(why.to_string()),
                 };
             }
@@ -343,10 +348,18 @@ impl Api {
     }
 
     /// Why the first of these agents that takes no new instance refuses it; `None` also if the master doesn't answer.
-    async fn first_refusal(&self, view: &View, agents: BTreeSet<AgentId>) -> Option<String> {
+    async fn first_refusal(
+        &self,
+        view: &View,
+        agents: BTreeSet<AgentId>,
+        frees_roots: bool,
+    ) -> Option<String> {
         for id in agents {
-            if let Some(why) =
-                self.fetch_agent(&id).await.ok()?.and_then(|agent| agent.refusal(view.is_low_on_disk(&id)))
+            if let Some(why) = self
+                .fetch_agent(&id)
+                .await
+                .ok()?
+                .and_then(|agent| agent.refusal(view.is_low_on_disk(&id), frees_roots))
             {
                 return Some(why);
             }
@@ -389,7 +402,7 @@ impl Api {
                 continue;
             };
             if view.instances.contains(&reservation.instance_id(id))
-                && let Some(why) = agent.refusal(view.is_low_on_disk(&reservation.agent.id))
+                && let Some(why) = agent.refusal(view.is_low_on_disk(&reservation.agent.id), false)
             {
                 return Ok(Some(why));
             }

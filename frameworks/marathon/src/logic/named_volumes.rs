@@ -137,9 +137,9 @@ impl Spec {
 }
 
 impl View {
-    /// Whether an agent takes only the tasks whose volumes it has.
+    /// Whether an agent takes at most the tasks whose volumes it has.
     pub fn is_low_on_disk(&self, agent: &AgentId) -> bool {
-        self.volumes.known.map.context.low_on_disk.contains(agent.as_str())
+        self.volumes.is_low_on_disk(agent)
     }
 
     /// See [`model::volumes::VolumeMap::beyond_reach`].
@@ -159,6 +159,10 @@ impl View {
 }
 
 impl NamedVolumes {
+    pub(super) fn is_low_on_disk(&self, agent: &AgentId) -> bool {
+        self.known.map.context.low_on_disk.contains(agent.as_str())
+    }
+
     /// The named volumes of a definition by path, before replicas and placement terms are applied.
     pub(super) fn resolve(&self, settings: &Settings, id: &PathId, spec: &Spec) -> Demand {
         self.known.map.demand(id.as_str(), settings.role_of(spec), &named_volumes(spec), Terms::default())

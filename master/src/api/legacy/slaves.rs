@@ -90,6 +90,9 @@ pub fn slave(o: &mut Object<'_>, agent: &Agent, whole: &Agent) {
     o.text("version", &facts.version);
     o.texts("capabilities", &facts.capabilities);
     o.text_if("problem", agent.problem().map(|problem| problem.text).as_deref());
+    if agent.is_out_of_disk {
+        o.value("out_of_disk", true);
+    }
 }
 
 fn description(o: &mut Object<'_>, info: &v1::AgentInfo) {

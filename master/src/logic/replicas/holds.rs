@@ -189,8 +189,8 @@ fn standing_of(state: &State, id: &AgentId) -> AgentStanding {
         };
     };
 
-    // A reported problem may pass, and that it is only a low disk arrives in a later message.
-    let has_problem = agent.reported_problem.is_some() && !state.is_low_on_disk(id);
+    // A full disk still has the files of its replicas, so it is no reason to leave.
+    let has_problem = agent.reported_problem.is_some() && !state.has_full_disk(id);
     if agent.deactivation.is_some() {
         AgentStanding::Closed
     } else if agent.link.is_none()

@@ -444,8 +444,13 @@ fn older_scheduler_has_no_holds_and_its_launch_retires_the_root() {
 #[test]
 fn records_go_with_their_agent_or_framework() {
     let mut cluster = Cluster::new();
-    cluster.step(Event::Pong { link: LinkId(1), problem: Some("the disk is full".to_owned()) });
-    assert_eq!(cluster.db().standing, AgentStanding::Away);
+    for (problem, standing) in [
+        ("the disk is read-only", AgentStanding::Away),
+        ("the disk is full: less than 1GB are free", AgentStanding::Open),
+    ] {
+        cluster.step(Event::Pong { link: LinkId(1), problem: Some(problem.to_owned()) });
+        assert_eq!(cluster.db().standing, standing);
+    }
     cluster.step(Event::LinkLost { link: LinkId(1) });
     assert_eq!(cluster.db().standing, AgentStanding::Away);
     cluster.wait(601);

@@ -70,6 +70,8 @@ pub struct Agent {
     pub is_cut_off: bool,
     /// The reported reason why the agent can't run new tasks, if any.
     pub reported_problem: Option<AgentProblem>,
+    /// Whether its disk is too full even for the tasks whose volumes it has.
+    pub is_out_of_disk: bool,
     /// The images that it used last.
     pub images: HeldImages,
     /// Id of the agent process. It stays the same when the process repeats its registration.

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::sync::Arc;
 
+use model::FrameworkId;
 use model::volumes::transfers::VolumeRef;
 use model::volumes::{MapContext, VolumeUpdate, WATCH_LABEL};
-use model::{AgentId, FrameworkId};
 use security::access::{Action, Object, Path};
 
 use super::{BackupEntry, VolumeTable, operations};
@@ -83,17 +83,28 @@ pub(super) fn publish(state: &mut State, has_new_entries: bool) {
     state.effects.extend(events);
 }
 
-/// Updates the list of agents that are low on disk space. Returns whether it has changed.
+/// Notes which agents have little or no disk space. Returns whether that has changed.
 fn update_low_disks(state: &mut State) -> bool {
-    let listed = &state.volumes.map.context.low_on_disk;
-    let has_changed = |agent: &&AgentId| state.is_low_on_disk(agent) != listed.contains(agent.as_str());
-    let changed: Vec<AgentId> = state.changed_agents.iter().filter(has_changed).cloned().collect();
-    for agent in &changed {
-        let listed = &mut Arc::make_mut(&mut state.volumes.map.context).low_on_disk;
-        // Toggles the entry, which is known to be wrong.
-        if !listed.remove(agent.as_str()) {
-            listed.insert(agent.to_string());
+    let mut changed = Vec::new();
+    for agent in &state.changed_agents {
+        let is_full = state.has_full_disk(agent);
+        let is_out = is_full && !state.is_low_on_disk(agent);
+        let was_full = state.volumes.map.context.low_on_disk.contains(agent.as_str());
+        let was_out = state.agents.get(agent).is_some_and(|row| row.is_out_of_disk);
+        if is_full != was_full || is_out != was_out {
+            changed.push((agent.clone(), is_full, is_out));
         }
+    }
+
+    for (agent, is_full, is_out) in &changed {
+        let listed = &mut Arc::make_mut(&mut state.volumes.map.context).low_on_disk;
+        if *is_full {
+            listed.insert(agent.to_string());
+        } else {
+            listed.remove(agent.as_str());
+        }
+        state.agents.update(agent, |row| row.is_out_of_disk = *is_out);
+
         // Its offers were made for other tasks than those that it takes now.
         offers::rescind_of_agent(state, agent);
         state.allocator.request_round();

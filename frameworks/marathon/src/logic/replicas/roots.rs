@@ -27,6 +27,11 @@ impl Spec {
         self.labels.get(KEPT_ROOT_LABEL).is_some_and(|value| value == "true")
     }
 
+    /// Whether it explicitly discards the kept roots of an earlier definition, as `up --force_recreate` does.
+    pub(crate) fn recreates_roots(&self, earlier: &Spec) -> bool {
+        earlier.keeps_roots() && self.labels.get(GENERATION_LABEL) != earlier.labels.get(GENERATION_LABEL)
+    }
+
     fn restarts(&self) -> u64 {
         self.labels.get(RESTARTS_LABEL).and_then(|count| count.parse().ok()).unwrap_or_default()
     }
@@ -56,8 +61,7 @@ impl Goal {
     /// Docker: a container survives `stop`, `start` and `restart`, but no edit and no `--force-recreate`.
     pub(crate) fn roots_for(&self, new: &Spec) -> Option<ConfigId> {
         let old = &*self.spec;
-        let is_recreated = old.labels.get(GENERATION_LABEL) != new.labels.get(GENERATION_LABEL);
-        if !old.keeps_roots() || !new.keeps_roots() || is_recreated {
+        if !old.keeps_roots() || !new.keeps_roots() || new.recreates_roots(old) {
             return None;
         }
 

@@ -314,16 +314,10 @@ impl<'a> Planner<'a> {
         let is_full = self.is_open(known) && record.need.as_ref() == Some(&need) && !known.state.has_room;
         let is_usable =
             places.admits(record, has_files) && self.takes_instance(record) && self.awaits_agent(known);
-        // An outdated root goes with its record or at the next launch, which a disk that it has filled would never allow.
-        // An agent without any space looks like one that restarts, so there only a replica that holds no room gives up.
-        let is_disk_full =
-            places.placement.as_ref().is_ok_and(|placement| placement.is_disk_full(record.agent.as_str()));
-        let is_away_without_room = known.state.standing == AgentStanding::Away && record.need.is_none();
-        let blocks_successor = record.root.is_some() && !has_files && (is_disk_full || is_away_without_room);
 
         let route = if !self.may_stay(record, &places)
             || is_renumbered
-            || blocks_successor
+            || (!has_files && self.blocks_successor(record, &places))
             || (!is_tied && self.keeps_failing(known))
         {
             Route::Anywhere
@@ -344,6 +338,18 @@ impl<'a> Planner<'a> {
         if keeps_room || has_files {
             self.wants.add_vacancy(record, route);
         }
+    }
+
+    /// Whether an outdated root must go with its record, because a full disk may never allow the launch that replaces it.
+    /// A replica with volumes there can usually launch, so it risks its room only if the user asks for new containers.
+    fn blocks_successor(&self, record: &ReplicaRecord, places: &VolumePlaces) -> bool {
+        if record.root.is_none() || !self.state.volumes.is_low_on_disk(&record.agent) {
+            return false;
+        }
+
+        let previous = self.app.rollout.as_ref().and_then(|rollout| rollout.previous.as_ref());
+        previous.is_some_and(|previous| self.goal.spec.recreates_roots(&previous.spec))
+            || places.placement.as_ref().is_ok_and(|placement| placement.is_disk_full(record.agent.as_str()))
     }
 
     /// Whether giving up a replica's room would only let waiting work take its quota. Either its volumes let it run nowhere,
@@ -523,7 +529,6 @@ impl<'a> Planner<'a> {
             return self.state.failing_agents.failures(&record.agent, self.id, self.goal.config) > 1;
         }
 
-        let is_low_on_disk = self.state.volumes.known.map.context.low_on_disk.contains(record.agent.as_str());
-        known.failed_launches >= MAX_FAILED_LAUNCHES && !is_low_on_disk
+        known.failed_launches >= MAX_FAILED_LAUNCHES && !self.state.volumes.is_low_on_disk(&record.agent)
     }
 }

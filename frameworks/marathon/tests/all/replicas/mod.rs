@@ -47,6 +47,13 @@ fn crashed(app: &Value) -> Fixture {
     fixture
 }
 
+fn fill_disk(fixture: &mut Fixture) {
+    let context = MapContext { low_on_disk: ["a0".to_owned()].into(), ..MapContext::default() };
+    let update = VolumeUpdate { context, ..VolumeUpdate::default() };
+    let effects = fixture.scheduler.step(Event::Volumes(update.into()));
+    fixture.answer(&effects);
+}
+
 #[test]
 fn crashed_replica_returns_to_its_hold_although_another_offer_comes_first() {
     for fails_over in [false, true] {
@@ -67,10 +74,7 @@ fn crashed_replica_returns_to_its_hold_although_another_offer_comes_first() {
 fn root_on_a_full_disk_stays_until_its_replica_is_recreated() {
     let app = with_field(service(1), "constraints", json!([["hostname", "IS", "a0.example.org"]]));
     let mut fixture = crashed(&app);
-    let context = MapContext { low_on_disk: ["a0".to_owned()].into(), ..MapContext::default() };
-    let update = VolumeUpdate { context, ..VolumeUpdate::default() };
-    let effects = fixture.scheduler.step(Event::Volumes(update.into()));
-    fixture.answer(&effects);
+    fill_disk(&mut fixture);
     fixture.wait(600);
     assert!(fixture.first().root.is_some());
 
@@ -79,15 +83,31 @@ fn root_on_a_full_disk_stays_until_its_replica_is_recreated() {
 }
 
 #[test]
-fn recreating_a_stopped_replica_frees_its_root_on_an_agent_that_takes_no_tasks() {
+fn recreating_a_stopped_replica_frees_its_root_on_a_full_disk() {
     let app = with_field(service(1), "constraints", json!([["hostname", "IS", "a0.example.org"]]));
     let mut fixture = crashed(&app);
-    fixture.change(|replica| replica.standing = AgentStanding::Away);
+    fill_disk(&mut fixture);
     fixture.put(&with_label(with_field(app.clone(), "instances", json!(0)), STOPPED_LABEL, "1"));
     assert!(fixture.first().root.is_some());
 
     fixture.put(&with_label(app, GENERATION_LABEL, "1"));
     assert!(fixture.records.is_empty());
+}
+
+#[test]
+fn replica_leaves_a_full_disk_only_without_kept_files() {
+    let mut fixture = crashed(&service(1));
+    fill_disk(&mut fixture);
+    fixture.wait(600);
+    assert!(fixture.offer(1, PLENTY).is_empty());
+    assert!(fixture.explain(APP).contains("waits for the agent that has"));
+
+    fixture.put(&with_label(service(1), GENERATION_LABEL, "1"));
+    assert_eq!(fixture.offer(1, PLENTY).len(), 1);
+
+    let mut fixture = crashed(&with_label(service(1), KEPT_ROOT_LABEL, "false"));
+    fill_disk(&mut fixture);
+    assert_eq!(fixture.offer(1, PLENTY).len(), 1);
 }
 
 #[test]
