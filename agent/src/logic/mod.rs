@@ -24,6 +24,7 @@ mod kills;
 mod leftovers;
 mod limits;
 mod networks;
+pub(crate) mod oom_order;
 mod operations;
 mod permissions;
 mod problem;

@@ -28,6 +28,7 @@ mod launch;
 mod limits;
 mod mount_points;
 mod network;
+mod oom_scores;
 mod outcome;
 mod parameters;
 mod policy;
@@ -78,6 +79,7 @@ use fetch::FileFetcher;
 use follow::follow;
 use gpu_records::GpuRecords;
 pub use image_users::images_of_residents;
+use oom_scores::OomScores;
 use outcome::{SharedMetrics, blocking, failed, state_of};
 pub(crate) use prepull::Prepuller;
 pub(crate) use process::join_request;
@@ -161,11 +163,13 @@ impl RuntimeContainerizer {
     /// Protects the containers' requested memory from the host, and the host's reserve from them; never returns.
     pub(crate) async fn maintain_root_cgroup(self) {
         let mut has_warned = false;
+        let scores = Arc::new(Mutex::new(OomScores::default()));
         loop {
-            let steps = self.steps.clone();
+            let (steps, scores) = (self.steps.clone(), scores.clone());
             let update = move || {
                 let limited = common_limits::update(&steps.config, &steps.runtime.host().layout);
-                steps.runtime.protect_requests().and(limited)
+                let scored = lock(&scores).update(&steps.config, &steps.runtime);
+                steps.runtime.protect_requests().and(limited).and(scored)
             };
             if let Ok(Err(error)) = blocking(update).await
                 && !std::mem::replace(&mut has_warned, true)

@@ -20,6 +20,11 @@ const INODE_EATER: &str = "for i in $(seq 500); do count=40; [ $(stat -fc %d .) 
 /// Twelve workers take 100 MB each, which is less than the database has. The first to die ends the container.
 const MEMORY_LEAK: &str = "mkfifo full dead; exec 3<>full; for i in $(seq 12); do \
      (dd if=/dev/zero of=full bs=100M count=1; echo >dead) & sleep 0.3; done; read line <dead; exit 137";
+/// Its workers of 10 MB would each rank below the database. It waits for the agent's next look at 640 MB.
+const POOL_LEAK: &str = "mkfifo full dead; exec 3<>full; for i in $(seq 120); do \
+     (dd if=/dev/zero of=full bs=10M count=1; echo >dead) & \
+     until [ $i -lt 64 ] || grep -q 1000 /proc/self/oom_score_adj; do sleep 0.3; done; done; \
+     read line <dead; exit 137";
 /// The subshell exits when it can't fork, and its children stay.
 const PROCESS_LEAK: &str = "(for i in $(seq 2000); do sleep 999 & done)";
 /// Logs 12 MB in each attempt.
@@ -158,9 +163,11 @@ fn a_database_and_a_site_outlive_neighbours_without_limits() {
     let _session = shop.site.user.spawn(&psql(LARGE_SESSION));
     shop.site.wait_for(&psql(SLEEPING_SESSIONS), |output| output.stdout.trim() == "1");
 
-    for (stack, script, kind) in
-        [("processes", PROCESS_LEAK, "process_limit_near"), ("memory", MEMORY_LEAK, "host_oom_kill")]
-    {
+    for (stack, script, kind) in [
+        ("processes", PROCESS_LEAK, "process_limit_near"),
+        ("memory", MEMORY_LEAK, "host_oom_kill"),
+        ("pool", POOL_LEAK, "host_oom_kill"),
+    ] {
         shop.start_neighbour(stack, script);
         shop.wait_until_named(stack, kind);
         shop.order(stack);
@@ -170,7 +177,7 @@ fn a_database_and_a_site_outlive_neighbours_without_limits() {
     a_volume_is_filled_and_cleaned(&shop);
     a_crash_loop_pays_with_its_logs(&shop);
 
-    assert_eq!(shop.query("select count(distinct note), count(*) from orders"), "6|6000");
+    assert_eq!(shop.query("select count(distinct note), count(*) from orders"), "7|7000");
     traffic.assert_none_failed();
 }
 
