@@ -85,7 +85,7 @@ pub enum ClusterError {
     #[error(
         "this host has joined as {joined}, and now has another address; to keep its volumes at the new one, {remedy}"
     )]
-    AddressChanged { joined: IpAddr, remedy: &'static str },
+    AddressChanged { joined: IpAddr, remedy: String },
     #[error(
         "the state of this server is missing or damaged ({cause}); check that its disk is mounted. Otherwise give --join \
          with a new server token if other servers have the state, or run `tepui restore BACKUP --replace`, or without \

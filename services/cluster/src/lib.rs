@@ -10,6 +10,7 @@
 //!   decisions go to the leader. No HTTP request is forwarded, so none can gain the identity of a server.
 //! - A host joins with a [`JoinToken`], as with `tepui ca`: it checks the CA's fingerprint before it sends the secret.
 //!   From then on its key identifies it. With a new token it can change its address, or join again after a removal.
+//!   The key stays where it is while its holder answers, so a clone can't replace a running host.
 //! - Every host caches the [`ClusterView`], and starts from that copy while no server answers. Views are ordered, so
 //!   a host can accept a newer one from any server.
 //! - Servers sign their own certificates, which carry the server marker. A cluster that was off until they expired

@@ -42,6 +42,11 @@ impl Hosts {
         start(open_server(&layout, &self.options(host), token.as_deref()).await.unwrap()).await
     }
 
+    fn copy(&self, from: &str, to: &str) {
+        let status = std::process::Command::new("cp").args(["-a", from, to]).current_dir(&self.dir).status();
+        assert!(status.unwrap().success());
+    }
+
     async fn agent(&self, name: &str, host: u8, token: &JoinToken) -> Result<Membership, ClusterError> {
         open_agent(&self.layout(name), Some(self.ip(host)), Some(&token.reveal())).await
     }
@@ -107,6 +112,38 @@ async fn hosts_join_through_any_server_and_track_membership() {
     first.handle().remove_host(hosts.ip(2)).await.unwrap();
     second = hosts.server(2, Some(&server_token)).await;
     assert!(matches!(soon(second.ended()).await, ClusterError::ServerRemoved(_)));
+}
+
+#[tokio::test]
+async fn a_clone_is_refused_at_any_server_until_its_original_has_stopped() {
+    let hosts = Hosts::new(6);
+    let first = hosts.server(1, None).await;
+    let new_token = async |new| first.handle().create_token(new).await.unwrap();
+    let agent = hosts.agent("a", 4, &new_token(NewToken::agent()).await).await.unwrap();
+    hosts.copy("a", "clone");
+    let token = new_token(NewToken::server(1)).await.reveal();
+    let member = open_server(&hosts.layout("server2"), &hosts.options(2), Some(&token)).await.unwrap();
+    hosts.copy("server2", "server3");
+    let second = start(member).await;
+
+    // The agent polls only one of the servers.
+    let _follower = Follower::start(&agent).unwrap();
+    for server in [1, 2] {
+        let token =
+            JoinToken { servers: vec![hosts.ip(server).into()], ..new_token(NewToken::agent()).await };
+        assert_fails(hosts.agent("clone", 5, &token).await, "is running at");
+        assert_fails(hosts.agent("clone", 5, &token).await, "clone.copy-of-");
+    }
+
+    let join_clone = async |token: &JoinToken| {
+        open_server(&hosts.layout("server3"), &hosts.options(3), Some(&token.reveal())).await
+    };
+    let token = new_token(NewToken::server(1)).await;
+    assert_fails(join_clone(&token).await, "is running at");
+    second.stop().await;
+    assert_fails(join_clone(&token).await, "has already joined as");
+    let moved = join_clone(&new_token(NewToken::server(1)).await).await.unwrap();
+    assert_eq!(moved.view.addresses(), [hosts.ip(1), hosts.ip(3)]);
 }
 
 #[tokio::test]

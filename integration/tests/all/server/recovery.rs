@@ -35,6 +35,23 @@ fn retry(host: &FreshHost, line: &str) {
     within(CHANGE_TIMEOUT, line, || (host.try_run(line).code == 0).then_some(()));
 }
 
+/// A clone of the only server starts no second cluster, not even once it has lost sight of the original.
+fn assert_clone_is_refused(site: &Site, server: &FreshHost) {
+    let clone = site.host(3);
+    let archive = clone.path("server.tar");
+    // tar exits with 1 if a file changes meanwhile.
+    server.run(&format!(
+        "tar -C /var/lib/tepui --exclude=reserve -cf {} server || [ $? = 1 ]",
+        archive.display()
+    ));
+    clone.run("tar -C /var/lib/tepui -xf server.tar");
+
+    let line = format!("tepui server --ip={}", clone.network.ip);
+    assert_fails(&clone, &line, "which was found running");
+    clone.network.shell(&format!("ip route add unreachable {}", server.network.ip));
+    assert_fails(&clone, &line, "which was found running");
+}
+
 #[test]
 #[ignore = "needs root"]
 fn one_server_survives_a_full_disk_damaged_stores_and_new_addresses() {
@@ -85,6 +102,7 @@ fn one_server_survives_a_full_disk_damaged_stores_and_new_addresses() {
     assert_fails(&agent, "tepui agent", "with a new token");
     let moved = format!("tepui server --ip={}", server.network.ip);
     let printed = start_first_server(&mut server, &moved);
+    assert_clone_is_refused(&site, &server);
     agent.start(&printed.agent);
     site.user.run(&printed.login);
     site.wait_until_healthy(Size { servers: 1, agents: 1 });

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -278,6 +279,9 @@ fn stop_containers(runtime: &Runtime) -> anyhow::Result<()> {
 /// The command that removes this host from its cluster, if other servers still count it as a member.
 fn removal_hint(work_dir: &Path) -> Option<String> {
     let Membership { address, kind, view, .. } = Membership::read(&Layout::new(work_dir)).ok()??;
+    // On a clone, the address is that of the original.
+    UdpSocket::bind((address, 0)).ok()?;
+
     let noun = if kind == HostKind::Server { "servers" } else { "agents" };
     let hint = format!("if this host leaves its cluster for good, run `tepui {noun} remove {address}` there");
     view.servers.iter().any(|server| server.address != address).then_some(hint)

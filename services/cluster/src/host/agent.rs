@@ -8,7 +8,7 @@ use authority::{CaError, HostKey, RenewRequest, files};
 use model::error_chain;
 use security::tls::{CA_FILE, CERT_FILE};
 
-use super::{CHECK_IN_TIMEOUT, check_in, choose_address, has_moved, join, resolve};
+use super::{CHECK_IN_TIMEOUT, address_changed, check_in, choose_address, has_moved, join, resolve};
 use crate::messages::Admission;
 use crate::{ClusterError, ClusterView, HostKind, JoinToken, Layout, Membership, Reason, ServerAddress};
 
@@ -47,7 +47,7 @@ pub async fn open_agent(
     let token = member.spare_token(token_text)?;
     if has_moved(member.address, ip) {
         let remedy = "give --join with a new token from `tepui token create agent`";
-        let token = token.ok_or(ClusterError::AddressChanged { joined: member.address, remedy })?;
+        let token = token.ok_or_else(|| address_changed(&member, remedy))?;
         return join_as_agent(layout, &token, choose_address(ip, &resolve(&token).await)?).await;
     }
 
@@ -78,7 +78,13 @@ pub async fn open_agent(
             }
         }
         (Err(error), Some(token)) if error.reason() == Some(Reason::NotMember) => {
-            return join_as_agent(layout, &token, member.address).await;
+            return join_as_agent(layout, &token, member.address).await.map_err(|error| {
+                match error.reason() {
+                    // Another host has taken its place, so its tasks must stop.
+                    Some(Reason::Conflict) => Reason::NotMember.because(error.to_string()).into(),
+                    _ => error,
+                }
+            });
         }
         (Err(error), None) if error.reason() == Some(Reason::NotMember) => return Err(error),
         // The follower reports the cause if it persists.

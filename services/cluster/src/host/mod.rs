@@ -13,11 +13,12 @@ use std::time::Duration;
 
 use authority::client::Servers;
 use authority::{Claim, HostKey, JoinRequest, files};
+use model::text::shell_word;
 use security::tls::{CA_FILE, CERT_FILE};
 use serving::address::{own_addresses, source_for};
 
 use crate::messages::{Admission, Applicant, JOIN_PATH};
-use crate::{ClusterError, HostKind, JoinToken, Layout, Reason};
+use crate::{ClusterError, HostKind, JoinToken, Layout, Membership, Reason, TokenKind};
 
 pub(crate) use agent::{STOPPED_PATH, stopped_message};
 pub use agent::{open_agent, report_stopped};
@@ -68,6 +69,25 @@ fn is_local(address: IpAddr) -> bool {
 /// Whether a host that has joined at this address has lost it, or was given another `--ip`.
 fn has_moved(joined: IpAddr, ip_flag: Option<IpAddr>) -> bool {
     ip_flag.is_some_and(|ip| !ip.is_unspecified() && ip.to_canonical() != joined) || !is_local(joined)
+}
+
+/// How a machine with a copy of this member's work directory becomes a host of its own.
+fn steps_for_clone(member: &Membership) -> String {
+    let kind = TokenKind::from(member.kind);
+    // Without a final slash.
+    let dir = member.layout.root().components().as_path().display().to_string();
+    format!(
+        "If this machine is a clone, set the copied state and volumes aside with `systemctl stop tepui-{kind}; mv -T {} \
+         {}`. Then join it as a new host, with --join and a token from `tepui token create {kind}`",
+        shell_word(&dir),
+        shell_word(&format!("{dir}.copy-of-{}", member.address))
+    )
+}
+
+/// The error of a host that has started at another address than it has joined with.
+fn address_changed(member: &Membership, remedy: &str) -> ClusterError {
+    let remedy = format!("{remedy}. {}", steps_for_clone(member));
+    ClusterError::AddressChanged { joined: member.address, remedy }
 }
 
 /// The IP addresses of a token's servers. A name that doesn't resolve is reported by the first request.
@@ -122,6 +142,13 @@ async fn join(
             }
             servers.post(&dir.join(CA_FILE), JOIN_PATH, &request(HostKey::create(&dir)?)?).await
         }
+        // The servers don't know this host's work directory.
+        Err(error) if error.reason() == Some(Reason::Conflict) => match Membership::read(layout) {
+            Ok(Some(member)) if member.address != address => {
+                Err(Reason::Conflict.because(format!("{error}. {}", steps_for_clone(&member))).into())
+            }
+            _ => Err(error),
+        },
         outcome => outcome,
     }
 }

@@ -1,16 +1,23 @@
 //! Reopens the work directory of a server that may have a new address, or may have been removed or replaced.
 
-use authority::{HostKey, now};
+use std::net::IpAddr;
+
+use authority::client::Servers;
+use authority::{HostKey, files, now};
 use coordination::FencedStore as _;
 use model::error_chain;
 
 use super::server::{join_as_server, open_store};
 use super::server_dir::{ServerRecord, is_fenced};
 use super::{
-    CHECK_IN_TIMEOUT, HostOptions, applicant, check_in, choose_address, has_moved, write_server_certificate,
+    CHECK_IN_TIMEOUT, HostOptions, address_changed, applicant, check_in, choose_address, has_moved, is_local,
+    steps_for_clone, write_server_certificate,
 };
 use crate::logic::State;
 use crate::{ClusterError, ClusterView, HostKind, JoinToken, Membership, Reason, host_port};
+
+/// Marks embedded stores as the copy of a running server's. It is beside them, so a restore sets it aside too.
+const CLONE_FILE: &str = "cloned";
 
 /// Joins again if the server was fenced, was removed or has moved. Only the server with the embedded stores can change its
 /// address in place. The caller holds the lock of the work directory.
@@ -53,7 +60,7 @@ pub(super) async fn reopen(
                 "give --join with a new token from `tepui token create server`, or run `tepui recover` if no majority \
                  of the servers is left"
             };
-            return Err(ClusterError::AddressChanged { joined: member.address, remedy });
+            return Err(address_changed(&member, remedy));
         }
         change_address(&mut member, host).await?;
     }
@@ -89,9 +96,39 @@ async fn must_join_again(member: &mut Membership, token: &JoinToken) -> Result<b
     Ok(false)
 }
 
+/// Fails if the server with the embedded stores has ever answered this host from its former address. Such a server asks
+/// no leader, and its clone would run all workloads as a second cluster.
+async fn refuse_clone(member: &Membership, address: IpAddr) -> Result<(), ClusterError> {
+    if is_local(member.address) {
+        return Ok(());
+    }
+
+    let mark = member.layout.cluster_store().with_file_name(CLONE_FILE);
+    if !mark.exists() {
+        let mut original =
+            Servers::of_cluster(vec![host_port(member.address, member.view.settings.ports.cluster)]);
+        // The clock is compared only with a server of this cluster.
+        if !matches!(original.fetch_ca(&member.fingerprint()?).await, Ok(_) | Err(ClusterError::Clock { .. }))
+        {
+            return Ok(());
+        }
+        files::replace(&mark, "", files::PUBLIC)?;
+    }
+
+    let why = format!(
+        "this is a copy of the server {}, which was found running. If that server is lost since, run `tepui recover \
+         --ip={address}`. {}",
+        member.address,
+        steps_for_clone(member)
+    );
+    Err(Reason::Conflict.because(why).into())
+}
+
 /// Changes the address of the server with the embedded stores. It can be repeated after a crash.
 async fn change_address(member: &mut Membership, host: &HostOptions) -> Result<(), ClusterError> {
     let address = choose_address(host.ip, &[])?;
+    refuse_clone(member, address).await?;
+
     let key = HostKey::read(&member.layout.tls())?;
     let mut store = open_store(&member.layout)?;
     let mut state = State::load(&store.lead(1).await?.records)?;

@@ -7,7 +7,7 @@ use core::net::IpAddr;
 use authority::{PublicKey, renew_message};
 
 use super::ledger::{Host, MAX_HOSTS};
-use super::{Accepted, State};
+use super::{Accepted, HolderProbe, JoinReply, State};
 use crate::messages::Applicant;
 use crate::{CERTIFICATE_LIFETIME, HostInfo, HostKind, Reason, Refusal, Server};
 
@@ -59,8 +59,9 @@ impl State {
         token: &str,
         applicant: Applicant,
         dead_server: Option<u64>,
+        probe: Option<HolderProbe>,
         now: u64,
-    ) -> Result<Accepted, Refusal> {
+    ) -> Result<JoinReply, Refusal> {
         let address = applicant.address;
         let known_host =
             self.host(address).filter(|host| host.key == applicant.key && host.info.kind == applicant.kind);
@@ -71,7 +72,10 @@ impl State {
             self.ledger.hosts.update(&address.to_string(), |host| host.token = Some(token.to_owned()));
             self.extend_certificate(address, now + CERTIFICATE_LIFETIME);
         } else {
-            self.check_applicant(&applicant, token, token_version)?;
+            self.check_applicant(&applicant, token_version)?;
+            if let Some(key_move) = self.check_key_move(&applicant, token, token_version, probe)? {
+                return Ok(JoinReply::NeedsProbe(key_move));
+            }
             self.check_new_peer(address)?;
             self.free_address_for_swap(&applicant, now);
             self.check_room(&applicant, dead_server)?;
@@ -82,7 +86,7 @@ impl State {
         if !is_repeated {
             self.ledger.count_use(token);
         }
-        self.accepted(address)
+        Ok(JoinReply::Accepted(Box::new(self.accepted(address)?)))
     }
 
     /// The response to a join or renewal of the host at `address`. Fails if there is no such host.
@@ -91,8 +95,8 @@ impl State {
         Ok(Accepted { key: host.key.clone(), first_address: host.first_address, view: self.view.clone() })
     }
 
-    /// Refuses an unusable address, a token older than the host's removal, a revoked key, and a known key that may not move.
-    fn check_applicant(&self, applicant: &Applicant, token: &str, token_version: u64) -> Result<(), Refusal> {
+    /// Refuses an unusable address, a token older than the host's removal, and a revoked key.
+    fn check_applicant(&self, applicant: &Applicant, token_version: u64) -> Result<(), Refusal> {
         let address = applicant.address;
         self.refuse_production_host(address)?;
 
@@ -117,21 +121,6 @@ impl State {
         }
         if self.is_revoked(&applicant.key) {
             return Err(Reason::NotMember.because("the key of this host was revoked; join with a new key"));
-        }
-
-        let Some(Host { info, token: first_token, .. }) = self.host_with_key(&applicant.key) else {
-            return Ok(());
-        };
-        let has_records =
-            self.view.storage.embedded_server().is_some_and(|server| info.address.parse() == Ok(server));
-        // A cloned machine has the key and the token of the original, and must not take its place by booting.
-        if first_token.as_deref() == Some(token) || info.kind != applicant.kind || has_records {
-            return Err(Reason::Conflict.because(format!(
-                "this host has already joined as {}; to move it to {address} with its volumes, give --join with a new \
-                 token from `tepui token create {}`. If it is a clone of that host, give it another --work_dir",
-                info.address,
-                crate::TokenKind::from(info.kind)
-            )));
         }
         Ok(())
     }
@@ -187,9 +176,18 @@ impl State {
             joined: now,
             certificate_until: now + CERTIFICATE_LIFETIME,
         };
+        // A machine that was replaced by its copy may return with a token.
+        let min_token_version = if first_address.is_some() { self.view.version } else { 0 };
         self.ledger.hosts.insert(
             address.to_string(),
-            Host { info, key, names: None, first_address, token: token.map(str::to_owned) },
+            Host {
+                info,
+                key,
+                names: None,
+                first_address,
+                token: token.map(str::to_owned),
+                min_token_version,
+            },
         );
     }
 

@@ -30,6 +30,9 @@ pub(super) struct Host {
     /// The address at which it joined, if it has moved since.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) first_address: Option<IpAddr>,
+    /// The version of the view when it last moved, or answered while a clone tried to join. Older tokens can't move it.
+    #[serde(default)]
+    pub(super) min_token_version: u64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -10,6 +10,7 @@
 //! | `removed/HASH` | a removed host, by the hash of its key |
 
 mod acme;
+mod clones;
 mod encryption;
 mod hosts;
 mod keys;
@@ -39,6 +40,7 @@ use crate::messages::Applicant;
 use crate::{
     Backup, ClusterError, ClusterView, Defaults, HostKind, NewToken, Reason, Refusal, Settings, Storage,
 };
+pub(crate) use clones::{HolderProbe, KeyMove};
 pub(crate) use keys::KeyCall;
 pub(crate) use ledger::Ledger;
 pub use rehearsal::stored_addresses;
@@ -56,6 +58,7 @@ pub(crate) enum Call {
         token: String,
         host: Applicant,
         dead_server: Option<u64>,
+        probe: Option<HolderProbe>,
     },
     /// `certified` is the key of a valid certificate for the address, if the host has sent one, and `issued` its time.
     Renew {
@@ -126,6 +129,15 @@ pub(crate) struct Accepted {
     /// Set if the host has moved.
     pub(crate) first_address: Option<IpAddr>,
     pub(crate) view: ClusterView,
+}
+
+/// Earlier servers send and read only [`Accepted`]. On the other reply they fail, and the host tries the next server.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum JoinReply {
+    Accepted(Box<Accepted>),
+    /// Nothing has changed. The call must be repeated with a [`HolderProbe`].
+    NeedsProbe(KeyMove),
 }
 
 /// The record at [`VIEW_KEY`].
@@ -268,7 +280,9 @@ impl State {
 
     pub(crate) fn apply(&mut self, call: Call, now: u64) -> Result<Value, Refusal> {
         Ok(match call {
-            Call::Join { token, host, dead_server } => json!(self.join(&token, host, dead_server, now)?),
+            Call::Join { token, host, dead_server, probe } => {
+                json!(self.join(&token, host, dead_server, probe, now)?)
+            }
             Call::Renew { address, signature, certified, issued } => {
                 json!(self.renew(address, &signature, certified, issued, now)?)
             }

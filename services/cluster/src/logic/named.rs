@@ -51,7 +51,14 @@ impl Member {
             joined: 0,
             certificate_until: self.until,
         };
-        Host { info, key: self.key, token: None, names: Some(self.names), first_address: None }
+        Host {
+            info,
+            key: self.key,
+            token: None,
+            names: Some(self.names),
+            first_address: None,
+            min_token_version: 0,
+        }
     }
 }
 

@@ -17,6 +17,7 @@ use serde_json::Value;
 use serving::ErrorResponse;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::holder_probe::AwaitedPoll;
 use crate::host::{CachedView, exchange, json_request};
 use crate::logic::Call;
 use crate::master_watch::MasterWatch;
@@ -61,6 +62,8 @@ pub(super) struct Shared {
     pub(super) started: u64,
     /// Notified when a restored cluster has replaced this server.
     pub(super) fenced: tokio::sync::Notify,
+    /// A change ends all long polls for the view.
+    pub(super) awaited_polls: watch::Sender<Vec<AwaitedPoll>>,
     client: HttpClient,
 }
 
@@ -76,6 +79,7 @@ impl Shared {
             revoked: watch::Sender::new(None),
             started: authority::now(),
             fenced: tokio::sync::Notify::new(),
+            awaited_polls: watch::Sender::new(Vec::new()),
             client: member.client()?,
             member,
         })

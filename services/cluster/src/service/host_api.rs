@@ -22,12 +22,12 @@ use serving::server::ConnectionHandle;
 use serving::{ErrorResponse, Json, audit};
 use wire::query::Query;
 
-use super::Handle;
+use super::{Handle, holder_probe};
 use crate::host::{STOPPED_PATH, json_request, stopped_message};
-use crate::logic::{Accepted, Call};
+use crate::logic::{Accepted, Call, JoinReply};
 use crate::messages::{
-    Admission, Announcement, CA_PATH, CALL_PATH, FENCE_PATH, JOIN_PATH, LOGIN_PATH, LONG_POLL, TIME_HEADER,
-    VIEW_PATH,
+    Admission, Announcement, Applicant, CA_PATH, CALL_PATH, FENCE_PATH, JOIN_PATH, LOGIN_PATH, LONG_POLL,
+    TIME_HEADER, VIEW_PATH,
 };
 use crate::{ApiError, CERTIFICATE_LIFETIME, ClusterError, HostKind, KeyFile, Keys, Reason, Refusal, token};
 
@@ -58,6 +58,7 @@ pub(super) fn routes() -> Router<Handle> {
         .route(FENCE_PATH, post(super::former_servers::fence))
         .route(STOPPED_PATH, post(stopped))
         .route(CALL_PATH, post(call))
+        .route(holder_probe::PATH, post(holder_probe::respond))
 }
 
 /// During a rotation `fingerprint` selects the CA. Older clients send none, and know only the old one.
@@ -105,14 +106,8 @@ async fn join(
     verified?;
     super::token_api::require_maker(&handle, &id).await?;
 
-    // A joining server may take over the address of a server that no longer answers.
-    let mut dead_server = handle.0.view.current().server(address).map(|server| server.number);
-    if dead_server.is_some() && (kind != HostKind::Server || handle.is_reachable(address).await) {
-        dead_server = None;
-    }
-
     let peer = client.peer();
-    let accepted = handle.call(Call::Join { token: hash, host, dead_server }).await;
+    let accepted = Box::pin(request_join(&handle, &hash, &host)).await;
     let accepted =
         accepted.inspect_err(|error| tracing::warn!(%address, %peer, id, "refused a host: {error}"))?;
     tracing::info!(%address, ?kind, %peer, id, "a host has joined");
@@ -120,6 +115,25 @@ async fn join(
     let keys = Keys::read(handle.layout())?;
     let admission = admit(&handle, &keys, address, accepted).await?;
     Ok(Json(Admission { keys: (kind == HostKind::Server).then_some(keys), ..admission }))
+}
+
+/// Has the leader decide on a join, and gives it the facts about other hosts that it needs.
+async fn request_join(handle: &Handle, token: &str, host: &Applicant) -> Result<Accepted, ClusterError> {
+    // A joining server may take over the address of a server that no longer answers.
+    let mut dead_server = handle.0.view.current().server(host.address).map(|server| server.number);
+    if dead_server.is_some() && (host.kind != HostKind::Server || handle.is_reachable(host.address).await) {
+        dead_server = None;
+    }
+
+    // A second probe is needed only if the key has moved during the first.
+    let mut probe = None;
+    loop {
+        let call = Call::Join { token: token.to_owned(), host: host.clone(), dead_server, probe };
+        match handle.call::<JoinReply>(call).await? {
+            JoinReply::Accepted(accepted) => return Ok(*accepted),
+            JoinReply::NeedsProbe(key_move) => probe = Some(holder_probe::probe(handle, key_move).await),
+        }
+    }
 }
 
 async fn renew(
@@ -164,17 +178,23 @@ async fn view(
     client: ConnectionHandle,
     uri: Uri,
 ) -> Result<Json<Announcement>, ApiError> {
-    if !matches!(client.tls_peer(), TlsPeer::Certified(_)) {
+    let TlsPeer::Certified(certificate) = client.tls_peer() else {
         return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, "A host certificate is required").into());
-    }
+    };
 
     let query = Query::parse(uri.query().unwrap_or_default());
+    let mut awaited_polls = handle.0.awaited_polls.subscribe();
+    for awaited in &*awaited_polls.borrow_and_update() {
+        awaited.on_poll(query.get("key"), certificate, client.peer().ip());
+    }
+
     let mut view = handle.view();
     let mut master = handle.0.master.leader();
     if query.get("after") == Some(&handle.announcement().tag()) {
         tokio::select! {
             _ = view.changed() => {}
             _ = master.changed() => {}
+            _ = awaited_polls.changed() => {}
             () = client.server_ends() => {}
             () = tokio::time::sleep(LONG_POLL) => {}
         }
@@ -218,15 +238,20 @@ async fn stopped(
     Ok(Json(Value::Null))
 }
 
+pub(super) fn require_server(caller: &Caller) -> Result<(), ErrorResponse> {
+    if caller.principal.as_deref() != Some(SERVER_PRINCIPAL) {
+        return Err(ErrorResponse::new(StatusCode::FORBIDDEN, "Only servers may make this call"));
+    }
+    Ok(())
+}
+
 /// A call of another server. It is not passed on, so calls can't loop.
 async fn call(
     State(handle): State<Handle>,
     Extension(caller): Extension<Caller>,
     Json(call): Json<Call>,
 ) -> Result<Json<Result<Value, Refusal>>, ApiError> {
-    if caller.principal.as_deref() != Some(SERVER_PRINCIPAL) {
-        return Err(ErrorResponse::new(StatusCode::FORBIDDEN, "Only servers may make this call").into());
-    }
+    require_server(&caller)?;
     // The server that has received the request audits it.
     audit::set_is_change(false);
     let result = handle.call_locally(call).await;

@@ -15,6 +15,7 @@ mod download;
 mod encryption_api;
 mod former_servers;
 mod handle;
+mod holder_probe;
 mod host_api;
 mod keys;
 mod login;

@@ -1,6 +1,7 @@
 //! Tests the leader's decisions. After each call the state is reloaded from the records that it has written.
 
 mod access_model;
+mod clone_model;
 mod encryption_model;
 
 use authority::rotation::Phase;
@@ -73,8 +74,21 @@ impl Cluster {
         self.call(Call::CreateToken { hash: hash.to_owned(), token, origin: Origin::default() })
     }
 
+    /// Joins while no other host answers.
     fn join(&mut self, token: &str, last: u8, kind: HostKind, key: &HostKey) -> Result<Value, Refusal> {
-        self.call(Call::Join { token: token.to_owned(), host: host(last, kind, key), dead_server: None })
+        let call = |probe| Call::Join {
+            token: token.to_owned(),
+            host: host(last, kind, key),
+            dead_server: None,
+            probe,
+        };
+        let reply = self.call(call(None))?;
+        match serde_json::from_value(reply.clone()).unwrap() {
+            JoinReply::Accepted(_) => Ok(reply),
+            JoinReply::NeedsProbe(key_move) => {
+                self.call(call(Some(HolderProbe { key_move, has_answered: false })))
+            }
+        }
     }
 
     fn renew(&mut self, last: u8, key: &HostKey, is_certified: bool) -> Result<Value, Refusal> {
@@ -107,7 +121,7 @@ fn agent_token_cannot_claim_another_hosts_address() {
     for address in ["::ffff:10.0.0.1", "127.0.0.1", "0.0.0.0"] {
         let host = Applicant { address: address.parse().unwrap(), ..host(5, HostKind::Agent, &key()) };
         assert_refused(
-            cluster.call(Call::Join { token: "agent".into(), host, dead_server: None }),
+            cluster.call(Call::Join { token: "agent".into(), host, dead_server: None, probe: None }),
             "give --ip",
         );
     }
@@ -192,6 +206,7 @@ fn a_dead_server_is_replaced_and_its_key_stays_revoked() {
             token: "server".into(),
             host: host(last, HostKind::Server, &key()),
             dead_server,
+            probe: None,
         })
     };
     assert_refused(replace(1), "running server");

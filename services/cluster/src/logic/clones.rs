@@ -1,0 +1,67 @@
+//! Tells a host with a new address from its clone. Both bring a known key, but only a clone's original still answers.
+//!
+//! A supervisor restarts a refused clone, which must not get through while the original reboots. So an answer is stored,
+//! and only a token from after it can move the key.
+
+use core::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+use super::State;
+use crate::messages::Applicant;
+use crate::{HostKind, Reason, Refusal, TokenKind};
+
+/// An applicant's claim to the key of the host at another address.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct KeyMove {
+    pub(crate) key_hash: String,
+    pub(crate) kind: HostKind,
+    pub(crate) from: IpAddr,
+    pub(crate) to: IpAddr,
+}
+
+/// The result of the servers' attempt to reach the holder of a key.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct HolderProbe {
+    pub(crate) key_move: KeyMove,
+    pub(crate) has_answered: bool,
+}
+
+impl State {
+    /// Refuses a known key that may not move. Returns the move if its holder must be probed first.
+    pub(super) fn check_key_move(
+        &mut self,
+        applicant: &Applicant,
+        token: &str,
+        token_version: u64,
+        probe: Option<HolderProbe>,
+    ) -> Result<Option<KeyMove>, Refusal> {
+        let Some(holder) = self.host_with_key(&applicant.key) else { return Ok(None) };
+        let Ok(from) = holder.info.address.parse() else { return Ok(None) };
+        let kind = holder.info.kind;
+        let to = applicant.address;
+        let refusal = |cause: String| {
+            Reason::Conflict.because(format!(
+                "{cause}. To move that host to {to} with its volumes, stop it, and then give --join with a new token \
+                 from `tepui token create {}`. A clone must join with an empty work directory",
+                TokenKind::from(kind)
+            ))
+        };
+
+        // A clone also has the original's token, and must not take its place by booting.
+        let is_old_token = holder.token.as_deref() == Some(token) || token_version < holder.min_token_version;
+        let has_records = self.view.storage.embedded_server() == Some(from);
+        if is_old_token || kind != applicant.kind || has_records {
+            return Err(refusal(format!("a host with this key has already joined as {from}")));
+        }
+
+        let key_move = KeyMove { key_hash: applicant.key.hash(), kind, from, to };
+        let Some(probe) = probe.filter(|probe| probe.key_move == key_move) else { return Ok(Some(key_move)) };
+        if probe.has_answered {
+            let version = self.change_view().version;
+            self.ledger.hosts.update(&from.to_string(), |host| host.min_token_version = version);
+            return Err(refusal(format!("a host with this key is running at {from}")));
+        }
+        Ok(None)
+    }
+}
