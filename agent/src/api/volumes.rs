@@ -29,6 +29,7 @@ pub(super) fn refusal(error: &NamedVolumeError) -> ErrorResponse {
         NamedVolumeError::Exists(_)
         | NamedVolumeError::InUse(_)
         | NamedVolumeError::Sealed(_)
+        | NamedVolumeError::Reverted(_)
         | NamedVolumeError::Subpath { .. }
         | NamedVolumeError::TooMany(_)
         | NamedVolumeError::NoRoom(_) => StatusCode::CONFLICT,

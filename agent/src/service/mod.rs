@@ -33,9 +33,10 @@ pub(crate) mod transfers;
 pub(crate) mod trash;
 mod tunnels;
 mod volume_dirs;
+mod volume_mark;
 mod waiters;
 
-pub use checkpoint::{CheckpointError, CheckpointStore, FileStore, MemoryStore};
+pub use checkpoint::{CheckpointError, CheckpointStore, FileStore, MemoryStore, Strictness};
 pub(crate) use confinement::Confinement;
 pub(crate) use containerizer::admission::refusals;
 pub(crate) use containerizer::host_paths;

@@ -9,18 +9,20 @@ use background::spawn_blocking;
 use coordination::LeaderDetector;
 use futures_util::future::BoxFuture;
 use images::{DockerConfig, ImagePolicy, ImageStore, StoreConfig};
+use model::ContainerId;
 use model::random::{uuid_text, uuid_v4};
 use serving::clock;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 use wire::v1;
 
-use super::checkpoint::{self, CheckpointStore, FileStore, Writer};
+use super::checkpoint::{self, CheckpointStore, FileStore, Strictness, Writer};
 use super::collector::{self, Collector};
 use super::containerizer::{Prepuller, RuntimeContainerizer, close_earlier_sandboxes};
 use super::context::AgentContext;
 use super::disk::{
-    DiskUsage, DiskWatch, Reclaimer, probe_volumes, pull_reserve, watch_free_space, watch_persistent_volumes,
+    DiskUsage, DiskWatch, Reclaimer, probe_volumes, probe_work_dir, pull_reserve, watch_free_space,
+    watch_persistent_volumes,
 };
 use super::driver::{EventLoop, EventSources, Handle, Input};
 use super::executors::{ExecutorAccess, ExecutorStreams, ExecutorTokens};
@@ -118,6 +120,7 @@ pub(crate) fn start(
         frontend.image_sharing = Some(ImageSharing::new(images.clone(), &config, &boot_id));
         isolate::try_user_namespace(&config, &runtime, &paths)?;
 
+        let strictness = strictness(&config, &runtime);
         let tokens = frontend.tokens.clone();
         let containers =
             RuntimeContainerizer::new(runtime, images, config.clone(), tokens, frontend.policy.clone())?;
@@ -134,10 +137,22 @@ pub(crate) fn start(
             config.images.collection.clone().map(|gc| Background::spawn(images.clone().collect_garbage(gc))),
         );
 
-        let store = FileStore::new(paths, config.strict, boot_id);
+        let store = FileStore::new(paths, strictness, boot_id);
         let parts = Parts { containers: Arc::new(containers), images, store: Box::new(store) };
         begin(config, detector, parts, frontend, Box::new((tasks, runtime_dir, work_dir))).await
     })
+}
+
+fn strictness(config: &Config, runtime: &runtime::Runtime) -> Strictness {
+    if !config.strict {
+        return Strictness::Lenient;
+    }
+    if !config.is_in_server {
+        return Strictness::Strict;
+    }
+
+    let running = runtime.containers().into_iter().filter(|container| runtime.has_keeper(container));
+    Strictness::Lossless { running: running.map(|container| ContainerId::new(container.as_str())).collect() }
 }
 
 /// Starts an agent with other components. Its work directory then contains only sandboxes.
@@ -216,7 +231,7 @@ async fn begin(
     // Started before the recovery: Mesos responds with 503 meanwhile.
     let OpenedApi { server, link_options, helpers } = open_api(&config, listener, about, context.clone())?;
 
-    let (parts, recovered) = recover(parts, paths.clone()).await?;
+    let (parts, recovered) = recover(parts, paths.clone(), config.is_in_server).await?;
     if config.recover == Recover::Cleanup {
         return Ok(cleanup(parts, recovered, address, Box::new((server, helpers, kept_alive))));
     }
@@ -233,6 +248,8 @@ async fn begin(
     let (agent_id, agent_id_out) = watch::channel(None);
     let (registered, registered_out) = watch::channel(false);
 
+    let (volumes, volume_watch) =
+        super::named_volumes::NamedVolumes::new(&paths).watch(context.reader.clone());
     let (garbage, garbage_out) = mpsc::unbounded_channel();
     let collector = Collector { reader: context.reader.clone(), jobs: garbage.clone() };
     let relief = prepuller
@@ -241,11 +258,12 @@ async fn begin(
     let (disk_watches, failure) = watch_disk_usage(&config, prepuller.as_deref(), context);
     let (problem, space_watch) =
         watch_free_space(&config, failure, relief, prepuller.as_deref().map(Prepuller::disk_guard));
+    let (failed_write, write_probe) = probe_work_dir(&config);
+    let problem = either_refusal(problem, Some(failed_write));
 
     let sharing = image_sharing.map(|sharing| Background::spawn(sharing.run(problem.clone())));
     let (refusal, host_check) = host_check.map(|check| check.start(problem.clone())).unzip();
     let trash = sweep_trash(&config, &paths);
-    let (volumes, volume_watch) = super::named_volumes::NamedVolumes::new(&paths).watch();
 
     let (disk, disk_thread) = start_checkpoints(parts.store, inputs)?;
     let collector = Background::spawn(collector::run(garbage_out, paths, disk.clone(), reports.clone()));
@@ -270,7 +288,7 @@ async fn begin(
         work_dir: config.work_dir,
         disk_watch_interval: config.disk_watch_interval,
         garbage,
-        disk_tasks: disk_watches.into_iter().chain([collector]).collect(),
+        disk_tasks: disk_watches.into_iter().chain([collector, write_probe]).collect(),
         last_epoch: 0,
         waiters: Waiters::default(),
     };
@@ -306,18 +324,23 @@ async fn live(
 }
 
 /// Loads the checkpoints and finds the containers of the earlier agent process.
-async fn recover(parts: Parts, paths: Paths) -> Result<(Parts, Recovered), AgentError> {
+async fn recover(parts: Parts, paths: Paths, is_in_server: bool) -> Result<(Parts, Recovered), AgentError> {
     let mut store = parts.store;
     let loaded = spawn_blocking(move || {
-        let mut errors = 0;
+        let mut warnings = Vec::new();
         let loaded = store.load(&mut |text| {
-            errors += 1;
             tracing::warn!("{text}");
+            warnings.push(text);
         });
-        loaded.map(|recovered| (Recovered { errors, ..recovered }, store))
+        loaded.map(|recovered| (recovered, store, warnings))
     });
     let loaded = loaded.await.map_err(|error| AgentError::Ended(error.to_string()))?;
-    let (mut recovered, store) = loaded.map_err(AgentError::Recovery)?;
+    let (mut recovered, store, warnings) = loaded.map_err(AgentError::Recovery)?;
+    recovered.errors = warnings.len() as u64;
+    if is_in_server {
+        checkpoint::report_skipped(&warnings);
+    }
+
     recovered.containers = parts.containers.recover().await.map_err(AgentError::Containers)?;
     let closed = spawn_blocking(move || {
         close_earlier_sandboxes(&paths, &recovered);

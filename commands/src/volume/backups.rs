@@ -121,7 +121,7 @@ async fn fetch(session: &Session<'_>, target: &str, shows_all: bool) -> anyhow::
             age(time),
             print::bytes(backup.bytes),
             describe_origin(&list, backup, &volumes),
-            describe_lifetime(session, list.name_in(backup), backup),
+            describe_lifetime(session, &list, backup),
         ]);
     }
     Ok((table, json!({"backups": list.complete, "other_backups": list.others})))
@@ -146,8 +146,21 @@ fn line_of(backup: &Backup) -> &str {
     if backup.line.is_empty() { UNTAGGED } else { &backup.line }
 }
 
-/// How long a backup stays. `name` is its volume's at that time.
-fn describe_lifetime(session: &Session<'_>, name: &VolumeRef, backup: &Backup) -> String {
+/// Whether a backup was the last one of its copy when that was found reverted.
+fn is_last_before_revert(statuses: &[BackupStatus], list: &BackupList, backup: &Backup) -> bool {
+    let is_its_copy =
+        |status: &&BackupStatus| status.volume == *list.name_in(backup) && status.copy == backup.copy;
+    statuses.iter().filter(is_its_copy).flat_map(|status| &status.history.reverts).any(|time_ms| {
+        let earlier =
+            list.complete.iter().filter(|other| other.copy == backup.copy && other.time_ms <= *time_ms);
+        earlier.max_by_key(|other| other.time_ms) == Some(backup)
+    })
+}
+
+/// How long a backup stays.
+fn describe_lifetime(session: &Session<'_>, list: &BackupList, backup: &Backup) -> String {
+    let name = list.name_in(backup);
+    let may_expire = backup.is_scheduled() && !is_last_before_revert(&session.backups.statuses, list, backup);
     let is_exclusive = !backup.is_shared;
     let is_purged = |purge: &&DuePurge| match &purge.id {
         _ if purge.volume != *name => false,
@@ -156,7 +169,7 @@ fn describe_lifetime(session: &Session<'_>, name: &VolumeRef, backup: &Backup) -
     };
     match session.backups.purges.iter().find(is_purged) {
         Some(purge) => format!("until {}", print::utc(purge.due)),
-        None if is_exclusive && backup.is_scheduled() => "by schedule".to_owned(),
+        None if is_exclusive && may_expire => "by schedule".to_owned(),
         None => "until purged".to_owned(),
     }
 }

@@ -1,4 +1,4 @@
-//! `tepui volume forget`: gives up a volume whose data is out of reach.
+//! `tepui volume forget`: gives up a volume whose data is out of reach, or the writes that a reverted one lacks.
 
 use anyhow::Context as _;
 use clap::{ArgMatches, Command};
@@ -7,19 +7,23 @@ use command_line::flags::Flags;
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, visible};
 use model::overview::VolumeState;
+use model::volumes::transfers::Step;
 use serde_json::json;
 
-use super::session::with_session;
-use super::{fetch_all, find, named, volume_argument, volume_of};
+use super::session::{Session, with_session};
+use super::{Volume, fetch_all, find, named, volume_argument, volume_of};
 
 pub(super) use super::delete::CHANGE_FLAGS as FLAGS;
+
+const ACCEPTED: &str = "its workloads go on with the older data";
 
 pub(super) fn describe(command: Command) -> Command {
     command
         .about("Give up a missing or unreachable volume, so that its workloads start over with an empty one")
         .arg(volume_argument())
         .after_help(
-            "No data is deleted. If the old volume returns, `tepui volume list` shows it beside the new one.",
+            "No data is deleted. If the old volume returns, `tepui volume list` shows it beside the new one. \
+             A reverted volume keeps its data: only the later writes are given up, and their backup stays.",
         )
 }
 
@@ -34,9 +38,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let volume = with_master(flags, async |master| {
         let volumes = fetch_all(&master, &marathon).await?;
         let volume = find(flags, &master, &volumes, volume_of(matches), |volume| {
-            [VolumeState::Missing, VolumeState::Unreachable].contains(&volume.state)
+            volume.is_reverted || [VolumeState::Missing, VolumeState::Unreachable].contains(&volume.state)
         })
         .await?;
+        if volume.is_reverted {
+            accept(&Session::open(flags).await?, volume).await?;
+            return Ok(volume.clone());
+        }
+
         let record = volume.record.as_ref().with_context(|| {
             format!(
                 "{} is a trashed or persistent volume; see `tepui volume purge` and `tepui app wipe`",
@@ -49,18 +58,31 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         Ok(volume.clone())
     })?;
 
-    let text = format!(
-        "{} on {}: forgotten; its next use, or `tepui apply` for a stack, starts over",
-        volume.volume, volume.host
-    );
+    let outcome = if volume.is_reverted {
+        ACCEPTED
+    } else {
+        "forgotten; its next use, or `tepui apply` for a stack, starts over"
+    };
+    let text = format!("{} on {}: {outcome}", volume.volume, volume.host);
     finish(print::result(as_json, &json!({"forgotten": volume}), &visible(&text)))
 }
 
-/// Lets an app start without a persistent volume that is gone and has backups. Those stay.
+/// Makes the data of a reverted volume count as current.
+async fn accept(session: &Session<'_>, volume: &Volume) -> anyhow::Result<()> {
+    volume.require_present()?;
+    Box::pin(session.step(&volume.agent_id, &volume.reference(), Step::Accept)).await.map(drop)
+}
+
+/// Lets an app start on a reverted persistent volume, or without one that is gone and has backups. Those stay.
 fn forget_persistent(flags: &Flags, id: &str) -> CommandResult {
     let as_json = flags.json()?;
-    with_session(flags, async |session| {
-        let exists = session.volumes().await?.iter().any(|volume| volume.volume == id);
+    let outcome = with_session(flags, async |session| {
+        let volumes = session.volumes().await?;
+        if let Some(reverted) = volumes.iter().find(|volume| volume.volume == id && volume.is_reverted) {
+            return accept(session, reverted).await.map(|()| ACCEPTED);
+        }
+
+        let exists = volumes.iter().any(|volume| volume.volume == id);
         let status = session.backups.statuses.iter().find(|status| status.volume.name == id && !exists);
         let status = status.with_context(|| {
             format!(
@@ -73,8 +95,8 @@ fn forget_persistent(flags: &Flags, id: &str) -> CommandResult {
         for sibling in session.backups.statuses.iter().filter(|other| other.volume.instance() == instance) {
             session.post(json!({"give_up": sibling.volume})).await?;
         }
-        Ok(())
+        Ok("forgotten; its instance starts over with empty volumes")
     })?;
-    let text = format!("{id}: forgotten; its instance starts over with empty volumes");
+    let text = format!("{id}: {outcome}");
     finish(print::result(as_json, &json!({"forgotten": {"volume": id}}), &visible(&text)))
 }

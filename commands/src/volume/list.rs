@@ -119,9 +119,11 @@ fn table(volumes: Vec<Volume>, is_wide: bool) -> TextTable {
             (volume.kind == Kind::Persistent && !volume.is_directory())
                 .then(|| print::mebibytes(volume.size)),
         );
-        // JSON has these two as flags beside the released states.
+        // JSON has these as flags beside the released states.
         let state = if volume.is_diverged {
             "diverged".to_owned()
+        } else if volume.is_reverted {
+            "reverted".to_owned()
         } else if volume.is_kept {
             VolumeState::Replaced.to_string()
         } else {

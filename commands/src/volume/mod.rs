@@ -121,6 +121,8 @@ struct Volume {
     is_kept: bool,
     /// Whether it has returned after it was replaced, so that it may have the only trace of later writes.
     is_diverged: bool,
+    /// Whether it is older than its last backup or import.
+    is_reverted: bool,
     /// The apps, jobs and tasks that mount it now.
     users: BTreeSet<String>,
     /// The paths of the other workloads that have mounted a named volume, and return to it.
@@ -257,6 +259,7 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
         rows.iter().filter_map(|row| describe_existing(row, &app_volumes, &frameworks)).collect();
     let list = Records::fetch(master).await?.list;
     for volume in &mut volumes {
+        volume.is_reverted = list.is_reverted(&volume.agent_id, &volume.volume);
         if volume.state == VolumeState::InUse && list.down.contains(&volume.agent_id) {
             volume.state = VolumeState::Unreachable;
         }
@@ -274,7 +277,7 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
         !entry.is_directory() || !volumes.iter().any(is_same)
     });
     volumes.extend(trashed);
-    volumes.extend(list.volumes.into_iter().map(|row| describe_named(row, &list.down)));
+    volumes.extend(list.volumes.iter().map(|row| describe_named(row.clone(), &list)));
 
     let backups = list.backups.unwrap_or_default();
     let times = backups.last_backups();
@@ -310,11 +313,11 @@ fn mark_old_copies(volumes: &mut [Volume], plan: &Plan) {
     }
 }
 
-fn describe_named(row: ListedVolume, down: &BTreeSet<String>) -> Volume {
+fn describe_named(row: ListedVolume, list: &VolumeList) -> Volume {
     let ListedVolume { record, users } = row;
     let state = match record.state {
         Presence::Missing | Presence::Stranded | Presence::Deleted => VolumeState::Missing,
-        _ if down.contains(&record.agent_id) => VolumeState::Unreachable,
+        _ if list.down.contains(&record.agent_id) => VolumeState::Unreachable,
         _ if record.is_sealed => VolumeState::Moving,
         _ if record.containers > 0 || !users.is_empty() => VolumeState::InUse,
         _ => VolumeState::Unused,
@@ -334,6 +337,7 @@ fn describe_named(row: ListedVolume, down: &BTreeSet<String>) -> Volume {
         host: if record.is_only_backed_up() { "-".to_owned() } else { record.host.clone() },
         role: record.role().to_owned(),
         used_bytes: record.bytes,
+        is_reverted: !record.is_lost() && list.is_reverted(&record.agent_id, &record.path),
         past_users: record.workloads.difference(&users).filter(|path| *path != "/").cloned().collect(),
         users,
         record: Some(record),

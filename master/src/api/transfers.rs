@@ -66,6 +66,7 @@ fn attempt(step: &Step) -> &'static str {
         Step::List => "list this volume's backups",
         Step::Purge | Step::Forget { .. } => "delete this volume's backups",
         Step::Scan | Step::Verify => "check the backup target",
+        Step::Accept => "accept this volume's older data",
         Step::Export => "export this volume",
         _ => REPLACE_DATA,
     }

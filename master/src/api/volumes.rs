@@ -183,7 +183,15 @@ fn list(view: &ClientView<'_>, grants: &AccessRecord, path: Option<&str>, now: M
     let new_agents =
         new_agents.filter_map(|id| Some((id.to_string(), view.agents.get(id)?.facts.info.hostname.clone())));
 
+    let mut reverted: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for record in table.reverted() {
+        if view.rights.may(Action::ViewRole, &Object::role(&record.volume.role)) {
+            reverted.entry(record.agent_id.clone()).or_default().insert(record.volume.name.clone());
+        }
+    }
+
     VolumeList {
+        reverted,
         mounts_subpaths: true,
         volumes: table.map.all().filter(is_shown).map(row).collect(),
         unlisted: table

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use model::named_volumes::{VolumePath, is_volume_id};
 use model::networks::MAX_HOST_ADDRESSES;
+use model::problems::MAX_FAILED_PROBES;
 use model::{AgentId, ExecutorId, FrameworkId, TaskState};
 use security::access::AccessRecord;
 use wire::InvalidInput;
@@ -79,6 +80,7 @@ pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, InvalidI
 /// An agent's list of named volumes without the invalid ones.
 pub(super) fn valid_volumes(mut held: link::HeldVolumes) -> Box<link::HeldVolumes> {
     held.volumes.truncate(MAX_VOLUMES);
+    held.persistent_marks.truncate(MAX_VOLUMES);
     held.volumes.retain(|volume| {
         let has_path = volume.path.starts_with('/') && volume.path.parse::<VolumePath>().is_ok();
         has_path && (volume.id.is_empty() || is_volume_id(&volume.id))
@@ -100,6 +102,9 @@ fn check_needs(needs: &link::NetworkNeeds) -> Result<(), String> {
     }
     if needs.networks.iter().any(|need| need.chosen.len() > MAX_CHOSEN) {
         return Err(format!("more than {MAX_CHOSEN} static addresses in a network"));
+    }
+    if needs.failed_probes.len() > MAX_FAILED_PROBES {
+        return Err(format!("more than {MAX_FAILED_PROBES} failed probes"));
     }
 
     if let Some(isolation) = &needs.isolation {

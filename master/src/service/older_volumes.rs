@@ -88,5 +88,6 @@ fn report_of(bodies: &[Option<Vec<u8>>]) -> Option<Box<HeldVolumes>> {
         volumes: listed.into_iter().map(held).collect(),
         has_trash: !trash.is_empty(),
         deleted: trash.into_iter().map(|row| row.volume).collect(),
+        ..HeldVolumes::default()
     }))
 }

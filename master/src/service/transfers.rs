@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use http::StatusCode;
 use model::AgentId;
 use model::volumes::backups::{LONGEST_PAUSE, Target};
+use model::volumes::marks::{Marking, Reverted};
 use model::volumes::transfers::{Member, Order, Progress, Replacement, Stamp, Step, Transfer, VolumeRef};
 use security::{Sealed, SecretsKeys};
 use serde_json::json;
@@ -118,6 +119,14 @@ fn stamp_for(view: &View, agent: &str) -> Option<Stamp> {
         time_ms: unix_millis(clock::now().wall),
         is_read_only: view.volumes.is_read_only,
     })
+}
+
+/// What an agent needs to check and raise the marks of an order's volumes.
+fn marking_for(view: &View, order: &Order) -> Marking {
+    let members = order.members.iter().map(|member| &member.volume);
+    let volumes: Vec<VolumeRef> = members.chain([&order.transfer.volume]).cloned().collect();
+    let expected = view.volumes.expected_marks(&order.transfer.agent_id, &volumes);
+    Marking { expected, time_ms: unix_millis(clock::now().wall) }
 }
 
 /// The passphrase with which the cluster's state is saved in the target.
@@ -240,6 +249,10 @@ impl Transfers {
     pub async fn members(&self, transfer: &Transfer) -> Result<Vec<Member>> {
         let view = self.handle.view().await?;
         let agent = view.agents.get(transfer.agent_id.as_str()).ok_or(TunnelError::Away)?;
+        if view.volumes.is_reverted(&transfer.agent_id, &transfer.volume) {
+            return Err(refused(Reverted(transfer.volume.to_string())));
+        }
+
         let sources = view.volumes.sources(std::iter::once(&**agent));
         let source = sources
             .iter()
@@ -249,7 +262,7 @@ impl Transfers {
             .group(&sources))
     }
 
-    /// Adds the backup target to an order if its step needs one, and sends it.
+    /// Adds the backup target and the marks to an order if its step needs them, and sends it.
     async fn dispatch(&self, order: &mut Order) -> Result<Progress> {
         if order.transfer.step.reads_lines() {
             let view = self.handle.view().await?;
@@ -270,6 +283,10 @@ impl Transfers {
         if order.target.is_some() {
             let view = self.handle.view().await?;
             order.stamp = stamp_for(&view, agent_id);
+        }
+        if matches!(step, Step::Backup | Step::Install { .. } | Step::Accept) {
+            let view = self.handle.view().await?;
+            order.marking = Some(marking_for(&view, order));
         }
         self.send(order).await
     }

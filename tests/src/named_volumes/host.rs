@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use master::logic::LinkId;
+use model::volumes::marks::{ExpectedMarks, MARKS_LABEL, Marking, is_reverted};
 use model::volumes::{ExpectedVolumes, IDS_LABEL, read_label};
 use model::{AgentId, Role, resources};
 use wire::link::{self, from_agent, from_master};
@@ -21,6 +22,11 @@ struct Directory {
     lines: u64,
     /// The run that has staged the data of its last install.
     receipt: Option<String>,
+    mark: u64,
+    /// Its lines and mark in the host's snapshot.
+    snapshot: (u64, u64),
+    /// Whether it was reverted, and no user has decided about it.
+    is_old: bool,
 }
 
 #[derive(Default)]
@@ -33,6 +39,10 @@ pub(super) struct Host {
     pub is_down: bool,
     /// The number of hosts whose traffic it drops.
     pub fenced: usize,
+    /// Whether its agent is of a version that reports no marks.
+    pub is_downgraded: bool,
+    /// A defect: launches don't check marks.
+    pub ignores_marks: bool,
     writers: Vec<v1::Task>,
     frameworks: Vec<v1::FrameworkInfo>,
     name: String,
@@ -182,6 +192,33 @@ impl Host {
         }
     }
 
+    pub fn take_snapshot(&mut self) {
+        for directory in self.volumes.values_mut() {
+            directory.snapshot = (directory.lines, directory.mark);
+        }
+    }
+
+    /// Its writers keep running, as with a snapshot of the memory.
+    pub fn revert(&mut self) {
+        for directory in self.volumes.values_mut() {
+            (directory.lines, directory.mark) = directory.snapshot;
+            directory.is_old = true;
+        }
+    }
+
+    pub fn is_old(&self, path: &str) -> bool {
+        self.volumes.get(path).is_some_and(|directory| directory.is_old)
+    }
+
+    /// Marks a backup, or a decision that leaves the volume with these lines.
+    pub fn raise_mark(&mut self, path: &str, marking: &Marking, lines: u64) {
+        let directory = self.volumes.get_mut(path).expect("the host has the volume");
+        directory.mark = marking.next(path, Some(directory.mark));
+        directory.lines = lines;
+        directory.is_old = false;
+        self.report();
+    }
+
     pub fn writers(&self) -> &[v1::Task] {
         &self.writers
     }
@@ -208,11 +245,16 @@ impl Host {
             id: directory.id.clone(),
             replaces: directory.replaces.clone(),
             is_sealed: directory.seal.is_some(),
+            mark: (!self.is_downgraded).then_some(directory.mark),
             containers: u32::from(!self.writers.is_empty()),
             ..Default::default()
         });
-        let report =
-            link::HeldVolumes { volumes: held.collect(), deleted: self.deleted.clone(), has_trash: false };
+        let report = link::HeldVolumes {
+            volumes: held.collect(),
+            deleted: self.deleted.clone(),
+            keeps_marks: !self.is_downgraded,
+            ..Default::default()
+        };
         if self.is_registered {
             self.outbox.push_back(report.into());
         }
@@ -266,6 +308,11 @@ impl Host {
         {
             return Ok(false);
         }
+        let marks: ExpectedMarks = read_label(task.labels.as_ref(), MARKS_LABEL);
+        if !self.ignores_marks && is_reverted(marks.get(path).copied(), found.map(|found| found.mark)) {
+            return Ok(false);
+        }
+
         let directory = self.volumes.entry(path.clone()).or_insert(Directory { id, ..Directory::default() });
         directory.replaces.clone_from(&expected.replaces);
         // A writer's lines are added by its test.

@@ -1,7 +1,7 @@
 //! Named volumes under the real master and the schedulers' copy of its records, with hosts that model their disks.
 //!
 //! Each task appends a line to a volume, and must find all earlier lines there. Messages and registry writes are late
-//! or lost. Hosts fail, are renamed, readdressed, reinstalled or get a new agent id, and disks are unmounted. The master
+//! or lost. Hosts fail, are renamed, readdressed, reinstalled, reverted or get a new agent id, and disks are unmounted. The master
 //! fails over, or is restored from an old backup. Some launches ignore the placement rule. When the faults stop, every
 //! volume must be usable again. `SIM_SEEDS` sets the number of seeds, and `SIM_SEED` selects one.
 
@@ -12,6 +12,7 @@ mod operations;
 mod protection;
 mod replacements;
 mod restores;
+mod reverts;
 mod unmounted;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -263,7 +264,8 @@ impl Cluster {
         self.step(Event::Operator { call: CallId(0), caller: Default::default(), action });
     }
 
-    /// Does what the list of problems advises: mounts disks, removes former agents, and forgets destroyed volumes.
+    /// Does what the list of problems advises: mounts disks, removes former agents, forgets destroyed volumes, and
+    /// restores or accepts reverted ones.
     fn repair(&mut self) -> Result<(), String> {
         self.hosts.iter_mut().for_each(|host| host.mount(true));
         self.settle()?;
@@ -282,13 +284,14 @@ impl Cluster {
             let volume = ForgottenVolume { path, id: record.id.clone(), agent_id: record.agent_id.clone() };
             self.operate(OperatorAction::ForgetVolume(volume.into()));
         }
-        self.settle()
+        self.settle()?;
+        self.decide_about_reverts()
     }
 
     /// A fault that takes a reboot or an operator, and so comes after the last reports have arrived.
     fn slow_fault(&mut self, index: usize) -> Result<(), String> {
         self.settle()?;
-        match self.pick(8) {
+        match self.pick(11) {
             0 | 1 => self.hosts[index].mount(false),
             2 => self.repair()?,
             3 => self.backup = self.registry.clone(),
@@ -302,6 +305,9 @@ impl Cluster {
                 }
                 self.settle()?;
             }
+            6 => self.hosts[index].take_snapshot(),
+            7 => self.back_up_host(index)?,
+            8 => self.revert(index)?,
             _ => {
                 self.disconnect(index);
                 let choice = self.pick(4);

@@ -12,6 +12,7 @@
 //! <work_dir>/volumes/named/<path>/sealed refuses launches while it moves to another agent
 //! <work_dir>/volumes/named/<path>/replaces the ids of the copies that restores and moves have replaced by this one
 //! <work_dir>/volumes/named/<path>/installed the receipt of the last restore, import or move to this agent
+//! <work_dir>/volumes/named/<path>/mark   rises with each backup and import
 //! <work_dir>/volumes/deleted/<id>        tells the master that a volume was deleted, not lost
 //! <work_dir>/volumes/users/<container>   the paths of a container's volumes, one on each line
 //! ```
@@ -45,6 +46,7 @@ use model::ContainerId;
 use model::file_names::{decode, encode};
 use model::named_volumes::{MAX_VOLUMES_PER_AGENT, VolumePath, is_volume_id};
 use model::volumes::ExpectedVolume;
+use model::volumes::marks::{Marking, Reverted};
 use rustix::fs::{CWD, RenameFlags};
 use rustix::io::Errno;
 use security::access::TeamId;
@@ -56,11 +58,12 @@ use super::paths::Paths;
 use super::random::random;
 use super::trash::{Trash, TrashEntry};
 use super::volume_dirs::{DESTROYED, VOLUME_MODE};
+use super::volume_mark::VolumeMark;
 
 pub(crate) use project::ProjectCopy;
 pub(crate) use project_records::{PROJECT_RECORDS, project_records};
 pub(crate) use project_source::{ProjectFile, ProjectSource};
-pub(crate) use reports::VolumeReports;
+pub(crate) use reports::{VolumeReports, is_mark_reported, request_marks};
 
 /// Maximum number of deleted volumes whose ids are remembered.
 const MAX_DELETED: usize = 2000;
@@ -91,6 +94,8 @@ pub(crate) enum NamedVolumeError {
     InUse(VolumePath),
     #[error("The volume {0} is sealed for a move")]
     Sealed(VolumePath),
+    #[error(transparent)]
+    Reverted(#[from] Reverted),
     #[error(
         "The volume {0} can't be created: this agent has the maximum of {MAX_VOLUMES_PER_AGENT} named volumes for its \
          top-level path; delete some with `tepui volume delete`"
@@ -118,6 +123,8 @@ pub(crate) struct Claim {
     pub(crate) creates: bool,
     /// The volume as the launch names it. An older master and custom executors name none.
     pub(crate) expected: Option<ExpectedVolume>,
+    /// The mark that it must have reached.
+    pub(crate) mark: Option<u64>,
     /// Whether it is refused while another container has it.
     pub(crate) is_exclusive: bool,
     /// The path of the workload, if a missing volume is created as a [provisional] one.
@@ -126,7 +133,7 @@ pub(crate) struct Claim {
 
 impl Claim {
     pub(crate) fn new(path: VolumePath, creates: bool) -> Claim {
-        Claim { path, creates, expected: None, is_exclusive: false, provisional_for: None }
+        Claim { path, creates, expected: None, mark: None, is_exclusive: false, provisional_for: None }
     }
 }
 
@@ -205,6 +212,19 @@ impl NamedVolumes {
         Ok(id)
     }
 
+    pub(crate) fn mark(&self, path: &VolumePath) -> VolumeMark {
+        VolumeMark::named(path.to_string(), &self.directory(path), ID_FILE)
+    }
+
+    /// Gives an existing volume its next mark, and returns that.
+    pub(crate) fn raise_mark(&self, path: &VolumePath, marking: &Marking) -> Result<u64, NamedVolumeError> {
+        let _guard = lock_for_change();
+        if !self.verify(path) {
+            return Err(NamedVolumeError::Missing(path.clone()));
+        }
+        Ok(self.mark(path).raise(marking)?)
+    }
+
     /// Whether a volume exists and hasn't lost its data. Writes the `used` marker once the volume has data.
     fn verify(&self, path: &VolumePath) -> bool {
         let directory = self.directory(path);
@@ -245,7 +265,7 @@ impl NamedVolumes {
             .filter_map(|file| Some(file.file_name()?.to_str()?.to_owned()));
         let paths = trash.iter().filter(|entry| entry.is_named).map(|entry| entry.volume.clone());
         let has_trash = !trash.is_empty() || super::orphans::are_present();
-        Ok(HeldVolumes { volumes, deleted: ids.chain(paths).collect(), has_trash })
+        Ok(HeldVolumes { volumes, deleted: ids.chain(paths).collect(), has_trash, ..HeldVolumes::default() })
     }
 
     /// A volume's entry in the list for the master; `None` if its id can't be read. Writes an id if it has none.
@@ -261,6 +281,7 @@ impl NamedVolumes {
             containers: u32::try_from(containers).unwrap_or(u32::MAX),
             replaces: self.read_replaced(path),
             is_sealed: self.is_sealed(path),
+            mark: self.mark(path).read_synced(),
             workloads: self.read_workloads(path).into_iter().collect(),
         })
     }
@@ -300,7 +321,7 @@ impl NamedVolumes {
                 Err(NamedVolumeError::Lost(claim.path.clone()))
             }
             None if !exists && !claim.creates => Err(NamedVolumeError::Missing(claim.path.clone())),
-            _ => Ok(()),
+            _ => Ok(self.mark(&claim.path).check(claim.mark)?),
         }
     }
 
@@ -595,6 +616,24 @@ mod tests {
         assert_eq!(report.deleted, ["0123456789ab", "/data"]);
         assert!(is_volume_id(&report.volumes[0].id) && volumes.scan().unwrap() == report);
         assert!(matches!(claim(false), Err(NamedVolumeError::Lost(_))));
+    }
+
+    #[test]
+    fn a_launch_needs_the_mark_that_follows_its_volume_through_the_trash() {
+        let work = tempfile::tempdir().unwrap();
+        let volumes = NamedVolumes::new(&Paths::new(work.path()));
+        let path: VolumePath = "/data".parse().unwrap();
+        let claims = [Claim { mark: Some(1), ..Claim::new(path.clone(), false) }];
+        let container = ContainerId::new("a");
+        volumes.create(&path).unwrap();
+        assert!(matches!(volumes.claim(&container, &claims), Err(NamedVolumeError::Reverted(_))));
+
+        volumes.raise_mark(&path, &Marking::default()).unwrap();
+        volumes.delete(&path, None, false).unwrap();
+        assert!(volumes.raise_mark(&path, &Marking::default()).is_err());
+        assert!(volumes.restore(&Trash::new(&volumes.paths).list()[0].id, &path).unwrap());
+        assert_eq!(volumes.scan().unwrap().volumes[0].mark, Some(1));
+        volumes.claim(&container, &claims).unwrap();
     }
 
     #[test]

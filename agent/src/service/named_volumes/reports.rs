@@ -6,15 +6,17 @@ use std::time::Duration;
 
 use background::spawn_blocking;
 use locking::lock;
-use model::ContainerId;
+use model::{ContainerId, Resource};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
-use wire::link::HeldVolumes;
+use wire::link::{HeldVolumes, PersistentMark};
 
 use super::{CHANGES, NamedVolumes};
+use crate::service::Handle;
 use crate::service::disk::measure;
 use crate::service::file_watcher::FileWatcher;
 use crate::service::port::Background;
+use crate::service::volume_mark::VolumeMark;
 
 /// Minimum time between two scans without a known change, and between two measurements.
 const INTERVAL: Duration = Duration::from_secs(3);
@@ -30,6 +32,23 @@ type Sizes = Mutex<BTreeMap<String, u64>>;
 
 /// The paths in the latest list.
 static REPORTED: LazyLock<watch::Sender<BTreeSet<String>>> = LazyLock::new(watch::Sender::default);
+/// The marks in the latest list, each with its volume's path or persistence id.
+static REPORTED_MARKS: Mutex<BTreeSet<(String, u64)>> = Mutex::new(BTreeSet::new());
+static MARK_CHANGES: LazyLock<watch::Sender<()>> = LazyLock::new(watch::Sender::default);
+
+/// Has the marks of persistent volumes read again.
+pub(crate) fn request_marks() {
+    MARK_CHANGES.send_replace(());
+}
+
+pub(crate) fn is_mark_reported(volume: &str, mark: u64) -> bool {
+    lock(&REPORTED_MARKS).contains(&(volume.to_owned(), mark))
+}
+
+fn list_marks(report: &HeldVolumes) -> BTreeSet<(String, u64)> {
+    let named = report.volumes.iter().filter_map(|held| Some((held.path.clone(), held.mark?)));
+    named.chain(report.persistent_marks.iter().map(|held| (held.id.clone(), held.mark))).collect()
+}
 
 /// Requests a scan after each write to a watched file: a changed project file must count as data before the next `up`
 /// or drain.
@@ -56,14 +75,16 @@ impl NamedVolumes {
     }
 
     /// Scans and measures until the task is dropped.
-    pub(crate) fn watch(self) -> (VolumeReports, Background) {
+    pub(crate) fn watch(self, reader: Handle) -> (VolumeReports, Background) {
         let (sender, reports) = watch::channel(None);
         let task = Background::spawn(async move {
             let sizes = Sizes::default();
+            let persistent_marks = Mutex::default();
             let watcher = FileWatcher::new().map(Arc::new);
             tokio::join!(
-                self.keep_scanning(&sizes, &sender, watcher.as_ref()),
+                self.keep_scanning(&sizes, &persistent_marks, &sender, watcher.as_ref()),
                 self.keep_measuring(&sizes),
+                self.keep_reading_marks(&reader, &persistent_marks),
                 scan_after_writes(watcher.as_deref())
             );
         });
@@ -74,6 +95,7 @@ impl NamedVolumes {
     async fn keep_scanning(
         &self,
         sizes: &Sizes,
+        persistent_marks: &Mutex<Vec<PersistentMark>>,
         sender: &watch::Sender<Option<HeldVolumes>>,
         watcher: Option<&Arc<FileWatcher>>,
     ) {
@@ -98,16 +120,49 @@ impl NamedVolumes {
             for volume in &mut report.volumes {
                 volume.bytes = lock(sizes).get(&volume.path).copied();
             }
+            report.keeps_marks = true;
+            report.persistent_marks.clone_from(&lock(persistent_marks));
 
             let paths = report.volumes.iter().map(|volume| volume.path.clone()).collect();
+            let marks = list_marks(&report);
             sender.send_if_modified(|last| last.replace(report) != *last);
             REPORTED.send_replace(paths);
+            *lock(&REPORTED_MARKS) = marks;
 
             // Pause as long as the scan took even if a change is pending, so that scans don't run back to back.
             let scan_time = began.elapsed().min(INTERVAL / 4);
             sleep(scan_time).await;
             let _ = timeout(INTERVAL.max(scan_time * PAUSE_FACTOR), changes.changed()).await;
         }
+    }
+
+    /// Reads the marks of persistent volumes, and requests a scan when they change. Their disks may hang, so the scan
+    /// doesn't do that itself.
+    async fn keep_reading_marks(&self, reader: &Handle, marks: &Mutex<Vec<PersistentMark>>) {
+        let mut changes = MARK_CHANGES.subscribe();
+        loop {
+            let Some(total) = reader.view().await.map(|view| view.total.clone()) else { return };
+            let store = self.clone();
+            let read = move || {
+                Vec::from_iter(total.volumes().filter_map(|volume| store.read_persistent_mark(volume)))
+            };
+            let Ok(found) = spawn_blocking(read).await else { return };
+
+            if *lock(marks) != found {
+                *lock(marks) = found;
+                NamedVolumes::request_scan();
+            }
+            let _ = timeout(INTERVAL, changes.changed()).await;
+        }
+    }
+
+    fn read_persistent_mark(&self, volume: &Resource) -> Option<PersistentMark> {
+        let mark = VolumeMark::persistent(&self.paths, volume).ok()?.read_synced()?;
+        Some(PersistentMark {
+            role: volume.reserved_for().to_string(),
+            id: volume.volume_id()?.to_owned(),
+            mark,
+        })
     }
 
     /// Measures all volumes periodically, and requests a scan whenever a size has changed.

@@ -244,6 +244,7 @@ impl Transfers {
         let job = restic.job;
         let volumes: Vec<&VolumeRef> = members.iter().map(|member| &member.volume).collect();
         let max_pause = order.transfer.max_pause.unwrap_or(DEFAULT_MAX_PAUSE);
+        self.check_marks(order, members)?;
         let snapshots = self.snapshot(job, &volumes, max_pause, reading)?;
 
         let host = order.stamp.as_ref().map_or("", |stamp| &stamp.host);
@@ -302,6 +303,10 @@ impl Transfers {
                 progress.saved.insert(member.volume.name.clone(), saved.snapshot_id);
             });
         }
+
+        // Launches wait for the volumes that were read in place.
+        drop(snapshots);
+        self.raise_marks(order, job, &volumes);
         Ok(())
     }
 

@@ -9,6 +9,7 @@ mod catalogue;
 pub(crate) mod gate;
 mod holes;
 mod job;
+mod marks;
 mod mirror;
 mod moves;
 pub(crate) mod other_data;
@@ -30,6 +31,7 @@ use std::time::Duration;
 
 use crate::config::Config;
 use locking::lock;
+use model::volumes::marks::Reverted;
 use model::volumes::operations::JOB_PREFIX;
 use model::volumes::transfers::{Order, Progress, Step, Transfer, VolumeRef};
 use runtime::Runtime;
@@ -66,6 +68,8 @@ pub(crate) enum TransferError {
     #[error(transparent)]
     Volume(#[from] NamedVolumeError),
     #[error(transparent)]
+    Reverted(#[from] Reverted),
+    #[error(transparent)]
     Disk(#[from] CheckpointError),
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -73,7 +77,7 @@ pub(crate) enum TransferError {
 
 impl TransferError {
     fn is_damage(&self) -> bool {
-        matches!(self, TransferError::Restic(error) if error.cause == restic_errors::Cause::Damaged)
+        matches!(self, TransferError::Restic(error) if error.is_damage())
     }
 
     /// The message for the client. A full disk has the same one wherever in the chain of causes it appears.
@@ -110,6 +114,8 @@ pub(crate) struct Transfers {
     restic_turn: Mutex<()>,
     /// Held by the one job that freezes containers.
     pause_turn: Mutex<()>,
+    /// Held by the one job that marks a persistent volume.
+    mark_turn: Mutex<()>,
 }
 
 impl Transfers {
@@ -131,6 +137,7 @@ impl Transfers {
             jobs: Mutex::default(),
             restic_turn: Mutex::default(),
             pause_turn: Mutex::default(),
+            mark_turn: Mutex::default(),
         });
         transfers.runtime.release_program(restic::PROGRAM);
 

@@ -166,16 +166,20 @@ impl Transfers {
         view.ok_or_else(|| refused("the agent is stopping"))
     }
 
+    /// The resource of a persistent volume.
+    pub(super) fn find_resource(&self, volume: &VolumeRef) -> Result<Resource> {
+        let view = self.view()?;
+        let resource = view.total.volumes().find(|resource| is_volume(resource, volume));
+        resource.cloned().ok_or_else(|| refused(format!("this agent has no volume {volume}")))
+    }
+
     /// A volume's data, unless it was never used, and the root of the disk for its copies.
     pub(super) fn locate(&self, volume: &VolumeRef) -> Result<(Option<PathBuf>, PathBuf)> {
         let work_dir = self.paths.work_dir().to_owned();
         if let Some(path) = volume.path() {
             return Ok((NamedVolumes::new(&self.paths).data(&path)?, work_dir));
         }
-        let view = self.view()?;
-        let resource = view.total.volumes().find(|resource| is_volume(resource, volume));
-        let resource = resource.ok_or_else(|| refused(format!("this agent has no volume {volume}")))?;
-        let directory = VolumeDir::of(&self.paths, resource)?;
+        let directory = VolumeDir::of(&self.paths, &self.find_resource(volume)?)?;
         Ok((Some(directory.find()?), directory.root.unwrap_or(work_dir)))
     }
 

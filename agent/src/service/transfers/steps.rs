@@ -54,9 +54,15 @@ impl Transfers {
                 })?;
                 keep(job, staging)?;
             }
-            (Step::Install { staged, may_replace }, _) => {
-                return self.install(job, volume, staged, *may_replace);
+            (Step::Install { staged, may_replace }, path) => {
+                let id = self.install(job, volume, staged, *may_replace)?;
+                // The data of a persistent volume goes to a new one, which no earlier snapshot has.
+                if path.is_some() {
+                    self.raise_marks(order, job, &[volume]);
+                }
+                return Ok(id);
             }
+            (Step::Accept, _) => self.accept(order, job)?,
             (Step::CopyOrphan { role }, _) => return self.copy_orphan(job, volume, role),
             (Step::Seal, _) => return self.seal(job, volume),
             (Step::CheckRoom { bytes }, _) => self.reserve(job, volume)?.1.check(*bytes)?,

@@ -230,6 +230,9 @@ pub struct History {
     /// The former name of a persistent volume that was moved or restored. Its earlier backups have that name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub predecessor: Option<VolumeRef>,
+    /// When the volume was found [reverted](super::marks), in milliseconds. The last backup before each doesn't expire.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub reverts: Vec<u64>,
 }
 
 impl History {

@@ -5,6 +5,7 @@
 
 pub mod backups;
 pub mod lines;
+pub mod marks;
 pub mod operations;
 mod ownership;
 mod placement;
@@ -208,7 +209,7 @@ pub struct MapContext {
     /// have backups.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub awaits_scan: bool,
-    /// The operations that hold launches, by the [id](operations::OldCopy::id) of each old copy.
+    /// The holds on launches, by the [id](operations::OldCopy::id) of each copy.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub held: BTreeMap<String, Hold>,
     /// The operations that need something of schedulers.
@@ -226,13 +227,16 @@ pub struct MapContext {
     pub needs_backups: BTreeMap<String, bool>,
 }
 
-/// An operation that keeps tasks from starting on a volume.
+/// An operation, or a decision about a [reverted](marks) copy, that keeps tasks from starting on a volume.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Hold {
     /// The volume's role.
     pub role: String,
-    /// The operation, as its [`Display`](std::fmt::Display) describes it.
+    /// What the volume waits for.
     pub operation: String,
+    /// Whether that is a decision. It may take long, so the volume's other copies stay usable.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_reverted: bool,
 }
 
 impl VolumeMap {
@@ -445,6 +449,15 @@ pub struct VolumeList {
     pub removed_writers: Vec<RemovedWriter>,
     /// Whether the master places tasks that mount a [subpath](NamedVolume::subpath) of a volume.
     pub mounts_subpaths: bool,
+    /// The names of the [reverted](marks) volumes, by agent id.
+    pub reverted: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl VolumeList {
+    /// Whether an agent's volume with this path or persistence id is older than its last backup or import.
+    pub fn is_reverted(&self, agent: &str, name: &str) -> bool {
+        self.reverted.get(agent).is_some_and(|names| names.contains(name))
+    }
 }
 
 /// A row of a [`VolumeList`].

@@ -262,16 +262,16 @@ impl VolumeMap {
         copies.any(|copy| copy.agent_id == agent && copy.state == Presence::Present)
     }
 
-    /// The obstacle if a move, restore or import holds launches on this copy.
+    /// The obstacle if a move, restore, import or revert holds launches on this copy.
     fn find_operation(&self, copy: &VolumeRecord) -> Option<Obstacle> {
-        let hold = self.context.held.get(&copy.id)?;
+        let hold = self.context.held.get(&copy.id).filter(|hold| !(hold.is_reverted && copy.is_lost()))?;
         Some(Obstacle::Held { path: copy.path.clone(), operation: hold.operation.clone() })
     }
 
-    /// Why the workloads of a copy have to wait, other than for its loss.
+    /// Why the workloads of a copy have to wait, other than for its loss or revert.
     fn find_hold(&self, copy: &VolumeRecord) -> Option<Obstacle> {
-        if let Some(held) = self.find_operation(copy) {
-            return Some(held);
+        if self.context.held.get(&copy.id).is_some_and(|hold| !hold.is_reverted) {
+            return self.find_operation(copy);
         }
         match &self.context.unlisted {
             _ if copy.is_lost() => None,

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::backups::{BackupStatus, ROOT_REPOSITORY, Schedule, Share, Target};
 use super::lines::{Line, LineSummary};
+use super::marks::Marking;
 use crate::named_volumes::VolumePath;
 
 /// Maximum size of one request's part of a tar stream.
@@ -125,6 +126,8 @@ pub enum Step {
     /// Refuses launches on an unused volume. Results in a token that stays the same until [`Step::Unseal`].
     Seal,
     Unseal,
+    /// Makes the data of a [reverted](super::marks) volume count as current.
+    Accept,
     /// Fails unless the disk and the quota have room for this much data.
     CheckRoom {
         bytes: u64,
@@ -208,6 +211,9 @@ pub struct Member {
     /// Whether it is a persistent volume that no task has.
     #[serde(default)]
     pub is_idle: bool,
+    /// See [`History::reverts`](super::backups::History::reverts).
+    #[serde(default)]
+    pub reverts: Vec<u64>,
 }
 
 /// A [`Transfer`] that the master has authorized.
@@ -224,12 +230,21 @@ pub struct Order {
     pub share: Share,
     /// Set with the target, except by masters of earlier versions.
     pub stamp: Option<Stamp>,
+    /// Set for the steps that raise marks, except by masters of earlier versions.
+    pub marking: Option<Marking>,
 }
 
 impl Order {
     /// An order for a step that needs nothing but the request.
     pub fn of(transfer: Transfer) -> Order {
-        Order { transfer, target: None, members: Vec::new(), share: Share::default(), stamp: None }
+        Order {
+            transfer,
+            target: None,
+            members: Vec::new(),
+            share: Share::default(),
+            stamp: None,
+            marking: None,
+        }
     }
 
     /// The cluster's line, if the master knows of lines.

@@ -19,7 +19,7 @@ use super::entries::{
 };
 use super::operations::{self, OperationOrder, StepResult};
 use super::protection::{self, Author, Coverage};
-use super::{VolumeTable, lines, removed_writers, write};
+use super::{VolumeTable, lines, removed_writers, reverts, write};
 use crate::logic::call_error::CallError;
 use crate::logic::calls::OperatorCall;
 use crate::logic::state::State;
@@ -340,7 +340,8 @@ fn set_target(state: &mut State, target: Option<StoredTarget>) {
     if is_other {
         for status in Vec::from_iter(state.volumes.statuses().cloned()) {
             stop_awaiting(state, &status.volume.name);
-            let history = History { since: unix_secs(state.now.wall), ..History::default() };
+            let reverts = status.history.reverts.clone();
+            let history = History { since: unix_secs(state.now.wall), reverts, ..History::default() };
             put(state, BackupEntry::Status(BackupStatus { history, ..status }));
         }
         remove(state, |entry| {
@@ -464,7 +465,10 @@ fn apply(state: &mut State, change: BackupChange, author: &Author<'_>) -> Result
             put(state, BackupEntry::Repository { volume, history });
         }
         BackupChange::SealDue(volume) => add_due_seal(state, volume),
-        BackupChange::SealSettled(volume) => settle_seal(state, &volume),
+        BackupChange::SealSettled(volume) => {
+            settle_seal(state, &volume);
+            reverts::on_replaced(state, &volume);
+        }
         BackupChange::Verified(volume, Some(cause)) => put(state, BackupEntry::Damage { volume, cause }),
         BackupChange::Verified(volume, None) => remove(state, |entry| entry.key() == damage_key(&volume)),
         BackupChange::Measured { volume, bytes, may_shrink } => {

@@ -12,6 +12,7 @@ use security::access::Path;
 use serde::{Deserialize, Serialize};
 
 use super::VolumeTable;
+use super::reverts::MarkRecord;
 use crate::logic::state::State;
 
 pub(super) const TARGET_KEY: &str = "target";
@@ -40,6 +41,7 @@ pub enum BackupEntry {
         since: u64,
     },
     Status(BackupStatus),
+    Mark(MarkRecord),
     /// A repository that exists, with any of its volumes and its maintenance runs.
     Repository {
         volume: VolumeRef,
@@ -126,6 +128,7 @@ impl BackupEntry {
             BackupEntry::Target(_) => TARGET_KEY.to_owned(),
             BackupEntry::Schedule { path, .. } | BackupEntry::Unneeded { path } => schedule_key(path),
             BackupEntry::Status(status) => status_key(&status.volume, &status.copy),
+            BackupEntry::Mark(record) => record.key(),
             BackupEntry::Repository { volume, .. } => repository_key(volume),
             BackupEntry::DueSeal { volume, .. } => format!("seal {} {}", volume.role, volume.name),
             BackupEntry::FormerSchedule { path, .. } => former_key(path),
@@ -159,6 +162,7 @@ impl BackupEntry {
             | BackupEntry::Unneeded { path }
             | BackupEntry::FormerSchedule { path, .. } => Some(Path::of(path)),
             BackupEntry::Status(BackupStatus { volume, .. })
+            | BackupEntry::Mark(MarkRecord { volume, .. })
             | BackupEntry::Purge(DuePurge { volume, .. })
             | BackupEntry::Repository { volume, .. }
             | BackupEntry::DueSeal { volume, .. }

@@ -1,11 +1,13 @@
 //! Applies the placement rule to every launch, and names the ids of its volumes for the agent.
 
 use model::named_volumes::{NamedVolume, VolumePath};
+use model::volumes::marks::MARKS_LABEL;
+use model::volumes::transfers::VolumeRef;
 use model::volumes::{
     Demand, ExpectedVolume, ExpectedVolumes, IDS_LABEL, Obstacle, Origin, OwnedVolume, Presence, TERMS_LABEL,
     Terms, VolumeRecord, named_in, read_label,
 };
-use model::{AgentId, TaskState};
+use model::{AgentId, Resource, TaskState};
 use security::access::{Action, Object, Path};
 use wire::v1;
 use wire::v1::task_status::Reason;
@@ -48,11 +50,14 @@ fn has_data_here(context: LaunchContext<'_>, task: &v1::TaskInfo) -> bool {
         || ReplicaLaunch::read(context, task).is_some_and(|replica| replica.reused_root.is_some())
 }
 
+/// The resources of a task and its executor.
+fn all_resources(task: &v1::TaskInfo) -> impl Iterator<Item = &v1::Resource> {
+    task.resources.iter().chain(task.executor.iter().flat_map(|executor| &executor.resources))
+}
+
 /// The ids of the persistent volumes of a task and its executor.
 fn persistence_ids(task: &v1::TaskInfo) -> impl Iterator<Item = &String> {
-    let resources =
-        task.resources.iter().chain(task.executor.iter().flat_map(|executor| &executor.resources));
-    resources.filter_map(|resource| Some(&resource.disk.as_ref()?.persistence.as_ref()?.id))
+    all_resources(task).filter_map(|resource| Some(&resource.disk.as_ref()?.persistence.as_ref()?.id))
 }
 
 /// The named volumes of a task's executor, and those of the task.
@@ -121,12 +126,26 @@ fn refusal(context: LaunchContext<'_>, why: &str) -> StatusUpdate {
     StatusUpdate::new(TaskState::Dropped, Reason::InvalidOffers, message)
 }
 
+/// Labels a task with the marks that its named and persistent volumes must have.
+fn label_marks(state: &State, agent: &AgentId, demand: &Demand, task: &mut v1::TaskInfo) {
+    let named = demand.mounts.keys().filter_map(|path| Some(VolumeRef::named(&path.parse().ok()?)));
+    let disks = all_resources(task).filter(|resource| resource.disk.is_some());
+    let persistent = disks.filter_map(|disk| super::persistent_ref(&Resource::from_wire(disk).ok()?));
+
+    let marks = state.volumes.expected_marks(agent.as_str(), &Vec::from_iter(named.chain(persistent)));
+    if !marks.is_empty() {
+        let value = serde_json::to_string(&marks).ok();
+        task.labels.get_or_insert_default().labels.push(v1::Label { key: MARKS_LABEL.to_owned(), value });
+    }
+}
+
 /// Records that a task uses its volumes on an agent, adds the records of new ones, and labels the task with their ids.
 pub(in crate::logic) fn bind(state: &mut State, agent: &AgentId, demand: &Demand, task: &mut v1::TaskInfo) {
-    // Only the master sets this label, so one from the scheduler is removed.
+    // Only the master sets these labels, so those from the scheduler are removed.
     if let Some(labels) = &mut task.labels {
-        labels.labels.retain(|label| label.key != IDS_LABEL);
+        labels.labels.retain(|label| label.key != IDS_LABEL && label.key != MARKS_LABEL);
     }
+    label_marks(state, agent, demand, task);
 
     let mut expected = ExpectedVolumes::new();
     for (path, may_create) in &demand.mounts {

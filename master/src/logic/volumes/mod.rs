@@ -16,6 +16,7 @@ mod protection;
 mod removed_writers;
 mod replacements;
 mod reports;
+mod reverts;
 mod sources;
 mod table;
 mod takeovers;
@@ -157,9 +158,12 @@ fn persistent_volumes<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Ite
     let key = task.info.executor_id.as_ref().map(|id| ExecutorKey::new(&task.framework, &task.agent, id));
     let executor = key.and_then(|key| state.executors.get(&key)).map(|executor| &executor.resources);
     let volumes = std::iter::once(&task.resources).chain(executor).flat_map(|resources| resources.volumes());
-    volumes.filter_map(|volume| {
-        Some(VolumeRef { role: volume.reserved_for().to_string(), name: volume.volume_id()?.to_owned() })
-    })
+    volumes.filter_map(persistent_ref)
+}
+
+/// `None` unless the resource is a persistent volume.
+fn persistent_ref(resource: &model::Resource) -> Option<VolumeRef> {
+    Some(VolumeRef { role: resource.reserved_for().to_string(), name: resource.volume_id()?.to_owned() })
 }
 
 /// Whether the agent of a part's old copy reports that its disk fails.
@@ -258,6 +262,7 @@ pub(super) fn on_agent_removed(state: &mut State, agent: &AgentId) {
         return;
     }
     state.volumes.unlisted.remove(agent);
+    reverts::on_agent_removed(state, agent);
     for path in state.volume_work.by_agent.get(agent.as_str()).cloned().unwrap_or_default() {
         state.change_volume(&path, |copies| {
             let count = copies.len();
@@ -285,6 +290,7 @@ pub(super) fn forget(state: &mut State, call: CallId, request: &ForgottenVolume)
     tracing::warn!(volume = path, id, host = record.host, "forgetting a named volume");
     let number = record.number;
     state.change_volume(path, |copies| copies.retain(|copy| copy.number != number));
+    reverts::on_forgotten(state, agent_id, id);
     write(state, Some(call));
 }
 

@@ -12,6 +12,7 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
     let mut problems = super::backup_problems::problems(state);
     problems.extend(super::removed_writers::problems(state));
     problems.extend(super::operations::problems(state));
+    problems.extend(super::reverts::problems(state));
     problems.extend(shared_volumes(state));
 
     for (agent, copies) in state.volumes.outdated.iter() {

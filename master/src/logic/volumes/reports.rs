@@ -14,7 +14,7 @@ use model::volumes::{Origin, Presence, VolumeRecord};
 use wire::link::{HeldVolume, HeldVolumes};
 
 use super::replacements::{adopt_claims, is_replaced, note_outdated};
-use super::{Inventory, RETURN_TIME, demands_on, is_up, plan_review, takeovers, unmounted};
+use super::{Inventory, RETURN_TIME, demands_on, is_up, plan_review, reverts, takeovers, unmounted};
 use crate::logic::ids::LinkId;
 use crate::logic::state::State;
 
@@ -82,6 +82,7 @@ pub(in crate::logic) fn on_report(state: &mut State, link: LinkId, report: &Held
         state.change_volume(path, |copies| drop_recreated(copies, last_restored, is_being_replaced));
     }
 
+    reverts::on_report(state, &agent, report, is_first);
     if follows_restore {
         takeovers::mark(state, &agent);
     }

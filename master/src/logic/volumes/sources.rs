@@ -27,6 +27,11 @@ impl BackupSource {
     /// This volume, and the scheduled ones that workloads tie to it, also by way of each other. So each of them starts the
     /// same set, and no later one has only some of a workload's volumes.
     pub fn group(&self, sources: &[BackupSource]) -> Vec<Member> {
+        self.tied_sources(sources).into_iter().map(|source| source.member.clone()).collect()
+    }
+
+    /// The sources of [`BackupSource::group`].
+    pub(super) fn tied_sources<'a>(&'a self, sources: &'a [BackupSource]) -> Vec<&'a BackupSource> {
         let volume = &self.member.volume;
         let may_join = |other: &&BackupSource| {
             other.agent == self.agent
@@ -36,11 +41,11 @@ impl BackupSource {
         };
         let mut rest: Vec<&BackupSource> = sources.iter().filter(may_join).collect();
         let mut users = self.users.clone();
-        let mut members = vec![self.member.clone()];
+        let mut members = vec![self];
         while let Some(index) = rest.iter().position(|other| !other.users.is_disjoint(&users)) {
             let tied = rest.remove(index);
             users.extend(tied.users.iter().cloned());
-            members.push(tied.member.clone());
+            members.push(tied);
         }
         members
     }
@@ -60,6 +65,7 @@ impl VolumeTable {
     }
 
     /// All copies that can be backed up: the present named volumes, and the persistent volumes of these agents.
+    /// Reverted ones are left out.
     pub fn sources<'a>(&self, agents: impl Iterator<Item = &'a Agent>) -> Vec<BackupSource> {
         let mut sources = Vec::new();
         for record in self.map.all().filter(|record| record.state == Presence::Present) {
@@ -71,7 +77,9 @@ impl VolumeTable {
             }
         }
 
-        sources.retain(|source| source.member.volume.is_valid());
+        sources.retain(|source| {
+            source.member.volume.is_valid() && !self.is_reverted(&source.agent, &source.member.volume)
+        });
         sources
     }
 
@@ -80,6 +88,14 @@ impl VolumeTable {
         let users = record.tied_workloads().cloned().collect();
         let mut named = self.new_source(&record.agent_id, volume, &record.id, users);
         named.is_in_use = record.containers > 0;
+        named.member.reverts =
+            self.history(&named.member).map(|history| history.reverts.clone()).unwrap_or_default();
+
+        // The backups of an unused clone would pass for those of its original.
+        let is_original = |other: &VolumeRecord| other.id == record.id && !other.workloads.is_empty();
+        if record.workloads.is_empty() && self.map.copies(&record.path).iter().any(is_original) {
+            named.member.schedule = None;
+        }
 
         // A copy that came back from the trash beside the current one doesn't continue their common history.
         let is_side_copy = record.workloads.is_empty()
@@ -100,6 +116,10 @@ impl VolumeTable {
         persistent.member.is_idle = !used.any(|candidate| candidate.volume_id() == resource.volume_id());
         persistent.is_in_use = !persistent.member.is_idle;
         persistent.member.former_names = self.former_names(&persistent.member.volume);
+
+        let names = persistent.member.former_names.iter().chain([&persistent.member.volume]);
+        let statuses = names.flat_map(|name| self.statuses_of(name));
+        persistent.member.reverts = statuses.flat_map(|status| status.history.reverts.clone()).collect();
         persistent
     }
 

@@ -9,7 +9,7 @@ use model::volumes::transfers::VolumeRef;
 use model::volumes::{MapContext, VolumeUpdate, WATCH_LABEL};
 use security::access::{Action, Object, Path};
 
-use super::{BackupEntry, VolumeTable, operations};
+use super::{BackupEntry, VolumeTable, operations, reverts};
 use crate::logic::effect::{Effect, SchedulerEvent};
 use crate::logic::ids::StreamId;
 use crate::logic::offers;
@@ -116,7 +116,7 @@ fn update_low_disks(state: &mut State) -> bool {
 fn update_orders(state: &mut State) -> bool {
     let awaits_backups = state.settings.server_ports.is_some();
     let context = MapContext {
-        held: operations::holds(state),
+        held: reverts::holds(&state.volumes).into_iter().chain(operations::holds(state)).collect(),
         arrivals: operations::arrivals(state),
         backed_up: if awaits_backups { state.volumes.backed_up() } else { BTreeMap::new() },
         needs_backups: needs_backups(&state.volumes),

@@ -86,8 +86,15 @@ fn users_of(volume: &ListedVolume) -> String {
 
 /// The rows of the named and persistent volumes, each with its last backup. Those with a problem come first.
 fn rows_of(list: &VolumeList, reserved: &Reservations, marathon_volumes: &Volumes, now: f64) -> Vec<Row> {
-    let outage =
-        |agent: &str| if list.down.contains(agent) { "its agent doesn't respond" } else { "" }.to_owned();
+    let outage = |agent: &str, name: &str| {
+        if list.down.contains(agent) {
+            "its agent doesn't respond".to_owned()
+        } else if list.is_reverted(agent, name) {
+            "it is older than its last backup or import".to_owned()
+        } else {
+            String::new()
+        }
+    };
     let named_rows = list.volumes.iter().map(|volume| Row {
         name: volume.record.path.clone(),
         copy: volume.record.id.clone(),
@@ -98,7 +105,7 @@ fn rows_of(list: &VolumeList, reserved: &Reservations, marathon_volumes: &Volume
         problem: match &volume.record {
             record if record.is_lost() => record.loss(),
             record if record.is_sealed => "it is being moved".to_owned(),
-            record => outage(&record.agent_id),
+            record => outage(&record.agent_id, &record.path),
         },
         ..Row::default()
     });
@@ -131,7 +138,7 @@ fn rows_of(list: &VolumeList, reserved: &Reservations, marathon_volumes: &Volume
             host: reservation.hostname.clone(),
             size: size.map(|size| format!("{} reserved", amounts::megabytes(size))).unwrap_or_default(),
             users,
-            problem: outage(&reservation.agent),
+            problem: outage(&reservation.agent, name),
             ..Row::default()
         });
     }
@@ -144,7 +151,7 @@ fn rows_of(list: &VolumeList, reserved: &Reservations, marathon_volumes: &Volume
         link: agent_link(&volume.agent_id),
         host: volume.host.clone(),
         users,
-        problem: outage(&volume.agent_id),
+        problem: outage(&volume.agent_id, &volume.persistence_id),
         ..Row::default()
     }));
 

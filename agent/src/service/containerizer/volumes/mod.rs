@@ -72,7 +72,7 @@ pub(super) fn resolve(
     has_image: bool,
 ) -> Result<Mounts, LaunchFailure> {
     let launch = &start.launch;
-    let persistent = PersistentVolumes::find(config, paths, launch, has_image)?;
+    let persistent = PersistentVolumes::find(config, paths, start, has_image)?;
     let allowed = &policy::config_for(config, &start.confinement).host_volumes;
     let created_in = created_in(allowed, &start.task);
     let parent = launch.parent();

@@ -11,6 +11,7 @@ use model::project_files::{
 use model::replicas::replica_of;
 use model::secrets::FileMode;
 use model::services::STACK_LABEL;
+use model::volumes::marks::{ExpectedMarks, MARKS_LABEL};
 use model::volumes::{ExpectedVolumes, IDS_LABEL, TERMS_LABEL, read_label};
 use model::{Role, error_chain};
 use runtime::{Rootfs, Volume, VolumeSource};
@@ -66,6 +67,7 @@ impl WantedNamedVolumes {
         let role = start.launch.resources.allocated_role().map_or("*", Role::as_str);
         let home = home(workload.as_str(), role, start.confinement.restrictions().is_some());
         let ids: ExpectedVolumes = read_label(start.task.labels.as_ref(), IDS_LABEL);
+        let marks: ExpectedMarks = read_label(start.task.labels.as_ref(), MARKS_LABEL);
         let has_label =
             |key: &str| start.task.labels.iter().flat_map(|list| &list.labels).any(|label| label.key == key);
         // A Marathon that sets no terms label predates replica numbers, and gives all replicas the first one's volumes.
@@ -97,6 +99,7 @@ impl WantedNamedVolumes {
             let provisional_for = volume.is_provisional().then(|| workload.to_string());
             wanted.claims.push(Claim {
                 expected,
+                mark: marks.get(&path.to_string()).copied(),
                 is_exclusive,
                 provisional_for,
                 ..Claim::new(path, volume.creates)

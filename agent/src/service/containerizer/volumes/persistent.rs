@@ -10,17 +10,21 @@ use std::path::{Component, Path, PathBuf};
 
 use images::host_files::real_path;
 use images::open_dir_below;
+use model::volumes::marks::{ExpectedMarks, MARKS_LABEL};
+use model::volumes::read_label;
 use model::{Resource, Resources};
 use runtime::{Volume, VolumeSource};
 use wire::v1;
 
 use super::super::outcome::{failed, invalid};
+use super::super::start::Start;
 use super::parse::WantedVolume;
 use crate::config::Config;
 use crate::logic::{Launch, LaunchFailure, Program};
 use crate::service::paths::Paths;
 use crate::service::persistent_seal::PersistentSeal;
 use crate::service::volume_dirs::VolumeDir;
+use crate::service::volume_mark::VolumeMark;
 
 /// A persistent volume that exists.
 struct PersistentVolume {
@@ -72,13 +76,17 @@ impl PersistentVolumes {
     pub(super) fn find(
         config: &Config,
         paths: &Paths,
-        launch: &Launch,
+        start: &Start,
         has_image: bool,
     ) -> Result<Self, LaunchFailure> {
+        let marks: ExpectedMarks = read_label(start.task.labels.as_ref(), MARKS_LABEL);
         let find_all = |resources: Resources| {
-            resources.volumes().map(|volume| find(config, paths, volume)).collect::<Result<Vec<_>, _>>()
+            resources
+                .volumes()
+                .map(|volume| find(config, paths, volume, &marks))
+                .collect::<Result<Vec<_>, _>>()
         };
-        let (resources, parent_resources) = resources_of(launch);
+        let (resources, parent_resources) = resources_of(&start.launch);
         let volumes = find_all(resources)?;
         let parent_volumes = find_all(parent_resources)?;
         if let Some(volume) = volumes.iter().find(|volume| volume.target.is_absolute() && !has_image) {
@@ -128,8 +136,13 @@ impl PersistentVolumes {
     }
 }
 
-/// Finds the directory of one persistent volume. Fails if it is missing, or sealed by a move.
-fn find(config: &Config, paths: &Paths, volume: &Resource) -> Result<PersistentVolume, LaunchFailure> {
+/// Finds the directory of one persistent volume. Fails if it is missing, reverted, or sealed by a move.
+fn find(
+    config: &Config,
+    paths: &Paths,
+    volume: &Resource,
+    marks: &ExpectedMarks,
+) -> Result<PersistentVolume, LaunchFailure> {
     // Root's uid on the host, and the one that it has from a user namespace.
     let root_uids = [0, config.user_ids.base];
     let id = volume.volume_id().unwrap_or_default();
@@ -143,6 +156,10 @@ fn find(config: &Config, paths: &Paths, volume: &Resource) -> Result<PersistentV
         let why = error.chain();
         failed(format!("The persistent volume '{id}' is missing: {why}. Check that its disk is mounted"))
     })?;
+    if let Ok(mark) = VolumeMark::persistent(paths, volume) {
+        mark.check(marks.get(id).copied()).map_err(|reverted| failed(reverted.to_string()))?;
+    }
+
     let mount = volume.kind.disk.as_ref().and_then(|disk| disk.volume.as_ref());
     Ok(PersistentVolume {
         target: without_dots(Path::new(mount.map_or("", |mount| &mount.container_path))),

@@ -291,10 +291,25 @@ impl<'a> Listing<'a> {
             );
         }
         rivals.remove(&current);
-        history.retain(|snapshot| snapshot.backup.is_scheduled() && !rivals.contains(&copy_of(snapshot)));
+        history.retain(|snapshot| !rivals.contains(&copy_of(snapshot)));
+
+        // The last backup before a revert has writes that no later one has.
+        let kept: Vec<&str> =
+            member.reverts.iter().filter_map(|time_ms| self.last_before(&history, *time_ms)).collect();
+        history.retain(|snapshot| {
+            snapshot.backup.is_scheduled() && !kept.contains(&snapshot.backup.id.as_str())
+        });
         let retention =
             Retention { last: schedule.keep as usize, daily: schedule.keep_daily as usize, within_ms: 0 };
         self.expired_among(history, retention, now_ms)
+    }
+
+    /// The id of the complete backup with the newest data up to a time.
+    fn last_before<'s>(&self, history: &[&'s Snapshot], time_ms: u64) -> Option<&'s str> {
+        let complete =
+            history.iter().copied().filter(|snapshot| self.standing(snapshot) == Standing::Complete);
+        let earlier = complete.map(|snapshot| &snapshot.backup).filter(|backup| backup.time_ms <= time_ms);
+        earlier.max_by_key(|backup| backup.time_ms).map(|backup| backup.id.as_str())
     }
 
     /// Plans the deletion of some backups.

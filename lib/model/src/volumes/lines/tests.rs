@@ -461,3 +461,24 @@ fn a_volume_that_was_created_again_has_no_latest_backup_until_one_was_restored()
     record.is_restored = true;
     assert_eq!(latest(&backups, Some(&record)), Ok(Some(&backups[1])));
 }
+
+#[test]
+fn the_last_backup_before_a_revert_does_not_expire() {
+    let snapshots = [10_u64, 20, 30, 40].map(|time_ms| {
+        let job = SCHEDULED_JOB.to_owned();
+        let backup =
+            Backup { id: time_ms.to_string(), time_ms, copy: "a".to_owned(), job, ..Backup::default() };
+        Snapshot { backup, volume: Some(volume(0)), ..Snapshot::default() }
+    });
+    let listing = Listing::new(REPOSITORY, None, snapshots.into());
+    let schedule = Some(Schedule { keep: 1, ..Schedule::default() });
+
+    for (reverts, expected) in
+        [(vec![], vec![30, 20, 10]), (vec![25], vec![30, 10]), (vec![15, 35], vec![20])]
+    {
+        let member =
+            Member { volume: volume(0), copy: "a".to_owned(), schedule, reverts, ..Member::default() };
+        let expired = listing.expired_of(&member, 50);
+        assert_eq!(Vec::from_iter(expired.iter().map(|snapshot| snapshot.backup.time_ms)), expected);
+    }
+}

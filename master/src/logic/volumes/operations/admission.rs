@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use model::AgentId;
 use model::volumes::Presence;
+use model::volumes::marks::Reverted;
 use model::volumes::operations::{MAX_PARTS, Part, PartState, Plan, Source};
 
 use crate::logic::state::State;
@@ -47,6 +48,7 @@ pub(super) fn admit(state: &State, plan: &Plan) -> Result<Vec<PartState>, String
             state.agents.display_name(&AgentId::from(plan.agent_id.as_str()))
         ));
     }
+    check_sources(state, plan)?;
 
     let first_state = |part: &Part| {
         let needs_seal = match part.successor {
@@ -57,6 +59,16 @@ pub(super) fn admit(state: &State, plan: &Plan) -> Result<Vec<PartState>, String
         Ok(PartState { needs_seal, staged, ..PartState::default() })
     };
     plan.parts.iter().map(first_state).collect()
+}
+
+/// Refuses to move a reverted copy, whose successor would count as current.
+pub(super) fn check_sources(state: &State, plan: &Plan) -> Result<(), String> {
+    for Part { volume, old, .. } in plan.parts.iter().filter(|part| part.source == Source::OldCopy) {
+        if old.as_ref().is_some_and(|old| state.volumes.is_reverted(&old.agent_id, volume)) {
+            return Err(Reverted(volume.to_string()).to_string());
+        }
+    }
+    Ok(())
 }
 
 /// Whether a plan has a valid id, distinct valid volumes, bounded texts, and a handover exactly if it has successors.

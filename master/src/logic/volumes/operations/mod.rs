@@ -59,6 +59,7 @@ use crate::logic::state::State;
 use crate::logic::tasks::request_kill;
 pub(super) use admission::silence;
 pub use orders::{AgentJob, Extent, OperationOrder, StepResult, Work};
+pub(super) use users::users_of;
 
 /// How long an agent that a step needs may be away.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -284,6 +285,12 @@ fn next_phase(operation: &Operation) -> Phase {
 fn examine(state: &mut State, operation: &Operation) -> Next {
     let watch = state.volume_work.operations.get(&operation.plan.id);
     let elapsed = watch.map_or(Duration::ZERO, |watch| state.now.since(watch.phase_began));
+    if operation.phase < Phase::Install
+        && let Err(why) = admission::check_sources(state, &operation.plan)
+    {
+        return Next::Fail(why);
+    }
+
     match operation.phase {
         Phase::Stop => stop_users(state, operation, elapsed),
         Phase::Switch => switch(state, operation, elapsed),
@@ -468,7 +475,8 @@ pub(super) fn holds(state: &State) -> BTreeMap<String, Hold> {
     let mut holds = BTreeMap::new();
     for operation in state.volumes.operations().filter(|operation| operation.holds_launches()) {
         for part in &operation.plan.parts {
-            let hold = Hold { role: part.volume.role.clone(), operation: operation.to_string() };
+            let hold =
+                Hold { role: part.volume.role.clone(), operation: operation.to_string(), is_reverted: false };
             holds.extend(part.old.as_ref().map(|old| (old.id.clone(), hold)));
         }
     }

@@ -11,7 +11,7 @@ use crate::logic::tables::Task;
 use crate::logic::volumes::demand_of;
 
 /// A task that has not terminated.
-pub(super) struct User {
+pub(in crate::logic::volumes) struct User {
     pub task: Arc<Task>,
     /// The path of its app, or else its name.
     pub name: String,
@@ -20,7 +20,7 @@ pub(super) struct User {
 }
 
 /// The tasks on an agent that mount the volume with this path or persistence id.
-fn users_of(state: &State, agent: &str, volume: &str) -> Vec<User> {
+pub(in crate::logic::volumes) fn users_of(state: &State, agent: &str, volume: &str) -> Vec<User> {
     let agent = AgentId::from(agent);
     let user = |task: &Arc<Task>| {
         let framework = state.frameworks.get(&task.framework)?;

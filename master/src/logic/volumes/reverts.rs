@@ -1,0 +1,290 @@
+//! Stops the use of a copy whose [mark](model::volumes::marks) has gone back, until a user restores or accepts it.
+//!
+//! Marks are learnt only from agents' reports, which arrive in order and have only what is synced. So a mark that was not
+//! written is never expected, and an older registry expects less. Both decisions raise the mark on the disk, and thus
+//! outlast a restore of the cluster. Launches and backups name the expected marks, since they may precede the report.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use model::problems::{Problem, ProblemKind, Subject};
+use model::volumes::marks::{ExpectedMarks, is_reverted};
+use model::volumes::transfers::VolumeRef;
+use model::volumes::{Hold, Presence};
+use model::{AgentId, Timestamp};
+use security::access::Path;
+use serde::{Deserialize, Serialize};
+use wire::link::HeldVolumes;
+
+use super::VolumeTable;
+use super::backups::unix_millis;
+use super::entries::{BackupEntry, put, remove};
+use super::operations::users_of;
+use crate::logic::state::State;
+use crate::logic::tasks::request_kill;
+
+/// Maximum number of a copy's reverts whose last backups are kept.
+const MAX_REVERTS: usize = 10;
+const DECISION: &str =
+    "a decision about data that is older than its last backup or import (see `tepui status`)";
+
+/// The highest mark that a copy has had. It is stored in the registry, so later versions may only add fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MarkRecord {
+    pub volume: VolumeRef,
+    /// See [`VolumeTable::identify`].
+    copy: String,
+    /// Clones on several agents each have their own marks.
+    pub agent_id: String,
+    mark: u64,
+    /// Whether the agent's last report had a lower one.
+    is_reverted: bool,
+    is_agent_removed: bool,
+}
+
+fn key_prefix(volume: &VolumeRef, copy: &str) -> String {
+    format!("mark {} {} {copy}", volume.role, volume.name)
+}
+
+fn as_mark(entry: &BackupEntry) -> Option<&MarkRecord> {
+    if let BackupEntry::Mark(record) = entry { Some(record) } else { None }
+}
+
+impl MarkRecord {
+    pub(super) fn key(&self) -> String {
+        format!("{} {}", key_prefix(&self.volume, &self.copy), self.agent_id)
+    }
+
+    /// Whether the backups with this [copy](model::volumes::backups::BackupStatus::copy) are of its data.
+    fn has_backups_as(&self, copy: &str) -> bool {
+        self.volume.instance().is_some() || self.copy == copy
+    }
+}
+
+impl VolumeTable {
+    /// What tells an agent's copy from other data of that name; `None` for a named volume that the agent lacks.
+    fn identify<'a>(&'a self, agent: &'a str, volume: &'a VolumeRef) -> Option<&'a str> {
+        if volume.path().is_some() {
+            let mut copies = self.map.copies(&volume.name).iter();
+            let present = copies.find(|copy| copy.agent_id == agent && copy.state == Presence::Present);
+            return present.map(|copy| copy.id.as_str());
+        }
+        // Mesos: a persistence id is unique only on its agent. Marathon's have a UUID.
+        Some(volume.instance().map_or(agent, |(_, uuid)| uuid))
+    }
+
+    /// The record of an agent's copy, or else that of the agent from which it has taken the copy over.
+    fn find_mark(&self, agent: &str, volume: &VolumeRef) -> Option<&MarkRecord> {
+        let is_vacant = |record: &MarkRecord| {
+            if volume.path().is_none() {
+                return record.is_agent_removed;
+            }
+            let copies = self.map.copies(&volume.name);
+            !copies.iter().any(|copy| copy.id == record.copy && copy.agent_id == record.agent_id)
+        };
+
+        self.entries_of(&key_prefix(volume, self.identify(agent, volume)?))
+            .filter_map(as_mark)
+            .filter(|record| record.agent_id == agent || is_vacant(record))
+            .max_by_key(|record| (record.agent_id == agent, record.mark))
+    }
+
+    /// The marks that these volumes must have on an agent.
+    pub fn expected_marks(&self, agent: &str, volumes: &[VolumeRef]) -> ExpectedMarks {
+        let records = volumes.iter().filter_map(|volume| self.find_mark(agent, volume));
+        records.map(|record| (record.volume.name.clone(), record.mark)).collect()
+    }
+
+    pub fn is_reverted(&self, agent: &str, volume: &VolumeRef) -> bool {
+        self.find_mark(agent, volume).is_some_and(|record| record.is_reverted)
+    }
+
+    fn marks(&self) -> impl Iterator<Item = &MarkRecord> {
+        self.entries_of("mark").filter_map(as_mark)
+    }
+
+    /// The copies that wait for a decision, except for named ones that were lost since.
+    pub fn reverted(&self) -> impl Iterator<Item = &MarkRecord> {
+        self.marks().filter(|record| {
+            record.is_reverted
+                && self.identify(&record.agent_id, &record.volume) == Some(record.copy.as_str())
+        })
+    }
+}
+
+/// Whether a registered agent has a persistent volume; `None` for any other agent.
+fn has_persistent(state: &State, agent: &str, volume: &VolumeRef) -> Option<bool> {
+    let mut resources = state.agents.get(agent)?.total.volumes();
+    Some(resources.any(|resource| {
+        resource.volume_id() == Some(volume.name.as_str()) && resource.reserved_for().as_str() == volume.role
+    }))
+}
+
+fn remove_marks(state: &mut State, is_removed: impl Fn(&MarkRecord) -> bool) {
+    remove(state, |entry| as_mark(entry).is_some_and(&is_removed));
+}
+
+/// Compares the marks in a report, to which the records of named volumes are already adjusted.
+pub(super) fn on_report(state: &mut State, agent: &AgentId, report: &HeldVolumes, is_first: bool) {
+    let agent = agent.as_str();
+    // An older agent uses and saves whatever data it has, so an alarm after its upgrade would advise a stale backup.
+    if is_first && !report.keeps_marks {
+        remove_marks(state, |record| record.agent_id == agent && !record.is_reverted);
+    }
+
+    for held in &report.volumes {
+        if let (Ok(path), Some(mark)) = (held.path.parse(), held.mark) {
+            compare(state, agent, &VolumeRef::named(&path), mark);
+        }
+    }
+
+    let reported: BTreeMap<(&str, &str), u64> = report
+        .persistent_marks
+        .iter()
+        .map(|held| ((held.role.as_str(), held.id.as_str()), held.mark))
+        .collect();
+    let Some(row) = state.agents.get(agent).cloned() else { return };
+    for volume in row.total.volumes().filter_map(super::persistent_ref).filter(VolumeRef::is_valid) {
+        if let Some(mark) = reported.get(&(volume.role.as_str(), volume.name.as_str())) {
+            compare(state, agent, &volume, *mark);
+        }
+    }
+}
+
+/// Records the mark that an agent has found, and kills the volume's users if that is too low.
+fn compare(state: &mut State, agent: &str, volume: &VolumeRef, found: u64) {
+    let Some(copy) = state.volumes.identify(agent, volume) else { return };
+    let known = state.volumes.find_mark(agent, volume).cloned();
+    let expected = known.as_ref().map(|known| known.mark);
+    let record = MarkRecord {
+        volume: volume.clone(),
+        copy: copy.to_owned(),
+        agent_id: agent.to_owned(),
+        mark: found.max(expected.unwrap_or(0)),
+        is_reverted: is_reverted(expected, Some(found)),
+        is_agent_removed: false,
+    };
+
+    // A snapshot with memory brings its tasks back, whose further writes a restore would discard.
+    if record.is_reverted {
+        for user in users_of(state, agent, &volume.name).iter().filter(|user| user.task.kill.is_none()) {
+            request_kill(state, &user.task.key(), None);
+        }
+    }
+    if record.mark == 0 || known.as_ref() == Some(&record) {
+        return;
+    }
+
+    if record.is_reverted && known.as_ref().is_some_and(|known| !known.is_reverted) {
+        tracing::warn!(%volume, agent_id = agent, "a volume is older than its last backup or import");
+        keep_last_backup(state, &record);
+    }
+    match known {
+        None => remove_obsolete(state, volume),
+        Some(known) if known.agent_id != agent => remove_marks(state, |former| *former == known),
+        Some(_) => {}
+    }
+    put(state, BackupEntry::Mark(record));
+}
+
+fn keep_last_backup(state: &mut State, record: &MarkRecord) {
+    let statuses =
+        state.volumes.statuses_of(&record.volume).filter(|status| record.has_backups_as(&status.copy));
+    for mut status in Vec::from_iter(statuses.cloned()) {
+        let reverts = &mut status.history.reverts;
+        reverts.push(unix_millis(state.now.wall));
+        reverts.drain(..reverts.len().saturating_sub(MAX_REVERTS));
+        put(state, BackupEntry::Status(status));
+    }
+}
+
+/// Removes the records of deleted and replaced copies in the role of a volume that gets its first one.
+fn remove_obsolete(state: &mut State, added: &VolumeRef) {
+    let table = &state.volumes;
+    let exists = |MarkRecord { volume, copy, agent_id, .. }: &MarkRecord| {
+        if volume.path().is_some() {
+            return table.map.copies(&volume.name).iter().any(|record| record.id == *copy);
+        }
+        has_persistent(state, agent_id, volume).unwrap_or_else(|| table.statuses_of(volume).next().is_some())
+    };
+
+    let records = table.entries_of(&format!("mark {}", added.role)).filter_map(as_mark);
+    let obsolete: Vec<MarkRecord> = records.filter(|record| !exists(record)).cloned().collect();
+    if !obsolete.is_empty() {
+        remove_marks(state, |record| obsolete.contains(record));
+    }
+}
+
+/// Lets the marks of a removed agent pass to the next one that has its volumes.
+pub(super) fn on_agent_removed(state: &mut State, agent: &AgentId) {
+    let records =
+        state.volumes.marks().filter(|record| record.agent_id == agent.as_str() && !record.is_agent_removed);
+    for record in Vec::from_iter(records.cloned()) {
+        put(state, BackupEntry::Mark(MarkRecord { is_agent_removed: true, ..record }));
+    }
+}
+
+/// Expects nothing more of a named volume's copy that a user has given up.
+pub(super) fn on_forgotten(state: &mut State, agent: &str, id: &str) {
+    remove_marks(state, |record| record.agent_id == agent && record.copy == id);
+}
+
+/// Ends the wait of a persistent volume whose app has got another one.
+pub(super) fn on_replaced(state: &mut State, volume: &VolumeRef) {
+    remove_marks(state, |record| record.volume == *volume && record.is_reverted);
+}
+
+/// The holds on launches. The persistence ids of other frameworks may repeat, so only their agents refuse those.
+pub(super) fn holds(table: &VolumeTable) -> BTreeMap<String, Hold> {
+    let mut holds = BTreeMap::new();
+    for MarkRecord { volume, copy, .. } in table.marks().filter(|record| record.is_reverted) {
+        let hold = Hold { role: volume.role.clone(), operation: DECISION.to_owned(), is_reverted: true };
+        if volume.path().is_some() {
+            holds.insert(copy.clone(), hold);
+        } else if volume.instance().is_some() {
+            holds.insert(volume.name.clone(), hold);
+        }
+    }
+    holds
+}
+
+pub(super) fn problems(state: &State) -> Vec<Problem> {
+    let existing = state.volumes.reverted().filter(|MarkRecord { volume, agent_id, .. }| {
+        volume.path().is_some() || has_persistent(state, agent_id, volume) == Some(true)
+    });
+    existing.map(|record| describe(state, record)).collect()
+}
+
+fn describe(state: &State, record: &MarkRecord) -> Problem {
+    let MarkRecord { volume, agent_id, .. } = record;
+    let table = &state.volumes;
+    let cause = format!(
+        "its data on {} is older than its last backup or import, as after a revert to a snapshot, so its workloads wait",
+        state.agents.display_name(&AgentId::from(agent_id.as_str()))
+    );
+
+    let is_unique = volume.instance().is_some() || table.map.copies(&volume.name).len() == 1;
+    let name = if is_unique { volume.to_string() } else { format!("{volume}@{agent_id}") };
+    let statuses = table.statuses_of(volume).filter(|status| record.has_backups_as(&status.copy));
+    let last_backup = statuses.filter_map(|status| status.history.succeeded).max();
+    let mut remedies = Vec::new();
+    if last_backup.is_none_or(|secs| secs < record.mark / 1000) {
+        remedies.push("repeat its last import or restore".to_owned());
+    }
+    if let Some(secs) = last_backup {
+        let time = Timestamp::ZERO + Duration::from_secs(secs);
+        remedies.push(format!(
+            "get the backup that finished at {time} with `tepui volume restore {name} --backup=latest --whole_set`"
+        ));
+    }
+    remedies.push(format!("go on with the older data with `tepui volume forget {name}`"));
+
+    Problem::critical(
+        ProblemKind::VolumeReverted,
+        Subject::new("volume", volume),
+        cause,
+        remedies.join(", or "),
+    )
+    .owned_by(Path::of_role(&volume.role, None))
+    .on_agent(agent_id)
+}
