@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStderr, ChildStdout, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use std::{env, fs};
@@ -21,7 +21,7 @@ use serde_json::Value;
 use serving::problems::{self, Problem, ProblemKind, Subject};
 
 use super::job::Job;
-use super::restic_errors::{Cause, ResticError, is_futile_retry};
+use super::restic_errors::{Cause, ResticError, is_futile_retry, is_lost_pack};
 use super::snapshot::{Process, program};
 use super::{Result, TransferError, refused};
 
@@ -66,12 +66,21 @@ fn count_io(pid: u32) -> u64 {
     text.lines().filter_map(|line| line.split_once("char: ")?.1.parse::<u64>().ok()).sum()
 }
 
-/// Returns the last lines, and counts the futile retries while they happen.
-fn read_errors(pipe: ChildStderr, futile: &AtomicUsize) -> String {
+/// Returns the last lines, up to one about a lost pack. Sets `is_futile` as soon as the run isn't worth waiting for.
+fn read_errors(pipe: ChildStderr, is_futile: &AtomicBool) -> String {
     let mut lines = VecDeque::new();
+    let mut futile_retries = 0;
+    let mut has_lost_pack = false;
     for line in BufReader::new(pipe).split(b'\n').map_while(std::io::Result::ok) {
+        if has_lost_pack {
+            continue;
+        }
+
         let line = String::from_utf8_lossy(&line).into_owned();
-        futile.fetch_add(usize::from(is_futile_retry(&line)), Ordering::Relaxed);
+        futile_retries += usize::from(is_futile_retry(&line));
+        has_lost_pack = is_lost_pack(&line);
+        is_futile.store(has_lost_pack || futile_retries >= MAX_FUTILE_RETRIES, Ordering::Relaxed);
+
         if lines.len() == MAX_ERROR_LINES {
             lines.pop_front();
         }
@@ -118,9 +127,22 @@ impl Restic<'_> {
     ) -> Result<String> {
         let source = format!("lock of the repository {}", self.repository);
         let mut locked_since = None;
+        // A run without a lock also misses the packs that another agent prunes meanwhile. The next one reads the new index.
+        let takes_lock = !arguments.contains(&"--no-lock");
+        let mut may_be_pruned = !takes_lock;
         let result = loop {
             let error = match self.attempt(directory, arguments, check) {
                 Err(TransferError::Restic(error)) if error.cause == Cause::Locked => error,
+                Err(TransferError::Restic(error)) if error.cause == Cause::LostPack => {
+                    if std::mem::take(&mut may_be_pruned) {
+                        continue;
+                    }
+                    // The killed run's lock would hold up the repair and other agents.
+                    if takes_lock && let Err(why) = self.attempt(directory, &[UNLOCK], check) {
+                        tracing::warn!(repository = self.repository, "failed to remove restic's lock: {why}");
+                    }
+                    break Err(error.into());
+                }
                 result => break result,
             };
 
@@ -225,12 +247,12 @@ impl Restic<'_> {
 
         let stdout = process.0.stdout.take();
         let stderr = process.0.stderr.take();
-        let futile = &AtomicUsize::new(0);
+        let is_futile = &AtomicBool::new(false);
         let (exit_status, output, errors) = std::thread::scope(|scope| {
             let output = scope.spawn(move || stdout.map(|pipe| self.read_output(pipe)).unwrap_or_default());
             let errors =
-                scope.spawn(move || stderr.map(|pipe| read_errors(pipe, futile)).unwrap_or_default());
-            let exit_status = self.supervise(process, futile, check);
+                scope.spawn(move || stderr.map(|pipe| read_errors(pipe, is_futile)).unwrap_or_default());
+            let exit_status = self.supervise(process, is_futile, check);
             (exit_status, output.join().unwrap_or_default(), errors.join().unwrap_or_default())
         });
         if let Some(runtime) = self.runtime {
@@ -275,7 +297,7 @@ impl Restic<'_> {
     fn supervise(
         &self,
         mut process: Process,
-        futile: &AtomicUsize,
+        is_futile: &AtomicBool,
         check: &dyn Fn() -> Result<()>,
     ) -> Result<Option<ExitStatus>> {
         let pid = process.0.id();
@@ -294,9 +316,7 @@ impl Restic<'_> {
                 last_progress = progress;
                 last_progress_at = Instant::now();
             }
-            if last_progress_at.elapsed() > self.patience
-                || futile.load(Ordering::Relaxed) >= MAX_FUTILE_RETRIES
-            {
+            if last_progress_at.elapsed() > self.patience || is_futile.load(Ordering::Relaxed) {
                 return Ok(None);
             }
         }

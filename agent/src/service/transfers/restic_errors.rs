@@ -16,6 +16,8 @@ pub(super) enum Cause {
     Unreachable,
     NoRepository,
     Damaged,
+    /// A file with data is missing or truncated.
+    LostPack,
     Other,
 }
 
@@ -44,6 +46,7 @@ const SIGNS: [(Cause, &[&str]); 8] = [
             "wrong data returned",
             "invalid data returned",
             "not found in repository",
+            "packs from index missing",
         ],
     ),
     (Cause::Certificate, &["x509:"]),
@@ -60,6 +63,8 @@ const SIGNS: [(Cause, &[&str]); 8] = [
     ),
 ];
 
+/// How the backends and `restic check` say that a file is missing or truncated.
+const LOSS_SIGNS: [&str; 3] = ["does not exist", "no such file", "unexpected file size"];
 /// Refusals of credentials that are valid, but lack a permission.
 const FORBIDDEN_SIGNS: [&str; 3] = ["(403)", "Access Denied", "not authorized to"];
 /// Operations that change the target.
@@ -84,7 +89,21 @@ pub(crate) struct ResticError {
 
 fn cause_of(text: &str) -> Cause {
     let row = SIGNS.iter().find(|(_, signs)| signs.iter().any(|sign| text.contains(sign)));
-    row.map_or(Cause::Other, |(cause, _)| *cause)
+    if let Some((cause, _)) = row {
+        return *cause;
+    }
+
+    let is_about_pack = text.starts_with("pack ") || text.starts_with("Load(<data/");
+    if is_about_pack && LOSS_SIGNS.iter().any(|sign| text.contains(sign)) {
+        Cause::LostPack
+    } else {
+        Cause::Other
+    }
+}
+
+/// Whether a line reports a lost pack. Version 0.14 goes on to retry each one for about a minute.
+pub(super) fn is_lost_pack(line: &str) -> bool {
+    cause_of(line) == Cause::LostPack
 }
 
 /// Whether a line announces a retry that is unlikely to help. Version 0.18 goes on with those for 15 minutes.
@@ -123,6 +142,10 @@ fn detail_of(line: &str) -> String {
 impl ResticError {
     pub(super) fn other(why: &str) -> ResticError {
         ResticError { cause: Cause::Other, message: format!("restic has failed: {why}") }
+    }
+
+    pub(super) fn is_damage(&self) -> bool {
+        matches!(self.cause, Cause::Damaged | Cause::LostPack)
     }
 
     /// The host name in restic's message about a lock: `… by PID 123 on HOST by USER`.
@@ -176,7 +199,7 @@ impl ResticError {
                 format!("the target {url} has lost its data, or its URL is wrong: {detail}")
             }
             Cause::NoRepository => format!("the target {url} is not mounted, or has lost its data: {detail}"),
-            Cause::Damaged => format!("data in the target {url} is damaged: {detail}"),
+            Cause::Damaged | Cause::LostPack => format!("data in the target {url} is damaged: {detail}"),
             Cause::Other => format!("restic has failed on {url}: {detail}"),
         };
         ResticError { cause, message }
@@ -232,6 +255,32 @@ mod tests {
                       anna (UID 1, GID 1)\nlock was created at 2026-01-01";
         assert_eq!(ResticError::explain(locked, "T").lock_holder(), Some("laptop"));
         assert!(!is_futile_retry("Save(<data/9e5b>) returned error, retrying after 1s: connection reset"));
+    }
+
+    #[test]
+    fn only_a_missing_or_truncated_data_file_is_a_lost_pack() {
+        let retry =
+            |file: &str, why: &str| format!("Load(<{file}>, 0, 0) returned error, retrying after 1s: {why}");
+        for line in [
+            "pack 20a87d50: does not exist".to_owned(),
+            "pack 20a87d50: unexpected file size: got 0, expected 121".to_owned(),
+            retry("data/20a8", "open /t/data/20/20a8: no such file or directory"),
+            retry("data/20a8", "The specified key does not exist."),
+            retry("data/20a8", "<data/20a8> does not exist"),
+        ] {
+            assert!(is_lost_pack(&line), "{line}");
+            assert!(ResticError::explain(&line, "T").to_string().contains("T is damaged"), "{line}");
+        }
+
+        for line in [
+            "pack 20a87d50: not referenced in any index".to_owned(),
+            "error: lstat data/pack 1: no such file or directory".to_owned(),
+            retry("lock/76b5", "The specified key does not exist."),
+            retry("data/20a8", "The specified bucket does not exist"),
+            retry("data/20a8", "The Access Key Id you provided does not exist in our records."),
+        ] {
+            assert!(!is_lost_pack(&line), "{line}");
+        }
     }
 
     #[test]

@@ -91,6 +91,12 @@ fn report_damage(cluster: &Cluster) {
         cluster.site.user.try_run("tepui status --json").expect(1).stdout.contains("volume_backups_damaged")
     );
     cluster.run(&format!("{verify} && tepui status"));
+
+    cluster.target.run(&format!("mv {largest} lost-pack"));
+    cluster.assert_fails(verify, "damaged");
+    assert_eq!(cluster.target.run("find store/bucket/path-log -path '*/locks/*'"), "");
+    cluster.target.run(&format!("mv lost-pack {largest}"));
+    cluster.retry(&format!("{verify} && tepui status"));
 }
 
 fn save_from_read_only_disk(cluster: &Cluster) {
