@@ -11,6 +11,7 @@ mod missing_volumes;
 mod reclaim;
 mod usage;
 mod volume_probe;
+mod work_dir_probe;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -35,6 +36,7 @@ pub(crate) use measure::{measure, measure_with_inodes};
 pub(crate) use missing_volumes::watch_persistent_volumes;
 pub(crate) use reclaim::Reclaimer;
 pub(crate) use volume_probe::probe_volumes;
+pub(crate) use work_dir_probe::probe_work_dir;
 
 /// The latest disk usage of each running container, in bytes.
 #[derive(Clone, Debug, Default)]

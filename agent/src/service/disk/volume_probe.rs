@@ -20,14 +20,13 @@ use tokio::time::{sleep, timeout};
 use super::free_space::file_system;
 use super::guard::DiskGuard;
 use super::usage::Usage;
+use crate::logic::WRITE_TIMEOUT;
 use crate::service::AgentContext;
 use crate::service::named_volumes::NamedVolumes;
 use crate::service::paths::Paths;
 use crate::service::volume_dirs::VolumeDir;
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// A disk that takes longer counts as failed until it answers.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Leaves room for the host's other problems.
 const MAX_REPORTED: usize = 20;
 /// The errors of a failed disk. A full one and a missing volume have their own problems.
@@ -58,7 +57,7 @@ pub(crate) async fn probe_volumes(
             (directories, failures)
         });
 
-        let probed = match timeout(PROBE_TIMEOUT, &mut probe).await {
+        let probed = match timeout(WRITE_TIMEOUT, &mut probe).await {
             Ok(probed) => probed,
             Err(_) => {
                 let why = "a write has not finished in two minutes";
@@ -131,26 +130,28 @@ fn find_directories(paths: &Paths, total: &Resources, previous: Directories) -> 
 
 /// Probes each disk once, and returns the volumes on failed ones, each with the error.
 fn find_failures(directories: &Directories) -> Vec<(VolumeRef, String)> {
-    let failure = |error: io::Error| {
-        Errno::from_io_error(&error).is_some_and(|errno| FAILURES.contains(&errno)).then(|| error.to_string())
-    };
     let mut failure_by_device: BTreeMap<u64, Option<String>> = BTreeMap::new();
     let mut failures = Vec::new();
     for (volume, directory) in directories {
         let why = match fs::metadata(directory) {
             Ok(metadata) => failure_by_device
                 .entry(metadata.dev())
-                .or_insert_with(|| failure(write_probe(directory).err()?))
+                .or_insert_with(|| disk_failure(&write_probe(directory).err()?))
                 .clone(),
-            Err(error) => failure(error),
+            Err(error) => disk_failure(&error),
         };
         failures.extend(why.map(|why| (volume.clone(), why)));
     }
     failures
 }
 
-/// Writes and syncs an unnamed temporary file, which leaves the volume unchanged.
-fn write_probe(directory: &Path) -> io::Result<()> {
+/// The text of an error that shows a failed disk.
+pub(super) fn disk_failure(error: &io::Error) -> Option<String> {
+    Errno::from_io_error(error).is_some_and(|errno| FAILURES.contains(&errno)).then(|| error.to_string())
+}
+
+/// Writes and syncs an unnamed temporary file, which leaves the directory unchanged.
+pub(super) fn write_probe(directory: &Path) -> io::Result<()> {
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
     let mut file = File::from(rustix::fs::open(directory, flags, Mode::RUSR)?);
     file.write_all(b"probe")?;
