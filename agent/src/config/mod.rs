@@ -188,6 +188,8 @@ pub struct Config {
     pub recover: Recover,
     /// A damaged checkpoint stops the agent.
     pub strict: bool,
+    /// Whether the agent is part of `tepui server`. Then `strict` applies only to checkpoints that are still needed.
+    pub is_in_server: bool,
     /// Maximum time that the sandbox of a finished task is kept. Mesos: 1 week.
     pub gc_delay: Duration,
     /// Maximum time that the data of a destroyed persistent volume is kept.
@@ -241,14 +243,10 @@ impl Config {
 
         let limits = container_limits::limits(flags, &isolators)?;
         let by_flag = container_limits::limits_by_flag(flags, &limits);
+        let exposure = "read the files of all tasks and run commands in them";
 
         Ok(Config {
-            ip: listen_ip(
-                &flags.ip,
-                &flags.insecure,
-                is_guarded,
-                "read the files of all tasks and run commands in them",
-            )?,
+            ip: listen_ip(&flags.ip, &flags.insecure, is_guarded, exposure)?,
             port: flags.port.get()?,
             advertise_ip: flags.advertise_ip.get()?,
             advertise_port: flags.advertise_port.get()?,
@@ -316,6 +314,7 @@ impl Config {
             heartbeat_interval: flags.http_heartbeat_interval.get()?.max(Duration::from_secs(1)),
             recover: recover(flags)?,
             strict: flags.strict.get()?,
+            is_in_server: false,
             gc_delay: flags.gc_delay.get()?,
             volume_trash_retention: flags.volume_trash_retention.get()?,
             gc_disk_headroom: headroom(flags)?,

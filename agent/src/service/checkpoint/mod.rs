@@ -1,5 +1,6 @@
 //! Checkpoints: the agent writes its state to disk before it acts, so that it can recover after a restart.
 
+mod damage;
 mod disk;
 mod file;
 mod memory;
@@ -14,6 +15,8 @@ use std::sync::mpsc;
 
 use crate::logic::{Recovered, RunId, Ticket, Write};
 
+pub use damage::Strictness;
+pub(super) use damage::report_skipped;
 pub(crate) use disk::{Directories, failed, remove_if_present, remove_run, remove_tree, replace_bytes};
 pub use file::FileStore;
 pub(super) use file::has_mesos_info;

@@ -1,7 +1,9 @@
 //! One host as root sees it: commands without a login, ingress, and `tepui uninstall` without systemd.
 
+use integration::FreshHost;
 use serde_json::json;
 
+use super::settings::{stop, stoppable};
 use super::site::{Site, Size, start_first_server};
 
 #[test]
@@ -33,6 +35,8 @@ fn root_runs_apps_without_a_login_and_uninstalls_them() {
     server.run(&format!("curl -sSkI --http2 https://{}:8000/", server.network.ip));
     server.run("tepui job list");
 
+    assert_damaged_checkpoint_stops_only_the_agent(&site, &mut server);
+
     assert!(server.try_run("tepui uninstall --purge").expect(1).stderr.contains("still runs"));
     server.run("kill $(cat pid); while kill -0 $(cat pid); do sleep 0.1; done");
     assert_ne!(server.network.container_leftovers(), "");
@@ -41,4 +45,24 @@ fn root_runs_apps_without_a_login_and_uninstalls_them() {
     assert_eq!(server.try_run("find /sys/fs/cgroup -maxdepth 2 -name $TEPUI_CGROUPS_ROOT").stdout, "");
     server.run("! curl -s localhost:9000 && ! ls -R /run/tepui && test -e /var/lib/tepui/server/keys");
     server.run("tepui uninstall --purge && ! ls -R /var/lib/tepui/server");
+}
+
+fn assert_damaged_checkpoint_stops_only_the_agent(site: &Site, server: &mut FreshHost) {
+    let line = stoppable("tepui server --agent");
+    let find_task = "pgrep -ofx 'busybox httpd -f -p 9000'";
+    let pid = server.run(find_task);
+    let file = server.run("find /var/lib/tepui/server/agent/meta -path '*/first*' -name task.info");
+
+    stop(server);
+    server.run(&format!("cp {file} intact && truncate -s 0 {file}"));
+    server.start(&line);
+    site.wait_for("tepui status --json", |output| {
+        output.code == 1 && output.stdout.contains("checkpoint_damaged")
+    });
+
+    stop(server);
+    server.run(&format!("cp intact {file}"));
+    server.start(&line);
+    site.wait_until_healthy(Size { servers: 1, agents: 1 });
+    assert_eq!(server.run(find_task), pid);
 }

@@ -60,6 +60,7 @@ pub fn validate(flags: &ServerFlags, server_values: &FlagValues) -> Result<(), B
         values.set(flags.work_dir.name(), work_dir.display().to_string());
         parse(&values).map_or(Ok(()), |error| Err(part.rename(server_values, error)))
     };
+    flags.public_gateway.get()?;
     check(&MASTER, |values| master::Config::from_flags(values).err())?;
     check(&MARATHON, |values| marathon::Config::from_flags(&values.into(), HttpClient::new(), None).err())?;
     check(&CHRONOS, |values| chronos::Config::from_flags(&values.into(), HttpClient::new(), None).err())?;
@@ -151,8 +152,7 @@ impl<'a> Components<'a> {
         flags.authenticate_http_readwrite.set(true);
         flags.authenticate_http_frameworks.set(true);
 
-        let mut config = master::Config::from_flags(&flags.values())?;
-        config.starts_closed = true;
+        let mut config = master_config(&flags)?;
         let ports = self.handle.ports();
         let zookeeper_ports = [ports.zookeeper, ports.zookeeper_quorum, ports.zookeeper_election];
         let api_ports = [ports.cluster, ports.master, ports.marathon, ports.chronos, ports.gateway];
@@ -249,7 +249,7 @@ impl<'a> Components<'a> {
         let layout = self.handle.layout();
         let ports = self.handle.ports();
         let mut flags: gateway::Flags = self.flags_of(&GATEWAY);
-        flags.ip.set(self.handle.address());
+        flags.ip.set(self.flags.gateway_address(self.handle.address(), ports.gateway)?.ip());
         flags.dns.set(SocketAddr::from((Ipv4Addr::LOCALHOST, self.flags.ports.dns_http_port.get()?)));
         flags.tls.client.ssl_dir.set(layout.tls().display());
         flags.jwt_secret_key.set(layout.key(KeyFile::Jwt).display());
@@ -330,7 +330,8 @@ impl<'a> Components<'a> {
         flags.work_dir.set(target.unwrap_or(dir).display());
         flags.port.set(self.flags.ports.agent_port.get()?);
         let master = self.handle.detector();
-        let config = join::agent_config(&mut flags.values(), membership, self.handle.view(), &*master)?;
+        let mut config = join::agent_config(&mut flags.values(), membership, self.handle.view(), &*master)?;
+        config.is_in_server = true;
         Ok(AgentPart { config, master })
     }
 
@@ -357,6 +358,14 @@ impl<'a> Components<'a> {
     }
 }
 
+/// Parses the master's flags, and sets what differs from a separate master in every cluster.
+fn master_config(flags: &master::Flags) -> Result<master::Config, BadFlag> {
+    let mut config = master::Config::from_flags(&flags.values())?;
+    config.starts_closed = true;
+    config.settings.shortens_recovery = !flags.agent_reregister_timeout.is_given();
+    Ok(config)
+}
+
 /// Follows a port on the host of the leading master. That host is alive, and runs the schedulers in every phase.
 fn on_same_host(mut master: watch::Receiver<Option<Leader>>, port: u16) -> watch::Receiver<Option<Leader>> {
     let (sender, receiver) = watch::channel(None);
@@ -374,7 +383,18 @@ fn on_same_host(mut master: watch::Receiver<Option<Leader>>, port: u16) -> watch
 
 #[cfg(test)]
 mod tests {
-    use super::{FlagValues, ServerFlags, validate};
+    use super::*;
+
+    #[test]
+    fn a_given_reregistration_timeout_counts_even_if_it_equals_the_default() {
+        let mut values = MASTER.values(&FlagValues::default(), Defaults::Production);
+        values.set("work_dir", "/data");
+        assert!(master_config(&master::Flags::from(&values)).unwrap().settings.shortens_recovery);
+        assert!(!master::Config::from_flags(&values).unwrap().settings.shortens_recovery);
+
+        values.set("agent_reregister_timeout", "10mins");
+        assert!(!master_config(&master::Flags::from(&values)).unwrap().settings.shortens_recovery);
+    }
 
     #[test]
     fn a_server_with_an_agent_accepts_a_relative_work_dir() {

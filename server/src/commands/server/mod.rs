@@ -40,7 +40,7 @@ use super::removal;
 use super::service::{LOGGING, raise_open_files};
 use super::{join, status};
 use crate::history::History;
-use crate::process::Running;
+use crate::process::{Running, StartError};
 use crate::settings::catalog::{AGENT, CLUSTER, ENSEMBLE, GATEWAY, ServiceFlags};
 use crate::settings::component_flags;
 use components::Components;
@@ -264,7 +264,11 @@ async fn serve(
     let agent_config = parts.agent.as_mut().map(|part| &mut part.config);
     let _tunnels = Box::pin(super::tunnel::start(membership, handle.view(), agent_config)).await?;
     let agent = parts.agent.as_ref().map(|part| part.config.clone());
-    Box::pin(data_plane.start(parts)).await.map_err(failed)?;
+    match Box::pin(data_plane.start(parts)).await {
+        // The agent starts last, and no other component needs its checkpoints.
+        Err(StartError::Agent(agent::AgentError::Recovery(error))) => error.report_stopped_agent(),
+        started => started.map_err(failed)?,
+    }
 
     // This comes last, since it completes the first start: after a failure above, the next start prints the tokens.
     let mut control = Control::start(&components, service, access.clone(), stores.clone()).await?;

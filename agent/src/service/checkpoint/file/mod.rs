@@ -14,6 +14,7 @@ use model::file_names::{decode, encode};
 use model::{AgentId, ContainerId, Timestamp};
 use wire::v1;
 
+use super::damage::{Loss, Strictness};
 use super::disk::{
     Directories, FRAMEWORK_INFO, LATEST, damaged, failed, file_names, read_file, remove_if_present,
     remove_run, remove_tree, replace, replace_bytes, replace_link, touched,
@@ -33,12 +34,22 @@ pub(crate) fn has_mesos_info(directory: &Path) -> bool {
     read_file::<record::MesosAgent>(&directory.join(SLAVE_INFO)).is_ok_and(|info| info.checkpoint.is_some())
 }
 
+/// The containers of the runs in a framework's directory.
+fn containers_of_framework(directory: &Path) -> Result<Vec<ContainerId>, CheckpointError> {
+    let executors = directory.join("executors");
+    let mut containers = Vec::new();
+    for executor in file_names(&executors)? {
+        let names = file_names(&executors.join(executor).join("runs"))?;
+        containers.extend(names.iter().filter_map(|name| decode(name)).map(ContainerId::new));
+    }
+    Ok(containers)
+}
+
 /// Checkpoints on disk.
 #[derive(Debug)]
 pub struct FileStore {
     paths: Paths,
-    /// A damaged checkpoint stops the agent.
-    strict: bool,
+    strictness: Strictness,
     boot_id: String,
     /// The boot id still has to be written, before anything else.
     is_boot_id_unsaved: bool,
@@ -47,9 +58,9 @@ pub struct FileStore {
 
 impl FileStore {
     /// Checkpoints below this work directory. `boot_id` identifies this boot of the host.
-    pub fn new(paths: Paths, strict: bool, boot_id: impl Into<String>) -> FileStore {
+    pub fn new(paths: Paths, strictness: Strictness, boot_id: impl Into<String>) -> FileStore {
         let resources = ResourcesFile::new(paths.clone());
-        FileStore { paths, strict, boot_id: boot_id.into(), is_boot_id_unsaved: false, resources }
+        FileStore { paths, strictness, boot_id: boot_id.into(), is_boot_id_unsaved: false, resources }
     }
 
     pub fn host_boot_id() -> Result<String, CheckpointError> {
@@ -58,17 +69,18 @@ impl FileStore {
         Ok(text.trim().to_owned())
     }
 
-    /// Passes an error on in strict mode. Otherwise warns of it and returns `None`.
-    fn warn_unless_strict<T>(
+    /// Warns of an error and returns `None` if the loss is acceptable. Otherwise passes the error on.
+    fn skip_damaged<T>(
         &self,
         outcome: Result<T, CheckpointError>,
+        loss: Loss<'_>,
         warn: &mut dyn FnMut(String),
     ) -> Result<Option<T>, CheckpointError> {
         match outcome {
             Ok(value) => Ok(Some(value)),
-            Err(error) if self.strict => Err(error),
+            Err(error) if !self.strictness.accepts(loss) => Err(error),
             Err(error) => {
-                warn(error.chain());
+                warn(error.finding());
                 Ok(None)
             }
         }
@@ -102,7 +114,7 @@ impl FileStore {
         };
 
         let file = self.paths.meta_agent(&id).join(SLAVE_INFO);
-        let info: v1::AgentInfo = match read_file(&file) {
+        let info: Option<v1::AgentInfo> = match read_file(&file) {
             Err(CheckpointError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
                 warn(format!(
                     "{} is gone, and the agent continues as {id}; keep programs that remove old files (tmpwatch, \
@@ -111,8 +123,9 @@ impl FileStore {
                 ));
                 return Ok(Some((id, None)));
             }
-            read => read?,
+            read => self.skip_damaged(read, Loss::Nothing, warn)?,
         };
+        let Some(info) = info else { return Ok(Some((id, None))) };
 
         if info.id.as_ref().map(AgentId::from).as_ref() != Some(&id) {
             return Err(damaged(&file, "it belongs to another agent"));
@@ -128,7 +141,7 @@ impl FileStore {
         may_be_collected || has_mesos_info(&checkpoints)
     }
 
-    /// Loads a framework with all its runs. `None` if its info file is missing, or is damaged and the mode isn't strict.
+    /// Loads a framework with all its runs. `None` if its info file is missing, or is damaged and skipped.
     fn load_framework(
         &self,
         directory: &Path,
@@ -144,7 +157,10 @@ impl FileStore {
             }
             return Ok(None);
         }
-        let Some(info) = self.warn_unless_strict(read_file::<v1::FrameworkInfo>(&file), warn)? else {
+
+        let info = read_file::<v1::FrameworkInfo>(&file);
+        let containers = if info.is_err() { containers_of_framework(directory)? } else { Vec::new() };
+        let Some(info) = self.skip_damaged(info, Loss::Containers(&containers), warn)? else {
             return Ok(None);
         };
 
@@ -156,8 +172,9 @@ impl FileStore {
                 let run =
                     run_of(&encode(agent.as_str()), &encode(framework), &executor, &container).map(Arc::new);
                 let Some(run) = run else { continue };
-                let loaded = runs::load(&directory.join(&container), run);
-                runs.extend(self.warn_unless_strict(loaded, warn)?.flatten());
+                let loaded = runs::load(&directory.join(&container), run.clone());
+                let loss = Loss::Containers(std::slice::from_ref(&run.container));
+                runs.extend(self.skip_damaged(loaded, loss, warn)?.flatten());
             }
         }
 
@@ -273,14 +290,21 @@ impl CheckpointStore for FileStore {
         // The new boot id is written only after the effects of a reboot are on disk. If this start fails before, the
         // next one has to detect the reboot again.
         let last_boot_id = fs::read_to_string(meta.join(BOOT_ID)).ok();
-        recovered.rebooted =
-            last_boot_id.as_deref().is_some_and(|last_boot_id| last_boot_id.trim() != self.boot_id);
+        recovered.rebooted = !self.strictness.has_running_container()
+            && last_boot_id.as_deref().is_some_and(|last_boot_id| last_boot_id.trim() != self.boot_id);
 
         let resources = self.resources.load();
-        recovered.resources = self.warn_unless_strict(resources, warn)?.unwrap_or_default();
+        if let Err(CheckpointError::Damaged { path, .. }) = &resources
+            && self.strictness.accepts(Loss::Volumes)
+        {
+            // It is kept for a repair, under a name that neither stops the next start nor gets overwritten.
+            fs::rename(path, path.with_added_extension("damaged"))
+                .unwrap_or_else(|error| warn(failed("rename", path, error).chain()));
+        }
+        recovered.resources = self.skip_damaged(resources, Loss::Volumes, warn)?.unwrap_or_default();
 
         let agent = self.load_agent(warn);
-        if let Some((id, info)) = self.warn_unless_strict(agent, warn)?.flatten() {
+        if let Some((id, info)) = self.skip_damaged(agent, Loss::Volumes, warn)?.flatten() {
             recovered.id_without_info = info.is_none().then(|| id.clone());
             recovered.agent = info;
             let frameworks = self.paths.meta_agent(&id).join("frameworks");

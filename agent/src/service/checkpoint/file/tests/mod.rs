@@ -23,7 +23,7 @@ struct Disk {
 
 fn disk() -> Disk {
     let dir = tempfile::tempdir().unwrap();
-    let store = FileStore::new(Paths::new(dir.path()), true, "boot-1");
+    let store = FileStore::new(Paths::new(dir.path()), Strictness::Strict, "boot-1");
     let mut disk = Disk { dir, store };
     disk.load();
     disk.store.save_boot_id().unwrap();
@@ -291,7 +291,7 @@ fn a_work_directory_of_mesos_gets_separate_checkpoints() {
         assert!(!crate::has_registered(dir.path()));
         for registered in [None, Some(agent())] {
             let _lock = crate::service::host::lock_work_dir(dir.path()).unwrap();
-            let mut store = FileStore::new(Paths::new(dir.path()), true, "boot-1");
+            let mut store = FileStore::new(Paths::new(dir.path()), Strictness::Strict, "boot-1");
             let recovered = store.load(&mut |text| panic!("{text}")).unwrap();
             assert_eq!((recovered.agent, recovered.strays.len(), recovered.rebooted), (registered, 0, false));
             store.save_boot_id().unwrap();
@@ -306,7 +306,7 @@ fn a_work_directory_of_mesos_gets_separate_checkpoints() {
 #[test]
 fn checkpoints_of_a_mesos_agent_are_neither_read_nor_removed() {
     let dir = tempfile::tempdir().unwrap();
-    let mut store = FileStore::new(Paths::new(dir.path()), true, "boot-1");
+    let mut store = FileStore::new(Paths::new(dir.path()), Strictness::Strict, "boot-1");
     let [last, sandbox] = mesos_agent(dir.path(), "M-S1");
     let [earlier, _] = mesos_agent(dir.path(), "M-S0");
     fs::remove_dir_all(dir.path().join("slaves/M-S0")).unwrap();
@@ -339,15 +339,59 @@ fn corruption_fails_strict_recovery_and_is_skipped_otherwise() {
     let info = disk.store.paths.meta_run(&bad).join("tasks/bad").join(TASK_INFO);
     for rubbish in [&b"rubbish"[..], b"", &[0; 100], &[255; 100]] {
         fs::write(&info, rubbish).unwrap();
-        disk.store.strict = true;
+        disk.store.strictness = Strictness::Strict;
         let message = disk.store.load(&mut |text| panic!("{text}")).unwrap_err().to_string();
         assert!(message.contains("task.info is damaged") && message.contains("--no-strict"), "{message}");
-        disk.store.strict = false;
+        disk.store.strictness = Strictness::Lenient;
         let mut warnings = Vec::new();
         let recovered = disk.store.load(&mut |text| warnings.push(text)).unwrap();
         assert_eq!(only_run(&recovered).run, good);
         assert_eq!(warnings.len(), 1);
     }
+}
+
+#[test]
+fn lossless_recovery_skips_only_what_no_container_or_volume_needs() {
+    let mut disk = disk();
+    let live = run("live", "c1");
+    let ended = run("ended", "c2");
+    disk.start(&live);
+    disk.start(&ended);
+    let paths = disk.store.paths.clone();
+    fs::create_dir_all(paths.meta().join("resources")).unwrap();
+
+    for (file, starts_beside_container, starts_after_reboot) in [
+        (paths.meta().join(BOOT_ID), true, true),
+        (paths.meta_agent(&AGENT.into()).join(SLAVE_INFO), true, true),
+        (paths.meta_task(&ended).join(TASK_INFO), true, true),
+        (paths.meta_task(&live).join(TASK_UPDATES), true, true),
+        (paths.meta_task(&live).join(TASK_INFO), false, true),
+        (paths.meta_framework(&AGENT.into(), &"F".into()).join(FRAMEWORK_INFO), false, true),
+        (paths.meta().join("resources/reservations.info"), false, false),
+    ] {
+        let intact = fs::read(&file).unwrap_or_default();
+        for rubbish in [&b"rubbish"[..], b"", &[0; 100]] {
+            fs::write(&file, rubbish).unwrap();
+            disk.store.strictness = Strictness::Lossless { running: [live.container.clone()].into() };
+            let loaded = disk.store.load(&mut |_| ());
+            assert_eq!(loaded.is_ok(), starts_beside_container, "{file:?}");
+            if let Ok(recovered) = loaded {
+                let mut runs = recovered.frameworks.values().flat_map(|framework| &framework.runs);
+                assert!(!recovered.rebooted && runs.any(|found| found.run == live), "{file:?}");
+            }
+
+            disk.store.strictness = Strictness::Lossless { running: BTreeSet::new() };
+            assert_eq!(disk.store.load(&mut |_| ()).is_ok(), starts_after_reboot, "{file:?}");
+        }
+        fs::write(&file, intact).unwrap();
+    }
+
+    // The file of the reservations is still empty, and one lenient start sets it aside.
+    for strictness in [Strictness::Lenient, Strictness::Strict] {
+        disk.store.strictness = strictness;
+        disk.store.load(&mut |_| ()).unwrap();
+    }
+    assert!(paths.meta().join("resources/reservations.info.damaged").exists());
 }
 
 #[test]
@@ -467,7 +511,7 @@ fn full_disk_leaves_no_partial_launch_checkpoint() {
 }
 
 fn fill(directory: &Path) {
-    let mut store = FileStore::new(Paths::new(directory), true, "boot-1");
+    let mut store = FileStore::new(Paths::new(directory), Strictness::Strict, "boot-1");
     store.load(&mut |text| panic!("{text}")).unwrap();
     store.write(&Write::Agent(Box::new(agent()))).unwrap();
     let start = |store: &mut FileStore, run: &Arc<RunId>| store.write(&launch(run, task(run)));
