@@ -15,7 +15,9 @@ use crate::logic::{Directory, Event, Snapshot};
 
 /// Shortest time between two writes.
 const MIN_WRITE_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after a write is at least this many times as long as the write.
+/// Longest pause after a write. A write that would need more has met a stalled disk, not large tables.
+const MAX_WRITE_INTERVAL: Duration = Duration::from_secs(10);
+/// Within those bounds, the pause after a write is this many times as long as the write.
 const PAUSE_FACTOR: u32 = 20;
 
 #[derive(Serialize, Deserialize)]
@@ -67,8 +69,12 @@ pub async fn keep_saved<T: Send + Sync>(
             source.mark_changed();
         }
         has_failed = result.is_err();
-        tokio::time::sleep(MIN_WRITE_INTERVAL.max(started.elapsed() * PAUSE_FACTOR)).await;
+        tokio::time::sleep(pause_after(started.elapsed())).await;
     }
+}
+
+fn pause_after(write_time: Duration) -> Duration {
+    (write_time * PAUSE_FACTOR).clamp(MIN_WRITE_INTERVAL, MAX_WRITE_INTERVAL)
 }
 
 /// Writes the tables, unless no master has sent its state yet.
@@ -92,6 +98,12 @@ mod tests {
 
     use super::*;
     use crate::logic::{State, Task};
+
+    #[test]
+    fn a_stalled_write_does_not_delay_the_next_one_for_long() {
+        let pauses = [1, 200, 60_000].map(|millis| pause_after(Duration::from_millis(millis)).as_secs());
+        assert_eq!(pauses, [1, 4, 10]);
+    }
 
     #[test]
     fn endpoints_survive_a_restart() {
