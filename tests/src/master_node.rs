@@ -117,6 +117,7 @@ pub fn settings(instance: u64, epoch: u64) -> Settings {
         agent_ping_timeout: Duration::from_secs(15),
         max_agent_ping_timeouts: 5,
         agent_reregister_timeout: Duration::from_secs(600),
+        shortens_recovery: false,
         allocation_interval: Duration::from_secs(1),
         heartbeat_interval: Duration::from_secs(15),
         offer_timeout: None,

@@ -17,6 +17,7 @@ pub fn settings() -> Settings {
         agent_ping_timeout: second,
         max_agent_ping_timeouts: 5,
         agent_reregister_timeout: second,
+        shortens_recovery: false,
         allocation_interval: second,
         heartbeat_interval: second,
         offer_timeout: None,

@@ -15,6 +15,13 @@ pub struct Identity {
     pub names: Vec<String>,
 }
 
+impl Identity {
+    /// Whether the certificate is that of a host that has joined a cluster of `tepui server`.
+    pub(super) fn has_host_id(&self) -> bool {
+        self.names.iter().any(|name| name.starts_with(HOST_URI))
+    }
+}
+
 /// Authentication of the peer of a link: what its credentials and certificate prove. A master that accepts no
 /// credentials, or no certificates, can't require them from agents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,8 +51,7 @@ impl PeerAuthentication {
     /// Whether this peer has moved from the address of an agent that was registered before hosts had ids.
     fn has_moved_from(&self, stored: &Identity) -> bool {
         let first_address = self.certificate.as_ref().and_then(Certificate::first_address);
-        first_address.is_some_and(|address| stored.names.contains(&address))
-            && !stored.names.iter().any(|name| name.starts_with(HOST_URI))
+        first_address.is_some_and(|address| stored.names.contains(&address)) && !stored.has_host_id()
     }
 
     /// Explains why this peer is not the one that registered an agent; none if it is. A renewed certificate may have

@@ -35,6 +35,7 @@ mod launch;
 mod limits;
 mod lost_grants;
 mod maintenance;
+mod missing_agents;
 mod networks;
 mod offers;
 mod operations;
@@ -252,8 +253,8 @@ impl State {
                 Timer::Reregister(agent, lost) => pings::on_reregister_timeout(self, &agent, lost),
                 Timer::DisconnectGrace(agent, lost) => endpoints::on_grace_over(self, &agent, lost),
                 Timer::ReleaseQuota => self.allocator.clear_missing_agents(),
-                Timer::RecoveryOver => recovery::on_recovery_timeout(self),
-                Timer::Missing(after) => recovery::mark_missing(self, Some(after)),
+                Timer::RecoveryOver => missing_agents::on_timer(self),
+                Timer::Missing(after) => missing_agents::mark_missing(self, Some(after)),
                 Timer::OfferExpires(offer) => offers::rescind(self, &offer),
                 Timer::Operation(key) => operations::on_timer(self, &key),
                 Timer::TaskLog => self.log_omitted_lines(),

@@ -21,6 +21,8 @@ pub(super) struct Liveness {
     pub(super) unreachable_queue: UnreachableQueue,
     /// Number of agents in the registry when this master became leader.
     pub(super) recovered_at_election: usize,
+    /// Number of ping intervals that count against those of them that aren't back.
+    pub(super) missed_since_election: u32,
 }
 
 impl Liveness {

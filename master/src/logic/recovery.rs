@@ -1,7 +1,6 @@
 //! Registry handling of a leader: loads the contents after the election, continues after finished writes, and prunes
 //! old entries.
 
-use std::ops::Bound;
 use std::time::Duration;
 
 use model::{AgentId, Timestamp};
@@ -12,8 +11,8 @@ use super::pending_writes::{AgentChange, AgentWrite, PendingWrite};
 use super::registry::{RegistryOperation, RegistryState};
 use super::state::{Phase, State};
 use super::tables::Agents;
-use super::timers::{MAX_TIMERS_PER_STEP, Timer};
-use super::{agent_removal, agents, maintenance, networks, reregistration, unreachable_queue, vips};
+use super::timers::Timer;
+use super::{agent_removal, agents, maintenance, missing_agents, networks, reregistration, vips};
 
 /// Loads the contents of the registry after the election.
 pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
@@ -42,55 +41,8 @@ pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
     super::claims::on_elected(state, contents.claims);
     maintenance::on_elected(state, contents.maintenance);
 
-    state.liveness.recovered_at_election = state.agents.recovered().len();
-    let timers = &mut state.timers;
-    timers.set(state.now + state.settings.registry_gc_interval, Timer::Prune);
-    if !state.agents.recovered().is_empty() {
-        timers.set(state.now + state.settings.agent_reregister_timeout, Timer::RecoveryOver);
-        // Without the failover, an agent that is silent for this long would be unreachable, and use no quota.
-        let silence = state.settings.agent_ping_timeout * state.settings.max_agent_ping_timeouts;
-        timers.set(state.now + silence, Timer::ReleaseQuota);
-    }
-}
-
-/// Marks agents unreachable that are in the registry but did not come back. Mesos: when their share exceeds
-/// `--recovery_agent_removal_limit`, the cause is probably not those agents, and the master exits.
-pub(super) fn on_recovery_timeout(state: &mut State) {
-    let lost = state.agents.recovered().len();
-    let total = state.liveness.recovered_at_election;
-    let limit = state.settings.recovery_agent_removal_limit;
-    if share(lost, total) > limit {
-        let percent = limit * 100.0;
-        let why = format!(
-            "{lost} of {total} agents did not reregister, more than the {percent}% of \
-             --recovery_agent_removal_limit"
-        );
-        state.phase = Phase::SteppedDown;
-        return state.effects.push(Effect::StepDown { why });
-    }
-    mark_missing(state, None);
-}
-
-/// Marks the next agents that did not come back as unreachable, ordered by id. A timer continues with the rest.
-pub(super) fn mark_missing(state: &mut State, after: Option<AgentId>) {
-    let remaining = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-    let next = state.agents.recovered().range(remaining).take(MAX_TIMERS_PER_STEP);
-    let batch: Vec<AgentId> = next.map(|(agent, _)| agent.clone()).collect();
-    for agent in &batch {
-        unreachable_queue::schedule(state, agent);
-    }
-    if batch.len() == MAX_TIMERS_PER_STEP
-        && let Some(last) = batch.last()
-    {
-        // Slightly in the future, so that the timer doesn't fire within this step.
-        let next = state.now + Duration::from_micros(1);
-        state.timers.set(next, Timer::Missing(last.clone()));
-    }
-}
-
-#[allow(clippy::cast_precision_loss)]
-fn share(part: usize, total: usize) -> f64 {
-    if total == 0 { 0.0 } else { part as f64 / total as f64 }
+    state.timers.set(state.now + state.settings.registry_gc_interval, Timer::Prune);
+    missing_agents::on_elected(state);
 }
 
 /// Handles the result of a registry write.
@@ -208,59 +160,10 @@ mod tests {
     use model::Moment;
 
     use super::*;
+    use crate::logic::timers::MAX_TIMERS_PER_STEP;
     use crate::logic::{Event, StreamId, fixture};
 
     const SECOND: Duration = Duration::from_secs(1);
-
-    #[test]
-    fn missing_agents_are_marked_unreachable_once_in_batches() {
-        let mut state = State::new(fixture::settings(), 1, Moment::ZERO);
-        let agents: Vec<AgentId> =
-            (0..3 * MAX_TIMERS_PER_STEP + 7).map(|n| AgentId::new(format!("a{n:03}"))).collect();
-        let admitted = agents.iter().map(|agent| (agent.clone(), Default::default())).collect();
-        let (mut out, mut marked) = (Vec::new(), Vec::new());
-        let contents = RegistryState { admitted, ..RegistryState::default() };
-        state.step(Moment::ZERO, Event::Elected(Box::new(contents)), &mut out);
-        let mut now = Moment::ZERO;
-        while let Some(due) = state.next_wakeup().filter(|due| *due <= Moment::ZERO + 2 * SECOND) {
-            now = now.after(due.since(now));
-            state.step(now, Event::Tick, &mut out);
-            assert!(out.len() <= MAX_TIMERS_PER_STEP, "{} in one step", out.len());
-            for effect in out.drain(..) {
-                match effect {
-                    Effect::Persist { change: RegistryOperation::MarkUnreachable(agent, _), write_id } => {
-                        marked.push(agent);
-                        // Finished writes remove agents from the list while other agents are still queued.
-                        state.step(now, Event::Persisted { write_id, done: true }, &mut Vec::new());
-                    }
-                    other => panic!("{other:?}"),
-                }
-            }
-        }
-        assert_eq!(marked, agents);
-        assert!(state.agents.recovered().is_empty() && state.agents.unreachable().len() == agents.len());
-    }
-
-    #[test]
-    fn a_dead_agent_blocks_quota_only_until_its_pings_would_have_timed_out() {
-        let mut settings = fixture::settings();
-        settings.agent_reregister_timeout = 600 * SECOND;
-        let mut state = State::new(settings, 1, Moment::ZERO);
-        let cpus = wire::v1::Resource {
-            name: "cpus".to_owned(),
-            scalar: Some(wire::v1::value::Scalar { value: 4.0 }),
-            ..Default::default()
-        };
-        let info = wire::v1::AgentInfo { resources: vec![cpus], ..Default::default() };
-        let admitted = [(AgentId::new("dead"), info.into())].into_iter().collect();
-        let contents = RegistryState { admitted, ..RegistryState::default() };
-        state.step(Moment::ZERO, Event::Elected(Box::new(contents)), &mut Vec::new());
-        state.step(Moment::ZERO.after(4 * SECOND), Event::Tick, &mut Vec::new());
-        assert!(!state.allocator.missing().is_zero());
-        state.step(Moment::ZERO.after(5 * SECOND), Event::Tick, &mut Vec::new());
-        assert!(state.allocator.missing().is_zero());
-        assert_eq!(state.agents.recovered().len(), 1);
-    }
 
     #[test]
     fn many_due_timers_fire_in_batches() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::labels::DEFINITION_LABEL;
-use model::{ExecutorId, Timestamp};
+use model::{AgentId, ExecutorId, Timestamp};
 use prost::Message as _;
 use wire::link::{ADOPTS_TASKS_LABEL, TaskFacts};
 use wire::v1;
@@ -48,6 +48,11 @@ impl State {
     /// The time of the last restore in seconds since 1970, or 0.
     pub(super) fn restored_at(&self) -> u64 {
         self.policy.grants.restored_at.unwrap_or(0)
+    }
+
+    /// Whether an agent of the backup has not reported to any leader since the restore.
+    pub(super) fn is_known_only_from_backup(&self, agent: &AgentId) -> bool {
+        self.restored_at() > 0 && self.volumes.unlisted.contains(agent)
     }
 
     /// Whether agents may still return with addresses and networks that the restored registry lacks.

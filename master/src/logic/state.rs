@@ -45,6 +45,8 @@ pub struct Settings {
     pub max_agent_ping_timeouts: u32,
     /// Time that a disconnected or recovered agent has to come back. Mesos: 10 min.
     pub agent_reregister_timeout: Duration,
+    /// Whether a recovered agent normally gets only the time of its pings instead. Only `tepui server` sets it.
+    pub shortens_recovery: bool,
     /// Interval between two rounds of the allocator. Mesos: 1 s.
     pub allocation_interval: Duration,
     /// Interval between two heartbeats of an event stream. Mesos: 15 s.

@@ -26,7 +26,7 @@ pub enum Timer {
     DisconnectGrace(AgentId, Moment),
     /// Agents that aren't back after an election stop counting against quota limits.
     ReleaseQuota,
-    /// The re-registration timeout after an election has expired.
+    /// The time of the agents that aren't back after an election may be over.
     RecoveryOver,
     /// An offer was not used for `offer_timeout`, or until its deadline.
     OfferExpires(OfferId),

@@ -99,6 +99,11 @@ fn with_server_default(flag: &Flag) -> Flag {
     }
     match flag.name {
         "acme_dir" => shown.default = Some("gateway/acme in --work_dir"),
+        "agent_reregister_timeout" => {
+            shown.default = None;
+            shown.help = "Time that agents have to reconnect after a failover, at least 10mins. Default: the time of \
+                          their pings; 10mins after a restore, or while most agents are missing.";
+        }
         "audit_log" => {
             shown.help = "File for this component's audit log. Default: in its directory in --work_dir.";
         }

@@ -13,8 +13,7 @@ use crate::logic::state::State;
 /// Whether an agent has not reported its volumes since a restore.
 pub(super) fn is_returning(state: &State, agent: &AgentId) -> bool {
     let is_newer = state.volume_work.is_adopting && !state.volumes.inventories.contains(agent);
-    let is_from_backup = state.restored_at() > 0 && state.volumes.unlisted.contains(agent);
-    is_from_backup || (is_newer && state.is_recently_restored())
+    state.is_known_only_from_backup(agent) || (is_newer && state.is_recently_restored())
 }
 
 /// Marks takeovers before the agent is offered, which may be before its report of volumes.
