@@ -9,6 +9,7 @@ use security::expiry::Expiry;
 use security::{AuthHeader, ClientTls, jwt};
 
 use crate::client::Servers;
+use crate::login::PUBLIC_GATEWAY_HINT;
 use crate::token::{PART_LENGTH, without_noise};
 use crate::{ClusterError, GATEWAY_PORT, Login, ServerAddress};
 
@@ -49,8 +50,9 @@ impl CiToken {
         let claims = jwt::unverified_claims(&self.jwt).ok_or(ClusterError::InvalidCiToken)?;
         let header = AuthHeader::bearer(&self.jwt).ok_or(ClusterError::InvalidCiToken)?;
         let mut servers = Servers::of_cluster(self.endpoints());
-        let remedy = "write it into the token as HOST[:PORT], between @ and /";
-        let ca = servers.fetch_ca(&self.fingerprint).await.map_err(|error| error.suggest_address(remedy))?;
+        let remedy =
+            format!("write it into the token as HOST[:PORT], between @ and /. {PUBLIC_GATEWAY_HINT}");
+        let ca = servers.fetch_ca(&self.fingerprint).await.map_err(|error| error.suggest_address(&remedy))?;
         let client = HttpClient::secured(Some(ClientTls::for_any_server_of(&ca)?), Some(header));
         let expiry = Expiry::of(&self.jwt, false);
         let fetched = servers.fetch_view(&client).await;

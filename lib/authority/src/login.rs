@@ -14,6 +14,8 @@ use crate::{ClusterError, ClusterView, GATEWAY_PORT, JoinToken, TokenKind, files
 
 /// Time for finding out why no gateway has answered.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const PUBLIC_GATEWAY_HINT: &str =
+    "A server listens only on its --ip, unless it has --public_gateway";
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Login {
@@ -37,15 +39,16 @@ pub async fn login(token: &JoinToken, ca_file: &Path) -> Result<Login, ClusterEr
     token.require_kind(TokenKind::User)?;
     let mut servers = Servers::of_cluster(token.endpoints());
     let ca = servers.fetch_ca(&token.fingerprint).await;
-    let remedy =
-        format!("add --server=HOST[:PORT]; it must lead to the gateway, by default port {GATEWAY_PORT}");
+    let remedy = format!(
+        "add --server=HOST[:PORT]; it must lead to the gateway, by default port {GATEWAY_PORT}. {PUBLIC_GATEWAY_HINT}"
+    );
     let ca = ca.map_err(|error| error.suggest_address(&remedy))?;
     files::replace(ca_file, &ca, files::PUBLIC)?;
     let request = LoginRequest { secret: token.secret.clone(), attempt: random_secret()? };
     servers.post(ca_file, LOGIN_PATH, &request).await
 }
 
-/// Returns the first of these gateways that answers, and its view. `client` trusts the CA in `ca_file`.
+/// Returns a gateway that answers, preferably one that knows a leader, and its view. `client` trusts the CA in `ca_file`.
 pub async fn find_gateway(
     addresses: Vec<HostPort>,
     client: &HttpClient,

@@ -53,7 +53,7 @@ fn assert_fails(host: &FreshHost, line: &str, part: &str) {
 fn client_commands_work_through_one_forwarded_port() {
     let site = Site::new();
     let mut server = site.host(1);
-    let printed = start_first_server(&mut server, "tepui server --agent");
+    let printed = start_first_server(&mut server, "tepui server --agent --public_gateway");
     let image = write_image(&server);
     let mut nat = Nat::new(&site);
     nat.forward(18000, &server, 8000);
@@ -87,7 +87,10 @@ fn client_commands_work_through_one_forwarded_port() {
 
     // The tunnel moves to another port, and another cluster takes the former one.
     let mut other = site.host(4);
-    start_first_server(&mut other, "tepui server");
+    let other_login = start_first_server(&mut other, "tepui server").login;
+    // Only the first cluster listens on further addresses of its host.
+    server.run("curl -fsk https://127.0.0.1:8000/cluster/ca.pem");
+    assert_fails(&other, &format!("{other_login} --server=127.0.0.1"), "--public_gateway");
     nat.router.run("nft flush chain ip edge ports");
     nat.forward(8000, &server, 8000);
     let laptop = &nat.outside;

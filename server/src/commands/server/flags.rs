@@ -1,6 +1,6 @@
 //! The server's own flags. Those of its components are in [`settings`](crate::settings).
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::path::PathBuf;
 
 use cluster::{ClusterView, Defaults, HostOptions, Settings};
@@ -27,6 +27,8 @@ model::flags! {
         /// IP address at which other hosts reach this one. Default: the one with which it joined, else that of the
         /// route to the other servers, or of the default route.
         ip: Option<IpAddr>,
+        /// Open --gateway_port, for users and the console, on all addresses of this host instead of only on --ip.
+        public_gateway: bool,
         /// Additional host names and addresses for this server's certificate, separated by commas, such as the name
         /// of a load balancer.
         tls_names: Option<String>,
@@ -47,6 +49,12 @@ impl ServerFlags {
             ip: self.ip.get()?,
             names: self.tls_names.trimmed().map(str::to_owned).into_iter().collect(),
         })
+    }
+
+    /// Where the gateway of the server with this address listens for users.
+    pub fn gateway_address(&self, server: IpAddr, port: u16) -> Result<SocketAddr, BadFlag> {
+        let ip = if self.public_gateway.get()? { Ipv6Addr::UNSPECIFIED.into() } else { server };
+        Ok(gateway::sockets::resolve(ip, port))
     }
 
     pub fn given_defaults(&self) -> Result<Option<Defaults>, BadFlag> {

@@ -178,6 +178,8 @@ pub(super) fn check(
     for (flag, address) in required {
         check_tcp(address, flag).map_err(explain)?;
     }
+    let gateway = flags.gateway_address(member.address, ports.gateway)?;
+    check_tcp(gateway, flags.ports.gateway_port.name()).map_err(explain)?;
     let address = SocketAddr::new(member.address, ports.dns);
     if !in_use.contains(&ports.dns) {
         UdpSocket::bind(address)

@@ -86,7 +86,7 @@ pub(super) fn open(ip: IpAddr, port: u16) -> io::Result<TcpListener> {
 }
 
 /// The address to bind. `::` falls back to IPv4 if the kernel has no IPv6, or another program has the IPv6 port.
-fn resolve(ip: IpAddr, port: u16) -> SocketAddr {
+pub fn resolve(ip: IpAddr, port: u16) -> SocketAddr {
     let address = SocketAddr::new(ip, port);
     let probe = || -> rustix::io::Result<()> {
         let socket =

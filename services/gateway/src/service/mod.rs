@@ -150,7 +150,7 @@ impl Gateway {
             services,
             metrics,
             route_checker: ingress.as_ref().map(|ingress| ingress.route_checker.clone()),
-            address: advertised_ip(address.ip()).to_string(),
+            address: advertised_address(&config, address).ip().to_string(),
         };
         let operators = Arc::new(Operators::new(config, parts));
 
@@ -215,6 +215,15 @@ impl Gateway {
     }
 }
 
+/// A server is known by its address in the cluster, which need not be that of the default route.
+fn advertised_address(config: &Config, bound: SocketAddr) -> SocketAddr {
+    let server = config.cluster_server.as_ref();
+    SocketAddr::new(
+        server.map_or_else(|| advertised_ip(bound.ip()), |server| server.service.ip()),
+        bound.port(),
+    )
+}
+
 /// The task that reports the requests of apps. The master also expects reports from servers without an ingress.
 fn report_traffic(
     config: &Config,
@@ -223,12 +232,7 @@ fn report_traffic(
     relay: Option<ChallengeRelay>,
 ) -> impl Future<Output = ()> + use<> {
     let is_expected = ingress.is_some() || config.cluster_server.is_some();
-    // The master knows a server by its address in the cluster, which need not be that of the default route.
-    let ip = config
-        .cluster_server
-        .as_ref()
-        .map_or_else(|| advertised_ip(address.ip()), |server| server.service.ip());
-    let gateway = SocketAddr::new(ip, address.port());
+    let gateway = advertised_address(config, address);
     let outcomes = ingress.map(|ingress| ingress.metrics.outcomes.clone()).unwrap_or_default();
     async move {
         if is_expected && let Some(ChallengeRelay { client, leader }) = relay {
