@@ -14,10 +14,12 @@ use clap::{ArgMatches, Command};
 use client::status::{NOTIFY_TEST_PATH, ReceiverTest, STATUS_PATH, Status, TestOutcome, is_serving, span};
 use command_line::cluster_api::{ClusterApi, ClusterApiFlags, NoCluster};
 use command_line::connection::{ChronosFlag, Connection, MarathonFlag, MasterFlag};
-use command_line::flags::FlagSet;
+use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, Invocation, block_on, failed};
 use command_line::logging::Level;
 use command_line::print::{self, TextTable, visible};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use model::problems::ProblemKind;
 use model::problems::{Problem, Severity, Subject};
 use serde_json::json;
@@ -71,7 +73,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         return test_receivers(&cluster, as_json);
     }
 
-    let mut status: Status = block_on(async { cluster.get(STATUS_PATH).await.map_err(failed) })?;
+    let mut status = block_on(async { Box::pin(fetch(&cluster, &flags)).await.map_err(failed) })?;
     if status.problems.is_empty() {
         // Earlier servers send only the texts.
         let problem = |text: &String| {
@@ -82,6 +84,27 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 
     print::result(as_json, &json!(status), &screen(&status)).map_err(failed)?;
     Ok(exit_code(&status.problems, is_strict))
+}
+
+/// Fetches the status from a server that reaches the leader, if there is one. The choice of the gateway isn't enough,
+/// since a server that is cut off remembers its leader for a session timeout.
+async fn fetch(cluster: &ClusterApi, flags: &Flags) -> anyhow::Result<Status> {
+    let first: Status = cluster.get(STATUS_PATH).await?;
+    if first.leader.is_some() || cluster.view().servers.len() < 2 {
+        return Ok(first);
+    }
+
+    let others = cluster.other_gateways(flags);
+    let mut answers: FuturesUnordered<_> =
+        others.iter().map(|other| other.get::<Status>(STATUS_PATH)).collect();
+    while let Some(answer) = answers.next().await {
+        if let Ok(status) = answer
+            && status.leader.is_some()
+        {
+            return Ok(status);
+        }
+    }
+    Ok(first)
 }
 
 fn exit_code(problems: &[Problem], is_strict: bool) -> ExitCode {

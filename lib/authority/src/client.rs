@@ -12,7 +12,9 @@ use security::{ClientTls, TlsSettings};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::messages::{Admission, CA_PATH, STANDALONE_CA_PATH, TIME_HEADER, USER_VIEW_PATH};
+use crate::messages::{
+    Admission, CA_PATH, KNOWS_LEADER_HEADER, STANDALONE_CA_PATH, TIME_HEADER, USER_VIEW_PATH,
+};
 use crate::{ClusterError, ClusterView, Membership, RENEW_PATH, Reason, Refusal, RenewRequest, now};
 
 /// How long one server has the request for itself before the next one is asked as well.
@@ -70,7 +72,10 @@ pub async fn exchange<T: DeserializeOwned>(
     server: &HostPort,
     request: &HttpRequest,
 ) -> Result<T, ClusterError> {
-    let response = send(client, server, request).await?;
+    parse(server, &send(client, server, request).await?)
+}
+
+fn parse<T: DeserializeOwned>(server: &HostPort, response: &HttpResponse) -> Result<T, ClusterError> {
     // The parser's error could quote a key.
     serde_json::from_slice(&response.body).map_err(|_| unreachable(server, "invalid response"))
 }
@@ -132,15 +137,26 @@ impl Servers {
         Ok(pem)
     }
 
-    /// Returns the first gateway that accepts a user's client, and its view.
+    /// Returns the first gateway that accepts a user's client, and its view. One that knows no leader may be cut off from
+    /// the others, so its answer counts only after they have all had their turn.
     pub(crate) async fn fetch_view(
         &self,
         client: &HttpClient,
     ) -> Result<(HostPort, ClusterView), ClusterError> {
+        let turns = u32::try_from(self.addresses.len()).unwrap_or(u32::MAX);
         let fetch = |address: HostPort| {
             let client = client.clone();
             let request = HttpRequest { timeout: CONTACT_TIMEOUT, ..HttpRequest::get(USER_VIEW_PATH) };
-            async move { exchange(&client, &address, &request).await.map(|view| (address, view)) }
+            async move {
+                let response = send(&client, &address, &request).await?;
+                let view = parse(&address, &response)?;
+                if turns > 1
+                    && response.headers.get(KNOWS_LEADER_HEADER).is_some_and(|value| value == "false")
+                {
+                    tokio::time::sleep(HEAD_START * turns).await;
+                }
+                Ok((address, view))
+            }
         };
         self.race(fetch).await
     }

@@ -24,6 +24,8 @@ pub const CALL_PATH: &str = "/internal/call";
 pub const LONG_POLL: Duration = Duration::from_secs(8);
 /// Response header of [`CA_PATH`] with the server's time.
 pub const TIME_HEADER: HeaderName = HeaderName::from_static("tepui-time");
+/// Response header of [`USER_VIEW_PATH`]: `true` if the server knows a leading master, else `false`.
+pub const KNOWS_LEADER_HEADER: HeaderName = HeaderName::from_static("tepui-knows-leader");
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

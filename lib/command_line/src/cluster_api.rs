@@ -43,6 +43,7 @@ const REMEDY: &str = "log in with `tepui login --join=TOKEN`, or run this as roo
 #[error("no cluster is configured, and {} has no server; {REMEDY}", .0.display())]
 pub struct NoCluster(PathBuf);
 
+#[derive(Clone)]
 pub struct ClusterApi {
     http: HttpClient,
     address: HostPort,
@@ -94,6 +95,16 @@ impl ClusterApi {
             view: member.view.clone().into(),
             fingerprint: member.fingerprint().map_err(failed)?,
         })
+    }
+
+    /// Clients for the other gateways of the command's context. None on a server, which has no better way to the others
+    /// than its own components.
+    pub fn other_gateways(&self, flags: &Flags) -> Vec<ClusterApi> {
+        let gateways = flags.context.iter().flat_map(|context| context.profile.gateways());
+        gateways
+            .filter(|address| *address != self.address)
+            .map(|address| ClusterApi { address, ..self.clone() })
+            .collect()
     }
 
     /// The masters of this cluster, with the same credentials.

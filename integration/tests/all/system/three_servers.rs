@@ -1,9 +1,9 @@
 //! Clusters with three servers and a real ZooKeeper ensemble.
 
 use std::cell::Cell;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use integration::{FreshHost, OrFail};
+use integration::{FreshHost, OrFail, within};
 
 use super::network_separation::assert_separation_holds;
 use crate::server::authentication::{assert_agent_is_closed, assert_server_is_closed};
@@ -85,6 +85,19 @@ fn one_server_grows_to_three_and_is_replaced_without_a_failed_request() {
     site.wait_until_healthy(Size { servers: 3, agents: 2 });
     shop.assert_undisturbed(&newest);
     shop.assert_restarts_with_its_data(&newest);
+
+    assert_commands_leave_cut_off_server(&site, &newest, &servers);
+}
+
+/// Cuts the server that the user asks first off from the others.
+fn assert_commands_leave_cut_off_server(site: &Site, server: &FreshHost, others: &[FreshHost]) {
+    site.user.run(&format!("tepui context use default --server={}", server.network.ip));
+    let others: Vec<_> = others.iter().map(|other| other.network.clone()).collect();
+    site.network.partition(std::slice::from_ref(&server.network), &others);
+
+    for command in ["tepui status --json | jq -e .leader", "timeout 10 tepui app list"] {
+        within(Duration::from_secs(90), command, || (site.user.try_run(command).code == 0).then_some(()));
+    }
 }
 
 /// Destroys a server and lets the host with this number replace it, under steady requests through the survivors.

@@ -249,13 +249,17 @@ fn of_leaders(facts: &Facts) -> Vec<Problem> {
     let see_log = format!("see {LOG}");
 
     if facts.leader_of(Component::Master).is_none() {
+        // This server can't tell dead servers from a partition in which the others work.
+        if has_lost_majority(facts) {
+            return vec![no_leader(
+                "the reporting server reaches neither a leader nor a majority of the servers",
+                "if the others run, check the network, and `tepui status` there. Otherwise no task can start until you \
+                 start them. If they are lost for good, stop a surviving server and run `tepui recover` there",
+            )];
+        }
+
         let remedy = match facts.view.storage.embedded_server() {
             Some(server) => format!("it needs the server {server}"),
-            None if has_lost_majority(facts) => {
-                "start a majority of the servers. If they are lost, stop a surviving server and run `tepui recover` \
-                 there; only if none survives, run `tepui restore` with a backup"
-                    .to_owned()
-            }
             None => format!("it needs a majority of the ZooKeeper servers; if this lasts, {see_log}"),
         };
         return vec![no_leader("there is no leading master, so no task can start", &remedy)];

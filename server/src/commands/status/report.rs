@@ -78,8 +78,10 @@ fn host_versions(facts: &Facts) -> Vec<HostVersion> {
         let release = agent.registration.as_ref().map(|registration| registration.release.clone());
         let version = release.filter(|release| !release.is_empty());
         // A server and its agent are one host, unless they are separate programs of different versions.
-        if !hosts[..server_count].iter().any(|server| server.address == address && server.version == version)
-        {
+        let is_same_host = |server: &HostVersion| {
+            server.address == address || (address.is_none() && server.name == agent.hostname)
+        };
+        if !hosts[..server_count].iter().any(|server| is_same_host(server) && server.version == version) {
             hosts.push(HostVersion { name: agent.hostname.clone(), kind: HostKind::Agent, address, version });
         }
     }

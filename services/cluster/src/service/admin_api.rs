@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 
 use axum::extract::{Path, State};
+use axum::response::IntoResponse;
 use axum::routing::{delete, get};
 use axum::{Extension, Router};
 use http::Uri;
@@ -14,7 +15,7 @@ use serving::responses::bad_request;
 use wire::query::Query;
 
 use super::Handle;
-use crate::messages::USER_VIEW_PATH;
+use crate::messages::{KNOWS_LEADER_HEADER, USER_VIEW_PATH};
 use crate::{ApiError, ClusterView, HostInfo, HostKind, ServerInfo};
 
 type Response<T> = Result<Json<T>, ApiError>;
@@ -29,9 +30,11 @@ pub(super) fn routes() -> Router<Handle> {
 }
 
 /// Needs no grant, and so no master: every command of every user starts with it.
-async fn view(State(handle): State<Handle>) -> Json<ClusterView> {
+async fn view(State(handle): State<Handle>) -> impl IntoResponse {
+    let knows_leader = handle.detector().leader().borrow().is_some();
     // The peers would show all hosts to every user.
-    Json(ClusterView { encryption: Default::default(), ..handle.0.view.current() })
+    let view = ClusterView { encryption: Default::default(), ..handle.0.view.current() };
+    ([(KNOWS_LEADER_HEADER, knows_leader.to_string())], Json(view))
 }
 
 async fn servers(
