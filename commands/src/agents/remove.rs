@@ -3,6 +3,7 @@
 //! The agent comes first, since it can be told to kill its tasks only while its certificate is valid. If the second step
 //! fails, repeating the command completes it.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -146,11 +147,20 @@ impl Removal<'_> {
             None => Vec::new(),
         };
 
+        // The link of a dead host stays open for a while, so its agent's state is still `active`.
+        let down = Records::fetch(master).await?.list.down;
+
         // An empty search text matches all agents. A name that matches none may be that of an agent removed earlier.
-        let Target { agent, host } = match select(&search(master, "").await?, &hosts, name) {
+        let Target { agent, host } = match select(&search(master, "").await?, &hosts, &down, name) {
             Ok(target) => target,
             Err(error) => {
-                let writer = self.find_writer(name).await?.ok_or(error)?;
+                let mut writer = self.find_writer(name).await?;
+                if writer.is_none()
+                    && let Some(host) = find_host(&hosts, name)
+                {
+                    writer = self.find_writer(&host.address.to_string()).await?;
+                }
+                let writer = writer.ok_or(error)?;
                 ensure!(
                     self.is_off,
                     "{} is removed already; once its host is off, give --powered_off",
@@ -162,11 +172,12 @@ impl Removal<'_> {
             }
         };
 
+        let is_up = agent.as_ref().is_some_and(|agent| is_responding(agent, &down));
         let mut volumes = Vec::new();
         if let Some(agent) = &agent {
             volumes = fetch_volumes(master, &self.marathon, agent, self.is_forced).await?;
             if !self.is_forced {
-                check_empty(agent, &volumes)?;
+                check_empty(agent, is_up, &volumes)?;
             }
             check(&call(master, "MARK_AGENT_GONE", "", agent, json!({})).await?)?;
         }
@@ -176,7 +187,7 @@ impl Removal<'_> {
         }
 
         let mut text = describe_removal(name, &volumes);
-        let writer = self.await_stop(agent.as_ref(), name).await?;
+        let writer = self.await_stop(agent.as_ref().map_or(name, |agent| &agent.id), is_up).await?;
         if let Some(writer) = &writer {
             let id = visible(&writer.agent_id);
             text += &format!(
@@ -195,10 +206,9 @@ impl Removal<'_> {
 
     /// Waits briefly until a removed agent's tasks have stopped, and returns its record if they may still write.
     /// With `--powered_off`, confirms instead that its host is off.
-    async fn await_stop(&self, agent: Option<&Agent>, name: &str) -> anyhow::Result<Option<RemovedWriter>> {
-        let is_up = agent.is_some_and(|agent| agent.state == "active");
+    async fn await_stop(&self, name: &str, is_up: bool) -> anyhow::Result<Option<RemovedWriter>> {
         let deadline = Instant::now() + if is_up { STOP_TIMEOUT } else { Duration::ZERO };
-        while let Some(writer) = self.find_writer(agent.map_or(name, |agent| &agent.id)).await? {
+        while let Some(writer) = self.find_writer(name).await? {
             if self.is_off {
                 return self.confirm_off(&writer).await.map(|()| None);
             } else if Instant::now() >= deadline {
@@ -243,6 +253,11 @@ fn describe_removal(name: &str, volumes: &[Volume]) -> String {
     text
 }
 
+/// `down` has the ids of the agents that `tepui status` reports as down.
+fn is_responding(agent: &Agent, down: &BTreeSet<String>) -> bool {
+    agent.state == "active" && !down.contains(&agent.id)
+}
+
 /// Whether an agent runs on this joined host.
 fn is_on(agent: &Agent, host: &HostInfo) -> bool {
     match agent.address.parse::<SocketAddr>() {
@@ -253,13 +268,19 @@ fn is_on(agent: &Agent, host: &HostInfo) -> bool {
 }
 
 /// Finds the agent with this name, or else the joined host, whose agent may never have registered.
-fn select(agents: &[Agent], hosts: &[HostInfo], name: &str) -> anyhow::Result<Target> {
+fn select(
+    agents: &[Agent],
+    hosts: &[HostInfo],
+    down: &BTreeSet<String>,
+    name: &str,
+) -> anyhow::Result<Target> {
     let agent = match choose(agents.to_vec(), name) {
         Ok(agent) => agent,
         Err(error) => {
-            let Some(host) = find_agent_host(hosts, name) else { return Err(error) };
+            let Some(host) = find_host(hosts, name) else { return Err(error) };
             let host_agents: Vec<&Agent> = agents.iter().filter(|agent| is_on(agent, host)).collect();
             match host_agents[..] {
+                [] if host.kind != HostKind::Agent => return Err(error),
                 [] => return Ok(Target { agent: None, host: Some(host.clone()) }),
                 [agent] => agent.clone(),
                 _ => bail!("{} has several agents; give an id from `tepui agents list`", host.address),
@@ -270,8 +291,9 @@ fn select(agents: &[Agent], hosts: &[HostInfo], name: &str) -> anyhow::Result<Ta
     let host = hosts.iter().find(|host| is_on(&agent, host));
     let is_on_server = host.is_some_and(|host| host.kind != HostKind::Agent);
     ensure!(
-        agent.state != "active" || !is_on_server,
-        "{} is part of a server; drain it, and restart `tepui server` there without --agent first",
+        !is_responding(&agent, down) || !is_on_server,
+        "{} is part of a server that still responds, and would stop with it; first power the host off, or drain it and \
+         restart `tepui server` there without --agent",
         visible(name)
     );
 
@@ -282,12 +304,10 @@ fn select(agents: &[Agent], hosts: &[HostInfo], name: &str) -> anyhow::Result<Ta
     Ok(Target { agent: Some(agent), host: if stays_member { None } else { host.cloned() } })
 }
 
-/// The host that has joined as an agent and has this address or name, if there is exactly one.
-fn find_agent_host<'a>(hosts: &'a [HostInfo], name: &str) -> Option<&'a HostInfo> {
-    let mut named_hosts = hosts.iter().filter(|host| {
-        host.kind == HostKind::Agent
-            && (name.parse() == Ok(host.address) || host.name.eq_ignore_ascii_case(name))
-    });
+/// The host that has this address or name, if there is exactly one.
+fn find_host<'a>(hosts: &'a [HostInfo], name: &str) -> Option<&'a HostInfo> {
+    let mut named_hosts =
+        hosts.iter().filter(|host| name.parse() == Ok(host.address) || host.name.eq_ignore_ascii_case(name));
     let host = named_hosts.next()?;
     if named_hosts.next().is_some() { None } else { Some(host) }
 }
@@ -350,7 +370,7 @@ pub(super) async fn fetch_volumes(
 }
 
 /// Refuses an agent with volumes or tasks. The tasks of a lost agent are no obstacle, since they can't be drained.
-fn check_empty(agent: &Agent, volumes: &[Volume]) -> anyhow::Result<()> {
+fn check_empty(agent: &Agent, is_up: bool, volumes: &[Volume]) -> anyhow::Result<()> {
     let name = visible(&agent.hostname);
     ensure!(
         volumes.iter().all(|volume| volume.is_replaced),
@@ -358,7 +378,7 @@ fn check_empty(agent: &Agent, volumes: &[Volume]) -> anyhow::Result<()> {
         list(volumes)
     );
     ensure!(
-        agent.tasks == 0 || agent.state != "active",
+        agent.tasks == 0 || !is_up,
         "{name} still has tasks; move them with `tepui agents drain {name} --wait`, or kill them with --force"
     );
     ensure!(
@@ -405,11 +425,13 @@ mod tests {
             agent("S3", 3, "active"),
             agent("S4", 4, "unreachable"),
             agent("S5", 4, "active"),
+            agent("S7", 7, "active"),
         ];
-        let hosts = [1, 2, 3, 4, 5].map(|number: u8| HostInfo {
+        let down = BTreeSet::from(["S7".to_owned()]);
+        let hosts = [1, 2, 3, 4, 5, 7, 8].map(|number: u8| HostInfo {
             address: [10, 0, 0, number].into(),
             name: format!("h{number}"),
-            kind: if number < 3 { HostKind::Server } else { HostKind::Agent },
+            kind: if (3..=5).contains(&number) { HostKind::Agent } else { HostKind::Server },
             joined: 0,
             certificate_until: 0,
         });
@@ -422,8 +444,12 @@ mod tests {
             ("h4", "has several agents"),
             ("10.0.0.5", r#"None Some("h5")"#),
             ("h6", "there is no agent"),
+            ("h1", "is part of a server"),
+            ("h2", r#"Some("S2") None"#),
+            ("h7", r#"Some("S7") None"#),
+            ("h8", "there is no agent"),
         ] {
-            let found = match select(&agents, &hosts, name) {
+            let found = match select(&agents, &hosts, &down, name) {
                 Ok(Target { agent, host }) => format!("{:?} {:?}", agent.map(|a| a.id), host.map(|h| h.name)),
                 Err(error) => error.to_string(),
             };
@@ -451,14 +477,19 @@ mod tests {
     #[test]
     fn removing_an_agent_with_volumes_or_tasks_requires_force() {
         let lost = agent("S1", 1, "unreachable");
-        assert!(check_empty(&lost, &[]).is_ok());
-        assert!(check_empty(&agent("S1", 1, "active"), &[]).is_err());
+        assert!(check_empty(&lost, false, &[]).is_ok());
+        assert!(check_empty(&agent("S1", 1, "active"), true, &[]).is_err());
         let volume = Volume {
             volume: "db#data#1".to_owned(),
             app: Some("/db".to_owned()),
             is_replaced: false,
             has_backup: false,
         };
-        assert!(check_empty(&lost, &[volume]).unwrap_err().to_string().ends_with("\n  db#data#1 (app /db)"));
+        assert!(
+            check_empty(&lost, false, &[volume])
+                .unwrap_err()
+                .to_string()
+                .ends_with("\n  db#data#1 (app /db)")
+        );
     }
 }
