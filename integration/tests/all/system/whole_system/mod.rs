@@ -15,6 +15,7 @@
 
 mod clients;
 mod cluster;
+mod copies;
 mod expected;
 mod faults;
 mod hosts;
@@ -86,6 +87,8 @@ impl Run {
             Step::ReadOnlyDisk => self.fail_disk(),
             Step::MoveVolume => self.move_volume(),
             Step::LoseHost => self.lose_host(),
+            Step::CloneHost => self.clone_host(),
+            Step::RevertVolume => self.revert_volume(),
             Step::KillServer => self.kill_server(),
             Step::KillAgent(target) => self.kill_agent(self.agent_of(target)),
             Step::KillInstance(app) => self.kill_instance(app),

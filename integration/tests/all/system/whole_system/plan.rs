@@ -70,6 +70,8 @@ pub enum Step {
     ReadOnlyDisk,
     MoveVolume,
     LoseHost,
+    CloneHost,
+    RevertVolume,
 }
 
 impl Step {
@@ -97,9 +99,11 @@ impl Step {
         match self {
             // The only ingress is on the server.
             Step::KillServer | Step::Release(_, Rollback::WithFailover) => &[Route::Vip],
-            Step::BrokenUpdate | Step::Release(..) | Step::KillAgent(_) | Step::MasterPartition => {
-                &[Route::Vip, Route::Ingress]
-            }
+            Step::BrokenUpdate
+            | Step::Release(..)
+            | Step::KillAgent(_)
+            | Step::MasterPartition
+            | Step::CloneHost => &[Route::Vip, Route::Ingress],
             _ => &[],
         }
     }
@@ -136,14 +140,15 @@ pub fn generate(seed: u64, count: usize) -> Vec<Step> {
         steps.push(Step::ReadOnlyDisk);
     }
     steps.extend(match seed % 2 {
-        0 => [Step::MoveVolume, Step::LoseHost],
-        _ => [Step::LoseHost, Step::MoveVolume],
+        0 => [Step::CloneHost, Step::MoveVolume, Step::LoseHost],
+        _ => [Step::LoseHost, Step::MoveVolume, Step::RevertVolume],
     });
     if !seed.is_multiple_of(2) {
         steps.push(Step::ResizeDatabase);
     }
     if testkit::is_soak() {
         steps.extend([Step::RestoreOldBackup, Step::LoseHost, Step::MoveVolume, Step::RestoreOldBackup]);
+        steps.push(if seed.is_multiple_of(2) { Step::RevertVolume } else { Step::CloneHost });
     }
     steps.extend(release_steps(seed, &mut random));
     steps

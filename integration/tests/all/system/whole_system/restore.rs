@@ -102,7 +102,7 @@ impl Run {
     }
 
     /// Runs the command with this beginning that each problem of a kind names.
-    fn follow_remedies(&self, kind: &str, beginning: &str, flags: &str) {
+    pub fn follow_remedies(&self, kind: &str, beginning: &str, flags: &str) {
         for problem in self
             .system
             .problems()

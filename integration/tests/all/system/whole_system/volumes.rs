@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::ops::Range;
 use std::path::Path;
 use std::time::Instant;
 
@@ -14,7 +15,7 @@ use super::{RECORD_PID, Run};
 use crate::server::site::CHANGE_TIMEOUT;
 
 /// The database's volume below an agent's volumes.
-const DIRECTORY: &str = "named/shop%2Fdata";
+pub const DIRECTORY: &str = "named/shop%2Fdata";
 const MAY_WRITE: &str = "removed_host_may_write";
 
 fn read_lines(volume: &Path) -> BTreeSet<u64> {
@@ -48,13 +49,7 @@ impl Run {
         }
         let admin = self.system.admin();
         let member = &self.system.member;
-        admin.run(
-            "mkdir -p volume-backups && echo passphrase-of-volumes >volumes.pass && \
-             tepui volume target set $PWD/volume-backups --passphrase_file=volumes.pass",
-        );
-        let before_backup = self.wait_for_new_line();
-        member.run(&format!("tepui volume backup {DATABASE_VOLUME}"));
-        let after_backup = self.wait_for_new_line();
+        let backup = self.back_up_database();
 
         self.isolate(old.agent);
         self.system.site.wait_for(&format!("tepui volume list | grep {DATABASE_VOLUME}"), |list| {
@@ -68,14 +63,7 @@ impl Run {
         member.run(&restore);
         assert!(self.is_critical(MAY_WRITE));
         self.apply_expected();
-        self.wait_for_new_line();
-
-        // The backup has all lines up to some moment while it was taken.
-        let written = self.lines_of(&old.identity.task);
-        let restored = read_lines(&self.system.volumes_of(new).join(DIRECTORY));
-        let last = *written.intersection(&restored).last().or_fail("a restored line");
-        assert!((before_backup..after_backup).contains(&last), "{last}: {before_backup}..{after_backup}");
-        self.expected.rolled_back.extend(written.range(last + 1..));
+        self.expect_restored(&old.identity.task, new, backup);
 
         self.system.site.network.heal();
         wait_for_exit(&self.system.agents[old.agent]);
@@ -85,6 +73,28 @@ impl Run {
         self.purge_diverged_copy();
         self.converge();
         assert_eq!(self.agent_of(Target::HostOf(App::Database)), new);
+    }
+
+    /// Returns the numbers of the lines that may be the backup's last one.
+    pub fn back_up_database(&self) -> Range<u64> {
+        self.system.admin().run(
+            "mkdir -p volume-backups && echo passphrase-of-volumes >volumes.pass && \
+             tepui volume target set $PWD/volume-backups --passphrase_file=volumes.pass",
+        );
+        let before_backup = self.wait_for_new_line();
+        self.system.member.run(&format!("tepui volume backup {DATABASE_VOLUME}"));
+        before_backup..self.wait_for_new_line()
+    }
+
+    /// Waits until the database serves from a backup, which has all lines of `task` up to some moment while it was taken.
+    pub fn expect_restored(&mut self, task: &str, agent: usize, backup: Range<u64>) {
+        self.wait_for_new_line();
+
+        let written = self.lines_of(task);
+        let restored = read_lines(&self.system.volumes_of(agent).join(DIRECTORY));
+        let last = *written.intersection(&restored).last().or_fail("a restored line");
+        assert!(backup.contains(&last), "{last}: {backup:?}");
+        self.expected.rolled_back.extend(written.range(last + 1..));
     }
 
     /// The agent's view of its disk turns read-only, and nothing else shows it.
@@ -114,7 +124,7 @@ impl Run {
     }
 
     /// Whether `tepui status` fails, and lists a problem of this kind.
-    fn is_critical(&self, kind: &str) -> bool {
+    pub fn is_critical(&self, kind: &str) -> bool {
         let status = self.system.admin().try_run("tepui status --json");
         status.code == 1 && status.stdout.contains(kind)
     }
