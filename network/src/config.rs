@@ -1,5 +1,6 @@
 //! The configuration of an agent's networks.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::path::PathBuf;
 
@@ -48,6 +49,10 @@ pub struct NetworkSettings {
     pub dns_of_named: Vec<NetworkDns>,
     /// UDP port of VXLAN, by which the agents connect overlay networks.
     pub vxlan_port: u16,
+    /// Where the agent keeps the results of its probes.
+    pub paths: crate::OverlayPaths,
+    /// The hosts that this one doesn't hear through WireGuard.
+    pub broken_tunnels: watch::Sender<BTreeSet<Ipv4Addr>>,
     /// Plugins and configuration of CNI networks, if there are any.
     pub cni: Option<CniSettings>,
 }

@@ -4,9 +4,10 @@
 //! The trial uses two bare network namespaces, which end with the agent. It is repeated only while it fails, or when the
 //! firewall's denials or the servers have changed.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use model::problems::{Problem, ProblemKind, Subject};
 use model::{ContainerId, error_chain};
@@ -22,9 +23,12 @@ use crate::kernel::links::{self, DEVICES};
 use crate::kernel::netlink::Netlink;
 use crate::manager::{NetworkManager, Networks};
 use crate::ports::Protocol;
+use crate::tunnel;
 
 /// Long enough for one retransmission.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
+/// The most peers that a cause names.
+const MAX_PEERS: usize = 3;
 
 /// Checks the network of an agent's host, again and again.
 pub struct NetworkCheck {
@@ -33,6 +37,8 @@ pub struct NetworkCheck {
     task_ports: Option<(u16, u16)>,
     /// The circumstances of the last successful trial.
     passed: Option<Circumstances>,
+    /// Since when each DNS server has not answered, although its tunnel is not known to be broken.
+    silent_servers: BTreeMap<SocketAddr, Instant>,
 }
 
 #[derive(PartialEq)]
@@ -47,7 +53,7 @@ struct Circumstances {
 impl NetworkCheck {
     #[must_use]
     pub fn new(manager: NetworkManager, task_ports: Option<(u16, u16)>) -> NetworkCheck {
-        NetworkCheck { manager, task_ports, passed: None }
+        NetworkCheck { manager, task_ports, passed: None, silent_servers: BTreeMap::new() }
     }
 
     /// Returns the current problems. Blocks, for seconds if packets are dropped.
@@ -59,12 +65,21 @@ impl NetworkCheck {
         }
 
         let mut problems = self.inspect_input();
-        problems.extend(blocked_output(networks));
         let mut has_dns = false;
+        let silent_before = std::mem::take(&mut self.silent_servers);
         for server in networks.config.settings.dns.get() {
-            match query_server(server, &zones_query()) {
-                Ok(_) => has_dns = true,
-                Err(_) => problems.extend(blocked_server(networks, server)),
+            if query_server(server, &zones_query()).is_ok() {
+                has_dns = true;
+                continue;
+            }
+
+            let since = silent_before.get(&server).copied().unwrap_or_else(Instant::now);
+            if !networks.config.settings.broken_tunnels.borrow().iter().any(|host| *host == server.ip()) {
+                self.silent_servers.insert(server, since);
+            }
+            // A broken tunnel has the same symptom, and hides it once that is known.
+            if !tunnel::carries_traffic() || since.elapsed() > tunnel::DETECTION_TIME {
+                problems.extend(blocked_server(networks, server));
             }
         }
 
@@ -115,30 +130,24 @@ impl NetworkCheck {
         problems
     }
 
-    /// Evaluates the input rules for VXLAN packets.
+    /// Looks for the cause of failed probes in this host's firewall. Without a peer to probe, warns of a closed port.
     fn inspect_overlay_port(&self, local_address: Ipv4Addr, has_remote_servers: bool) -> Vec<Problem> {
         let networks = &*self.manager.0;
         let port = networks.config.settings.vxlan_port;
-        let peers = networks.overlay.peers().into_iter().filter(is_remote);
-        let from_peers: Vec<_> = peers.map(|peer| NeededPorts::vxlan(port, Some(peer))).collect();
-        if from_peers.is_empty() && !has_remote_servers {
-            return Vec::new();
+        let kind = || ProblemKind::FirewallBlocksOverlay;
+        if has_remote_servers && !networks.overlay.peers().iter().any(is_remote) {
+            let obstacles = firewall::blocked_ports(Some(local_address), &[NeededPorts::vxlan(port, None)]);
+            return obstacles.iter().map(|obstacle| firewall_warning(kind(), obstacle)).collect();
         }
-        // The agent itself accepts VXLAN packets only from its peers, so a closed port may be opened to all.
-        let mut obstacles = firewall::blocked_ports(Some(local_address), &[NeededPorts::vxlan(port, None)]);
-        // If the port isn't closed to all hosts, look for rules that block single peers.
-        if obstacles.is_empty() {
-            obstacles = firewall::blocked_ports(Some(local_address), &from_peers);
+
+        let silent = networks.config.settings.paths.silent();
+        let mut problems = Vec::from_iter(silent.first().and_then(|peer| blocked_output(*peer, port)));
+        let names: Vec<String> = silent.iter().take(MAX_PEERS).map(ToString::to_string).collect();
+        for obstacle in firewall::blocked_overlay(&networks.config, &silent) {
+            let cause = format!("{} from {}", obstacle.cause, names.join(", "));
+            problems.push(critical(kind(), cause, &obstacle.remedy()));
         }
-        // A closed VXLAN port is critical only once there are overlay peers on other hosts.
-        let problem = |obstacle: &Obstacle| {
-            if from_peers.is_empty() {
-                firewall_warning(ProblemKind::FirewallBlocksOverlay, obstacle)
-            } else {
-                critical(ProblemKind::FirewallBlocksOverlay, &obstacle.cause, &obstacle.remedy())
-            }
-        };
-        obstacles.iter().map(problem).collect()
+        problems.into_iter().map(|problem| problem.at_addresses(&[local_address.into()])).collect()
     }
 
     /// The input rules that keep the `servers` from the ports of tasks.
@@ -197,13 +206,16 @@ fn is_reachable(server: SocketAddr) -> bool {
 }
 
 /// Detects an output rule that drops VXLAN by sending a peer an empty packet, which it ignores: the kernel fails such a send.
-fn blocked_output(networks: &Networks) -> Option<Problem> {
-    let port = networks.config.settings.vxlan_port;
-    let peer = networks.overlay.peers().into_iter().find(|peer| !serving::address::is_own((*peer).into()))?;
+fn blocked_output(peer: Ipv4Addr, port: u16) -> Option<Problem> {
+    // The same failure comes from the tunnel's own table, for a packet that a routing rule has diverted.
+    if tunnel::carries_traffic() {
+        return None;
+    }
+
     let sent = connect_udp((peer, port).into()).and_then(|socket| socket.send(&[]));
     sent.err().filter(|error| error.kind() == ErrorKind::PermissionDenied)?;
     let cause = format!(
-        "the firewall drops outgoing packets to port {port}/udp, so overlay traffic can't leave this host"
+        "the firewall drops outgoing packets to port {port}/udp, so overlay traffic can't leave this host for {peer}"
     );
     let remedy = format!(
         "run `ufw allow out {port}/udp` or `nft insert rule inet filter output udp dport {port} accept`"
@@ -226,7 +238,8 @@ fn blocked_server(networks: &Networks, dns: SocketAddr) -> Option<Problem> {
     let cause =
         format!("the DNS server at {dns} doesn't answer, probably because of a firewall, so {effect}");
     let remedy = format!("on {}, run {}", dns.ip(), needed.any_command(&[Protocol::Udp, Protocol::Tcp]));
-    Some(critical(ProblemKind::DnsServerBlocked, cause, &remedy))
+    let ends = client.map_or_else(Vec::new, |client| vec![dns.ip(), client.into()]);
+    Some(critical(ProblemKind::DnsServerBlocked, cause, &remedy).at_addresses(&ends))
 }
 
 /// The problem of a server that answers at `running`, but drops packets to its `master` port. Blocks for seconds.

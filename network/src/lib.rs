@@ -73,7 +73,7 @@ pub use fence::FenceTable;
 pub use host_check::{NetworkCheck, blocked_master};
 pub use isolation::EgressFilter;
 pub use manager::NetworkManager;
-pub use overlay::is_overlay_container;
+pub use overlay::{OverlayPaths, is_overlay_container};
 pub use plugin::supervise_main;
 pub use range::parse_range;
 pub use request::Request;

@@ -24,7 +24,7 @@ use crate::error::{Context as _, Error};
 use crate::firewall;
 use crate::isolation::egress::{EgressRules, EgressTable};
 use crate::isolation::{EgressFilter, Isolation};
-use crate::overlay::{Overlay, is_overlay_container};
+use crate::overlay::{Overlay, PROBE_INTERVAL, is_overlay_container};
 use crate::port_filter::PortFilter;
 use crate::request::{Mode, Request};
 use crate::services::Services;
@@ -77,9 +77,7 @@ impl NetworkManager {
         policy: watch::Receiver<AccessPolicy>,
     ) -> Result<Self, Error> {
         let config = Arc::new(config);
-        firewall::advice(config.address, Some(config.settings.vxlan_port))
-            .iter()
-            .for_each(|line| warn_once(line));
+        firewall::advice(&config).iter().for_each(|line| warn_once(line));
 
         let cni = config.settings.cni.as_ref();
         let cni = cni.map(|cni| CniNetworks::new(cni, &config.runtime_dir, &config.work_dir)).transpose()?;
@@ -206,6 +204,7 @@ impl NetworkManager {
         // Each loop runs by itself, so that a slow one doesn't delay the others.
         tokio::select! {
             _ = self.repair_networks() => {}
+            _ = self.probe_peers() => {}
             _ = self.apply_vips() => {}
             _ = self.apply_services() => {}
             () = self.0.isolation.follow(|| self.blocking(Networks::update_filters)) => {}
@@ -222,6 +221,14 @@ impl NetworkManager {
             self.blocking(Networks::repair).await?;
             self.0.vips.request_repair();
             self.0.services.changes.notify_one();
+        }
+    }
+
+    async fn probe_peers(&self) -> Result<(), Error> {
+        let mut round = None;
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            round = self.blocking(move |networks| networks.overlay.probe(round)).await?;
         }
     }
 
@@ -400,9 +407,7 @@ impl Networks {
         self.overlay.maintain();
         self.isolate();
         if self.bridge.gateway().borrow().is_some() {
-            // Without other agents no VXLAN packets are expected.
-            let vxlan_port = (!self.overlay.peers().is_empty()).then_some(self.config.settings.vxlan_port);
-            firewall::advice(self.config.address, vxlan_port).iter().for_each(|line| warn_once(line));
+            firewall::advice(&self.config).iter().for_each(|line| warn_once(line));
         }
     }
 

@@ -51,6 +51,8 @@ pub(super) fn networks(flags: &Flags) -> Result<NetworkSettings, BadFlag> {
         dns_of_docker: docker_dns,
         dns_of_named: defaults.of_named()?,
         vxlan_port: vxlan_port(flags)?,
+        paths: network::OverlayPaths::default(),
+        broken_tunnels: Default::default(),
         cni: cni(flags)?,
     })
 }

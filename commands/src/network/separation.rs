@@ -35,7 +35,7 @@ pub(super) fn explain(tests: &mut [NetworkTest], client: &Task, tasks: &[Task]) 
     let stack = label(client, STACK_LABEL).unwrap_or_default();
     for test in tests.iter_mut().filter(|test| test.state == "failed") {
         if test.kind != "name" {
-            if networks.is_internal() && test.kind != "port" {
+            if networks.is_internal() && !["port", "overlay"].contains(&test.kind.as_str()) {
                 "untested".clone_into(&mut test.state);
                 "all of its Compose networks are internal".clone_into(&mut test.details);
                 test.remedy.clear();

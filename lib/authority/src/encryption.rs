@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
-use model::problems::Problem;
+use model::problems::{PathFault, Problem};
 use serde::{Deserialize, Serialize};
 
 use crate::{ClusterView, DAY};
@@ -194,6 +194,8 @@ pub struct HostReport {
     pub unheard: BTreeSet<Ipv4Addr>,
     /// Whether it has been sending probes for long enough that its peers must have them.
     pub is_settled: bool,
+    /// The peers in its overlay networks that no probe in this stage shows to work, with the fault once that is decided.
+    pub overlay: BTreeMap<Ipv4Addr, Option<PathFault>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -210,7 +212,7 @@ pub struct EncryptionStatus {
     pub stage: Stage,
     /// The number of hosts; 0 while it is off.
     pub hosts: usize,
-    /// The hosts that have not confirmed this stage lately.
+    /// The hosts that have not confirmed this stage lately, or are still probing the overlay in it.
     pub unconfirmed: Vec<String>,
     /// The hosts whose packets arrive from another address than their own.
     pub behind_nat: Vec<String>,

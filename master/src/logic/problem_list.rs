@@ -15,6 +15,7 @@ impl State {
             super::agent_problems::of_agents,
             super::agent_problems::of_hosts,
             super::agent_problems::of_drains,
+            super::networks::paths::problems,
             super::volumes::problems,
             super::claims::shared_names,
             super::separation_problems::of_stacks,

@@ -441,6 +441,8 @@ mod tests {
             dns_of_docker: None,
             dns_of_named: Vec::new(),
             vxlan_port: 4789,
+            paths: crate::OverlayPaths::default(),
+            broken_tunnels: Default::default(),
             cni: None,
         };
         let isolation = runtime::Isolation::default();

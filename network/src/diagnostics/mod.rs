@@ -5,6 +5,7 @@
 
 mod listeners;
 pub(crate) mod open_ports;
+mod overlay;
 mod probe;
 mod proc_net;
 mod resolver;
@@ -85,9 +86,8 @@ impl NetworkManager {
         let tested = self.blocking(move |networks| {
             // Kept until the threads have finished, also if the client disconnects.
             let _permit = permit;
-            let config = &networks.config;
-            let advice = || firewall::advice(config.address, Some(config.settings.vxlan_port));
-            test(pid, namespace, &interfaces, probes, advice)
+            probes.extend(overlay::results(networks, &interfaces));
+            test(pid, namespace, &interfaces, probes, || firewall::advice(&networks.config))
         });
         tested.await?.context("The network can't be tested")
     }
@@ -238,7 +238,11 @@ fn test(
     let findings =
         if can_skip_namespace { run_probes() } else { namespace.ok_or_else(not_running)?.run(run_probes)? };
 
-    let advice = if findings.iter().any(Finding::is_lost) { firewall_advice() } else { Vec::new() };
+    let mut advice = if findings.iter().any(Finding::is_lost) { firewall_advice() } else { Vec::new() };
+    // Only the named server can be behind the overlay.
+    if advice.is_empty() && findings.iter().all(|finding| !finding.is_lost() || finding.kind == "name") {
+        advice.extend(findings.iter().find_map(Finding::overlay_remedy));
+    }
     Ok(ContainerNetwork {
         kind: kind.to_owned(),
         headline: headline.to_owned(),

@@ -72,7 +72,7 @@ impl Probe {
 /// A test that was made.
 #[derive(Debug)]
 pub(super) struct Finding {
-    kind: &'static str,
+    pub kind: &'static str,
     target: String,
     outcome: Outcome,
 }
@@ -87,7 +87,15 @@ impl Finding {
         matches!(self.outcome, Outcome::Lost(_))
     }
 
-    /// The answer for clients. `advice` has the instructions about firewalls of this host.
+    /// The remedy, if this is a broken path of the overlay.
+    pub(super) fn overlay_remedy(&self) -> Option<String> {
+        match &self.outcome {
+            Outcome::Failed { remedy, .. } if self.kind == "overlay" => Some(remedy.clone()),
+            _ => None,
+        }
+    }
+
+    /// The answer for clients. `advice` has the remedies for known causes of lost packets.
     pub(super) fn into_answer(self, advice: &[String]) -> NetworkTest {
         let (state, details, remedy) = match self.outcome {
             Outcome::Works(details) => ("ok", details, String::new()),
@@ -95,10 +103,7 @@ impl Finding {
             Outcome::Failed { cause, remedy } => ("failed", cause, remedy),
             Outcome::Lost(symptom) if advice.is_empty() => {
                 let network = match self.kind {
-                    "name" => {
-                        ". Containers in an overlay network are reached only from the same network, and across hosts \
-                         only if both admit VXLAN; `tepui status` lists the firewalls that block it or DNS"
-                    }
+                    "name" => ". Containers in an overlay network are reached only from the same network",
                     _ => "",
                 };
                 let remedy = format!(

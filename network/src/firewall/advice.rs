@@ -7,6 +7,7 @@ use std::net::Ipv4Addr;
 use rustix::net::netdevice::index_to_name;
 
 use super::chain::{Chain, Outcome, Packet, Program};
+use crate::config::Config;
 use crate::kernel::links::{self, DEVICES};
 use crate::kernel::netlink::Netlink;
 use crate::kernel::nftables::{Field, Hook, IPV4, IPV6};
@@ -270,8 +271,22 @@ pub(crate) fn blocked_forwarding() -> Vec<Obstacle> {
     chains.iter().map(obstacle).collect()
 }
 
-/// Instructions for the operator about forwarding, and about the VXLAN port if there is one; one line each.
-pub(crate) fn advice(address: Option<Ipv4Addr>, vxlan_port: Option<u16>) -> Vec<String> {
-    let vxlan = blocked_ports(address, vxlan_port.map(|port| NeededPorts::vxlan(port, None)).as_slice());
+/// The firewalls that explain why these peers don't answer the overlay's probes.
+pub(crate) fn blocked_overlay(config: &Config, silent: &[Ipv4Addr]) -> Vec<Obstacle> {
+    let port = config.settings.vxlan_port;
+    let from_peers: Vec<_> = silent.iter().map(|peer| NeededPorts::vxlan(port, Some(*peer))).collect();
+    let for_peers = blocked_ports(config.address, &from_peers);
+    if for_peers.is_empty() {
+        return for_peers;
+    }
+
+    // The agent itself accepts VXLAN packets only from its peers, so a closed port may be opened to all.
+    let for_all = blocked_ports(config.address, &[NeededPorts::vxlan(port, None)]);
+    if for_all.is_empty() { for_peers } else { for_all }
+}
+
+/// Instructions for the operator about forwarding, and about the VXLAN port if probes fail; one line each.
+pub(crate) fn advice(config: &Config) -> Vec<String> {
+    let vxlan = blocked_overlay(config, &config.settings.paths.silent());
     blocked_forwarding().iter().chain(&vxlan).map(ToString::to_string).collect()
 }

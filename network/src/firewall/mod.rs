@@ -23,14 +23,15 @@ use crate::kernel::nftables::{Field, Hook, INET, IPV4, Transaction, Verdict};
 use crate::port_filter::Ports;
 use crate::ports::Protocol;
 pub(crate) use advice::{
-    NeededPorts, Obstacle, advice, blocked_forwarding, blocked_ports, closed_ports, denied_ports,
+    NeededPorts, Obstacle, advice, blocked_forwarding, blocked_overlay, blocked_ports, closed_ports,
+    denied_ports,
 };
 use chain::Chain;
 pub(crate) use chain::{Decision, Outcome};
 pub(crate) use mirror::{BY_DEFAULT, Mirror};
 pub(crate) use rule::Condition;
 use rule::{Action, Rule};
-pub use tunnel::{TunnelFindings, inspect_tunnel};
+pub use tunnel::{Finding, TunnelFindings, inspect_tunnel};
 
 /// Whether a packet to one of these ports may meet the conditions.
 pub(crate) fn concerns_any(conditions: &[Condition], ports: &Ports) -> bool {

@@ -3,6 +3,7 @@
 
 mod devices;
 mod ipam;
+mod probes;
 mod switch;
 mod vxlan;
 
@@ -30,6 +31,8 @@ use devices::Devices;
 pub use devices::is_overlay_container;
 pub(crate) use ipam::Lease;
 use ipam::{Change, Ipam, OverlayNetwork};
+pub use probes::OverlayPaths;
+pub(crate) use probes::{PROBE_INTERVAL, PathState};
 pub(crate) use switch::OverlayInterface;
 
 /// File with the master's last assignments.

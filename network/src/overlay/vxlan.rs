@@ -16,7 +16,9 @@ use crate::error::Error;
 use crate::kernel::links::{
     self, DELETE_NEIGHBOUR, Device, NEW_LINK, NEW_NEIGHBOUR, link_header, neighbour_header,
 };
-use crate::kernel::netlink::{APPEND, Attributes, Batch, CREATE, EXCLUSIVE, Netlink, find, ignore, native};
+use crate::kernel::netlink::{
+    APPEND, Attributes, Batch, CREATE, EXCLUSIVE, Netlink, REPLACE, find, ignore, native,
+};
 
 /// Name of the device in the network's namespace.
 pub(super) const DEVICE: &str = "vxlan";
@@ -67,7 +69,8 @@ impl Tunnel<'_> {
             links::remove(inside, DEVICE).map_err(&failed)?;
         }
         if existing.is_none() {
-            self.create()?;
+            let OverlayNetwork { vni, endpoint, .. } = *network;
+            NewDevice { vni, endpoint, mtu, learns: learns(network) }.create(self.host, self.namespace)?;
             existing = Device::find(inside, DEVICE).map_err(&failed)?;
         }
         let device = existing.ok_or(Errno::NODEV).map_err(&failed)?;
@@ -78,19 +81,29 @@ impl Tunnel<'_> {
         restore_entries(inside, device.index, network)
             .map_err(Error::of("set the addresses of other agents in a VXLAN device"))
     }
+}
 
-    /// Creates the device in the network's namespace. Its UDP socket is opened in the host's, to which the request is sent.
-    fn create(&self) -> Result<(), Error> {
-        let OverlayNetwork { vni, endpoint, .. } = *self.network;
+/// The settings of a VXLAN device.
+pub(super) struct NewDevice {
+    pub vni: u32,
+    pub endpoint: SocketAddrV4,
+    pub mtu: u32,
+    pub learns: bool,
+}
+
+impl NewDevice {
+    /// Creates the device in a namespace. Its UDP socket is opened in the host's, to which the request is sent.
+    pub(super) fn create(&self, host: &Netlink, namespace: BorrowedFd<'_>) -> Result<(), Error> {
+        let NewDevice { vni, endpoint, .. } = *self;
         let request = || {
-            self.host.request_one(NEW_LINK, CREATE | EXCLUSIVE, &link_header(0, 0), |link| {
+            host.request_one(NEW_LINK, CREATE | EXCLUSIVE, &link_header(0, 0), |link| {
                 link.text(links::IFLA_IFNAME, DEVICE)
                     .native(links::IFLA_MTU, self.mtu)
-                    .native(links::IFLA_NET_NS_FD, self.namespace.as_raw_fd().cast_unsigned());
+                    .native(links::IFLA_NET_NS_FD, namespace.as_raw_fd().cast_unsigned());
                 link.nest(links::IFLA_LINKINFO, |info| {
                     info.text(links::IFLA_INFO_KIND, "vxlan").nest(links::IFLA_INFO_DATA, |to| {
                         to.native(NUMBER, vni).bytes(LOCAL, &endpoint.ip().octets());
-                        to.bytes(LEARNING, &[u8::from(learns(self.network))]);
+                        to.bytes(LEARNING, &[u8::from(self.learns)]);
                         to.bytes(PORT, &endpoint.port().to_be_bytes());
                         // The packets inside have checksums of their own.
                         to.bytes(CHECKSUM, &[0]);
@@ -140,11 +153,7 @@ fn restore_entries(socket: &Netlink, index: u32, network: &OverlayNetwork) -> Re
     if present != peers {
         // Learned entries are removed as well: an agent that has joined may have a container that another one had before.
         for (mac, peer) in entries.iter().filter(|(mac, peer)| !(is_unknown(mac) && peers.contains(peer))) {
-            // It may have expired meanwhile.
-            ignore(
-                Errno::NOENT,
-                socket.request_one(DELETE_NEIGHBOUR, 0, &header, |to| write_entry(to, mac, *peer)),
-            )?;
+            remove_entry(socket, index, mac, *peer)?;
         }
     }
     let mut batch = Batch::default();
@@ -174,6 +183,23 @@ fn entries(socket: &Netlink, index: u32, own_port: u16) -> Result<Vec<(Vec<u8>, 
             is_of_device.then_some((find(attributes, 2)?.to_vec(), peer))
         },
     )
+}
+
+/// Sends the packets for a MAC address to one agent.
+pub(super) fn add_entry(batch: &mut Batch, index: u32, mac: &[u8], peer: SocketAddrV4) {
+    let header = neighbour_header(BRIDGE, index, OF_DEVICE);
+    batch.add(NEW_NEIGHBOUR, CREATE | REPLACE, &header, |to| write_entry(to, mac, peer));
+}
+
+/// Removes an entry, unless it has expired.
+pub(super) fn remove_entry(
+    socket: &Netlink,
+    index: u32,
+    mac: &[u8],
+    peer: SocketAddrV4,
+) -> Result<(), Errno> {
+    let header = neighbour_header(BRIDGE, index, OF_DEVICE);
+    ignore(Errno::NOENT, socket.request_one(DELETE_NEIGHBOUR, 0, &header, |to| write_entry(to, mac, peer)))
 }
 
 fn write_entry(to: &mut Attributes<'_>, mac: &[u8], peer: SocketAddrV4) {

@@ -6,6 +6,7 @@
 
 mod connections;
 mod device;
+mod earlier_rules;
 mod liveness;
 mod reverse_path;
 mod routing;
@@ -15,20 +16,24 @@ mod wg;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, UdpSocket};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::error::Error;
 pub use crate::firewall::{TunnelFindings, inspect_tunnel};
 pub use crate::kernel::links::interface_mtu;
 use crate::kernel::netlink::route_socket;
 pub use device::forget_former_address;
+pub use earlier_rules::find_diverting_rule;
 use liveness::Liveness;
 pub use liveness::Reception;
+pub(crate) use routing::carries_traffic;
 pub use ssh::ssh_ports;
 pub use wg::{generate_key, public_key};
 
 /// The packet mark with which WireGuard's own packets bypass the tunnel.
 const BYPASS_MARK: u32 = 215;
+/// A broken tunnel is listed as a problem within this time.
+pub(crate) const DETECTION_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Settings {

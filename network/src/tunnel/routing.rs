@@ -23,28 +23,28 @@ use crate::kernel::nftables::IPV4;
 use crate::kernel::routes::{DELETE_ROUTE, GET_ROUTE, NEW_ROUTE, SCOPE_LINK, UNICAST, UNREACHABLE};
 use crate::ports::Protocol;
 
-const TUNNEL_TABLE: u8 = 215;
+pub(super) const TUNNEL_TABLE: u8 = 215;
 const REFUSAL_TABLE: u8 = 216;
 /// systemd-networkd removes the rules and routes of any other protocol when it restarts.
 const PROTOCOL: u8 = libc::RTPROT_KERNEL;
 
 /// From `linux/fib_rules.h`.
-const FRA_DST: u16 = 1;
+pub(super) const FRA_DST: u16 = 1;
 const FRA_IIFNAME: u16 = 3;
 const FRA_GOTO: u16 = 4;
-const FRA_PRIORITY: u16 = 6;
-const FRA_FWMARK: u16 = 10;
+pub(super) const FRA_PRIORITY: u16 = 6;
+pub(super) const FRA_FWMARK: u16 = 10;
 const FRA_PROTOCOL: u16 = 21;
 const FRA_IP_PROTO: u16 = 22;
 const FRA_SPORT_RANGE: u16 = 23;
 const FRA_DPORT_RANGE: u16 = 24;
-const FR_ACT_TO_TBL: u8 = 1;
+pub(super) const FR_ACT_TO_TBL: u8 = 1;
 const FR_ACT_GOTO: u8 = 2;
 const FR_ACT_NOP: u8 = 3;
 
 /// What a rule does. Rules are added in this order and removed in reverse, so an exemption never comes too late.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-enum Action {
+pub(super) enum Action {
     #[default]
     End,
     Bypass,
@@ -56,7 +56,7 @@ enum Action {
 impl Action {
     const ALL: [Action; 5] = [Action::End, Action::Bypass, Action::Probe, Action::Tunnel, Action::Refuse];
 
-    fn priority(self) -> u32 {
+    pub(super) fn priority(self) -> u32 {
         match self {
             Action::Bypass => 2150,
             Action::Probe => 2151,
@@ -141,7 +141,7 @@ impl Rule {
     }
 }
 
-fn ipv4(bytes: &[u8]) -> Option<Ipv4Addr> {
+pub(super) fn ipv4(bytes: &[u8]) -> Option<Ipv4Addr> {
     bytes.first_chunk::<4>().copied().map(Ipv4Addr::from)
 }
 
@@ -174,10 +174,16 @@ fn rules_for(settings: &Settings) -> BTreeSet<Rule> {
     rules
 }
 
-const DUMP_HEADER: [u8; 12] = [IPV4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+pub(super) const DUMP_HEADER: [u8; 12] = [IPV4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
 
 fn read_rules(socket: &Netlink) -> Result<BTreeSet<Rule>, Errno> {
     Ok(socket.dump(libc::RTM_GETRULE, &DUMP_HEADER, |_| (), Rule::read)?.into_iter().collect())
+}
+
+/// Whether this host sends its traffic for peers through the tunnel. Blocks.
+pub(crate) fn carries_traffic() -> bool {
+    let rules = Netlink::route().and_then(|socket| read_rules(&socket));
+    rules.is_ok_and(|rules| rules.contains(&Rule::new(Action::Tunnel, None)))
 }
 
 fn write_rules(socket: &Netlink, present: &BTreeSet<Rule>, wanted: &BTreeSet<Rule>) -> Result<(), Errno> {

@@ -20,7 +20,7 @@ fn needs(sequence: u64, network: &str) -> Event {
 fn network_requests_are_sent_on_change_and_after_each_registration() {
     let mut world = World::registered();
     world.step(needs(1, "vnet1"));
-    let assignments = link::NetworkAssignments { sequence: 1, networks: Vec::new() };
+    let assignments = link::NetworkAssignments { sequence: 1, ..Default::default() };
     world.receive(Body::NetworkAssignments(assignments));
     world.step(Event::LinkLost { link: world.link });
     // The master isn't there.

@@ -33,7 +33,7 @@ answers! {
 
     /// A test that was made in the network of a container.
     struct NetworkTest {
-        /// `gateway`, `host`, `outside`, `port` or `name`.
+        /// `gateway`, `host`, `outside`, `overlay`, `port` or `name`.
         kind: String,
         /// The tested server or port.
         target: String,

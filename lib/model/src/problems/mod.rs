@@ -4,7 +4,9 @@
 //! open sets, so that a reader also shows the problems of a newer version.
 
 mod kind;
+mod paths;
 
+use core::net::IpAddr;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -12,6 +14,7 @@ use std::fmt::{self, Display};
 use serde::{Deserialize, Serialize};
 
 pub use kind::ProblemKind;
+pub use paths::{MAX_FAILED_PROBES, OverlayRoute, PathFault};
 
 /// The route at which master, Marathon and Chronos list their problems.
 pub const PROBLEMS_PATH: &str = "/overview/problems";
@@ -99,6 +102,9 @@ pub struct Problem {
     /// The id of the agent that it concerns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent_id: Option<String>,
+    /// The two hosts between which traffic fails, or the one host that causes it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<IpAddr>,
 }
 
 impl Problem {
@@ -119,6 +125,7 @@ impl Problem {
             path: None,
             hosts: Vec::new(),
             agent_id: None,
+            addresses: Vec::new(),
         }
     }
 
@@ -174,6 +181,12 @@ impl Problem {
     #[must_use]
     pub fn on_agent(self, id: impl Display) -> Problem {
         Problem { agent_id: Some(id.to_string()), ..self }
+    }
+
+    /// Sets [`Problem::addresses`], by which a list tells the symptoms of a broken path from its cause.
+    #[must_use]
+    pub fn at_addresses(self, addresses: &[IpAddr]) -> Problem {
+        Problem { addresses: addresses.to_vec(), ..self }
     }
 
     /// Records the reporting host: as the subject's name if that is [`Subject::this_host`], else as the only entry of `hosts`.
@@ -279,6 +292,7 @@ impl FromIterator<Problem> for ProblemList {
     fn from_iter<I: IntoIterator<Item = Problem>>(problems: I) -> ProblemList {
         let mut problems: Vec<Problem> = problems.into_iter().collect();
         remove_echoes(&mut problems);
+        paths::hide_symptoms(&mut problems);
         problems.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
         problems.dedup_by(|next, kept| {
             let is_same = next.sort_key() == kept.sort_key();

@@ -9,6 +9,7 @@ mod addresses;
 mod adoption;
 mod cluster_hosts;
 pub(super) mod isolation;
+pub(super) mod paths;
 pub(super) mod settings;
 mod table;
 
@@ -176,6 +177,7 @@ pub(super) fn on_needs(state: &mut State, link: LinkId, message: link::NetworkNe
     }
     let refusals = previous.map(|previous| previous.refusals.clone()).unwrap_or_default();
     let is_confirmed = previous.is_some_and(|previous| previous.is_confirmed);
+    paths::on_needs(state, &agent, &message);
     if message.wants_services {
         super::services::subscribe(state, &agent, link);
     }
@@ -503,7 +505,8 @@ fn send_assignments(state: &mut State, agent: &AgentId) {
         }
     };
     let networks = needs.message.networks.iter().map(assignment).collect();
-    let message = link::NetworkAssignments { sequence: needs.message.sequence, networks };
+    let broken_paths = paths::broken_paths(state, &needs.message);
+    let message = link::NetworkAssignments { sequence: needs.message.sequence, networks, broken_paths };
     state.send_to_agent(agent, Body::NetworkAssignments(message));
 }
 

@@ -463,3 +463,36 @@ fn removal_recalls_addresses_and_waits_for_them() {
     cluster.step(needs(2, Vec::new()));
     assert_eq!(cluster.answers, [Ok(())]);
 }
+
+#[test]
+fn a_path_is_broken_only_while_both_ends_say_so() {
+    let endpoint = |number: u64| format!("10.9.0.{number}:4789");
+    let report = |cluster: &mut Cluster, number: u64, peers: &[u64], answers_small| {
+        let probe =
+            |peer: &u64| link::FailedProbe { peer: endpoint(*peer), answers_small, is_encrypted: false };
+        let failed_probes = peers.iter().map(probe).collect();
+        let needs = NetworkNeeds { endpoint: endpoint(number), failed_probes, ..NetworkNeeds::default() };
+        cluster.step(Event::NetworkNeeds { link: LinkId(number), needs: needs.into() });
+        paths::problems(&cluster.state)
+    };
+    let mut cluster = Cluster::new(3, "10.0.0.0/24");
+
+    // Agent 3 is of an earlier version.
+    assert_eq!(report(&mut cluster, 1, &[2, 3], false), []);
+    assert_eq!(report(&mut cluster, 2, &[3], false), []);
+    assert_eq!(report(&mut cluster, 2, &[1], true), []);
+
+    let problems = report(&mut cluster, 2, &[1, 3], false);
+    assert_eq!(problems.len(), 1);
+    assert_eq!(problems[0].subject.name, "a1 (10.9.0.1) to a2 (10.9.0.2)");
+    assert!(problems[0].remedy.contains("port 4789/udp"));
+    assert_eq!(cluster.assignments[&LinkId(1)].broken_paths, [endpoint(2)]);
+
+    assert_eq!(report(&mut cluster, 2, &[], false), []);
+    assert!(cluster.assignments[&LinkId(1)].broken_paths.is_empty());
+
+    report(&mut cluster, 1, &[2], true);
+    assert!(report(&mut cluster, 2, &[1], true)[0].remedy.contains("MTU"));
+    cluster.reregister(2, 12);
+    assert_eq!(paths::problems(&cluster.state), []);
+}

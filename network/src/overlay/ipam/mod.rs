@@ -31,6 +31,9 @@ pub(super) struct Ipam {
     networks: BTreeMap<String, Network>,
     /// Sent along with the needs.
     pub(super) isolation: Option<link::IsolationNeeds>,
+    pub(super) failed_probes: Vec<link::FailedProbe>,
+    /// The peers whose failed probes the master has confirmed.
+    pub(super) broken_paths: BTreeSet<SocketAddrV4>,
     /// The last needs that were sent, with sequence 0 before the first ones.
     sent: link::NetworkNeeds,
     pub(super) is_answered: bool,
@@ -103,6 +106,8 @@ impl Ipam {
             created: BTreeSet::new(),
             networks: BTreeMap::new(),
             isolation: None,
+            failed_probes: Vec::new(),
+            broken_paths: BTreeSet::new(),
             sent: link::NetworkNeeds::default(),
             is_answered: true,
         }
@@ -220,6 +225,7 @@ impl Ipam {
             held: Vec::new(),
             wants_services: true,
             knows_stack_networks: true,
+            failed_probes: self.failed_probes.clone(),
         };
         if needs == self.sent {
             return None;
@@ -243,6 +249,7 @@ impl Ipam {
             return Change::Nothing;
         }
         self.is_answered = true;
+        self.broken_paths = assignments.broken_paths.iter().filter_map(|peer| peer.parse().ok()).collect();
         let is_created = |name: &&String| !find(assignments, name).subnet.is_empty();
         self.created = self.cni_networks.iter().filter(is_created).cloned().collect();
         let mut change = Change::Addresses;
@@ -280,6 +287,16 @@ impl Ipam {
             ))
         };
         self.networks.iter().filter_map(problem).collect()
+    }
+
+    /// The agents on other hosts that share a network with this one, and one of each host. The master doesn't update the
+    /// peers of a network that is no longer needed.
+    pub(super) fn remote_peers(&self, now: Instant) -> BTreeSet<SocketAddrV4> {
+        let needed = self.networks.values().filter(|network| network.is_needed(now));
+        let peers = needed.flat_map(|network| &network.settings).flat_map(|settings| &settings.peers);
+        let remote = peers.filter(|peer| peer.ip() != self.endpoint.ip() && !peer.ip().is_loopback());
+        let by_host: BTreeMap<Ipv4Addr, SocketAddrV4> = remote.map(|peer| (*peer.ip(), *peer)).collect();
+        by_host.into_values().collect()
     }
 
     /// The networks that have devices on this host.

@@ -48,7 +48,8 @@ impl Agent {
     fn answer(&mut self, networks: &[link::NetworkAssignment]) {
         let sequence = self.networks.sent.sequence;
         let networks = networks.to_vec();
-        let change = self.networks.apply(&link::NetworkAssignments { sequence, networks });
+        let change =
+            self.networks.apply(&link::NetworkAssignments { sequence, networks, ..Default::default() });
         assert_ne!(change, Change::Nothing);
     }
 }
@@ -108,7 +109,11 @@ fn address_requests_are_sent_singly_and_only_on_change() {
     assert_eq!(agent.needs().as_deref(), Some("db:0 10.0.0.77, web:1"));
     agent.request("b", "web", None);
     assert_eq!(agent.needs(), None, "the last message is not answered yet");
-    let former = link::NetworkAssignments { sequence: 1, networks: vec![assigned("web", &["4-5"], &[])] };
+    let former = link::NetworkAssignments {
+        sequence: 1,
+        networks: vec![assigned("web", &["4-5"], &[])],
+        ..Default::default()
+    };
     assert_eq!(agent.networks.apply(&former), Change::Nothing, "it may name addresses that were given back");
     assert_eq!(agent.networks.apply(&link::NetworkAssignments::default()), Change::Nothing);
     let answer = [assigned("web", &["4-5"], &[]), assigned("db", &[], &["10.0.0.77"])];
@@ -215,7 +220,11 @@ fn restarted_agent_requests_its_containers_addresses() {
     networks.restore(&"a".into(), "web", Ipv4Addr::new(10, 0, 0, 5));
     networks.restore(&"b".into(), "web", Ipv4Addr::new(10, 0, 0, 77));
     let before = [assigned("web", &["4-9"], &["10.0.0.77"]), assigned("left", &["4-9"], &[])];
-    networks.restore_assignments(&link::NetworkAssignments { sequence: 9, networks: before.to_vec() });
+    networks.restore_assignments(&link::NetworkAssignments {
+        sequence: 9,
+        networks: before.to_vec(),
+        ..Default::default()
+    });
     let mut agent = Agent { networks, now: Instant::now() };
     assert_eq!(agent.networks.networks(agent.now).count(), 1);
     agent.request("c", "web", None);

@@ -31,6 +31,11 @@ pub(super) struct Host {
     keys: Option<KeyPair>,
     lookups: Lookups,
     tunnels: Tunnels,
+    stage_start: Instant,
+    /// The results of its agent's probes.
+    pub overlay: network::OverlayPaths,
+    /// For its agent's host check.
+    pub broken_tunnels: watch::Sender<BTreeSet<Ipv4Addr>>,
     /// `None` until the host has had tunnels.
     pub report: watch::Sender<Option<HostReport>>,
     /// Why its agent takes no new tasks.
@@ -87,6 +92,9 @@ impl Host {
             keys: None,
             lookups: Lookups::default(),
             tunnels: Tunnels::default(),
+            stage_start: Instant::now(),
+            overlay: network::OverlayPaths::default(),
+            broken_tunnels: watch::Sender::default(),
             report: watch::Sender::new(None),
             refusal: watch::Sender::new(None),
         }
@@ -97,6 +105,7 @@ impl Host {
         self.state = self.state.follow(view, authority::now());
         let HostEncryption { stage, committed_at, .. } = self.state;
         if stage != former_stage {
+            self.stage_start = Instant::now();
             tracing::info!(?stage, "encryption between hosts");
         }
 
@@ -117,6 +126,7 @@ impl Host {
             "its tunnels to the other hosts don't work yet; see `tepui network encryption`".to_owned()
         });
         self.refusal.send_if_modified(|current| std::mem::replace(current, refusal) != *current);
+        self.broken_tunnels.send_replace(report.unheard.clone());
         self.report.send_replace(Some(report));
     }
 
@@ -158,8 +168,9 @@ impl Host {
                 report.heard = reception.heard;
                 report.unheard = reception.unheard;
                 report.is_settled = reception.is_settled;
-                report.fault =
-                    findings.blocked.map(|found| Fault { cause: found.cause, remedy: found.remedy });
+                report.overlay = self.overlay.unproven(self.stage_start);
+                let obstacle = tunnel::find_diverting_rule(&settings).or(findings.blocked);
+                report.fault = obstacle.map(|found| Fault { cause: found.cause, remedy: found.remedy });
             }
             Err(error) => report.fault = Some(fault_of(&error)),
         }

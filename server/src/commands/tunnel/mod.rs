@@ -34,9 +34,11 @@ pub async fn start(
     let mut tasks = JoinSet::new();
     let Some(address) = tunnel_address(member.address) else { return Ok(tasks) };
 
-    let host = Box::new(Host::open(member, address, agent.as_ref().map(|config| config.port)));
+    let mut host = Box::new(Host::open(member, address, agent.as_ref().map(|config| config.port)));
     if let Some(config) = agent {
         config.host_refusal = Some(host.refusal.subscribe());
+        host.overlay = config.networks.paths.clone();
+        host.broken_tunnels = config.networks.broken_tunnels.clone();
     }
     let reports = host.report.subscribe();
     let host = run_round(host, &view)

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -92,12 +92,9 @@ fn unreachable_remedy(app: &Workload, instance: SocketAddr, error: ErrorKind) ->
         );
     }
 
-    // Connecting a UDP socket selects the source address, and sends nothing.
-    let local_address = std::net::UdpSocket::bind("0.0.0.0:0")
-        .and_then(|socket| socket.connect(instance).and_then(|()| socket.local_addr()));
     let host = instance.ip();
     let port = instance.port();
-    match local_address.map(|address| address.ip()) {
+    match source_address(instance) {
         Ok(source) if source != host => format!(
             "{listens}; if {host} has a firewall, run there `ufw prepend allow from {source} to any port {port} proto tcp`, \
              `firewall-cmd --permanent --add-rich-rule='rule family=ipv4 source address={source} port port={port} \
@@ -108,13 +105,21 @@ fn unreachable_remedy(app: &Workload, instance: SocketAddr, error: ErrorKind) ->
     }
 }
 
+/// Connecting a UDP socket selects the source address, and sends nothing.
+fn source_address(instance: SocketAddr) -> std::io::Result<IpAddr> {
+    let socket = std::net::UdpSocket::bind("0.0.0.0:0")?;
+    socket.connect(instance)?;
+    Ok(socket.local_addr()?.ip())
+}
+
 fn unreachable_apps(table: &RoutingTable, failures: &BTreeMap<SocketAddr, ErrorKind>) -> Vec<Problem> {
     let problems = table.upstreams.iter().filter_map(|(app, instances)| {
         let (address, why) =
             instances.iter().find_map(|instance| failures.get_key_value(&instance.address))?;
         let cause = format!("the ingress can't connect to its instance at {address}: {why}");
         let remedy = unreachable_remedy(app, *address, *why);
-        Some(app.problem(ProblemKind::AppUnreachable, cause, &remedy))
+        let ends = source_address(*address).map(|source| vec![source, address.ip()]).unwrap_or_default();
+        Some(app.problem(ProblemKind::AppUnreachable, cause, &remedy).at_addresses(&ends))
     });
     problems.collect()
 }

@@ -49,6 +49,21 @@ fn accepts_forged_vxlan(lab: &Lab) -> bool {
     counters.contains("4789 counter packets 1")
 }
 
+/// Drops the large VXLAN packets to the backend in a place that no host check reads, as a provider would.
+fn expect_report_of_lost_large_packets(lab: &Lab) {
+    lab.backend.run(
+        "nft 'table ip provider { chain wire { type filter hook prerouting priority -500; \
+         udp dport 4789 ip length > 1000 drop; }; }'",
+    );
+    let status = lab.site.wait_for("tepui status", |output| output.stdout.contains("overlay h2"));
+    assert_contains(&status.stdout, &["to h3", "full-size", "MTU"]);
+    let explained = lab.site.wait_for("tepui network explain lab/client", |output| output.code == 1);
+    assert_contains(&explained.stdout, &["overlay", "full-size"]);
+
+    lab.backend.run("nft delete table ip provider");
+    lab.site.wait_until_healthy(Size { servers: 1, agents: 2 });
+}
+
 #[test]
 #[ignore = "needs root"]
 fn the_switch_hides_all_traffic_and_disturbs_none() {
@@ -95,6 +110,8 @@ fn the_switch_hides_all_traffic_and_disturbs_none() {
     let echoed = connections.wait().stdout;
     assert_eq!(echoed.matches("intact").count(), 7, "{echoed}");
     assert_eq!(lab.tasks(), tasks);
+
+    expect_report_of_lost_large_packets(&lab);
 }
 
 /// Joins an agent whose packets a router masquerades. It gets no task before its tunnels work.
@@ -133,6 +150,12 @@ fn encryption_survives_faults_and_a_restore_and_locks_nobody_out() {
     );
     wait_until_clean(&lab.backend);
     lab.frontend.run("umount $(command -v wg)");
+    lab.frontend.run("ip rule add priority 100 lookup main");
+    assert_contains(
+        &user.try_run("tepui network encryption on").expect(1).stderr,
+        &["stays off", "h3", "routing rule with priority 100"],
+    );
+    lab.frontend.run("ip rule add priority 3000 lookup main; ip rule delete priority 100");
     // The wire drops larger frames without ICMP.
     lab.frontend.run("ip link set eth0 mtu 1400");
     user.run("tepui network encryption on");
@@ -154,6 +177,7 @@ fn encryption_survives_faults_and_a_restore_and_locks_nobody_out() {
         lab.site.wait_for("tepui status", |output| output.code == 1 && output.stdout.contains("to h2"));
     assert_contains(&status.stdout, &["udp dport 51871 accept", "tunnels to the other hosts don't work yet"]);
     assert!(!capture.finish().contains("marker"));
+    assert!(!status.stdout.contains("dport 53"), "{}", status.stdout);
     assert!(!lab.tasks().contains("home"));
     lab.server.run(&format!("curl -fsSm 20 {}:2222", lab.backend.network.ip));
     assert_eq!(user.run("tepui exec lab/other echo reachable"), "reachable");

@@ -1,29 +1,72 @@
 //! Describes the state of the encryption, and what is wrong with it.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use authority::encryption::{EncryptionStatus, Fault, Stage, TUNNEL_PORT};
-use model::problems::{Problem, ProblemKind, Severity, Subject};
+use model::problems::{OverlayRoute, PathFault, Problem, ProblemKind, ProblemList, Severity, Subject};
 
 use super::State;
 
 /// The most broken pairs that are listed.
 const MAX_PAIRS: usize = 50;
 
+/// Two hosts of which neither has seen the overlay work through their tunnel.
+struct UnprovenPair {
+    hosts: [Ipv4Addr; 2],
+    /// `None` until both have found the same.
+    fault: Option<PathFault>,
+}
+
 impl State {
     pub(in crate::logic) fn encryption_status(&self, now: u64) -> EncryptionStatus {
+        let mut unconfirmed: BTreeSet<Ipv4Addr> = self.unconfirmed(now).collect();
+        let mut problems = self.encryption_problems(now);
+        // The master reports these pairs to the cluster's list, but can't tell `on` whether its results are new.
+        for UnprovenPair { hosts, fault } in self.unproven_pairs(now).into_iter().take(MAX_PAIRS) {
+            match fault {
+                Some(fault) => {
+                    let problem =
+                        fault.problem(&hosts.map(|host| self.name_of(host)), OverlayRoute::Encrypted);
+                    problems.push(problem.at_addresses(&hosts.map(IpAddr::V4)));
+                }
+                None => unconfirmed.extend(hosts),
+            }
+        }
+
         EncryptionStatus {
             stage: self.view.encryption.stage,
             hosts: self.members().count(),
-            unconfirmed: self.unconfirmed(now).map(|host| self.name_of(host)).collect(),
+            unconfirmed: unconfirmed.into_iter().map(|host| self.name_of(host)).collect(),
             behind_nat: self
                 .members()
                 .filter(|(_, peer)| peer.nat_address.is_some())
                 .map(|(host, _)| self.name_of(host))
                 .collect(),
-            problems: self.encryption_problems(now),
+            problems: ProblemList::from_iter(problems).problems,
         }
+    }
+
+    fn unproven_pairs(&self, now: u64) -> Vec<UnprovenPair> {
+        let mut pairs = Vec::new();
+        if self.view.encryption.stage != Stage::On {
+            return pairs;
+        }
+
+        for (host, _) in self.members() {
+            let Some(report) = self.confirmation(host, now) else { continue };
+            for (peer, fault) in report.overlay.iter().filter(|(peer, _)| host < **peer) {
+                if let Some(reverse) =
+                    self.confirmation(*peer, now).and_then(|theirs| theirs.overlay.get(&host))
+                {
+                    pairs.push(UnprovenPair {
+                        hosts: [host, *peer],
+                        fault: if fault == reverse { *fault } else { None },
+                    });
+                }
+            }
+        }
+        pairs
     }
 
     fn unconfirmed(&self, now: u64) -> impl Iterator<Item = Ipv4Addr> {
@@ -53,7 +96,8 @@ impl State {
                     remedy,
                 ));
             } else if let Some(Fault { cause, remedy }) = &report.fault {
-                problems.push(Problem::critical(ProblemKind::TunnelFailed, subject(host), cause, remedy));
+                let problem = Problem::critical(ProblemKind::TunnelFailed, subject(host), cause, remedy);
+                problems.push(problem.at_addresses(&[host.into()]));
             } else {
                 // A host that is down or faulty has a problem of its own.
                 let sends_probes = |peer: &&Ipv4Addr| {
@@ -110,5 +154,6 @@ impl State {
             cause,
             remedy,
         )
+        .at_addresses(&pair.map(IpAddr::V4))
     }
 }

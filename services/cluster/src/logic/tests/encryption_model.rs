@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use authority::encryption::{EncryptionStatus, HostEncryption, Stage, Stamp};
+use model::problems::PathFault;
 use model::random::SeededRng;
 
 use super::*;
@@ -123,8 +124,13 @@ impl World {
             origin: Origin::default(),
         })
         .unwrap();
-        self.call(Call::Join { token, host: host(number, HostKind::Agent, &key), dead_server: None })
-            .unwrap();
+        self.call(Call::Join {
+            token,
+            host: host(number, HostKind::Agent, &key),
+            dead_server: None,
+            probe: None,
+        })
+        .unwrap();
         self.boot(number, key);
         let peer = self.leader.view.encryption.peers.get(&address(number));
         assert!(
@@ -368,4 +374,22 @@ fn an_agent_can_neither_switch_nor_take_the_key_of_another() {
         serde_json::from_slice::<ClusterView>(&world.store.records[VIEW_KEY]).is_err(),
         "earlier versions would read it"
     );
+}
+
+#[test]
+fn the_switch_is_confirmed_once_the_overlay_has_been_probed() {
+    let mut world = World::new();
+    world.switch(Switch::On);
+    world.pass(6);
+    let mut report = |host, peer, fault| {
+        let view = world.leader.view.stamp();
+        let overlay = [(address(peer), fault)].into();
+        world.report(host, HostReport { view, stage: Stage::On, overlay, ..HostReport::default() }).unwrap();
+        let status = world.status();
+        (status.unconfirmed.len(), status.problems.len())
+    };
+
+    assert_eq!(report(2, 3, Some(PathFault::DropsLarge)), (0, 0), "an earlier version lists no peers");
+    assert_eq!(report(3, 2, None), (2, 0));
+    assert_eq!(report(3, 2, Some(PathFault::DropsLarge)), (0, 1));
 }
