@@ -286,7 +286,8 @@ impl View {
                 let rows = holders.iter().take(MAX_AGENTS).map(|(agent, host)| ExplanationRow {
                     place: host.clone(),
                     agent_id: Some(agent.clone()),
-                    reason: "it has the app's named volumes, but reports no free resources; it may be down, deactivated or full".to_owned(),
+                    reason: "it has the app's named volumes, but reports no free resources; it may be down or full, \
+                             or drained or deactivated until you run `tepui agents reactivate`".to_owned(),
                 });
                 return with_table(explained, ["Agent", "In the way"], rows)
                     .with_remedy("`tepui agents list` shows its state.")

@@ -97,15 +97,14 @@ impl View {
         let mut closed: Vec<_> = idle.filter_map(|vacancy| self.replicas.get(id, &vacancy.slot)).collect();
         closed.retain(|known| known.state.standing == AgentStanding::Closed);
         if closed.len() >= waiting as usize {
-            let rows = closed
-                .iter()
-                .take(MAX_INSTANCES)
-                .map(|known| row(&known.state.record, "it is deactivated".to_owned()));
+            let rows = closed.iter().take(MAX_INSTANCES).map(|known| {
+                row(
+                    &known.state.record,
+                    "it is deactivated until you run `tepui agents reactivate`".to_owned(),
+                )
+            });
             let explained = Explanation::new(format!("{waits} for the agent of the previous instance"));
-            return Some(
-                with_table(explained, ["Agent", "In the way"], rows)
-                    .with_remedy("`tepui agents reactivate` lets it start tasks again."),
-            );
+            return Some(with_table(explained, ["Agent", "In the way"], rows));
         }
 
         let mut rows = Vec::new();
