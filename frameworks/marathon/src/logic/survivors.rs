@@ -105,6 +105,14 @@ impl State {
         versions.is_some_and(|(point, app)| last_version(&app.record).millis() <= point.backup_millis)
     }
 
+    /// Whether an app's active goal is that of the restored backup. It stays so until a deployment releases the app.
+    pub(super) fn has_restored_count(&self, app: &PathId) -> bool {
+        let active = self.apps.get(app).and_then(|state| state.record.active.as_ref());
+        self.restore_point
+            .zip(active)
+            .is_some_and(|(point, goal)| goal.version.millis() <= point.backup_millis)
+    }
+
     /// After a restore, starts the time in which restored apps wait for survivors before they launch. Only the first call counts.
     pub(super) fn expect_survivors(&mut self, now: Moment) {
         if let Some(point) = self.restore_point {
@@ -264,7 +272,7 @@ impl State {
         ids: &[InstanceId],
         views: &[InstanceView],
     ) -> u32 {
-        if !self.is_as_restored(app)
+        if !self.has_restored_count(app)
             || !instances_of(&self.instances, app).any(|(_, instance)| instance.record.adopted)
         {
             return count;

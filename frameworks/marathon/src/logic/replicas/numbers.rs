@@ -148,7 +148,7 @@ impl State {
         let goal = goal.filter(|goal| goal.spec.has_replica_volumes());
         let Some(count) = goal.and_then(|goal| goal.count.number()) else { return };
         // The count of a restored backup may be outdated.
-        let is_restored = self.is_as_restored(id);
+        let is_restored = self.has_restored_count(id);
         let surplus = instances_of(&self.instances, id).filter(|(_, instance)| {
             let stays = instance.record.is_stopping() || (instance.record.adopted && is_restored);
             instance.record.replica > Some(count) && instance.spec.has_replica_volumes() && !stays
