@@ -237,7 +237,7 @@ impl World {
         lost.into_iter().for_each(|agent| self.mark_agent_gone(agent));
     }
 
-    fn mark_agent_gone(&mut self, agent: AgentId) {
+    pub(crate) fn mark_agent_gone(&mut self, agent: AgentId) {
         if let Some(instance) = self.leading() {
             let event = self.mark_gone_event(instance, agent);
             self.pass_to_master(instance, event);

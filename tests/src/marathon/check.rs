@@ -94,13 +94,20 @@ impl Simulation {
         self.update_contacts();
         self.check_opened_gate(id, instance);
         match self.store.instances.get(id).map(is_stopping) {
-            None => self.check_ceiling(id, instance),
+            None if !self.is_survivor(id) => self.check_ceiling(id, instance),
             Some(false) if is_stopping(instance) => self.check_floor(id),
             Some(true) if !is_stopping(instance) => {
                 self.fail(format!("{id:?} is no longer stored as stopping"));
             }
-            Some(_) => {}
+            _ => {}
         }
+    }
+
+    /// Whether an instance was launched before the last restore, and has no record yet. Its adoption is no launch.
+    pub(super) fn is_survivor(&self, id: &InstanceId) -> bool {
+        self.store.restore_point.is_some_and(|point| id.uuid.epoch() < point.epoch)
+            && !self.store.instances.contains_key(id)
+            && self.tasks.get(id).is_some_and(|task| self.runs(task))
     }
 
     /// Checks that Marathon's kills leave at least the required number of instances serving.

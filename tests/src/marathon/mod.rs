@@ -9,7 +9,8 @@
 //! `mutations` removes one protection at a time; then some seed must break an invariant. `resident` adds
 //! persistent volumes and drained agents to some simulations, `images` pulls, `digests` moving tags, and `ports` updates
 //! that must open a port. `replicas` makes apps Compose services. `convergence` has the deadlines after the last fault.
-//! `logic` has all code that depends on the types of the scheduler's events and effects.
+//! `restores` restores backups of the cluster. `logic` has all code that depends on the types of the scheduler's
+//! events and effects.
 
 mod apps;
 mod check;
@@ -25,6 +26,7 @@ mod ports;
 mod process;
 mod replicas;
 mod resident;
+mod restores;
 mod seeds;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -13,6 +13,7 @@ use super::Simulation;
 use super::convergence::CONVERGENCE_TIMEOUT;
 use super::logic::is_stopping;
 use super::replicas::episodes::Episodes;
+use super::restores::Restores;
 use crate::framework::seeds::assert_breaks;
 
 /// A protection to remove.
@@ -40,6 +41,8 @@ pub(super) enum Mutation {
     ForgottenReservations,
     /// The record doesn't contain that a reservation is released.
     KeptReservations,
+    /// A new leader takes a reservation that has lost its place for an ordinary surplus, which is scaled away.
+    SurplusIsScaledAway,
     /// No KILL is sent.
     LostKills,
     /// Orders to pull images are sent only some minutes after the cluster should have converged.
@@ -76,7 +79,7 @@ impl Simulation {
             }
             (Mutation::ForgottenReservations, Effect::Store(RecordChange::Reservation(..))) => false,
             (Mutation::KeptReservations, Effect::Store(RecordChange::Reservation(_, Some(reservation)))) => {
-                reservation.released.is_none()
+                !reservation.standing.is_released()
             }
             (Mutation::LostReleases, Effect::DeclareReplicas(declarations)) => {
                 declarations.iter().all(|declaration| declaration.want != Want::Released)
@@ -155,4 +158,12 @@ fn replicas_need_records_tokens_and_releases() {
     ] {
         assert_breaks(mutation, &[expected], &[], |seed| Episodes::new(seed, Some(mutation)));
     }
+}
+
+#[test]
+fn only_a_lowered_count_scales_volumes_away() {
+    let mutation = Mutation::SurplusIsScaledAway;
+    assert_breaks(mutation, &["starts on the abandoned volume"], &[], |seed| {
+        Restores::new(seed, Some(mutation))
+    });
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ::marathon::logic::{Effect, Event, InstanceId, RecordChange, Settings, State, StoredState};
+use ::marathon::logic::{Effect, Event, InstanceId, RecordChange, Settings, Standing, State, StoredState};
 use master::logic::SchedulerEvent;
 use model::{FrameworkId, Instant};
 
@@ -73,6 +73,13 @@ impl Simulation {
             let goals =
                 stored.apps.values_mut().flat_map(|app| app.active.iter_mut().chain(&mut app.desired));
             goals.for_each(|goal| goal.roots = None);
+        }
+        if self.mutation == Some(Mutation::SurplusIsScaledAway) {
+            for reservation in stored.reservations.values_mut() {
+                if matches!(reservation.standing, Standing::Contested | Standing::Diverged) {
+                    reservation.standing = Standing::Active;
+                }
+            }
         }
         let mut seed = self.world.random.next_u64();
         if self.mutation == Some(Mutation::ReusedTaskIds) {
@@ -187,7 +194,7 @@ impl Simulation {
         }
     }
 
-    fn read_disk(&self) -> StoredState {
+    pub(super) fn read_disk(&self) -> StoredState {
         let records = self.disk.iter().map(|(key, content)| (key.as_str(), content.as_slice()));
         StoredState::read(self.store.epoch, records).expect("the process wrote the records itself")
     }

@@ -32,6 +32,8 @@ pub(super) struct Residents {
     launched: BTreeSet<ReservationId>,
     /// Reservations whose release was on disk.
     released: BTreeSet<ReservationId>,
+    /// Reservations that their app has gone on without. Unlike the records, this survives a restore.
+    pub abandoned: BTreeSet<ReservationId>,
     /// The host that is being drained.
     pub drained: Option<usize>,
     /// Until when apps may have extra instances because of a drain.
@@ -96,7 +98,10 @@ impl Simulation {
             let is_known = master.agents.contains(agent)
                 || master.agents.recovered().contains(agent)
                 || master.agents.unreachable().contains(agent);
-            reservation.released.is_none() && !reservation.lost && !is_known && !present.contains(id)
+            !reservation.standing.is_released()
+                && !reservation.standing.is_lost()
+                && !is_known
+                && !present.contains(id)
         };
         let forgotten = self.store.reservations.iter().filter(is_forgotten);
         let instances: Vec<InstanceId> =
@@ -141,38 +146,44 @@ impl Simulation {
 
     pub(super) fn check_reservation_write(&mut self, id: &ReservationId, new: Option<&Reservation>) {
         let app = self.store.apps.get(&id.app);
+        let is_adoption = new.is_some_and(|new| self.is_survivor(&new.instance_id(id)));
         let why = match (self.store.reservations.get(id), new) {
+            (None, Some(_)) if is_adoption => None,
             (None, Some(_)) => {
                 let goal = app.and_then(|app| app.active.as_ref());
                 let others = self.store.reservations.iter().filter(|(other, _)| other.app == id.app);
                 let usable = others
                     .filter(|(_, reservation)| {
-                        reservation.released.is_none() && !reservation.lost && !reservation.replaced
+                        reservation.standing.has_place() || reservation.standing.is_kept()
                     })
                     .count();
                 goal.is_none_or(|goal| usable >= count(goal) as usize)
                     .then_some("is made, but its app has enough")
             }
-            (Some(old), Some(new)) if old.released.is_none() && new.released.is_some() => {
+            (Some(old), Some(new)) if !old.standing.is_released() && new.standing.is_released() => {
                 let is_wanted = app.is_none_or(|app| app.desired.is_none())
                     || self.residents.wiped.contains(&old.instance_id(id));
                 let has_data = old.stage > Stage::Requested || self.residents.launched.contains(id);
                 (has_data && !is_wanted).then_some("is released without a request")
             }
-            (Some(old), Some(new)) if old.replaced && old.instance != new.instance => {
+            (Some(old), Some(new))
+                if old.standing.is_replaced() && old.instance != new.instance && !is_adoption =>
+            {
                 Some("has stale data, but is used")
             }
             (Some(old), Some(new)) => {
-                (old.released.is_some() && new.released.is_none()).then_some("is used again")
+                (old.standing.is_released() && !new.standing.is_released()).then_some("is used again")
             }
-            (old, None) => {
-                old.is_some_and(|old| old.released.is_none()).then_some("is forgotten before its release")
-            }
+            (old, None) => old
+                .is_some_and(|old| !old.standing.is_released())
+                .then_some("is forgotten before its release"),
         };
         if let Some(why) = why {
             self.fail(format!("the reservation {id:?} {why}"));
         }
-        self.residents.released.extend(new.and_then(|new| new.released).map(|_| id.clone()));
+        if new.is_some_and(|new| new.standing.is_released()) {
+            self.residents.released.insert(id.clone());
+        }
     }
 
     /// Checks that only volumes are destroyed whose release is on disk.
@@ -188,7 +199,7 @@ impl Simulation {
         }
     }
 
-    /// Checks that an instance whose program starts has its volume for itself.
+    /// Checks that an instance whose program starts has a current volume for itself.
     pub(super) fn check_volume(&mut self, id: &InstanceId) {
         let Some(reservation) = self.tasks.get(id).and_then(|task| task.reservation.clone()) else { return };
         let mut others = self.tasks.iter().filter(|(other, _)| *other != id);
@@ -196,6 +207,9 @@ impl Simulation {
             others.find(|(_, task)| task.reservation.as_ref() == Some(&reservation) && self.runs(task));
         if let Some((other, _)) = other {
             self.fail(format!("{id:?} starts on the volume that {other:?} runs on"));
+        }
+        if self.residents.abandoned.contains(&reservation) {
+            self.fail(format!("{id:?} starts on the abandoned volume of {reservation:?}"));
         }
         self.residents.launched.insert(reservation);
     }
@@ -205,7 +219,7 @@ impl Simulation {
         let Some(master) = self.world.leader() else { return };
         let resources = || master.state.agents.values().flat_map(|agent| &agent.total);
         let is_kept = |id: &ReservationId| {
-            self.store.reservations.get(id).is_some_and(|reservation| reservation.released.is_none())
+            self.store.reservations.get(id).is_some_and(|reservation| !reservation.standing.is_released())
         };
         let volumes: BTreeSet<&str> = resources().filter_map(Resource::volume_id).collect();
         let is_orphan = |id: &ReservationId| {

@@ -3,6 +3,7 @@
 
 use super::Simulation;
 use super::replicas::episodes::Episodes;
+use super::restores::Restores;
 use crate::framework::seeds;
 use crate::framework::simulation::Simulation as _;
 
@@ -12,6 +13,7 @@ const DEFAULT_SEEDS_WITH_IMAGES: u64 = 2;
 const DEFAULT_SEEDS_WITH_ROUTED_PORTS: u64 = 4;
 const DEFAULT_SEEDS_WITH_REPLICAS: u64 = 4;
 const DEFAULT_SEEDS_WITH_EPISODES: u64 = 4;
+const DEFAULT_SEEDS_WITH_RESTORES: u64 = 6;
 
 #[test]
 fn apps_converge_under_random_faults() {
@@ -32,6 +34,19 @@ fn resident_instances_keep_their_volumes() {
         return;
     };
     println!("{seeds} seeds with volumes: {events} events, {launches} launches");
+}
+
+#[test]
+fn restored_apps_use_their_current_volumes_and_no_abandoned_ones() {
+    let Some([seeds, events, launches, abandoned, failovers]) =
+        seeds::run(DEFAULT_SEEDS_WITH_RESTORES, |seed| Restores::new(seed, None))
+    else {
+        return;
+    };
+    println!(
+        "{seeds} seeds: {events} events, {launches} launches, {abandoned} abandoned volumes, {failovers} failovers"
+    );
+    assert!(abandoned > 0 && failovers > 0, "too little happened");
 }
 
 /// In this seed an agent gets only the first operation for a reservation, and then rejoins with a new id.

@@ -378,7 +378,7 @@ impl Api {
         room: &mut Room,
     ) -> Result<Option<String>, Refusal> {
         let is_active = |reservation: &crate::logic::Reservation| {
-            reservation.is_usable(spec) && !reservation.suspended && reservation.stage > Stage::Requested
+            reservation.has_place(spec) && reservation.stage > Stage::Requested
         };
         let reservations: Vec<_> =
             view.reservations_of(app).filter(|(_, reservation)| is_active(reservation)).collect();

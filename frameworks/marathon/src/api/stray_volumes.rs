@@ -9,6 +9,7 @@ use model::overview::{Reservation, Reservations};
 use model::problems::{Problem, ProblemKind, Subject};
 
 use super::server::{Api, ApiRequest};
+use crate::logic::{self, Standing};
 
 /// The other problems must not wait for a master that is down.
 const MASTER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -16,6 +17,11 @@ const MASTER_TIMEOUT: Duration = Duration::from_millis(500);
 /// The value of a label; the master lists them as `key=value`.
 fn label<'a>(row: &'a Reservation, key: &str) -> Option<&'a str> {
     row.labels.iter().find_map(|label| label.strip_prefix(key)?.strip_prefix('='))
+}
+
+/// Whether an unused volume is diverged. Being unused decides a contest, which the logic may learn much later.
+fn is_diverged(record: &logic::Reservation) -> bool {
+    record.is_diverged() || record.standing == Standing::Contested
 }
 
 impl Api {
@@ -49,12 +55,12 @@ impl Api {
             };
             let subject = Subject::new("volume", volume);
             let problem = match records.get(label(row, RESERVATION_LABEL)?) {
-                Some((_, record)) if record.released.is_some() => return None,
-                Some((_, record)) if !record.lost && !record.is_diverged() => return None,
+                Some((_, record)) if record.standing.is_released() => return None,
+                Some((_, record)) if !record.standing.is_lost() && !is_diverged(record) => return None,
                 Some((key, record)) => {
                     let instance = view.shown_id(&record.instance_id(key));
                     let remedy = remedy(&format!("app wipe {} {instance}", key.app));
-                    let (kind, cause) = if record.is_diverged() {
+                    let (kind, cause) = if is_diverged(record) {
                         (
                             ProblemKind::VolumeDiverged,
                             "and may have writes that its app's current volume lacks",

@@ -99,7 +99,9 @@ impl State {
             let (reservation, mut stored) = self.reservation_among(now, id, &goal, facts)?;
             stored.ports.clone_from(&record.ports);
             record.reservation = Some(reservation.uuid);
+            stored.standing = self.claim_place(&reservation, &goal, out);
             self.insert_reservation(now, reservation, stored, out);
+            self.displace_skipped(&id.app, goal.count.number().unwrap_or(u32::MAX) as usize, out);
         }
 
         if self.apps.get_mut(&id.app)?.specs.insert(config, spec.clone()).is_none() {
@@ -138,7 +140,7 @@ impl State {
         let sizes = volume_sizes(&facts.resources);
         let stored = self.reservations.get(&recorded).map(|stored| &stored.record);
         if !record.volumes.keys().eq(sizes.keys())
-            || stored.is_some_and(|stored| recorded != reservation_id || stored.released.is_some())
+            || stored.is_some_and(|stored| recorded != reservation_id || stored.standing.is_released())
         {
             return None;
         }

@@ -12,6 +12,7 @@ use super::health::Health;
 use super::instance_tasks::InstanceTask;
 use super::notice::NoticeKind;
 use super::spec::Count;
+use super::standing::Transition;
 use super::state::{Goal, InstanceState, State, Timer};
 use super::{Accepted, Effect, RequestError};
 
@@ -46,7 +47,7 @@ impl State {
             self.dirty.insert(id.app.clone());
             self.stop(now, id, out);
             if scale && let Some(reservation) = self.reservation_of(id) {
-                self.update_reservation(&reservation, out, |record| record.set_suspension(Some(version)));
+                self.transition(&reservation, Transition::ScaleAway(version), out);
             }
         }
         Ok(Accepted { deployment, version })

@@ -13,6 +13,7 @@ mod agents;
 mod amounts;
 pub(crate) mod arrivals;
 mod constraints;
+mod contests;
 mod demand;
 mod dependencies;
 mod deploy;
@@ -54,6 +55,7 @@ mod roles;
 mod rollback;
 mod service_ports;
 pub mod spec;
+mod standing;
 mod state;
 mod survivors;
 mod task_ends;
@@ -91,6 +93,7 @@ pub use restarts::{EndedInstance, Restarts, STABLE_AFTER};
 pub use restore::{Adoption, Creation, DiskRoots};
 pub use roles::{QuotaLimit, Quotas, RESIDENT_ROLE};
 pub use spec::{Count, SharedSpec, Spec};
+pub use standing::Standing;
 pub use state::{
     App, AppState, ConfigId, Deployment, Failure, Goal, Group, Instance, InstanceState, LastOffer, PastGoal,
     Phase, Rollout, RolloutLimit, Settings, State, View,

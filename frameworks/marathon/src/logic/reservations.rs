@@ -6,7 +6,7 @@
 //! given up whatever became of its operations. Any other is released only by a wipe or with its app.
 //!
 //! `reserved_offers` makes the operations and launches, `resize` adapts a reservation to a changed definition, and
-//! `restore` gives existing volumes to an app.
+//! `restore` gives existing volumes to an app. `standing` has the states of a reservation and their transitions.
 //!
 //! No operation needs a response, because offers show what exists. Volumes without a record are kept as orphans, since
 //! the records may come from a backup.
@@ -27,6 +27,7 @@ use super::event::{Agent, Status};
 use super::records::RecordChange;
 use super::resize::Growth;
 use super::spec::{PersistentVolumes, Spec};
+use super::standing::{Standing, Transition};
 use super::state::{ConfigId, Goal, Instance, InstanceState, State, Timer};
 use super::{Accepted, Effect};
 
@@ -61,28 +62,11 @@ pub struct Reservation {
     pub instance: Uuid,
     /// The config of that instance.
     pub config: ConfigId,
-    /// The app was scaled down. The reservation is used again when it is scaled up.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub suspended: bool,
-    /// The version of the goal that had no place for it, while it is suspended.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub suspended_by: Option<Version>,
-    /// Its agent was marked gone, or never got the volumes. It is replaced, but not released: it may come back.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub lost: bool,
-    /// Another reservation has its place, so its data is stale. It is used again only if an operator restores it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub replaced: bool,
-    /// It was both lost and replaced when an offer had its volumes again.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub returned: bool,
+    #[serde(flatten)]
+    pub standing: Standing,
     /// The app that its labels and persistence ids name, if it was restored to another one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<PathId>,
-    /// When it was marked for destruction. The record is kept until the reservation disappears from offers. Never
-    /// reset.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub released: Option<Version>,
 }
 
 impl Reservation {
@@ -107,29 +91,18 @@ impl Reservation {
             stage: Stage::Requested,
             instance: id.uuid,
             config: goal.config,
-            suspended: false,
-            suspended_by: None,
-            lost: false,
-            replaced: false,
-            returned: false,
+            standing: Standing::Active,
             origin: None,
-            released: None,
         }
     }
 
     /// Whether it was out of reach when another one took its place, so that it may have the only trace of later writes.
     pub fn is_diverged(&self) -> bool {
-        self.replaced && self.stage == Stage::Used && (self.lost || self.returned)
+        self.stage == Stage::Used && matches!(self.standing, Standing::ReplacedAndLost | Standing::Diverged)
     }
 
-    /// Whether it is lost, and its app still needs another one in its place.
-    pub(super) fn awaits_replacement(&self) -> bool {
-        self.lost && self.released.is_none() && !self.replaced && !self.suspended
-    }
-
-    /// Suspends it for the goal with this version, or resumes it.
-    pub(super) fn set_suspension(&mut self, goal: Option<Version>) {
-        (self.suspended, self.suspended_by) = (goal.is_some(), goal);
+    pub(super) fn apply(&mut self, transition: Transition) {
+        self.standing = self.standing.after(transition);
     }
 
     /// The id in its labels.
@@ -144,7 +117,12 @@ impl Reservation {
 
     /// Whether instances of this definition can be launched on it, now or after scaling up.
     pub fn is_usable(&self, spec: &Spec) -> bool {
-        self.released.is_none() && !self.lost && !self.replaced && spec.has_volumes(&self.volumes)
+        (self.standing.has_place() || self.standing.is_kept()) && spec.has_volumes(&self.volumes)
+    }
+
+    /// Whether it counts towards the number of instances of this definition.
+    pub fn has_place(&self, spec: &Spec) -> bool {
+        self.standing.has_place() && spec.has_volumes(&self.volumes)
     }
 
     /// The id of its instance, or of the last one that it had.
@@ -165,7 +143,7 @@ pub struct ReservationState {
     pub record: Reservation,
     /// Since when it is expected in offers: since its last operation, the end of its instance, or the session's start.
     pub(super) since: Instant,
-    /// The time of `record.released` on the monotonic clock.
+    /// The time of its release on the monotonic clock.
     released_at: Option<Instant>,
     /// The record is from an earlier leader. It may be from a backup, so its stage may be outdated.
     pub(super) is_inherited: bool,
@@ -178,7 +156,8 @@ pub struct ReservationState {
 
 impl ReservationState {
     pub(super) fn new(record: Reservation, now: Moment, is_inherited: bool) -> ReservationState {
-        let released_at = record.released.map(|released| super::tasks::instant_of(now, released));
+        let released_at =
+            record.standing.release_time().map(|released| super::tasks::instant_of(now, released));
         ReservationState {
             record,
             since: now.instant,
@@ -204,7 +183,7 @@ pub(super) fn reservations_of<'a>(
 /// Whether an app has volumes that an instance may have written to.
 pub(super) fn has_data(reservations: &Reservations, app: &PathId) -> bool {
     reservations_of(reservations, app)
-        .any(|(_, reservation)| reservation.released.is_none() && reservation.stage > Stage::Requested)
+        .any(|(_, reservation)| !reservation.standing.is_released() && reservation.stage > Stage::Requested)
 }
 
 /// Launches of an app that wait for the offers of its reservations.
@@ -219,7 +198,11 @@ pub(super) struct ReservedLaunches {
 }
 
 impl State {
-    fn instance_on(&self, id: &ReservationId, reservation: &Reservation) -> Option<&Arc<InstanceState>> {
+    pub(super) fn instance_on(
+        &self,
+        id: &ReservationId,
+        reservation: &Reservation,
+    ) -> Option<&Arc<InstanceState>> {
         self.instances.get(&reservation.instance_id(id))
     }
 
@@ -232,7 +215,7 @@ impl State {
     /// Whether an instance's volumes are marked for destruction, or were replaced by restored ones.
     pub(super) fn is_wiped(&self, id: &InstanceId, instance: &Instance) -> bool {
         let is_replaced = |id: &ReservationId| {
-            self.reservations.get(id).is_some_and(|reservation| reservation.record.replaced)
+            self.reservations.get(id).is_some_and(|reservation| reservation.record.standing.is_replaced())
         };
         instance.reservation_id(id).is_some_and(|id| self.released.contains(&id) || is_replaced(&id))
     }
@@ -255,6 +238,10 @@ impl State {
             self.reservations.insert(id.clone(), changed);
             self.dirty.insert(id.app.clone());
         }
+    }
+
+    pub(super) fn transition(&mut self, id: &ReservationId, transition: Transition, out: &mut Vec<Effect>) {
+        self.update_reservation(id, out, |record| record.apply(transition));
     }
 
     pub(super) fn insert_reservation(
@@ -280,9 +267,7 @@ impl State {
     pub(super) fn release_reservation(&mut self, now: Moment, id: &ReservationId, out: &mut Vec<Effect>) {
         self.creations.remove(id);
         if self.reservations.contains(id) && self.released.insert(id.clone()) {
-            self.update_reservation(id, out, |record| {
-                record.released = Some(Version::default().next(now.wall));
-            });
+            self.transition(id, Transition::Release(Version::default().next(now.wall)), out);
             if let Some(reservation) = self.reservations.get_mut(id) {
                 reservation.released_at = Some(now.instant);
             }
@@ -333,13 +318,13 @@ impl State {
 
         let snapshot = self.reservations.clone();
         for (id, reservation) in reservations_of(&snapshot, app) {
-            if (reservation.released.is_some() || reservation.replaced)
+            if (reservation.standing.is_released() || reservation.standing.is_replaced())
                 && self.instance_on(id, reservation).is_some_and(|instance| !instance.record.is_stopping())
             {
                 self.stop(now, &reservation.instance_id(id), out);
             }
 
-            if reservation.released.is_none() && reservation.stage == Stage::Requested {
+            if !reservation.standing.is_released() && reservation.stage == Stage::Requested {
                 let deadline = self.reservation_deadline(id);
                 if now < deadline {
                     self.timers.insert((deadline, Timer::ReconcileApp(app.clone())));
@@ -349,7 +334,8 @@ impl State {
                 // An inherited record may come from a backup and have data after all, so it is marked lost and not released.
                 if snapshot.get(id).is_some_and(|state| state.is_inherited) {
                     self.update_reservation(id, out, |record| {
-                        (record.stage, record.lost) = (Stage::Created, true);
+                        record.stage = Stage::Created;
+                        record.apply(Transition::Lose);
                     });
                     continue;
                 }
@@ -367,9 +353,10 @@ impl State {
     pub(super) fn mark_replaced(&mut self, app: &PathId, out: &mut Vec<Effect>) {
         let snapshot = self.reservations.clone();
         let active = reservations_of(&snapshot, app).filter(|(_, reservation)| {
-            reservation.released.is_none() && !reservation.suspended && !reservation.replaced
+            reservation.standing.has_place() || reservation.standing == Standing::Lost
         });
-        let (mut lost, present): (Vec<_>, Vec<_>) = active.partition(|(_, reservation)| reservation.lost);
+        let (mut lost, present): (Vec<_>, Vec<_>) =
+            active.partition(|(_, reservation)| reservation.standing.is_lost());
         if lost.is_empty() {
             return;
         }
@@ -380,7 +367,7 @@ impl State {
         let surplus = if launched == 0 { 0 } else { (launched + lost.len()).saturating_sub(count as usize) };
         lost.sort_by_key(|(_, reservation)| (reservation.stage, reservation.created));
         for (id, _) in lost.into_iter().take(surplus) {
-            self.update_reservation(id, out, |record| (record.replaced, record.suspended) = (true, true));
+            self.transition(id, Transition::Replace, out);
         }
     }
 
@@ -400,12 +387,11 @@ impl State {
         launches: u32,
         out: &mut Vec<Effect>,
     ) -> u32 {
-        self.suspend_surplus(app, goal, count as usize, out);
+        self.settle_contests(app, count as usize, out);
+        self.follow_count(app, goal, count as usize, out);
 
         let active = reservations_of(&self.reservations, app);
-        let active: Vec<_> = active
-            .filter(|(_, reservation)| reservation.is_usable(&goal.spec) && !reservation.suspended)
-            .collect();
+        let active: Vec<_> = active.filter(|(_, reservation)| reservation.has_place(&goal.spec)).collect();
         let context = &self.volumes.known.map.context;
         let idle = active.iter().filter(|(id, reservation)| self.instance_on(id, reservation).is_none());
         let idle = idle.filter(|(id, reservation)| reservation.find_hold(id, context).is_none());
@@ -437,45 +423,46 @@ impl State {
         new_count
     }
 
-    /// Suspends and resumes reservations until `count` of them aren't suspended. Otherwise an instance could come back
-    /// with the data of one that was scaled away. For the same reason the last one suspended is the first one resumed,
-    /// and none takes the place of a lost one.
-    fn suspend_surplus(&mut self, app: &PathId, goal: &Goal, count: usize, out: &mut Vec<Effect>) {
+    /// Scales reservations away and resumes them until `count` of them are active. Otherwise an instance could come back
+    /// with the data of one that was scaled away. For the same reason the last one scaled away is the first one resumed,
+    /// and none takes the place of a lost or contested one.
+    fn follow_count(&mut self, app: &PathId, goal: &Goal, count: usize, out: &mut Vec<Effect>) {
         let snapshot = self.reservations.clone();
         let mut usable: Vec<_> = reservations_of(&snapshot, app)
-            .filter(|(_, reservation)| reservation.is_usable(&goal.spec))
+            .filter(|(_, reservation)| {
+                reservation.is_usable(&goal.spec) && reservation.standing != Standing::Contested
+            })
             .collect();
 
         let is_stopping =
             |id, reservation| self.instance_on(id, reservation).map(|instance| instance.record.is_stopping());
-        // Best first: those with an instance that stays, unsuspended ones, idle ones, those with data, recently suspended
-        // ones, older ones.
+        // Best first: those with an instance that stays, active ones, idle ones, those with data, those scaled away
+        // last, older ones.
         usable.sort_by_key(|(id, reservation)| {
             let stopping = is_stopping(id, reservation);
             (
                 stopping != Some(false),
-                reservation.suspended,
+                reservation.standing.is_kept(),
                 stopping.is_some(),
                 Reverse(reservation.stage),
-                Reverse(reservation.suspended_by),
+                Reverse(reservation.standing.scaled_away_by()),
                 reservation.created,
             )
         });
 
         let staying =
             usable.iter().filter(|(id, reservation)| is_stopping(id, reservation) == Some(false)).count();
-        let lost =
-            reservations_of(&snapshot, app).filter(|(_, reservation)| reservation.awaits_replacement());
+        let undecided = reservations_of(&snapshot, app)
+            .filter(|(_, reservation)| matches!(reservation.standing, Standing::Lost | Standing::Contested));
         // For an app on all agents, a lost agent no longer counts.
-        let lost = if goal.count.number().is_some() { lost.count() } else { 0 };
+        let undecided = if goal.count.number().is_some() { undecided.count() } else { 0 };
 
         for (rank, (id, reservation)) in usable.into_iter().enumerate() {
-            let places = if reservation.suspended { count.saturating_sub(lost) } else { count };
-            let suspended = rank >= places.max(staying);
-            if suspended != reservation.suspended {
-                self.update_reservation(id, out, |record| {
-                    record.set_suspension(suspended.then_some(goal.version));
-                });
+            let is_kept = reservation.standing.is_kept();
+            if is_kept && rank < count.saturating_sub(undecided).max(staying) {
+                self.transition(id, Transition::Resume, out);
+            } else if !is_kept && rank >= count.max(staying) {
+                self.transition(id, Transition::ScaleAway(goal.version), out);
             }
         }
     }
@@ -490,7 +477,9 @@ impl State {
         let Some(id) = is_probe.then(|| task.clone()).or_else(instance_reservation) else { return false };
         self.update_reservation(&id, out, |record| match status.state {
             TaskState::Running | TaskState::Finished if !is_probe => record.stage = Stage::Used,
-            TaskState::GoneByOperator => record.lost |= status.agent.as_ref() == Some(&record.agent.id),
+            TaskState::GoneByOperator if status.agent.as_ref() == Some(&record.agent.id) => {
+                record.apply(Transition::Lose);
+            }
             _ => {}
         });
         is_probe

@@ -16,10 +16,11 @@ use super::amounts::{Amounts, whole};
 use super::event::{Offer, Status};
 use super::place::{Allocation, Candidate, pick_resources};
 use super::ports::{self, PortRequest};
-use super::reservations::{Reservation, ReservationId, Stage, reservations_of};
+use super::reservations::{Reservation, ReservationId, Stage};
 use super::resize::volume_sizes;
 use super::restore::DiskRoots;
 use super::spec::{DiskType, PersistentVolume, Spec};
+use super::standing::Transition;
 use super::state::{Goal, InstanceState, State};
 
 /// The resources of reservations in an offer.
@@ -174,7 +175,7 @@ impl State {
             state.missed = is_missing.then_some(now.instant);
         }
 
-        if record.released.is_some() {
+        if record.standing.is_released() {
             if is_missing {
                 self.forget_reservation(id, out);
             }
@@ -184,21 +185,9 @@ impl State {
         // The master failed before the agent had the operations.
         let was_never_made =
             record.stage == Stage::Created && !offered.is_some_and(|held| has_volumes(id, record, held));
-        if was_never_made || (is_missing && self.was_superseded(id, record)) {
-            self.update_reservation(id, out, |record| record.lost = true);
+        if was_never_made {
+            self.transition(id, Transition::Lose, out);
         }
-    }
-
-    /// Whether only a restored backup knows a reservation, and the app has since had a newer one that was given up with
-    /// its agent. If its volumes are gone too, the app starts over, as it would have without the restore.
-    fn was_superseded(&self, id: &ReservationId, record: &Reservation) -> bool {
-        let Some(point) = self.restore_point else { return false };
-        let is_successor = |other: &Reservation| {
-            other.lost && other.stage == Stage::Used && other.created.millis() > point.backup_millis
-        };
-        record.created.millis() <= point.backup_millis
-            && self.precedes_restore(&record.instance_id(id))
-            && reservations_of(&self.reservations, &id.app).any(|(_, other)| is_successor(other))
     }
 
     /// Updates a reservation whose resources appear in an offer.
@@ -220,12 +209,12 @@ impl State {
             return;
         }
 
-        if previous.record.lost {
+        if previous.record.standing.is_lost() {
             self.mark_replaced(&id.app, out);
         }
         self.update_reservation(id, out, |record| {
-            record.returned |= record.lost && record.replaced;
-            (record.stage, record.lost) = (record.stage.max(Stage::Created), false);
+            record.apply(Transition::Find);
+            record.stage = record.stage.max(Stage::Created);
             record.agent = offer.agent.clone();
         });
         if previous.record.stage == Stage::Requested
@@ -275,9 +264,9 @@ impl State {
                 continue;
             }
 
-            match state.as_ref().map(|state| &state.record).filter(|record| record.released.is_none()) {
+            match state.as_ref().map(|state| &state.record).filter(|record| !record.standing.is_released()) {
                 // Replaced volumes keep only their disk.
-                Some(record) if record.replaced && record.stage > Stage::Requested => {
+                Some(record) if record.standing.is_replaced() && record.stage > Stage::Requested => {
                     let rest = offered.filter(|resource| resource.volume_id().is_none());
                     if !rest.is_empty() {
                         self.send_release(now, id, rest, offer);
@@ -287,7 +276,8 @@ impl State {
                     self.launch_on(now, &id, record, offered, offer, out);
                 }
                 Some(record)
-                    if record.lost && offered.iter().all(|resource| resource.volume_id().is_none()) =>
+                    if record.standing.is_lost()
+                        && offered.iter().all(|resource| resource.volume_id().is_none()) =>
                 {
                     self.send_release(now, id, offered, offer);
                 }

@@ -13,6 +13,7 @@ use super::event::Agent;
 use super::place::Candidate;
 use super::reservations::{Reservation, ReservationId, Stage, reservations_of};
 use super::reserved_offers::pick_disks_at;
+use super::standing::{Standing, Transition};
 use super::state::{Goal, State, View};
 use super::{Accepted, Effect, RequestError};
 
@@ -62,9 +63,8 @@ impl View {
             return matching.map(|(id, _)| Some(id.clone())).ok_or_else(missing);
         }
 
-        let active: Vec<_> = reservations
-            .filter(|(_, reservation)| reservation.is_usable(&goal.spec) && !reservation.suspended)
-            .collect();
+        let active: Vec<_> =
+            reservations.filter(|(_, reservation)| reservation.has_place(&goal.spec)).collect();
         match active[..] {
             _ if active.len() < goal.count.number().unwrap_or(0) as usize => Ok(None),
             [] => Ok(None),
@@ -82,7 +82,7 @@ impl State {
         goal.ok_or_else(|| refusal(format!("{app} is not an app or a pod with persistent volumes")))
     }
 
-    /// Records a reservation whose volumes are created with the agent's next offer. It is marked replaced and suspended, so
+    /// Records a reservation whose volumes are created with the agent's next offer. It is marked replaced, so
     /// that no instance gets it before it is adopted.
     pub(super) fn create_volumes(
         &mut self,
@@ -98,7 +98,7 @@ impl State {
         let record =
             Reservation::requested(now, &id, &goal, agent, self.settings.role_of(&goal.spec).clone());
         self.creations.insert(id.clone(), Some(roots));
-        self.insert_reservation(now, id, Reservation { replaced: true, suspended: true, ..record }, out);
+        self.insert_reservation(now, id, Reservation { standing: Standing::Replaced, ..record }, out);
         self.offer_demand.requests.increase();
         Ok(Accepted { deployment: None, version: self.last_version })
     }
@@ -154,7 +154,7 @@ impl State {
         let previous = self.reservation_with_label(label.clone());
         self.vacate_reservation(&previous, &id, out)?;
         if let Some(replaces) = replaces.filter(|replaces| *replaces != id) {
-            self.update_reservation(&replaces, out, |old| (old.replaced, old.suspended) = (true, true));
+            self.transition(&replaces, Transition::Replace, out);
         }
 
         // When the app is scaled up, its oldest reservation is used first.
@@ -180,12 +180,12 @@ impl State {
     ) -> Result<(), RequestError> {
         if let Some(stored) = self.reservations.get(previous) {
             let record = &stored.record;
-            if record.released.is_some() {
+            if record.standing.is_released() {
                 return Err(refusal(
                     "the volumes are being destroyed; restore them from the trash".to_owned(),
                 ));
             }
-            if self.is_in_use(previous) || (!record.suspended && !record.lost) {
+            if self.is_in_use(previous) || record.standing.has_place() {
                 return Err(refusal(format!("{} uses the volumes", previous.app)));
             }
         }

@@ -90,7 +90,9 @@ impl State {
         }
 
         for (id, record) in reservations {
-            self.released.extend(record.released.map(|_| id.clone()));
+            if record.standing.is_released() {
+                self.released.insert(id.clone());
+            }
             self.reservations.insert(id, ReservationState::new(record, now, true));
         }
 

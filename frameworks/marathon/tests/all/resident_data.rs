@@ -21,14 +21,14 @@ fn sized(mem: u32, size: u32) -> Value {
 
 impl Fixture {
     /// Changes /db, ends its instances, and returns the new ones.
-    fn update(&mut self, body: Value) -> Vec<Launch> {
+    pub fn update(&mut self, body: Value) -> Vec<Launch> {
         let effects = self.scheduler.put("/db", body);
         self.end(&effects);
         (0..2).flat_map(|_| self.run()).collect()
     }
 
     /// Gives the volumes of a launch to an app, and ends the instance that makes way.
-    fn adopt(&mut self, launch: &Launch, app: &PathId) {
+    pub fn adopt(&mut self, launch: &Launch, app: &PathId) {
         let adoption = Adoption {
             app: app.clone(),
             label: launch.instance.reservation_id(&launch.id).unwrap(),
@@ -195,6 +195,7 @@ fn a_wipe_is_advised_only_when_the_volumes_are_gone() {
     assert!(!fixture.explanation().contains("wipe"));
     fixture.scheduler.wait(100);
     assert!(fixture.explanation().contains("may be down") && !fixture.explanation().contains("wipe"));
+    assert!(fixture.scheduler.view().problems(fixture.scheduler.now)[0].cause.contains("agents reactivate"));
     // The host is back with an empty work directory.
     fixture.scheduler.step(Event::AgentLost(AgentId::new("a0")));
     let mut offer = fixture.scheduler.one_offer(7, "");

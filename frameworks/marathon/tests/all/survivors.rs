@@ -101,6 +101,12 @@ fn tasks_newer_than_the_backup_become_instances() {
 }
 
 #[test]
+fn scaling_to_the_number_of_survivors_restarts_none() {
+    let (mut scheduler, _) = restored_web(2);
+    assert_eq!(kills(&scheduler.put("/web", json!({"instances": 2}))), []);
+}
+
+#[test]
 fn only_a_survivor_with_the_stored_definition_is_recognized() {
     let id = PathId::new("/web");
     for (command, unrecognized) in [("run 1", 0), ("run 2", 1)] {
@@ -257,36 +263,118 @@ fn recreated_resident_app_starts_over_when_its_agent_is_removed() {
     assert_eq!((0..3).flat_map(|_| launches(&fixture.offer(&[first]))).count(), 1);
 }
 
+fn volumes(launched: &[Launch]) -> Vec<String> {
+    launched.iter().map(resident::volume).collect()
+}
+
+impl Fixture {
+    /// Removes the agent of an instance, and returns its replacement on `agent`.
+    fn replace(&mut self, lost: &Launch, agent: usize) -> Vec<Launch> {
+        self.scheduler.report(&lost.id, TaskState::GoneByOperator);
+        self.scheduler.wait(10);
+        (0..2).flat_map(|_| launches(&self.offer(&[agent]))).collect()
+    }
+
+    /// Scales /db, and returns the added instances.
+    fn scale(&mut self, instances: u32) -> Vec<Launch> {
+        self.scheduler.wait(1);
+        let added = self.update(json!({"instances": instances}));
+        self.scheduler.wait(1);
+        added
+    }
+
+    fn start_from(&mut self, backup: StoredState) {
+        let settings = Settings::clone(&self.scheduler.view().settings);
+        self.scheduler = Scheduler::start(backup, self.scheduler.now, settings);
+    }
+
+    fn diverged(&self) -> Vec<String> {
+        let rows = self.scheduler.view().volumes(&resident::db());
+        rows.into_iter().filter(|row| row.is_diverged).map(|row| row.persistence_id).collect()
+    }
+}
+
 #[test]
-fn a_volume_that_was_replaced_after_the_backup_is_used_only_by_an_added_instance() {
-    let (mut fixture, stale) = Fixture::running(2, 1);
+fn a_volume_that_was_replaced_after_the_backup_is_used_only_on_request() {
+    for saved_count in [1, 0] {
+        let (mut fixture, stale) = Fixture::running(2, 1);
+        fixture.scale(saved_count);
+        let backup = back_up(&fixture.scheduler);
+        let resumed = fixture.scale(1);
+        let current = fixture.replace(resumed.first().unwrap_or(&stale[0]), 1 - resident::agent(&stale[0]));
+        fixture.scheduler = restore(&fixture.scheduler, backup, &current);
+        assert_eq!(fixture.diverged(), volumes(&stale));
+
+        let added = fixture.scale(2);
+        assert!(added.len() == 1 && volumes(&added) != volumes(&stale));
+        fixture.scale(1);
+        fixture.scale(0);
+        fixture.scheduler = fixture.scheduler.fail_over(Duration::ZERO);
+        assert_eq!(volumes(&fixture.scale(1)), volumes(&current));
+
+        fixture.adopt(&stale[0], &resident::db());
+        assert_eq!(volumes(&fixture.run()), volumes(&stale));
+    }
+}
+
+#[test]
+fn a_replaced_volume_stays_unused_if_the_app_changes_before_its_host_is_back() {
+    for change in [json!({"instances": 0}), json!({"instances": 2}), json!({"cmd": "serve again"})] {
+        let (mut fixture, stale) = Fixture::running(2, 1);
+        fixture.scheduler.wait(1);
+        let backup = back_up(&fixture.scheduler);
+        let current = fixture.replace(&stale[0], 1 - resident::agent(&stale[0]));
+        fixture.start_from(backup);
+        announce(&mut fixture.scheduler, &current[0]);
+
+        fixture.scheduler = fixture.scheduler.fail_over(Duration::from_secs(60));
+        fixture.scheduler.report(&current[0].id, TaskState::Running);
+        fixture.scheduler.report(&stale[0].id, TaskState::Unreachable);
+        fixture.update(change.clone());
+        fixture.scheduler.report(&stale[0].id, TaskState::Gone);
+        fixture.run();
+        assert_eq!(fixture.diverged(), volumes(&stale), "{change}");
+    }
+}
+
+#[test]
+fn a_volume_that_was_scaled_away_before_the_backup_is_resumed() {
+    let (mut fixture, launched) = Fixture::running(2, 2);
+    fixture.scale(1);
     let backup = back_up(&fixture.scheduler);
-    let first_agent = resident::agent(&stale[0]);
-    let replace = |fixture: &mut Fixture, lost: &Launch, agent: usize| {
-        fixture.scheduler.report(&lost.id, TaskState::GoneByOperator);
-        fixture.scheduler.wait(10);
-        (0..2).flat_map(|_| launches(&fixture.offer(&[agent]))).collect::<Vec<_>>()
-    };
-    fixture.scheduler.wait(1);
-    let current = replace(&mut fixture, &stale[0], 1 - first_agent);
+    let (stale, kept): (Vec<_>, Vec<_>) =
+        launched.into_iter().partition(|launch| backup.instances.contains_key(&launch.id));
+    let current = fixture.replace(&stale[0], resident::agent(&kept[0]));
     fixture.scheduler = restore(&fixture.scheduler, backup, &current);
-    fixture.scheduler.wait(700);
+    assert_eq!(volumes(&fixture.scale(2)), volumes(&kept));
+}
+
+#[test]
+fn an_app_that_was_scaled_up_after_the_backup_keeps_all_its_volumes() {
+    let (mut fixture, first) = Fixture::running(2, 1);
+    fixture.scheduler.wait(1);
+    let backup = back_up(&fixture.scheduler);
+    let added = fixture.scale(2);
+    fixture.start_from(backup);
+    announce(&mut fixture.scheduler, &added[0]);
+    announce(&mut fixture.scheduler, &first[0]);
+
+    // The restore has lowered the count.
+    fixture.scheduler.report(&first[0].id, TaskState::Killed);
     assert_eq!(fixture.states(), ["in use", "kept"]);
+    assert_eq!(volumes(&fixture.scale(2)), volumes(&first));
+}
 
-    let effects = fixture.scheduler.put("/db", json!({"instances": 0}));
-    fixture.end(&effects);
-    fixture.scheduler = fixture.scheduler.fail_over(std::time::Duration::ZERO);
-    fixture.scheduler.put("/db", json!({"instances": 1}));
-    let resumed = fixture.run();
-    assert_eq!(resumed.iter().map(resident::volume).collect::<Vec<_>>(), [resident::volume(&current[0])]);
+#[test]
+fn the_volume_of_a_survivor_that_the_app_went_on_without_is_diverged() {
+    let (mut fixture, stale) = Fixture::running(2, 1);
+    fixture.scheduler.wait(1);
+    let backup = back_up(&fixture.scheduler);
+    let late = fixture.replace(&stale[0], 1 - resident::agent(&stale[0]));
+    fixture.scheduler = restore(&fixture.scheduler, backup, &[]);
+    fixture.scheduler.wait(10);
+    assert_eq!(volumes(&fixture.run()), volumes(&stale));
 
-    let next = replace(&mut fixture, &resumed[0], first_agent);
-    assert_eq!(next.len(), 1);
-    assert_ne!(resident::volume(&next[0]), resident::volume(&stale[0]));
-
-    // It may have belonged to another instance, so scaling up still uses it.
-    fixture.scheduler.report(&next[0].id, TaskState::Running);
-    fixture.scheduler.put("/db", json!({"instances": 2}));
-    let added = launches(&fixture.offer(&[first_agent]));
-    assert_eq!(added.iter().map(resident::volume).collect::<Vec<_>>(), [resident::volume(&stale[0])]);
+    announce(&mut fixture.scheduler, &late[0]);
+    assert_eq!(fixture.diverged(), volumes(&late));
 }

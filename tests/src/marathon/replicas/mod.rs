@@ -13,6 +13,7 @@ use master::logic::{ReplicaId, SchedulerAction, State};
 use model::replicas::{KEPT_ROOT_LABEL, REPLICA_LABEL, ROOT_LABEL, Replica, ReplicaKey, WATCH_LABEL};
 use model::services::{STACK_LABEL, label};
 use model::{Milli, Resources, TaskId};
+use wire::link::ADOPTS_TASKS_LABEL;
 use wire::v1;
 
 use super::mutations::Mutation;
@@ -91,8 +92,16 @@ impl Simulation {
     }
 
     pub(super) fn framework_labels(&self) -> Option<v1::Labels> {
-        let watch = v1::Label { key: WATCH_LABEL.to_owned(), value: Some("true".to_owned()) };
-        self.replicas.are_recorded.then(|| v1::Labels { labels: vec![watch] })
+        let mut keys = Vec::new();
+        if self.replicas.are_recorded {
+            keys.push(WATCH_LABEL);
+        }
+        if self.store.restore_point.is_some() {
+            keys.push(ADOPTS_TASKS_LABEL);
+        }
+
+        let flag = |key: &str| v1::Label { key: key.to_owned(), value: Some("true".to_owned()) };
+        (!keys.is_empty()).then(|| v1::Labels { labels: keys.into_iter().map(flag).collect() })
     }
 
     /// Removes the labels that an older Marathon wouldn't send.

@@ -22,7 +22,7 @@ impl View {
 
     /// The last task of an idle reservation.
     pub fn ended_task_json(&self, id: &ReservationId, reservation: &Reservation) -> Value {
-        let state = if reservation.lost { TaskState::Gone } else { TaskState::Killed };
+        let state = if reservation.standing.is_lost() { TaskState::Gone } else { TaskState::Killed };
         json!({
             "id": self.shown_id(&reservation.instance_id(id)),
             "appId": id.app,

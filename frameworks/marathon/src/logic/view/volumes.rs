@@ -15,6 +15,7 @@ use crate::logic::arrivals::awaited_backups;
 use crate::logic::reservations::{Reservation, ReservationId, Stage, has_data, reservations_of};
 use crate::logic::resize::exceeded_limit;
 use crate::logic::spec::Spec;
+use crate::logic::standing::Standing;
 use crate::logic::state::{InstanceState, View};
 
 /// Why an instance waits for the agent that has its volumes.
@@ -40,7 +41,10 @@ impl Absence {
             Absence::NoOfferToRole => {
                 "the agent is active, but none of its resources are available to the app"
             }
-            Absence::NoOffer => "the agent reports no free resources; it may be down, deactivated or drained",
+            Absence::NoOffer => {
+                "the agent reports no free resources; it may be down, or drained or deactivated until you run \
+                 `tepui agents reactivate`"
+            }
             Absence::Unreachable => "the agent is lost; the instance may still run",
             Absence::OtherAgent { .. } => {
                 "the agent was replaced by a new one on its host, which lacks the volumes; its work directory \
@@ -82,9 +86,10 @@ impl View {
         &'a self,
         app: &PathId,
     ) -> impl Iterator<Item = (&'a ReservationId, &'a Reservation)> + use<'a> {
-        let has_failed = |reservation: &Reservation| reservation.lost && reservation.stage < Stage::Used;
+        let has_failed =
+            |reservation: &Reservation| reservation.standing.is_lost() && reservation.stage < Stage::Used;
         reservations_of(&self.reservations, app)
-            .filter(move |(_, reservation)| reservation.released.is_none() && !has_failed(reservation))
+            .filter(move |(_, reservation)| !reservation.standing.is_released() && !has_failed(reservation))
     }
 
     /// The reservations of an app whose volumes exist and have no instance.
@@ -126,12 +131,12 @@ impl View {
         let mut rows = Vec::new();
         for (id, reservation) in reservations {
             let instance = reservation.instance_id(id);
-            let state = match reservation {
+            let state = match reservation.standing {
                 _ if self.instances.contains(&instance) => VolumeState::InUse,
-                Reservation { lost: true, .. } => VolumeState::Lost,
-                Reservation { stage: Stage::Requested, .. } => VolumeState::BeingCreated,
-                Reservation { replaced: true, .. } => VolumeState::Replaced,
-                Reservation { suspended: true, .. } => VolumeState::Kept,
+                standing if standing.is_lost() => VolumeState::Lost,
+                _ if reservation.stage == Stage::Requested => VolumeState::BeingCreated,
+                Standing::Replaced | Standing::Diverged => VolumeState::Replaced,
+                Standing::Kept(_) => VolumeState::Kept,
                 _ => VolumeState::Waiting,
             };
 
@@ -154,7 +159,9 @@ impl View {
         let mut volumes = Vec::new();
         for (id, reservation) in self.reservations_of(app) {
             // Volumes that a restore has just created are marked as replaced, too, but have never had an instance.
-            if reservation.replaced && (reservation.stage == Stage::Used || reservation.instance != id.uuid) {
+            if reservation.standing.is_replaced()
+                && (reservation.stage == Stage::Used || reservation.instance != id.uuid)
+            {
                 let names = reservation.volumes.keys().map(|name| reservation.label(id).volume_id(name));
                 volumes.extend(names.map(|name| VolumeRef { role: reservation.role.clone(), name }));
             }
@@ -173,18 +180,14 @@ impl View {
         app: &PathId,
         spec: &'a Spec,
     ) -> impl Iterator<Item = (&'a ReservationId, &'a Reservation)> + use<'a> {
-        let active = self
-            .reservations_of(app)
-            .filter(|(_, reservation)| reservation.is_usable(spec) && !reservation.suspended);
+        let active = self.reservations_of(app).filter(|(_, reservation)| reservation.has_place(spec));
         active.filter(|(id, reservation)| !self.instances.contains(&reservation.instance_id(id)))
     }
 
     /// Whether an app with a fixed number of instances has fewer reservations than that.
     fn lacks_reservations(&self, app: &PathId, spec: &Spec) -> bool {
         let Some(count) = self.run_spec(app).and_then(|(_, goal)| goal.count.number()) else { return false };
-        let active = self
-            .reservations_of(app)
-            .filter(|(_, reservation)| reservation.is_usable(spec) && !reservation.suspended);
+        let active = self.reservations_of(app).filter(|(_, reservation)| reservation.has_place(spec));
         spec.is_resident() && active.count() < count as usize
     }
 
@@ -232,9 +235,7 @@ impl View {
 
         let lost = self.instances_of(app).filter(|(id, instance)| {
             instance.is_unreachable()
-                && self
-                    .reservation(id, instance)
-                    .is_some_and(|(_, reservation)| reservation.is_usable(spec) && !reservation.suspended)
+                && self.reservation(id, instance).is_some_and(|(_, reservation)| reservation.has_place(spec))
         });
         let lost = lost.map(|(id, instance)| (id.clone(), &instance.record.agent, Absence::Unreachable));
 
