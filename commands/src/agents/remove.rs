@@ -177,7 +177,7 @@ impl Removal<'_> {
         if let Some(agent) = &agent {
             volumes = fetch_volumes(master, &self.marathon, agent, self.is_forced).await?;
             if !self.is_forced {
-                check_empty(agent, is_up, &volumes)?;
+                check_empty(agent, &volumes)?;
             }
             check(&call(master, "MARK_AGENT_GONE", "", agent, json!({})).await?)?;
         }
@@ -370,7 +370,7 @@ pub(super) async fn fetch_volumes(
 }
 
 /// Refuses an agent with volumes or tasks. The tasks of a lost agent are no obstacle, since they can't be drained.
-fn check_empty(agent: &Agent, is_up: bool, volumes: &[Volume]) -> anyhow::Result<()> {
+fn check_empty(agent: &Agent, volumes: &[Volume]) -> anyhow::Result<()> {
     let name = visible(&agent.hostname);
     ensure!(
         volumes.iter().all(|volume| volume.is_replaced),
@@ -378,7 +378,7 @@ fn check_empty(agent: &Agent, is_up: bool, volumes: &[Volume]) -> anyhow::Result
         list(volumes)
     );
     ensure!(
-        agent.tasks == 0 || !is_up,
+        agent.tasks == 0 || agent.state != "active",
         "{name} still has tasks; move them with `tepui agents drain {name} --wait`, or kill them with --force"
     );
     ensure!(
@@ -477,19 +477,14 @@ mod tests {
     #[test]
     fn removing_an_agent_with_volumes_or_tasks_requires_force() {
         let lost = agent("S1", 1, "unreachable");
-        assert!(check_empty(&lost, false, &[]).is_ok());
-        assert!(check_empty(&agent("S1", 1, "active"), true, &[]).is_err());
+        assert!(check_empty(&lost, &[]).is_ok());
+        assert!(check_empty(&agent("S1", 1, "active"), &[]).is_err());
         let volume = Volume {
             volume: "db#data#1".to_owned(),
             app: Some("/db".to_owned()),
             is_replaced: false,
             has_backup: false,
         };
-        assert!(
-            check_empty(&lost, false, &[volume])
-                .unwrap_err()
-                .to_string()
-                .ends_with("\n  db#data#1 (app /db)")
-        );
+        assert!(check_empty(&lost, &[volume]).unwrap_err().to_string().ends_with("\n  db#data#1 (app /db)"));
     }
 }
