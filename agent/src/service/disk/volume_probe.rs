@@ -5,10 +5,12 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use background::spawn_blocking;
+use locking::lock;
 use model::Resources;
 use model::problems::{Problem, ProblemKind, Subject};
 use model::volumes::transfers::VolumeRef;
@@ -42,37 +44,45 @@ pub(crate) async fn probe_volumes(
     guard: Arc<DiskGuard>,
     refusal: watch::Sender<Option<String>>,
 ) {
-    let mut known_dirs = Directories::new();
+    let known_dirs = Arc::new(Mutex::new(Directories::new()));
     loop {
         sleep(INTERVAL).await;
-        let Some(total) = context.reader.view().await.map(|view| view.total.clone()) else { return };
-
-        let paths = context.paths.clone();
-        let guard = guard.clone();
-        let previous = known_dirs.clone();
-        let mut probe = spawn_blocking(move || {
-            let directories = find_directories(&paths, &total, previous);
-            let failures = find_failures(&directories);
-            report_usage(&guard, &paths, &directories);
-            (directories, failures)
-        });
-
+        let mut probe = pin!(probe_once(&context, guard.clone(), known_dirs.clone()));
         let probed = match timeout(WRITE_TIMEOUT, &mut probe).await {
             Ok(probed) => probed,
             Err(_) => {
                 let why = "a write has not finished in two minutes";
-                report(
-                    &refusal,
-                    &Vec::from_iter(known_dirs.keys().map(|volume| (volume.clone(), why.to_owned()))),
-                );
+                let hung =
+                    Vec::from_iter(lock(&known_dirs).keys().map(|volume| (volume.clone(), why.to_owned())));
+                report(&refusal, &hung);
                 probe.await
             }
         };
 
-        let Ok((directories, failures)) = probed else { return };
-        known_dirs = directories;
+        let Some(failures) = probed else { return };
         report(&refusal, &failures);
     }
+}
+
+/// `None` if the agent stops. Any step may hang with the disk, so `known_dirs` is updated before the first write.
+async fn probe_once(
+    context: &AgentContext,
+    guard: Arc<DiskGuard>,
+    known_dirs: Arc<Mutex<Directories>>,
+) -> Option<Vec<(VolumeRef, String)>> {
+    let total = context.reader.view().await?.total.clone();
+    let paths = context.paths.clone();
+
+    let probe = spawn_blocking(move || {
+        let previous = lock(&known_dirs).clone();
+        let directories = find_directories(&paths, &total, previous);
+        lock(&known_dirs).clone_from(&directories);
+
+        let failures = find_failures(&directories);
+        report_usage(&guard, &paths, &directories);
+        failures
+    });
+    probe.await.ok()
 }
 
 /// Lists the failed volumes as problems, and sets or clears the reason to refuse new tasks.
