@@ -52,7 +52,7 @@ impl VolumeTable {
             // Data that is being written must not go without backups for a restore that may never come.
             let is_idle = set.iter().all(|tied| !tied.is_in_use);
             let is_awaited = |record: &&VolumeRecord| {
-                record.path != source.member.volume.name
+                set.iter().all(|tied| tied.member.volume.name != record.path)
                     && record
                         .tied_workloads()
                         .any(|workload| set.iter().any(|tied| tied.users.contains(workload)))
