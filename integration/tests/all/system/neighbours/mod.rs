@@ -114,7 +114,7 @@ impl Shop {
     #[track_caller]
     fn wait_until_named(&self, stack: &str, kind: &str) -> String {
         let filter = format!(
-            r#".problems[] | select(.kind == "{kind}" and (.subject.name + .cause | contains("/{stack}/bad")))"#
+            r#".problems[] | select((.kind | test("^({kind})$")) and (.subject.name + .cause | contains("/{stack}/bad")))"#
         );
         // A timeout shows the problems.
         let line = format!(
@@ -220,7 +220,8 @@ fn a_crash_loop_pays_with_its_logs(shop: &Shop) {
     let logs = format!("{DISK}/server/agent/slaves/*/frameworks/*/executors/crashes*/runs/*-*/stdout");
     let first_log = shop.server.run(&format!("ls -tr {logs} | head -n 1"));
     let first_log = shop.server.root().join(first_log.trim_start_matches('/'));
-    shop.wait_until_named("crashes", "app_failing");
+    // The first kind becomes the second while the loop goes on.
+    shop.wait_until_named("crashes", "app_failing|app_down");
     within(CHANGE_TIMEOUT, "the oldest log of the crash loop is deleted", || {
         (!first_log.exists()).then_some(())
     });
