@@ -19,11 +19,13 @@ const ACCEPTED: &str = "its workloads go on with the older data";
 
 pub(super) fn describe(command: Command) -> Command {
     command
-        .about("Give up a missing or unreachable volume, so that its workloads start over with an empty one")
+        .about(
+            "Give up lost data: a missing or unreachable volume starts empty, a reverted one stays as it is",
+        )
         .arg(volume_argument())
         .after_help(
             "No data is deleted. If the old volume returns, `tepui volume list` shows it beside the new one. \
-             A reverted volume keeps its data: only the later writes are given up, and their backup stays.",
+             The last backup from before a revert stays too.",
         )
 }
 

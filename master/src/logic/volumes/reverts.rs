@@ -268,13 +268,15 @@ fn describe(state: &State, record: &MarkRecord) -> Problem {
     let statuses = table.statuses_of(volume).filter(|status| record.has_backups_as(&status.copy));
     let last_backup = statuses.filter_map(|status| status.history.succeeded).max();
     let mut remedies = Vec::new();
+    let mut backup = "the backup";
     if last_backup.is_none_or(|secs| secs < record.mark / 1000) {
+        backup = "the earlier backup";
         remedies.push("repeat its last import or restore".to_owned());
     }
     if let Some(secs) = last_backup {
         let time = Timestamp::ZERO + Duration::from_secs(secs);
         remedies.push(format!(
-            "get the backup that finished at {time} with `tepui volume restore {name} --backup=latest --whole_set`"
+            "get {backup} that finished at {time} with `tepui volume restore {name} --backup=latest --whole_set`"
         ));
     }
     remedies.push(format!("go on with the older data with `tepui volume forget {name}`"));

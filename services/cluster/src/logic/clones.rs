@@ -42,8 +42,9 @@ impl State {
         let to = applicant.address;
         let refusal = |cause: String| {
             Reason::Conflict.because(format!(
-                "{cause}. To move that host to {to} with its volumes, stop it, and then give --join with a new token \
-                 from `tepui token create {}`. A clone must join with an empty work directory",
+                "{cause}. If {to} is the same machine, stop its service, and give --join with a new token from \
+                 `tepui token create {}`. A clone lacks all that the original has written since the copy, so let it \
+                 do that only if the original is lost and powered off. Otherwise it needs an empty work directory",
                 TokenKind::from(kind)
             ))
         };
