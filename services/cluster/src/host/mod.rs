@@ -144,7 +144,7 @@ async fn join(
         }
         // The servers don't know this host's work directory.
         Err(error) if error.reason() == Some(Reason::Conflict) => match Membership::read(layout) {
-            Ok(Some(member)) if !is_local(member.address) => {
+            Ok(Some(member)) if member.address != address => {
                 Err(Reason::Conflict.because(format!("{error}. {}", steps_for_clone(&member))).into())
             }
             _ => Err(error),

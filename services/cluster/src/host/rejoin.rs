@@ -74,6 +74,10 @@ pub(super) async fn reopen(
 async fn must_join_again(member: &mut Membership, token: &JoinToken) -> Result<bool, ClusterError> {
     let mut servers = token.endpoints();
     servers.retain(|server| *server != host_port(member.address, member.view.settings.ports.cluster));
+    if servers.is_empty() {
+        return Ok(false);
+    }
+
     let view = match tokio::time::timeout(CHECK_IN_TIMEOUT, check_in(member, servers)).await {
         Ok(Ok(admission)) => admission.view,
         Ok(Err(error)) if error.reason() == Some(Reason::NotMember) => return Ok(true),
