@@ -317,7 +317,11 @@ async fn serve(
             if let Some(config) = agent {
                 Box::pin(removal::stop_tasks(config, Some(membership))).await;
             }
-            return Err(failed(anyhow!("the master has removed the agent of this server; the log above has the reason")));
+            return Err(failed(anyhow!(
+                "the master has removed the agent of this server; the log above has the reason. To return as a new agent \
+                 with the same volumes, delete the link {}, and start the server again",
+                membership.layout.agent().join("meta/slaves/latest").display()
+            )));
         }
         () = stop.received() => tracing::info!("shutting down; tasks keep running"),
     }
