@@ -12,6 +12,9 @@ use super::effect::RunId;
 use super::garbage::Garbage;
 use super::state::State;
 
+/// How many of a framework's sandboxes count as its last, since each of its tasks may have another reader.
+const LAST_OF_FRAMEWORK: usize = 10;
+
 /// The sandbox of a finished task.
 #[derive(Debug)]
 pub(crate) struct FinishedSandbox {
@@ -52,25 +55,28 @@ struct Candidate<'a> {
     bytes: u64,
     /// What its workload holds once the older sandboxes are gone.
     held: u64,
+    is_last: bool,
 }
 
 /// The order in which sandboxes are deleted, given their sizes in bytes.
 pub(crate) fn deletion_order(mut sandboxes: Vec<(FinishedSandbox, u64)>, spared: Spared) -> Vec<Arc<RunId>> {
     sandboxes.sort_by_key(|(sandbox, _)| Reverse(sandbox.age));
 
-    let mut workloads: BTreeMap<(&FrameworkId, Option<&str>), u64> = BTreeMap::new();
+    let mut workloads: BTreeMap<(&FrameworkId, Option<&str>), (u64, usize)> = BTreeMap::new();
     let mut candidates = Vec::new();
     for (sandbox, bytes) in sandboxes.iter().rev() {
-        let held = workloads.entry((&sandbox.run.framework, sandbox.service.as_deref())).or_default();
+        let (held, count) =
+            workloads.entry((&sandbox.run.framework, sandbox.service.as_deref())).or_default();
         *held += bytes;
-        candidates.push(Candidate { sandbox, bytes: *bytes, held: *held });
+        *count += 1;
+        let last = if sandbox.service.is_some() { 1 } else { LAST_OF_FRAMEWORK };
+        candidates.push(Candidate { sandbox, bytes: *bytes, held: *held, is_last: *count <= last });
     }
     candidates.sort_by_key(|candidate| Reverse((candidate.held, candidate.sandbox.age)));
 
-    let mut remaining: u64 = workloads.values().sum();
+    let mut remaining: u64 = workloads.values().map(|(held, _)| held).sum();
     let mut order = Vec::new();
-    for Candidate { sandbox, bytes, held } in candidates {
-        let is_last = held == bytes;
+    for Candidate { sandbox, bytes, is_last, .. } in candidates {
         if remaining <= spared.bytes || (is_last && sandbox.age < spared.age) {
             break;
         }
@@ -86,11 +92,12 @@ mod tests {
 
     use super::*;
 
-    /// Takes a service, an age in seconds and a size for each sandbox.
+    /// Takes a service (empty for none), an age in seconds and a size for each sandbox.
     fn order(sandboxes: &[(&str, u64, u64)], spared: Spared) -> String {
         let sandboxes = sandboxes.iter().map(|&(service, age, bytes)| {
             let run = Arc::new(RunId::of_client(ContainerId::new(format!("{service}{age}").as_str())));
-            (FinishedSandbox { run, service: Some(service.to_owned()), age: Duration::from_secs(age) }, bytes)
+            let service = if service.is_empty() { None } else { Some(service.to_owned()) };
+            (FinishedSandbox { run, service, age: Duration::from_secs(age) }, bytes)
         });
         let runs = deletion_order(sandboxes.collect(), spared);
         runs.iter().map(|run| run.container.as_str()).collect::<Vec<_>>().join(" ")
@@ -110,6 +117,9 @@ mod tests {
     fn nobody_pays_for_output_that_may_still_be_read() {
         let spared = Spared { age: Duration::from_secs(60), ..NOTHING };
         assert_eq!(order(&SANDBOXES, spared), "loop3 loop2 web500");
+
+        let tasks: Vec<_> = (1..=12).map(|age| ("", age, 40)).collect();
+        assert_eq!(order(&tasks, spared), "12 11");
     }
 
     #[test]
