@@ -29,7 +29,7 @@ pub(crate) struct FinishedSandbox {
 pub(crate) struct Spared {
     /// The last sandboxes, once they hold no more than this together.
     pub(crate) bytes: u64,
-    /// A workload's last sandbox while it is younger. Nobody pays in its place.
+    /// A workload's last sandbox while it is younger. No other sandbox is deleted instead.
     pub(crate) age: Duration,
 }
 

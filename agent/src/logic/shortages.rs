@@ -122,7 +122,7 @@ pub(crate) struct Shortages {
 }
 
 impl Shortages {
-    /// The problems after a survey. `occupants` is called only if somebody has to be named.
+    /// The problems after a survey. `occupants` is called only if a problem names a workload.
     pub(crate) fn update(
         &mut self,
         now: Moment,

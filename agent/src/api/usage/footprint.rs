@@ -35,7 +35,7 @@ struct Size {
     due: Option<Instant>,
 }
 
-/// The sizes of the executors that somebody has asked for lately.
+/// A cache of the executors' recently requested disk usage.
 #[derive(Clone)]
 pub(in crate::api) struct DiskSizes {
     sizes: Arc<Mutex<BTreeMap<ContainerId, Size>>>,

@@ -79,7 +79,7 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// What the first walk finds is nobody's growth.
+    /// The first walk is the baseline.
     pub(super) fn new(reading: Reading) -> Directory {
         let account = || Account { seen: Some(reading.begun), ..Account::default() };
         let accounts = reading.writers.iter().map(|writer| (writer.clone(), account())).collect();

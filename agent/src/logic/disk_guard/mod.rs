@@ -5,7 +5,7 @@
 //! refused until twice the minimum is free.
 //!
 //! Growth is the difference between two walks of a directory, and goes to those who could write there in between. What
-//! can't be attributed counts for nobody.
+//! can't be attributed is ignored.
 
 mod growth;
 #[cfg(test)]

@@ -35,7 +35,7 @@ const NOTICE_TIME: Duration = Duration::from_secs(300);
 /// Leaves room for the host's other problems.
 const MAX_REPORTED: usize = 20;
 
-/// The items that are measured and recorded together, so that data which moves between them is no growth.
+/// The items that are measured and recorded together, so that a move between them doesn't count as growth.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Group {
     Team(Path),
