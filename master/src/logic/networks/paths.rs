@@ -5,16 +5,19 @@
 //! smaller probe decides, as TCP agrees on that size.
 
 use core::net::SocketAddr;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::AgentId;
-use model::problems::{OverlayRoute, PathFault, Problem};
+use model::problems::{OverlayRoute, PathFault, Problem, ProblemKind, Subject};
+use model::services::{STACK_LABEL, label};
 use wire::link::{FailedProbe, NetworkNeeds};
 
 use crate::logic::state::State;
 
 /// The most broken pairs that are listed.
 const MAX_PAIRS: usize = 50;
+/// The most stacks that get a warning.
+const MAX_STACKS: usize = 1000;
 
 /// An agent that answers the master, and has failed probes.
 struct Reporter<'a> {
@@ -82,17 +85,46 @@ pub(in crate::logic) fn problems(state: &State) -> Vec<Problem> {
     let reporters = Reporters::new(state);
 
     let mut problems = Vec::new();
-    for (endpoint, reporter) in &reporters.0 {
+    let mut warnings = BTreeMap::new();
+    'pairs: for (endpoint, reporter) in &reporters.0 {
         for probe in reporter.needs.failed_probes.iter().filter(|probe| *endpoint < probe.peer.as_str()) {
             if problems.len() == MAX_PAIRS {
-                return problems;
+                break 'pairs;
             }
             if let Some(peer) = reporters.confirm(endpoint, probe) {
                 problems.extend(describe(reporter, peer, probe));
+                for &(stack, _) in stacks_on(state, reporter.id).intersection(&stacks_on(state, peer.id)) {
+                    warnings.entry(stack).or_insert_with(|| stack_warning(stack, reporter, peer, probe));
+                }
             }
         }
     }
+
+    problems.extend(warnings.into_values().take(MAX_STACKS));
     problems
+}
+
+/// The stacks with tasks on an agent, paired with each overlay network of those tasks.
+fn stacks_on<'a>(state: &'a State, agent: &AgentId) -> BTreeSet<(&'a str, String)> {
+    let mut stacks = BTreeSet::new();
+    for task in state.tasks.on(agent).filter(|task| !task.latest_state.is_terminal()) {
+        let Some(stack) = label(task.info.labels.as_ref(), STACK_LABEL) else { continue };
+        for interface in model::networks::wanted(task.info.container.as_deref()) {
+            if state.networks.table.contains_key(&interface.network) {
+                stacks.insert((stack, interface.network));
+            }
+        }
+    }
+    stacks
+}
+
+/// A stack's team sees neither the pair's problem nor its cause. So this has no addresses, by which a cause would hide it.
+fn stack_warning(stack: &str, reporter: &Reporter<'_>, peer: &Reporter<'_>, probe: &FailedProbe) -> Problem {
+    let effect = if probe.answers_small { "lose large packets to" } else { "can't reach" };
+    let cause = format!("its containers on {} and {} {effect} each other", reporter.hostname, peer.hostname);
+    let remedy =
+        "have the network between these hosts repaired, as an administrator's `tepui status` advises";
+    Problem::warning(ProblemKind::OverlayDown, Subject::new("stack", stack), cause, remedy).owned_by(stack)
 }
 
 fn describe(reporter: &Reporter<'_>, peer: &Reporter<'_>, probe: &FailedProbe) -> Option<Problem> {

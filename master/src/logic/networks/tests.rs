@@ -7,6 +7,7 @@ use wire::link::{NetworkNeed, NetworkNeeds};
 
 use super::*;
 use crate::logic::fixture::{self, registration};
+use crate::logic::tables::{LaunchKey, Task, TaskKey};
 use crate::logic::{AgentReport, Event, OperatorAction, RegistryState, WriteId};
 
 /// A master with its registry. The agent with number N has link N at first, and the hostname aN.
@@ -495,4 +496,44 @@ fn a_path_is_broken_only_while_both_ends_say_so() {
     assert!(report(&mut cluster, 2, &[1], true)[0].remedy.contains("MTU"));
     cluster.reregister(2, 12);
     assert_eq!(paths::problems(&cluster.state), []);
+}
+
+#[test]
+fn a_stack_is_warned_only_if_its_overlay_crosses_a_broken_path() {
+    let mut cluster = Cluster::new(3, "10.0.0.0/24");
+    let endpoint = |number: u64| format!("10.9.0.{number}:4789");
+    for (number, peer) in [(1, 2), (2, 1)] {
+        let failed_probes =
+            vec![link::FailedProbe { peer: endpoint(peer), answers_small: false, is_encrypted: false }];
+        let needs = NetworkNeeds { endpoint: endpoint(number), failed_probes, ..NetworkNeeds::default() };
+        cluster.step(Event::NetworkNeeds { link: LinkId(number), needs: needs.into() });
+    }
+
+    for (stack, network, agents) in
+        [("shop", "vnet1", [1, 2]), ("blog", "vnet1", [1, 3]), ("wiki", "cni", [1, 2])]
+    {
+        let label =
+            wire::v1::Label { key: model::services::STACK_LABEL.to_owned(), value: Some(stack.to_owned()) };
+        let network_infos =
+            vec![wire::v1::NetworkInfo { name: Some(network.to_owned()), ..Default::default() }];
+        let info = Arc::new(wire::v1::Task {
+            labels: Some(wire::v1::Labels { labels: vec![label] }),
+            container: Some(Box::new(wire::v1::ContainerInfo { network_infos, ..Default::default() })),
+            ..Default::default()
+        });
+        for number in agents {
+            let key =
+                TaskKey::new(&model::FrameworkId::new("f"), model::TaskId::new(format!("{stack}{number}")));
+            let vacant = cluster.state.tasks.look_up(&key).unwrap_err();
+            let launch = LaunchKey { task: key, id: None };
+            let task = Task::new(launch, agent_id(number), info.clone(), model::Resources::default());
+            cluster.state.tasks.insert_at(vacant, task);
+        }
+    }
+
+    let problems = paths::problems(&cluster.state);
+    let owners: Vec<_> = problems.iter().map(|problem| problem.path.as_deref()).collect();
+    assert_eq!(owners, [None, Some("/shop")]);
+    assert_eq!(problems[1].cause, "its containers on a1 and a2 can't reach each other");
+    assert!(problems[1].addresses.is_empty(), "a cause that the team can't see would hide it");
 }
