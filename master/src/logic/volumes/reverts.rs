@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use model::problems::{Problem, ProblemKind, Subject};
 use model::volumes::marks::{ExpectedMarks, is_reverted};
+use model::volumes::operations::{Operation, Source};
 use model::volumes::transfers::VolumeRef;
 use model::volumes::{Hold, Presence};
 use model::{AgentId, Timestamp};
@@ -267,26 +268,82 @@ fn describe(state: &State, record: &MarkRecord) -> Problem {
     let name = if is_unique { volume.to_string() } else { format!("{volume}@{agent_id}") };
     let statuses = table.statuses_of(volume).filter(|status| record.has_backups_as(&status.copy));
     let last_backup = statuses.filter_map(|status| status.history.succeeded).max();
-    let mut remedies = Vec::new();
-    let mut backup = "the backup";
-    if last_backup.is_none_or(|secs| secs < record.mark / 1000) {
-        backup = "the earlier backup";
-        remedies.push("repeat its last import or restore".to_owned());
-    }
-    if let Some(secs) = last_backup {
-        let time = Timestamp::ZERO + Duration::from_secs(secs);
-        remedies.push(format!(
-            "get {backup} that finished at {time} with `tepui volume restore {name} --backup=latest --whole_set`"
-        ));
-    }
-    remedies.push(format!("go on with the older data with `tepui volume forget {name}`"));
+    let recovery = recovery_advice(table, record, &name, last_backup);
+    let remedy = format!("{recovery}, or go on with the older data with `tepui volume forget {name}`");
 
-    Problem::critical(
-        ProblemKind::VolumeReverted,
-        Subject::new("volume", volume),
-        cause,
-        remedies.join(", or "),
-    )
-    .owned_by(Path::of_role(&volume.role, None))
-    .on_agent(agent_id)
+    Problem::critical(ProblemKind::VolumeReverted, Subject::new("volume", volume), cause, remedy)
+        .owned_by(Path::of_role(&volume.role, None))
+        .on_agent(agent_id)
+}
+
+/// How to get back the data of the last mark. `last_backup` is the end of the copy's last backup, in Unix seconds.
+fn recovery_advice(table: &VolumeTable, record: &MarkRecord, name: &str, last_backup: Option<u64>) -> String {
+    if let Some(secs) = last_backup.filter(|secs| *secs >= record.mark / 1000) {
+        let time = Timestamp::ZERO + Duration::from_secs(secs);
+        return format!(
+            "get the backup that finished at {time} with `tepui volume restore {name} --backup=latest --whole_set`"
+        );
+    }
+
+    // The latest backup may have the very data that the user has replaced.
+    let mut later =
+        table.operations().filter(|operation| last_backup.is_none_or(|secs| secs <= operation.since));
+    match later.find_map(|operation| restore_flags(operation, record)) {
+        Some(flags) => format!("repeat its last restore with `tepui volume restore {name} {flags}`"),
+        None => format!(
+            "repeat its last import or restore, or choose a backup from `tepui volume backups {}`",
+            record.volume
+        ),
+    }
+}
+
+/// The flags that repeat an operation, if it has restored this copy from one of the volume's own backups.
+fn restore_flags(operation: &Operation, record: &MarkRecord) -> Option<String> {
+    if operation.is_running() || operation.failure.is_some() || operation.plan.agent_id != record.agent_id {
+        return None;
+    }
+
+    let parts = &operation.plan.parts;
+    let part = parts.iter().find(|part| *part.successor.as_ref().unwrap_or(&part.volume) == record.volume)?;
+    let Source::Backup { from, id } = &part.source else { return None };
+    let set = if parts.len() > 1 { " --whole_set" } else { "" };
+    (*from == part.volume).then(|| format!("--backup={id:.8}{set}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// The advice after a restore at second 100.
+    fn advice(failure: &Value, last_backup: u64, mark_secs: u64) -> String {
+        let volume = VolumeRef { role: "shop".to_owned(), name: "/shop/pg".to_owned() };
+        let part = json!({"volume": volume, "source": {"backup": {"from": volume, "id": "0123456789"}}});
+        let operation = json!({
+            "plan": {"id": "1", "agent_id": "a", "parts": [part]}, "host": "", "author": "",
+            "phase": "ended", "since": 100, "step": 0, "states": [], "stopped": [], "failure": failure,
+        });
+        let entry = BackupEntry::Operation(serde_json::from_value(operation).unwrap());
+        let mut table = VolumeTable::default();
+        table.backups.insert(entry.key(), entry);
+
+        let record = MarkRecord {
+            volume,
+            copy: String::new(),
+            agent_id: "a".to_owned(),
+            mark: mark_secs * 1000,
+            is_reverted: true,
+            is_agent_removed: false,
+        };
+        recovery_advice(&table, &record, "/shop/pg", Some(last_backup))
+    }
+
+    #[test]
+    fn the_advice_names_the_source_of_the_last_mark() {
+        assert!(advice(&Value::Null, 50, 100).ends_with("restore /shop/pg --backup=01234567`"));
+        assert!(advice(&Value::Null, 150, 150).contains("--backup=latest"));
+        assert!(!advice(&Value::Null, 150, 200).contains("--backup="));
+        assert!(!advice(&json!({"phase": "copy", "cause": ""}), 50, 100).contains("--backup="));
+    }
 }
