@@ -39,6 +39,7 @@ impl State {
                 message,
                 is_unhealthy: false,
                 is_refused: false,
+                is_interrupted: false,
             };
             self.note_failure(now, &id, &instance, end, true, out);
         }

@@ -250,6 +250,7 @@ impl State {
             message,
             is_unhealthy: true,
             is_refused: false,
+            is_interrupted: false,
         };
         self.note_failure(now, id, &instance, end, false, out);
         // Marathon: there are events about the checks of apps only.

@@ -27,7 +27,7 @@ pub struct Restarts {
     pub count: u32,
     /// Whether the last of them had started.
     pub(super) has_exited: bool,
-    /// The number of them since the app was last stable, and the time of the first.
+    /// The number of them since the app was last stable, without those that a reboot ended, and the time of the first.
     series: u32,
     series_began: Instant,
     /// The launches in the series that an agent has refused. They say nothing about the program.
@@ -39,15 +39,17 @@ pub struct Restarts {
 
 impl Restarts {
     /// Counts the failure of an instance that was `launched` then. Its replacement is launched at `next_launch`.
-    fn add(&mut self, now: Moment, launched: Instant, next_launch: Instant) {
+    fn add(&mut self, now: Moment, launched: Instant, next_launch: Instant, is_interrupted: bool) {
         // After a stable period a new series begins; only the total count is kept.
         if now >= self.stable_at {
             *self = Restarts { count: self.count, series_began: now.instant, ..Restarts::default() };
-        } else if launched >= self.series_began {
+        } else if launched >= self.series_began && !is_interrupted {
             self.has_repeated = true;
         }
         self.count = self.count.saturating_add(1);
-        self.series = self.series.saturating_add(1);
+        if !is_interrupted {
+            self.series = self.series.saturating_add(1);
+        }
         self.stable_at = next_launch.max(now.instant) + STABLE_AFTER;
     }
 
@@ -127,7 +129,7 @@ impl State {
         }
 
         if is_failure && app.record.is_up_to_date(record.config) {
-            app.restarts.add(now, instance.launched_at, app.backoff.until);
+            app.restarts.add(now, instance.launched_at, app.backoff.until, end.is_interrupted);
             app.restarts.has_exited = record.started.is_some();
             if end.is_refused && record.started.is_none() {
                 app.restarts.refusals = app.restarts.refusals.saturating_add(1);

@@ -17,6 +17,8 @@ pub(super) struct TaskEnd {
     pub is_unhealthy: bool,
     /// Its image couldn't be pulled, or its team's disk limit is reached.
     pub is_refused: bool,
+    /// Its program did not exit, as when its host was rebooted.
+    pub is_interrupted: bool,
 }
 
 impl State {
@@ -63,6 +65,7 @@ impl State {
             message: status.message.clone(),
             is_unhealthy,
             is_refused: status.is_refused,
+            is_interrupted: status.is_interrupted,
         };
         // A kill by the master, to move or restore a volume, is no failure.
         let is_for_volume = status.state == TaskState::Killed && self.uses_held_volume(id, &instance);

@@ -80,6 +80,24 @@ fn refused_and_dropped_launches_are_no_problem_once_the_app_runs() {
 }
 
 #[test]
+fn reboots_are_restarts_but_no_crash_loop() {
+    let mut scheduler = running(1);
+    for _ in 0..4 {
+        let status = scheduler.status(&scheduler.instances("/web")[0], TaskState::Failed);
+        scheduler.step(Event::Status(Status { is_interrupted: true, ..status }));
+        scheduler.wait(20);
+        scheduler.run_all();
+    }
+    assert_eq!(scheduler.view().problems(scheduler.now), []);
+    assert_eq!(row(&scheduler).restarts, 4);
+
+    for expected in ["running", "running", "crashing"] {
+        end_all(&mut scheduler, TaskState::Failed);
+        assert_eq!(row(&scheduler).state, expected);
+    }
+}
+
+#[test]
 fn simultaneous_failures_and_lost_instances_are_not_a_crash_loop() {
     let mut scheduler = running(3);
     for state in [TaskState::Failed, TaskState::Gone, TaskState::Killed] {
