@@ -121,18 +121,18 @@ mod tests {
         }))
     }
 
-    /// `containers` mount `DATA`, which shares its workload with `WAL`.
-    fn due_paths(wal: Presence, restore: Option<Phase>, containers: u32) -> Vec<String> {
+    /// `containers` mount `DATA`, which shares its workload with the copies of `WAL`.
+    fn due_paths(wal: &[Presence], restore: Option<Phase>, containers: u32) -> Vec<String> {
         let record = |path: &str, workload: &str| VolumeRecord {
             path: path.to_owned(),
             workloads: [workload.to_owned()].into(),
             ..VolumeRecord::default()
         };
-        let records = vec![
-            VolumeRecord { containers, ..record(DATA, "/shop/db") },
-            record(FILES, "/shop/web"),
-            VolumeRecord { state: wal, ..record(WAL, "/shop/db") },
-        ];
+        let mut records =
+            vec![VolumeRecord { containers, ..record(DATA, "/shop/db") }, record(FILES, "/shop/web")];
+        for (id, state) in wal.iter().enumerate() {
+            records.push(VolumeRecord { id: id.to_string(), state: *state, ..record(WAL, "/shop/db") });
+        }
         let mut table =
             VolumeTable { map: VolumeMap::of(records, MapContext::default()), ..VolumeTable::default() };
         let schedule =
@@ -147,15 +147,20 @@ mod tests {
 
     #[test]
     fn a_set_is_not_due_until_all_of_it_is_restored() {
-        assert_eq!(due_paths(Presence::Stranded, None, 0), [FILES]);
-        assert_eq!(due_paths(Presence::Present, Some(Phase::Install), 0), [FILES]);
-        assert_eq!(due_paths(Presence::Present, Some(Phase::Copy), 0), [DATA, FILES, WAL]);
-        assert_eq!(due_paths(Presence::Present, Some(Phase::Ended), 0), [DATA, FILES, WAL]);
+        assert_eq!(due_paths(&[Presence::Stranded], None, 0), [FILES]);
+        assert_eq!(due_paths(&[Presence::Present], Some(Phase::Install), 0), [FILES]);
+        assert_eq!(due_paths(&[Presence::Present], Some(Phase::Copy), 0), [DATA, FILES, WAL]);
+        assert_eq!(due_paths(&[Presence::Present], Some(Phase::Ended), 0), [DATA, FILES, WAL]);
+    }
+
+    #[test]
+    fn a_lost_copy_beside_a_present_one_holds_no_backup() {
+        assert_eq!(due_paths(&[Presence::Stranded, Presence::Present], None, 0), [DATA, FILES, WAL]);
     }
 
     #[test]
     fn a_volume_in_use_waits_only_for_a_restore_that_has_begun() {
-        assert_eq!(due_paths(Presence::Stranded, None, 1), [DATA, FILES]);
-        assert_eq!(due_paths(Presence::Stranded, Some(Phase::Copy), 1), [FILES]);
+        assert_eq!(due_paths(&[Presence::Stranded], None, 1), [DATA, FILES]);
+        assert_eq!(due_paths(&[Presence::Stranded], Some(Phase::Copy), 1), [FILES]);
     }
 }
