@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::{app_argument, app_or_service, listeners, offers, reported, status, traffic};
 use crate::network::separation;
-use crate::stack::watch::Feed;
+use crate::stack::rollout::watch::Feed;
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 

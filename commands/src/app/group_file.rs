@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::definition::Changes;
 use super::deployment::{Change, ChangeOptions};
 use super::update::UpdateFlags;
-use crate::stack::native::apps_of_group;
+use crate::stack::logic::native::apps_of_group;
 
 pub(super) fn defines_group(definition: &Value) -> bool {
     ["apps", "groups"].iter().any(|list| definition.get(list).is_some_and(Value::is_array))

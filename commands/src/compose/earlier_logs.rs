@@ -9,7 +9,7 @@ use model::overview::VersionChanges;
 use model::replicas::RESTARTS_LABEL;
 
 use super::project::Scope;
-use crate::stack::restarts::is_scaling;
+use crate::stack::logic::restarts::is_scaling;
 use crate::stack::{MAX_PARALLEL, silent_agents};
 
 /// Maximum number of terminated instances of a service.

@@ -17,7 +17,8 @@ use super::project::Scope;
 use super::replica::replicas;
 use super::services::{self, Change, Services, job_name};
 use super::{services_argument, with_clients};
-use crate::stack::{Clients, MAX_PARALLEL, watch};
+use crate::stack::rollout::watch;
+use crate::stack::{Clients, MAX_PARALLEL};
 use crate::task::find_launched;
 use crate::task::kill::{FATAL_SIGNALS, send_signal, signal};
 

@@ -23,7 +23,7 @@ use super::services::Services;
 use super::{earlier_logs, redundant, services_argument, switch};
 use crate::logs::{self, LogOptions, report, stored};
 use crate::stack::Clients;
-use crate::stack::access::require_role;
+use crate::stack::read::access::require_role;
 use crate::task::logs::print_task;
 
 model::flags! {

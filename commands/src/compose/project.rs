@@ -18,7 +18,7 @@ use security::access::PATH_LABEL;
 use serde_json::{Value, json};
 
 use super::invalid;
-use crate::stack::{origin, outdated_files};
+use crate::stack::read::{origin, outdated_files};
 use crate::task::names::JOB_PREFIX;
 
 /// A stack, and the services of it that a command is about.

@@ -17,8 +17,10 @@ use super::project::Scope;
 use super::services::Services;
 use super::{invalid, pull_agents, services_argument, switch, with_clients};
 use crate::image_pull;
-use crate::stack::image_lookup::resolve_all;
-use crate::stack::{Clients, kept_images, record};
+use crate::stack::Clients;
+use crate::stack::logic::kept_images;
+use crate::stack::read::image_lookup::resolve_all;
+use crate::stack::rollout::record;
 
 pub(super) use super::ps::FLAGS;
 

@@ -23,9 +23,10 @@ use tokio::time::{Instant, timeout_at};
 use super::project::Scope;
 use super::start_order::{StartOrder, Step};
 use crate::job::run::run_once;
-use crate::stack::record::Lease;
-use crate::stack::watch::{self, Feed, Target, Wait};
-use crate::stack::{Clients, RestartRelease, ServerFlags, edited_files, require_responsive};
+use crate::stack::rollout::edited_files;
+use crate::stack::rollout::record::Lease;
+use crate::stack::rollout::watch::{self, Feed, Target, Wait};
+use crate::stack::{Clients, RestartRelease, ServerFlags, require_responsive};
 
 model::flags! {
     pub struct ChangeFlags {
@@ -83,7 +84,7 @@ impl Services {
         let mut jobs = all_jobs(clients).await?;
         jobs.retain(|job| job["labels"][LABEL] == scope.stack && scope.has(&scope.name_of(job_name(job))));
         if apps.is_empty() && jobs.is_empty() {
-            Box::pin(crate::stack::access::require_role(&clients.master, &scope.stack)).await?;
+            Box::pin(crate::stack::read::access::require_role(&clients.master, &scope.stack)).await?;
         }
         Ok(Services { apps, jobs })
     }
@@ -429,7 +430,7 @@ async fn start(
         visible(missing.unwrap_or(&scope.stack))
     );
     for app in services.apps.iter().filter(|app| restarts && app.instances > 0) {
-        Box::pin(crate::stack::capacity::check_restart(clients, app)).await?;
+        Box::pin(crate::stack::logic::capacity::check_restart(clients, app)).await?;
     }
 
     let mut launches = BTreeMap::new();

@@ -4,7 +4,7 @@ use api::definition::Definition;
 use serde_json::Value;
 
 use super::exported::has_persistent_volumes;
-use crate::stack::amounts::Amounts;
+use crate::stack::logic::amounts::Amounts;
 
 #[derive(Clone, Debug)]
 pub(super) struct Demand {

@@ -19,7 +19,7 @@ use super::mounts::Mounts;
 use super::room::{Places, Room};
 use super::{docker_defaults, docker_labels, placement};
 use crate::stack::MAX_PARALLEL;
-use crate::stack::image_lookup::resolve_all;
+use crate::stack::read::image_lookup::resolve_all;
 use crate::volume::named::Records;
 
 /// The schedulers of tepui. Only the one for the inspected kind must be given.

@@ -8,7 +8,7 @@ use command_line::print::plain;
 
 use super::demand::Demand;
 use super::mounts::Mounts;
-use crate::stack::amounts::{RESOURCES, TOLERANCE};
+use crate::stack::logic::amounts::{RESOURCES, TOLERANCE};
 
 api::responses! {
     /// The fields of apps, pods and jobs that [`Definition`] doesn't have.

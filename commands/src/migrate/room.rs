@@ -8,7 +8,7 @@ use client::{Agent, RoleQuotas};
 use model::resources::Ranges;
 
 use super::demand::Demand;
-use crate::stack::amounts::Amounts;
+use crate::stack::logic::amounts::Amounts;
 
 /// The number of instances on each host.
 pub(super) type Places = BTreeMap<String, u32>;

@@ -40,15 +40,14 @@ use command_line::process::forbid_core_files;
 use model::stacks::StackChange;
 
 use super::arguments::{self, args};
-use super::plan::Plan;
-use super::prepare::{self, Options};
-use super::record::Lease;
-use super::services::ServiceSelection;
-pub use super::watch::Wait;
-use super::{
-    Clients, PlanFlags, RunFlags, ServerFlags, files, release, rollback, rollout, secrets, teardown,
-    with_timeout,
-};
+use super::logic::plan::Plan;
+use super::logic::prepare::{self, Options};
+use super::logic::services::ServiceSelection;
+use super::read::files;
+use super::rollout::record::Lease;
+pub use super::rollout::watch::Wait;
+use super::rollout::{release, secrets, teardown};
+use super::{Clients, PlanFlags, RunFlags, ServerFlags, rollback, rollout, with_timeout};
 
 model::flags! {
     pub struct ApplyFlags {
@@ -152,17 +151,17 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
                     } else {
                         Box::pin(rollback::advise(&clients, name, cause)).await
                     };
-                    Box::pin(super::outdated_secrets::note_after_failure(&clients, &plan.stack)).await;
+                    Box::pin(super::logic::outdated_secrets::note_after_failure(&clients, &plan.stack)).await;
                     return Err(error);
                 }
             };
 
-            let settings = super::kept_images::after_apply(&plan);
+            let settings = super::logic::kept_images::after_apply(&plan);
             if settings != plan.settings {
                 lease.update(begin(settings)).await?;
             }
             Box::pin(release::keep(&clients, &lease, &plan, outcome)).await;
-            Box::pin(super::outdated_secrets::note(&clients, &plan.stack)).await;
+            Box::pin(super::logic::outdated_secrets::note(&clients, &plan.stack)).await;
 
             let has_changed = plan.has_changes() || plan.is_resumed || outcome.has_started;
             let message = if has_changed { "applied" } else { "up to date" };

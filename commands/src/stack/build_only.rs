@@ -10,10 +10,11 @@ use compose::Project;
 use compose::build::BuildOptions;
 use compose::translate::{self, stack_name, translate_builds};
 
-use super::build::{Building, Work};
-use super::prepare::Options;
-use super::services::ServiceSelection;
-use super::{Clients, Findings, agents, files, invalid};
+use super::logic::prepare::Options;
+use super::logic::services::ServiceSelection;
+use super::read::{agents, files};
+use super::rollout::build::{Building, Work};
+use super::{Clients, Findings, invalid};
 use crate::volume::named::Records;
 
 pub(crate) struct Request {

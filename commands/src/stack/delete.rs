@@ -13,16 +13,16 @@ use compose::stack::Kind;
 use model::stacks::StackChange;
 
 use super::arguments::{self, args};
-use super::files::{self, Source};
-use super::placement::PlacedVolume;
-use super::prepare::{self, Defined, Options};
-use super::record::Lease;
-use super::removal::{Removal, Selection};
-use super::snapshot::{Key, Snapshot};
-use super::{
-    Clients, RunFlags, ServerFlags, agents, earlier_rules, invalid, origin, release, secrets, teardown,
-    volume_owners, warn, with_timeout,
-};
+use super::logic::placement::PlacedVolume;
+use super::logic::prepare::{self, Defined, Options};
+use super::logic::removal::{Removal, Selection};
+use super::logic::snapshot::{Key, Snapshot};
+use super::logic::{earlier_rules, volume_owners};
+use super::read::files::{self, Source};
+use super::read::{agents, origin};
+use super::rollout::record::Lease;
+use super::rollout::{release, secrets, teardown};
+use super::{Clients, RunFlags, ServerFlags, invalid, warn, with_timeout};
 
 /// How long the check of the running release may delay a deletion. It waits for agents that don't answer.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
@@ -86,7 +86,7 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
             let (removal, last_change, hosts) = Box::pin(plan(&clients, &source, request)).await?;
             // The name of a native stack needn't be one of the user's paths.
             if removal.is_empty() && (source.project().is_some() || name.contains('/')) {
-                super::access::require_role(&clients.master, name).await?;
+                super::read::access::require_role(&clients.master, name).await?;
             }
 
             let _ = print::text(&removal.describe());
@@ -106,7 +106,7 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
                 if source.project().is_none() && request.volumes && request.services.is_empty() {
                     lease.update(StackChange::KeepImages(BTreeMap::new())).await?;
                 } else if let Err(error) =
-                    Box::pin(super::kept_images::remember(&clients, &lease, name)).await
+                    Box::pin(super::logic::kept_images::remember(&clients, &lease, name)).await
                 {
                     warn(format_args!("the next `apply` resolves the tags of {name} again: {error:#}"));
                 }
@@ -264,5 +264,5 @@ async fn plan(
     });
     let record_change =
         if kept_keys.is_empty() { StackChange::Delete(volumes) } else { StackChange::Release };
-    Ok((removal, record_change, super::hosts::of_deployed(&stack.name, snapshot)))
+    Ok((removal, record_change, super::logic::hosts::of_deployed(&stack.name, snapshot)))
 }

@@ -10,8 +10,9 @@ use command_line::print;
 use command_line::process::forbid_core_files;
 
 use super::arguments::{self, args};
-use super::prepare::{self, Options};
-use super::{Clients, PlanFlags, ServerFlags, files};
+use super::logic::prepare::{self, Options};
+use super::read::files;
+use super::{Clients, PlanFlags, ServerFlags};
 
 model::flags! {
     pub struct DiffFlags {

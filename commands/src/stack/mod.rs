@@ -1,77 +1,20 @@
 //! `tepui apply`, `diff`, `rollback` and `delete`: manage a stack that native definitions or Compose files describe.
 //!
-//! [`files`] reads the files, and [`snapshot`] the cluster. [`prepare`] has the servers validate the stack, and makes a
-//! plan with the pure functions of [`plan`], [`placement`] and [`removal`]. [`rollout`] carries it out. A label on each
-//! object names its stack, and the master keeps the stack's [`record`] and each [`release`].
+//! [`read`] collects the facts, [`logic`] makes a plan of them, and [`rollout`] carries it out. A label on each object
+//! names its stack, and the master keeps the stack's record and its releases.
 
-pub(crate) mod access;
-mod added_behaviours;
-mod addresses;
-mod agents;
-pub(crate) mod amounts;
 pub mod apply;
 pub(crate) mod arguments;
-mod build;
 pub(crate) mod build_only;
-mod builder;
-pub(crate) mod capacity;
-mod default_route;
 pub mod delete;
 pub mod diff;
-mod dockerenv;
-mod dry_run;
-mod earlier_rules;
-pub(crate) mod edited_files;
-mod files;
-mod firewall;
 #[cfg(test)]
 mod fixtures;
-mod host_network;
-mod host_paths;
-pub(crate) mod hosts;
-pub(crate) mod image_lookup;
-mod images;
-pub(crate) mod kept_images;
-mod mount_diff;
-mod mount_points;
-mod namesakes;
-pub mod native;
-mod networks;
+pub(crate) mod logic;
 pub(crate) mod one_off;
-pub(crate) mod origin;
-pub(crate) mod outdated_files;
-mod outdated_secrets;
-mod pack;
-mod placement;
-mod plan;
-mod port_holders;
-mod ports;
-mod prepare;
-mod privileges;
-mod project_files;
-mod pull_secret;
-pub(crate) mod record;
-mod release;
-pub(crate) mod removal;
-mod replica_volumes;
-mod requests;
-mod requirements;
-pub(crate) mod restarts;
+pub(crate) mod read;
 pub mod rollback;
-mod rollout;
-pub(crate) mod routes;
-mod schedules;
-mod secrets;
-mod separation;
-mod services;
-mod snapshot;
-mod subnet;
-mod succession;
-mod teardown;
-mod translation;
-mod unrecognized;
-mod volume_owners;
-pub(crate) mod watch;
+pub(crate) mod rollout;
 
 use std::future::Future;
 use std::time::Duration;
@@ -86,9 +29,9 @@ use compose::{Problem, Problems};
 
 use crate::cluster_images::registry::Registry;
 
-pub(crate) use agents::{require_responsive, silent_agents};
-pub use build::{BuildFlags, BuilderFlags};
-pub(crate) use release::restart::RestartRelease;
+pub(crate) use read::agents::{require_responsive, silent_agents};
+pub use rollout::build::{BuildFlags, BuilderFlags};
+pub(crate) use rollout::release::restart::RestartRelease;
 
 /// Maximum number of requests in parallel.
 pub(crate) const MAX_PARALLEL: usize = 32;
@@ -149,7 +92,7 @@ pub(crate) struct Clients {
     pub chronos: Chronos,
     pub master: Master,
     registry: Option<Registry>,
-    servers: port_holders::Servers,
+    servers: logic::port_holders::Servers,
     /// Whether this is a cluster of `tepui server`, which always has Chronos and DNS.
     is_joined: bool,
     /// Whether nothing says that the cluster has a Chronos.
@@ -169,14 +112,14 @@ impl Clients {
             Some(context) => Some(&context.profile.view),
             None => flags.local_server.as_ref().map(|server| &*server.view),
         };
-        let servers = view.map(port_holders::Servers::of).unwrap_or_default();
+        let servers = view.map(logic::port_holders::Servers::of).unwrap_or_default();
         Ok(Clients { marathon, chronos, master, registry, servers, is_joined, is_chronos_optional })
     }
 }
 
 /// The problems of a stack, which are collected so that one run reports all of them.
 #[derive(Debug, Default)]
-struct Findings {
+pub(crate) struct Findings {
     errors: Vec<Problem>,
     warnings: Vec<Problem>,
     /// Warnings that `--strict` doesn't turn into errors.

@@ -13,11 +13,12 @@ use compose::stack::{LABEL, Object};
 use compose::translate::ids;
 use model::stacks::StackChange;
 
-use super::prepare::{Options, plan};
-use super::record::Lease;
-use super::services::ServiceSelection;
-use super::watch::Wait;
-use super::{Clients, files, rollout};
+use super::logic::prepare::{Options, plan};
+use super::logic::services::ServiceSelection;
+use super::read::files;
+use super::rollout::record::Lease;
+use super::rollout::watch::Wait;
+use super::{Clients, rollout};
 
 /// Marks the task of a one-off container.
 pub(crate) const ONE_OFF_LABEL: (&str, &str) = ("tepui.stack.one_off", "true");

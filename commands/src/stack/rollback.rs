@@ -1,4 +1,4 @@
-//! `tepui rollback`: returns a stack to an earlier [release](super::release), also after a failed `apply --rollback`.
+//! `tepui rollback`: returns a stack to an earlier [release](super::rollout::release), also after a failed `apply --rollback`.
 //!
 //! The release takes the place of the files, and passes through the steps of [`apply`](super::apply) with `--prune`. Its
 //! number is stored in the stack's settings, so the same command resumes a rollback that has not succeeded.
@@ -19,15 +19,17 @@ use model::releases::ReleaseSummary;
 use model::stacks::{StackChange, StackRecord, StackSettings};
 
 use super::arguments::{self, args};
-use super::files::{self, Source};
-use super::plan::{self, Plan};
-use super::prepare::{self, Options};
-use super::record::Lease;
-use super::release::{self, Current, Restored, lost};
+use super::logic::plan::{self, Plan};
+use super::logic::prepare::{self, Options};
+use super::logic::snapshot::Snapshot;
+use super::read::files::{self, Source};
+use super::read::origin;
 use super::rollout::Outcome;
-use super::snapshot::Snapshot;
-use super::watch::Wait;
-use super::{Clients, RESUME_HINT, ServerFlags, origin, rollout, teardown, with_timeout};
+use super::rollout::record::Lease;
+use super::rollout::release::{self, Current, Restored, lost};
+use super::rollout::teardown;
+use super::rollout::watch::Wait;
+use super::{Clients, RESUME_HINT, ServerFlags, rollout, with_timeout};
 
 /// For the advice after a failed apply, whose cause may be an outage of the servers.
 const ADVICE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -15,7 +15,7 @@ use super::super::mounts::Mounts;
 use super::super::room::Room;
 use super::{Consent, Entry};
 use crate::stack::MAX_PARALLEL;
-use crate::stack::hosts::locate_on;
+use crate::stack::logic::hosts::locate_on;
 
 /// A host without these files is on UTC, which a container then is too.
 const OPTIONAL_PATHS: [&str; 2] = ["/etc/localtime", "/etc/timezone"];

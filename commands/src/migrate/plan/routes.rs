@@ -17,7 +17,7 @@ use super::super::inspect::Verdict;
 use super::super::old::successful;
 use super::super::selection::Inventory;
 use crate::app::reachability::Reachability;
-use crate::stack::routes::{label_texts, routes_of};
+use crate::stack::logic::routes::{label_texts, routes_of};
 
 const ALTERNATIVE: &str = "or give --ignore_routes if clients don't use tepui's ingress";
 

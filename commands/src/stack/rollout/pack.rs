@@ -1,0 +1,318 @@
+//! Packs a large project directory or file into an image.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Metadata};
+use std::io::{self, BufWriter, Read as _, Write};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use compose::build::LargeDirectory;
+use model::project_files::{
+    DIRECTORY_BITS, LINK, MAX_LARGE_BYTES, MAX_LARGE_ENTRIES, SINGLE_FILE, keeps_access,
+};
+use ring::digest::{SHA256, digest};
+use serde_json::json;
+use tar::{EntryType, Header};
+
+use crate::cluster_images::local::{Blob, Hashing, LAYER, Layer, LocalImage};
+
+/// A directory up to this size is one layer.
+const MAX_UNSPLIT_BYTES: u64 = 16 << 20;
+/// The sizes that divide files into small, medium and large ones.
+const SIZE_CLASSES: [u64; 2] = [64 << 10, 8 << 20];
+const LAYERS_PER_CLASS: u8 = 8;
+/// The limits up to which [`has_changed`] always reads a directory's files.
+const MAX_COMPARED_BYTES: u64 = 8 << 20;
+const MAX_COMPARED_ENTRIES: usize = 2000;
+/// The size up to which it reads them if their times suggest a change.
+const MAX_CONFIRMED_BYTES: u64 = 64 << 20;
+
+/// By relative path, so each directory is before its content.
+type Entries = BTreeMap<PathBuf, Metadata>;
+
+fn check_limits(bytes: u64, entries: usize) -> anyhow::Result<()> {
+    ensure!(
+        bytes <= MAX_LARGE_BYTES && entries <= MAX_LARGE_ENTRIES,
+        "it exceeds the limit of {} GB and {MAX_LARGE_ENTRIES} files; put data into a named volume with `tepui cp`",
+        MAX_LARGE_BYTES >> 30
+    );
+    Ok(())
+}
+
+/// Lists the files, directories and symlinks to pack, within the size limits. Symlinks in it are not followed.
+fn list(directory: &LargeDirectory) -> anyhow::Result<Entries> {
+    let root_metadata = fs::metadata(&directory.source)?;
+    if root_metadata.is_file() {
+        check_limits(root_metadata.len(), 1)?;
+        return Ok(Entries::from([(SINGLE_FILE.into(), root_metadata)]));
+    }
+
+    let mut entries = Entries::new();
+    let mut unvisited = vec![PathBuf::new()];
+    let mut bytes = 0;
+    while let Some(parent) = unvisited.pop() {
+        let absolute = directory.source.join(&parent);
+        for entry in fs::read_dir(&absolute).with_context(|| format!("can't read {}", absolute.display()))? {
+            let entry = entry?;
+            let path = parent.join(entry.file_name());
+            let is_beside = |only: &PathBuf| !path.starts_with(only) && !only.starts_with(&path);
+            if directory.only.as_ref().is_some_and(is_beside)
+                || directory.except.contains(&path)
+                || path == Path::new(SINGLE_FILE)
+            {
+                continue;
+            }
+            ensure!(
+                !entry.file_name().as_encoded_bytes().starts_with(b".wh."),
+                "images reserve names that start with .wh.; rename {}",
+                path.display()
+            );
+
+            let metadata = entry.metadata()?;
+            if metadata.is_dir() {
+                unvisited.push(path.clone());
+            } else if metadata.is_file() {
+                bytes += metadata.len();
+            } else if !metadata.is_symlink() {
+                continue;
+            }
+            entries.insert(path, metadata);
+            check_limits(bytes, entries.len())?;
+        }
+    }
+    Ok(entries)
+}
+
+/// Divides the entries into layers, so that an edit changes only one, and sources share none with large data.
+fn split(entries: Entries) -> Vec<Entries> {
+    if entries.values().map(Metadata::len).sum::<u64>() <= MAX_UNSPLIT_BYTES {
+        return vec![entries];
+    }
+    let mut layers = BTreeMap::<(usize, u8), Entries>::new();
+    for (path, metadata) in &entries {
+        let class = SIZE_CLASSES.iter().filter(|size| metadata.is_file() && metadata.len() >= **size).count();
+        // Small files stay with their directory, which would otherwise be in each layer.
+        let is_small_file = class == 0 && !metadata.is_dir();
+        let key = if is_small_file { path.parent().unwrap_or(path) } else { path.as_path() };
+        let number = digest(&SHA256, key.as_os_str().as_encoded_bytes()).as_ref()[0] % LAYERS_PER_CLASS;
+        // Each layer also gets the parent directories of its entries.
+        let chain = path.ancestors().filter_map(|path| Some((path.to_owned(), entries.get(path)?.clone())));
+        layers.entry((class, number)).or_default().extend(chain);
+    }
+    layers.into_values().collect()
+}
+
+/// What an archive tells about its files besides their content.
+#[derive(Clone, Copy)]
+struct Details {
+    has_times: bool,
+    /// Whether entries may keep their modes and owners. All others belong to root, and all users may read them.
+    has_access: bool,
+}
+
+/// Whether an entry keeps its mode and owner. A mounted image can't give a closed directory to the service's user.
+fn has_own_access(directory: &LargeDirectory, metadata: &Metadata) -> bool {
+    (metadata.is_file() || (metadata.is_dir() && directory.is_copied))
+        && keeps_access(metadata.mode(), metadata.uid(), directory.project_uid)
+}
+
+/// The local path of an entry. The name `SINGLE_FILE` stands for a source that is a file.
+fn source_of(directory: &LargeDirectory, path: &Path) -> PathBuf {
+    if path == Path::new(SINGLE_FILE) { directory.source.clone() } else { directory.source.join(path) }
+}
+
+/// Writes the archive and returns its digest.
+fn write(
+    directory: &LargeDirectory,
+    entries: Entries,
+    Details { has_times, has_access }: Details,
+    output: impl Write,
+) -> anyhow::Result<String> {
+    let mut archive = tar::Builder::new(Hashing::new(output));
+    for (path, metadata) in entries {
+        let source = source_of(directory, &path);
+        let mut header = Header::new_gnu();
+        // By default only the owner's execute bit carries over.
+        header.set_mode(if metadata.mode() & 0o100 == 0 { 0o644 } else { 0o755 });
+        header.set_uid(0);
+        header.set_gid(0);
+        if has_access && has_own_access(directory, &metadata) {
+            header.set_mode(metadata.mode() & if metadata.is_dir() { DIRECTORY_BITS } else { 0o777 });
+            header.set_uid(metadata.uid().into());
+            header.set_gid(metadata.gid().into());
+        }
+        header.set_size(0);
+        // A directory's time changes with each new file, and would change all layers that have it.
+        let has_time = has_times && !metadata.is_dir();
+        header.set_mtime(if has_time { u64::try_from(metadata.mtime()).unwrap_or_default() } else { 0 });
+
+        if metadata.is_symlink() {
+            header.set_entry_type(EntryType::Symlink);
+            archive.append_link(&mut header, &path, fs::read_link(&source)?)?;
+        } else if metadata.is_dir() {
+            header.set_entry_type(EntryType::Directory);
+            archive.append_data(&mut header, &path, io::empty())?;
+        } else {
+            header.set_entry_type(EntryType::Regular);
+            header.set_size(metadata.len());
+            let file = File::open(&source).with_context(|| format!("can't read {}", source.display()))?;
+            let mut content = file.take(metadata.len());
+            archive.append_data(&mut header, &path, &mut content)?;
+            ensure!(content.limit() == 0, "{} changed while it was read; try again", source.display());
+        }
+    }
+
+    let mut hashing = archive.into_inner()?;
+    hashing.flush()?;
+    Ok(hashing.finish())
+}
+
+/// Identifies the content, and is the same in each checkout. The image's digest isn't: it covers the files' times,
+/// which web servers need for caching. Blocks.
+pub(crate) fn fingerprint(directory: &LargeDirectory) -> anyhow::Result<String> {
+    let entries = list(directory)?;
+    let has_access = entries.values().any(|metadata| has_own_access(directory, metadata));
+    let compute = |has_access| -> anyhow::Result<String> {
+        let digest = write(directory, entries.clone(), Details { has_times: false, has_access }, io::sink())?;
+        Ok(digest.trim_start_matches("sha256:")[..24].to_owned())
+    };
+    // An unchanged directory keeps the image that an earlier release has made.
+    if has_access
+        && directory.is_of_earlier_release
+        && let Some(deployed) = &directory.deployed
+    {
+        let earlier = compute(false)?;
+        if deployed.contains(&format!(":{earlier}@")) {
+            return Ok(earlier);
+        }
+    }
+    compute(true)
+}
+
+/// Whether a directory differs from the `image` that a container got at `since`, in seconds of Unix time. The modification
+/// times decide whether a larger one is read, and replace reading for the largest. Blocks.
+pub(crate) fn has_changed(directory: &LargeDirectory, image: &str, since: f64) -> anyhow::Result<bool> {
+    let entries = list(directory)?;
+    let bytes: u64 = entries.values().map(Metadata::len).sum();
+    if bytes > MAX_COMPARED_BYTES || entries.len() > MAX_COMPARED_ENTRIES {
+        let is_newer = |metadata: &Metadata| {
+            let age =
+                metadata.modified().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+            age.is_some_and(|age| age.as_secs_f64() > since)
+        };
+        let newer_count = entries.values().filter(|metadata| is_newer(metadata)).count();
+        if newer_count == 0 {
+            return Ok(false);
+        }
+        if bytes > MAX_CONFIRMED_BYTES || entries.len() > MAX_COMPARED_ENTRIES {
+            // In a fresh checkout everything is newer, whatever its content.
+            return Ok(newer_count < entries.len());
+        }
+    }
+    // The image may be from an earlier release.
+    let directory =
+        LargeDirectory { deployed: Some(image.to_owned()), is_of_earlier_release: true, ..directory.clone() };
+    Ok(!image.contains(&format!(":{}@", fingerprint(&directory)?)))
+}
+
+/// The relative path of each file with its SHA-256, and of each symlink with its target. Blocks.
+pub(crate) fn hashes(directory: &LargeDirectory) -> anyhow::Result<Vec<(String, String)>> {
+    let mut hashes = Vec::new();
+    for (path, metadata) in list(directory)?.into_iter().filter(|(_, metadata)| !metadata.is_dir()) {
+        let source = source_of(directory, &path);
+        let hash = if metadata.is_symlink() {
+            format!("{LINK}{}", fs::read_link(source)?.display())
+        } else {
+            let mut hashing = Hashing::new(io::sink());
+            io::copy(&mut File::open(source)?, &mut hashing)?;
+            hashing.finish().replace("sha256:", "")
+        };
+        hashes.push((path.to_string_lossy().into_owned(), hash));
+    }
+    Ok(hashes)
+}
+
+/// Makes the image in an empty directory. Blocks.
+pub(crate) fn image(
+    directory: &LargeDirectory,
+    platform: &str,
+    scratch: &Path,
+) -> anyhow::Result<LocalImage> {
+    let mut layers = Vec::new();
+    for (number, entries) in split(list(directory)?).into_iter().enumerate() {
+        let file = scratch.join(number.to_string());
+        let digest = write(
+            directory,
+            entries,
+            Details { has_times: true, has_access: true },
+            BufWriter::with_capacity(1 << 20, File::create(&file)?),
+        )?;
+        layers.push(Layer { digest, media_type: LAYER.to_owned(), blob: Blob::of_file(file)? });
+    }
+
+    let digests: Vec<&String> = layers.iter().map(|layer| &layer.digest).collect();
+    let config = scratch.join("config");
+    let architecture = platform.split('/').nth(1).unwrap_or("amd64");
+    let rootfs = json!({"diff_ids": digests, "type": "layers"});
+    fs::write(
+        &config,
+        json!({"architecture": architecture, "config": {}, "os": "linux", "rootfs": rootfs}).to_string(),
+    )?;
+    Ok(LocalImage::assemble(Blob::of_file(config)?, layers)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_source_file_leaves_the_layers_of_large_files_unchanged() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = LargeDirectory { source: root.path().join("site"), ..LargeDirectory::default() };
+        let inner = directory.source.join("inner");
+        fs::create_dir_all(&inner).unwrap();
+        File::create(inner.join("video")).unwrap().set_len(MAX_UNSPLIT_BYTES + 1).unwrap();
+        File::open(&inner).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        let old = image(&directory, "", root.path()).unwrap().blobs;
+        fs::write(inner.join("page"), "new").unwrap();
+        let mut new = image(&directory, "", root.path()).unwrap().blobs;
+        new.retain(|digest, _| !old.contains_key(digest));
+        assert!((1..10_000).contains(&new.values().map(|blob| blob.size).sum::<u64>()));
+    }
+
+    #[test]
+    fn new_times_of_a_fresh_checkout_are_not_a_change() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = LargeDirectory { source: root.path().to_owned(), ..LargeDirectory::default() };
+        let video = File::create(root.path().join("video")).unwrap();
+        video.set_len(MAX_COMPARED_BYTES + 1).unwrap();
+        let image = format!("files:{}@digest", fingerprint(&directory).unwrap());
+        assert!(!has_changed(&directory, &image, 1.0).unwrap());
+        fs::write(root.path().join("page"), "new").unwrap();
+        assert!(has_changed(&directory, &image, 1.0).unwrap());
+        video.set_len(MAX_CONFIRMED_BYTES + 1).unwrap();
+        assert!(!has_changed(&directory, &image, 1.0).unwrap());
+        video.set_modified(std::time::UNIX_EPOCH).unwrap();
+        assert!(has_changed(&directory, &image, 1.0).unwrap());
+    }
+
+    #[test]
+    fn fingerprint_follows_the_content_up_to_the_limit() {
+        let root = tempfile::tempdir().unwrap();
+        let page = root.path().join("page");
+        let except = [PathBuf::from("key")].into();
+        let directory =
+            LargeDirectory { source: root.path().to_owned(), except, ..LargeDirectory::default() };
+        fs::write(&page, "one").unwrap();
+        std::os::unix::fs::symlink(".", root.path().join("loop")).unwrap();
+        let first = fingerprint(&directory).unwrap();
+        File::open(&page).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        fs::write(root.path().join("key"), "secret").unwrap();
+        assert_eq!(fingerprint(&directory).unwrap(), first);
+        fs::write(&page, "two").unwrap();
+        assert_ne!(fingerprint(&directory).unwrap(), first);
+        File::create(&page).unwrap().set_len(MAX_LARGE_BYTES + 1).unwrap();
+        assert!(fingerprint(&directory).unwrap_err().to_string().contains("limit of 2 GB"));
+    }
+}
