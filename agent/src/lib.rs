@@ -167,6 +167,7 @@ pub struct Running {
     address: SocketAddr,
     agent_id: watch::Receiver<Option<AgentId>>,
     registered: watch::Receiver<bool>,
+    gone: watch::Receiver<bool>,
     shut_down: mpsc::Sender<()>,
     stop: Option<oneshot::Sender<()>>,
     task: JoinHandle<Result<(), AgentError>>,
@@ -185,6 +186,11 @@ impl Running {
 
     pub fn registered(&self) -> watch::Receiver<bool> {
         self.registered.clone()
+    }
+
+    /// Whether it has ended because it was marked gone, so that its id can never register again.
+    pub fn is_gone(&self) -> bool {
+        *self.gone.borrow()
     }
 
     /// Kills all tasks, unregisters and stops for good; see [`Running::ended`]. Mesos: SIGUSR1. A second call kills the

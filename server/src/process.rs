@@ -67,6 +67,7 @@ pub struct DnsPart {
     pub master: Option<Arc<dyn LeaderDetector>>,
 }
 
+#[derive(Clone)]
 pub struct AgentPart {
     pub config: agent::Config,
     pub master: Arc<dyn LeaderDetector>,

@@ -136,6 +136,7 @@ pub(crate) struct EventLoop {
     pub(crate) reports: EventSink,
     pub(crate) agent_id: watch::Sender<Option<AgentId>>,
     pub(crate) registered: watch::Sender<bool>,
+    pub(crate) gone: watch::Sender<bool>,
     pub(crate) disk_watch_interval: Duration,
     /// The collector's queue of runs to delete.
     pub(crate) garbage: mpsc::UnboundedSender<Job>,
@@ -385,6 +386,8 @@ impl EventLoop {
             End::Exit { clean: false, why } => Err(AgentError::Ended(why)),
             End::Exit { clean: true, why } => {
                 tracing::info!("exiting: {why}");
+                // Only the text of the master's order tells a removal from maintenance.
+                self.gone.send_replace(why.contains("was marked gone"));
                 Ok(())
             }
             End::Stop => Ok(()),

@@ -245,8 +245,6 @@ async fn begin(
 
     let (shut_down, shut_down_out) = mpsc::channel(1);
     let (stop, stop_out) = oneshot::channel();
-    let (agent_id, agent_id_out) = watch::channel(None);
-    let (registered, registered_out) = watch::channel(false);
 
     let (volumes, volume_watch) =
         super::named_volumes::NamedVolumes::new(&paths).watch(context.reader.clone());
@@ -283,8 +281,9 @@ async fn begin(
         containers: parts.containers,
         executors,
         reports,
-        agent_id,
-        registered,
+        agent_id: watch::Sender::new(None),
+        registered: watch::Sender::new(false),
+        gone: watch::Sender::new(false),
         work_dir: config.work_dir,
         disk_watch_interval: config.disk_watch_interval,
         garbage,
@@ -292,6 +291,8 @@ async fn begin(
         last_epoch: 0,
         waiters: Waiters::default(),
     };
+    let (agent_id, registered, gone) =
+        (driver.agent_id.subscribe(), driver.registered.subscribe(), driver.gone.subscribe());
 
     let event_sources = EventSources {
         inputs: inputs_out,
@@ -305,8 +306,7 @@ async fn begin(
     tracing::info!(%address, "the agent is listening");
     let kept_alive = Box::new((space_watch, host_check, sharing, trash, volume_watch, helpers, kept_alive));
     let task = background::spawn(live(driver, recovered, event_sources, server, kept_alive));
-    let stop = Some(stop);
-    Ok(Running { address, agent_id: agent_id_out, registered: registered_out, shut_down, stop, task })
+    Ok(Running { address, agent_id, registered, gone, shut_down, stop: Some(stop), task })
 }
 
 /// Runs the event loop and the API until the loop exits. `kept_alive` is dropped last.
@@ -382,6 +382,7 @@ fn cleanup(parts: Parts, recovered: Recovered, bound: SocketAddr, kept_alive: Bo
         address: bound,
         agent_id: watch::channel(None).1,
         registered: watch::channel(false).1,
+        gone: watch::channel(false).1,
         shut_down,
         stop: None,
         task,

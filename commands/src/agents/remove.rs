@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use authority::{HostInfo, HostKind};
 use clap::{ArgMatches, Command};
-use client::{Marathon, Master, Volumes, json_request};
+use client::{Marathon, Master, Optional as _, Volumes, json_request};
 use command_line::cluster_api::ClusterApi;
 use command_line::connection::{self, Connection, with_master};
 use command_line::flags::{FlagSet, Flags};
@@ -24,6 +24,7 @@ use serde_json::{Value, json};
 
 use super::{agent_argument, agent_of, call, check, choose, search};
 use crate::reservation;
+use crate::unknown::warn_if_unknown;
 use crate::volume::named::Records;
 
 model::flags! {
@@ -292,7 +293,7 @@ fn select(
     let is_on_server = host.is_some_and(|host| host.kind != HostKind::Agent);
     ensure!(
         !is_responding(&agent, down) || !is_on_server,
-        "{} is part of a server that still responds, and would stop with it; first power the host off, or drain it and \
+        "{} is part of a server that still responds; first power the host off, or drain it and \
          restart `tepui server` there without --agent",
         visible(name)
     );
@@ -325,7 +326,7 @@ pub(super) async fn fetch_volumes(
             let why = model::error_chain(&error);
             bail!("the volumes of this lost agent are unknown ({why}); give --force to remove it anyway")
         }
-        listed => listed.unwrap_or_default(),
+        listed => warn_if_unknown("the volumes of apps", listed.if_running()).flatten().unwrap_or_default(),
     };
 
     let mut volumes = Vec::new();

@@ -163,6 +163,9 @@ pub struct Applicant {
     pub name: String,
     pub kind: HostKind,
     pub key: PublicKey,
+    /// The address at which this very machine has held the key. A clone has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub former_address: Option<IpAddr>,
 }
 
 /// Response to a join or a renewal. Clients of `tepui ca` read it as [`Issued`].

@@ -42,8 +42,8 @@ pub use authority::{
 };
 use authority::{DAY, host_port, messages, token};
 pub use host::{
-    Follower, HostOptions, change_settings, open_agent, open_server, replace_state, report_stopped, restore,
-    state_entries,
+    Follower, HostOptions, change_settings, forget_agent_id, may_agent_return, open_agent, open_server,
+    record_agent_registration, replace_state, report_stopped, restore, state_entries,
 };
 pub use logic::{record_own_backup, stored_addresses, stored_view};
 pub use service::{Backend, Handle, Service, ServiceConfig};

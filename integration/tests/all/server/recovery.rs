@@ -1,6 +1,7 @@
 //! Repairs in a host's own work directory. The shop's task keeps running through all of them.
 
-use integration::{FreshHost, within};
+use integration::{FreshHost, OrFail, within};
+use serde_json::{Value, json};
 
 use super::shop::Shop;
 use super::site::{CHANGE_TIMEOUT, Site, Size, start_first_server};
@@ -33,6 +34,16 @@ fn assert_fails(host: &FreshHost, line: &str, remedy: &str) {
 #[track_caller]
 fn retry(host: &FreshHost, line: &str) {
     within(CHANGE_TIMEOUT, line, || (host.try_run(line).code == 0).then_some(()));
+}
+
+/// Removes the only agent by the master's API, which also takes that of a running server.
+fn mark_agent_gone(site: &Site, server: &FreshHost) {
+    let agents: Value =
+        serde_json::from_str(&site.api(server, "/mesos/slaves").send().text).or_fail("the agents");
+    let call = json!({"type": "MARK_AGENT_GONE", "mark_agent_gone": {"agent_id": {"value": agents["slaves"][0]["id"]}}});
+    let request = site.api(server, "/mesos/api/v1").with("--header", "Content-Type: application/json");
+    let response = request.with("--data", &call.to_string()).send();
+    assert_eq!(response.status, 200, "{response:?}");
 }
 
 /// A clone of the only server starts no second cluster, not even once it has lost sight of the original.
@@ -97,12 +108,15 @@ fn one_server_survives_a_full_disk_damaged_stores_and_new_addresses() {
 
     stop(&agent);
     change_address(&mut server);
+    let old_address = agent.network.ip;
     change_address(&mut agent);
     assert_fails(&server, "tepui server", "--ip=ADDRESS");
     assert_fails(&agent, "tepui agent", "with a new token");
     let moved = format!("tepui server --ip={}", server.network.ip);
     let printed = start_first_server(&mut server, &moved);
     assert_clone_is_refused(&site, &server);
+    // Another machine gets the agent's old address.
+    site.user.network.shell(&format!("ip address add {old_address}/32 dev lo"));
     agent.start(&printed.agent);
     site.user.run(&printed.login);
     site.wait_until_healthy(Size { servers: 1, agents: 1 });
@@ -195,6 +209,27 @@ fn a_restore_holds_workloads_whose_volume_was_taken_over_or_deleted() {
     wait_for_loss(false);
     host.run("cd /var/lib/tepui/server/agent/volumes && mv roles unmounted");
     wait_for_loss(true);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_server_outlives_its_removed_agent_which_returns_once_for_a_new_token() {
+    let site = Site::new();
+    let mut host = site.host(1);
+    site.user.run(&start_first_server(&mut host, &daemon("tepui server --agent")).login);
+    site.wait_until_healthy(Size { servers: 1, agents: 1 });
+    mark_agent_gone(&site, &host);
+
+    let join = site.join_command("server");
+    stop(&host);
+    host.start(&daemon(&format!("{join} --agent 2>joined.log")));
+    site.wait_until_healthy(Size { servers: 1, agents: 1 });
+    mark_agent_gone(&site, &host);
+    retry(&host, "grep 'without its agent: it was removed' joined.log");
+
+    stop(&host);
+    host.start(&format!("{join} --agent 2>restarted.log"));
+    retry(&host, "grep 'without its agent: it was removed' restarted.log && tepui app list");
 }
 
 mod system {

@@ -5,6 +5,7 @@ mod control;
 pub mod ensemble;
 mod flags;
 mod instructions;
+mod own_agent;
 pub mod ports;
 mod registry;
 mod reserve;
@@ -17,7 +18,7 @@ use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow};
+use anyhow::Context as _;
 use axum::{Extension, Router};
 use background::JoinSet;
 use clap::{ArgMatches, Command};
@@ -263,7 +264,7 @@ async fn serve(
     let mut parts = components.data_plane(membership)?;
     let agent_config = parts.agent.as_mut().map(|part| &mut part.config);
     let _tunnels = Box::pin(super::tunnel::start(membership, handle.view(), agent_config)).await?;
-    let agent = parts.agent.as_ref().map(|part| part.config.clone());
+    let agent = parts.agent.clone();
     match Box::pin(data_plane.start(parts)).await {
         // The agent starts last, and no other component needs its checkpoints.
         Err(StartError::Agent(agent::AgentError::Recovery(error))) => error.report_stopped_agent(),
@@ -311,18 +312,7 @@ async fn serve(
 
     tokio::select! {
         Err(error) = control.run() => return Err(error),
-        ended = data_plane.ended() => {
-            ended?;
-            data_plane.agents.clear();
-            if let Some(config) = agent {
-                Box::pin(removal::stop_tasks(config, Some(membership))).await;
-            }
-            return Err(failed(anyhow!(
-                "the master has removed the agent of this server; the log above has the reason. To return as a new agent \
-                 with the same volumes, delete the link {}, and start the server again",
-                membership.layout.agent().join("meta/slaves/latest").display()
-            )));
-        }
+        Err(error) = Box::pin(own_agent::supervise(&mut data_plane, agent, membership)) => return Err(error),
         () = stop.received() => tracing::info!("shutting down; tasks keep running"),
     }
 

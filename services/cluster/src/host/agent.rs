@@ -1,6 +1,7 @@
 //! Prepares the work directory of an agent: joins a cluster, or reopens it.
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use authority::client::Servers;
@@ -8,7 +9,7 @@ use authority::{CaError, HostKey, RenewRequest, files};
 use model::error_chain;
 use security::tls::{CA_FILE, CERT_FILE};
 
-use super::{CHECK_IN_TIMEOUT, address_changed, check_in, choose_address, has_moved, join, resolve};
+use super::{CHECK_IN_TIMEOUT, address_changed, check_in, choose_address, has_moved, join, machine, resolve};
 use crate::messages::Admission;
 use crate::{ClusterError, ClusterView, HostKind, JoinToken, Layout, Membership, Reason, ServerAddress};
 
@@ -50,6 +51,8 @@ pub async fn open_agent(
         let token = token.ok_or_else(|| address_changed(&member, remedy))?;
         return join_as_agent(layout, &token, choose_address(ip, &resolve(&token).await)?).await;
     }
+
+    machine::remember(&member);
 
     let mut servers = member.endpoints();
     for hint in token.iter().flat_map(JoinToken::endpoints) {
@@ -113,6 +116,17 @@ pub async fn report_stopped(member: &Membership) -> Result<(), ClusterError> {
     }
 }
 
+/// Makes the agent with this work directory register as a new one. Its volumes stay.
+pub fn forget_agent_id(work_dir: &Path) -> Result<(), ClusterError> {
+    let state_dir = work_dir.join(OWN_STATE_DIR);
+    let link = if state_dir.is_dir() { &state_dir } else { work_dir }.join(AGENT_ID_LINK);
+    // Mesos: writes this link with an absolute target, so a relative one is tepui's.
+    if link.read_link().is_ok_and(|target| target.is_relative()) {
+        files::remove(&link)?;
+    }
+    Ok(())
+}
+
 /// Redeems `token`, and stores the new certificate and membership.
 async fn join_as_agent(
     layout: &Layout,
@@ -124,12 +138,8 @@ async fn join_as_agent(
     let admission = join(layout, token, address, HostKind::Agent).await;
 
     // The key of a removed host is replaced. Its agent was marked gone, so it needs a new id too. Volumes stay.
-    let state_dir = layout.root().join(OWN_STATE_DIR);
-    let link = if state_dir.is_dir() { &state_dir } else { layout.root() }.join(AGENT_ID_LINK);
-    // Mesos: writes this link with an absolute target, so a relative one is tepui's.
-    let is_own_link = link.read_link().is_ok_and(|target| target.is_relative());
-    if former_key.is_some() && former_key != read_key() && is_own_link {
-        files::remove(&link)?;
+    if former_key.is_some() && former_key != read_key() {
+        forget_agent_id(layout.root())?;
     }
 
     // Checked only now, since even a failed join may have replaced the key.
@@ -144,6 +154,7 @@ async fn join_as_agent(
         is_new: true,
     };
     member.write()?;
+    machine::remember(&member);
     tracing::info!(%address, cluster = member.view.id, "joined the cluster");
     Ok(member)
 }

@@ -3,6 +3,7 @@
 mod agent;
 mod cached_view;
 mod follower;
+mod machine;
 mod new_authority;
 mod rejoin;
 mod server;
@@ -21,14 +22,14 @@ use crate::messages::{Admission, Applicant, JOIN_PATH};
 use crate::{ClusterError, HostKind, JoinToken, Layout, Membership, Reason, TokenKind};
 
 pub(crate) use agent::{STOPPED_PATH, stopped_message};
-pub use agent::{open_agent, report_stopped};
+pub use agent::{forget_agent_id, open_agent, report_stopped};
 pub(crate) use authority::client::{check_in, exchange, json_request};
 pub(crate) use cached_view::CachedView;
 pub use follower::Follower;
 pub(crate) use server::write_server_certificate;
 pub use server::{HostOptions, change_settings, open_server, restore};
 pub(crate) use server_dir::mark_fenced;
-pub use server_dir::{replace_state, state_entries};
+pub use server_dir::{may_agent_return, record_agent_registration, replace_state, state_entries};
 
 /// A documentation address, which only the default route covers. No packet is sent to it.
 const ANYWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
@@ -104,7 +105,7 @@ async fn resolve(token: &JoinToken) -> Vec<IpAddr> {
 
 fn applicant(address: IpAddr, kind: HostKind, key: &HostKey) -> Applicant {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_else(|_| address.to_string());
-    Applicant { address, name: name.trim().to_owned(), kind, key: key.public() }
+    Applicant { address, name: name.trim().to_owned(), kind, key: key.public(), former_address: None }
 }
 
 /// Redeems a token. The key is on disk before the cluster learns of it, so an interrupted join can be repeated. The
@@ -124,8 +125,11 @@ async fn join(
     files::create_dir(&dir)?;
     files::replace(&dir.join(CA_FILE), &ca, files::PUBLIC)?;
 
-    let request =
-        |key: HostKey| JoinRequest::signed(token, Claim::Host(applicant(address, kind, &key)), &key);
+    let former_address = machine::former_address(layout, address);
+    let request = |key: HostKey| {
+        let host = Applicant { former_address, ..applicant(address, kind, &key) };
+        JoinRequest::signed(token, Claim::Host(host), &key)
+    };
     let first_request = request(HostKey::read_or_create(&dir)?)?;
     let mut outcome = servers.post(&dir.join(CA_FILE), JOIN_PATH, &first_request).await;
     for _ in 0..FAILOVER_RETRIES {

@@ -75,6 +75,7 @@ async fn must_join_again(member: &mut Membership, token: &JoinToken) -> Result<b
     let mut servers = token.endpoints();
     servers.retain(|server| *server != host_port(member.address, member.view.settings.ports.cluster));
     if servers.is_empty() {
+        ServerRecord::remember_token(&member.layout, member.address, token)?;
         return Ok(false);
     }
 

@@ -8,7 +8,7 @@ use coordination::{FencedStore as _, FileStore, RecordChange};
 use security::tls::{CA_FILE, CERT_FILE};
 
 use super::server_dir::{self, ServerRecord};
-use super::{applicant, choose_address, join, rejoin, resolve};
+use super::{applicant, choose_address, join, machine, rejoin, resolve};
 use crate::logic::State;
 use crate::{
     CERTIFICATE_LIFETIME, ClusterError, ClusterView, HostKind, JoinToken, KeyFile, Keys, Layout, Membership,
@@ -32,7 +32,7 @@ pub async fn open_server(
 ) -> Result<Membership, ClusterError> {
     files::create_dir(layout.root())?;
     let _lock = files::lock(layout.root())?;
-    match (server_dir::read_membership(layout), token_text) {
+    let member = match (server_dir::read_membership(layout), token_text) {
         (Ok(Some(member)), _) => Box::pin(rejoin::reopen(member, host, token_text)).await,
         (Ok(None), Some(text)) => join_as_server(layout, host, &JoinToken::read(text)?).await,
         (Ok(None), None) if server_dir::has_run(layout) => {
@@ -47,7 +47,8 @@ pub async fn open_server(
             })
         }
         (Err(error), _) => Err(error),
-    }
+    };
+    member.inspect(machine::remember)
 }
 
 /// Creates a new cluster, with new keys and this host as its only server.

@@ -16,6 +16,8 @@ const STATE: [&str; 5] = ["cluster.json", "ensemble", "keys", "stores", "tls"];
 const RECORD_FILE: &str = "host.json";
 /// Marks a server that a restore on another host has replaced.
 const FENCE_FILE: &str = "fenced";
+/// Marks a server that was given a new token since its agent last registered.
+const NEW_TOKEN_FILE: &str = "new-token";
 
 /// What a server keeps when it gets a new key by a restore or by joining again.
 #[derive(Serialize, Deserialize)]
@@ -44,9 +46,23 @@ impl ServerRecord {
         address: IpAddr,
         token: &JoinToken,
     ) -> Result<(), ClusterError> {
+        files::replace(&layout.root().join(NEW_TOKEN_FILE), "", files::PUBLIC)?;
         let record = ServerRecord { token: Some(token.id()), ..ServerRecord::open(layout, address)? };
         Ok(files::replace_json(&layout.root().join(RECORD_FILE), &record)?)
     }
+}
+
+/// Whether the server's agent may take a new id if it was removed. As on any host, that needs a new token.
+pub fn may_agent_return(layout: &Layout) -> bool {
+    layout.root().join(NEW_TOKEN_FILE).exists()
+}
+
+/// Keeps the server's current token from undoing a later removal of its agent.
+pub fn record_agent_registration(layout: &Layout) -> Result<(), ClusterError> {
+    if may_agent_return(layout) {
+        files::remove(&layout.root().join(NEW_TOKEN_FILE))?;
+    }
+    Ok(())
 }
 
 /// Reads a server's membership, and checks that its keys are usable.

@@ -1,4 +1,6 @@
 //! Tells a host with a new address from its clone. Both bring a known key, but only a clone's original still answers.
+//! Containers outlive their agent, so any machine at the holder's address counts as the original, unless the applicant is
+//! the machine that has left that address.
 //!
 //! A supervisor restarts a refused clone, which must not get through while the original reboots. So an answer is stored,
 //! and only a token from after it can move the key.
@@ -8,6 +10,7 @@ use core::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 use super::State;
+use super::hosts::remove_command;
 use crate::messages::Applicant;
 use crate::{HostKind, Reason, Refusal, TokenKind};
 
@@ -25,6 +28,9 @@ pub(crate) struct KeyMove {
 pub(crate) struct HolderProbe {
     pub(crate) key_move: KeyMove,
     pub(crate) has_answered: bool,
+    /// Whether any machine has accepted or refused a connection to the holder's address.
+    #[serde(default)]
+    pub(crate) is_address_in_use: bool,
 }
 
 impl State {
@@ -58,11 +64,20 @@ impl State {
 
         let key_move = KeyMove { key_hash: applicant.key.hash(), kind, from, to };
         let Some(probe) = probe.filter(|probe| probe.key_move == key_move) else { return Ok(Some(key_move)) };
-        if probe.has_answered {
-            let version = self.change_view().version;
-            self.ledger.hosts.update(&from.to_string(), |host| host.min_token_version = version);
-            return Err(refusal(format!("a host with this key is running at {from}")));
-        }
-        Ok(None)
+        let cause = if probe.has_answered {
+            format!("a host with this key is running at {from}")
+        } else if probe.is_address_in_use && applicant.former_address != Some(from) {
+            format!(
+                "a host with this key has joined as {from}, where a machine is still on and may run its containers. If \
+                 that is an unrelated machine, first disconnect it, or run {}",
+                remove_command(&holder.info)
+            )
+        } else {
+            return Ok(None);
+        };
+
+        let version = self.change_view().version;
+        self.ledger.hosts.update(&from.to_string(), |host| host.min_token_version = version);
+        Err(refusal(cause))
     }
 }

@@ -15,7 +15,7 @@ const MAX_SERVERS: usize = 9;
 /// Maximum length of a host name; longer ones are cut.
 const MAX_NAME_LENGTH: usize = 64;
 
-fn remove_command(host: &HostInfo<String>) -> String {
+pub(super) fn remove_command(host: &HostInfo<String>) -> String {
     match host.kind {
         HostKind::Agent => format!("`tepui agents remove {}`", host.address),
         HostKind::Server => format!("`tepui servers remove {}`", host.address),
@@ -151,7 +151,7 @@ impl State {
 
     /// Adds a host at a free address. One with a known key leaves its previous address.
     pub(super) fn add_host(&mut self, applicant: Applicant, token: Option<&str>, now: u64) {
-        let Applicant { address, name, kind, key } = applicant;
+        let Applicant { address, name, kind, key, .. } = applicant;
         let first_address = self.take_previous_record(&key, now);
         self.reset_peer(address, None);
         if self.view.former_servers.contains(&address) {

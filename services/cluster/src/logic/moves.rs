@@ -72,7 +72,8 @@ impl State {
         if holder.is_none_or(is_outdated) && key_owner.is_none_or(is_outdated) {
             let name = key_owner.map_or_else(|| address.to_string(), |host| host.info.name.clone());
             self.free_address(address, now);
-            self.add_host(Applicant { address, name, kind: HostKind::Agent, key }, None, now);
+            let agent = Applicant { address, name, kind: HostKind::Agent, key, former_address: None };
+            self.add_host(agent, None, now);
         }
     }
 

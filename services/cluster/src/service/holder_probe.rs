@@ -3,6 +3,7 @@
 //! Agents may be behind NAT, and a connection can outlast its host. So every server ends its long polls for the view:
 //! a running agent, of any version, sends its next one at once.
 
+use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use sdk::http::HttpRequest;
 use security::Caller;
 use security::tls::Certificate;
 use serving::{Json, audit};
+use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -27,6 +29,8 @@ pub(super) const PATH: &str = "/internal/probe";
 const POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Rounds while a server doesn't respond. In that time its agents give up their polls, and turn to another one.
 const MAX_ROUNDS: usize = 3;
+/// The default port of an agent.
+const AGENT_PORT: u16 = 5051;
 
 /// A probe that waits for an agent's next poll.
 #[derive(Debug)]
@@ -47,8 +51,26 @@ impl AwaitedPoll {
     }
 }
 
-/// Asks all servers whether they reach the holder.
+/// Looks for the holder, and for any machine at its address.
 pub(super) async fn probe(handle: &Handle, key_move: KeyMove) -> HolderProbe {
+    // The holder's firewall may drop what goes to other ports.
+    let port = if key_move.kind == HostKind::Server { handle.ports().cluster } else { AGENT_PORT };
+    let (has_answered, is_address_in_use) =
+        tokio::join!(ask_all(handle, &key_move), is_in_use(key_move.from, port));
+    HolderProbe { key_move, has_answered, is_address_in_use }
+}
+
+/// Whether a machine has this address. Its kernel refuses the connection if nothing listens.
+async fn is_in_use(address: IpAddr, port: u16) -> bool {
+    match timeout(PROBE_TIMEOUT, TcpStream::connect((address, port))).await {
+        Ok(Ok(_)) => true,
+        Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
+        Err(_) => false,
+    }
+}
+
+/// Whether any server reaches the holder.
+async fn ask_all(handle: &Handle, key_move: &KeyMove) -> bool {
     for _ in 0..MAX_ROUNDS {
         let mut answers = JoinSet::new();
         for server in handle.0.view.current().addresses() {
@@ -58,7 +80,7 @@ pub(super) async fn probe(handle: &Handle, key_move: KeyMove) -> HolderProbe {
         let mut is_complete = true;
         while let Some(answer) = answers.join_next().await {
             match answer {
-                Ok(Some(true)) => return HolderProbe { key_move, has_answered: true },
+                Ok(Some(true)) => return true,
                 Ok(Some(false)) => {}
                 _ => is_complete = false,
             }
@@ -67,7 +89,7 @@ pub(super) async fn probe(handle: &Handle, key_move: KeyMove) -> HolderProbe {
             break;
         }
     }
-    HolderProbe { key_move, has_answered: false }
+    false
 }
 
 /// Whether a server reaches the holder; `None` if that server doesn't respond.

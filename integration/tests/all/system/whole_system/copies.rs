@@ -33,6 +33,7 @@ impl Run {
         let remedy = assert_refused(&join, "is running at");
         kill_service(&self.system.agents[agent]);
         assert_refused(&join, "has already joined as");
+        assert_refused(&self.system.site.join_command("agent"), "a machine is still on");
         self.system.start_agent(agent, "tepui agent");
 
         clone.run(&remedy);

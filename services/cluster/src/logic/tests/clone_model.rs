@@ -69,7 +69,8 @@ impl Simulation {
             (Err(_), false, _) => "old token",
             (Ok(JoinReply::NeedsProbe(key_move)), true, None) => {
                 let has_answered = !self.down.contains(&key_move.from);
-                self.probes.insert(machine, HolderProbe { key_move, has_answered });
+                self.probes
+                    .insert(machine, HolderProbe { key_move, has_answered, is_address_in_use: has_answered });
                 "probe"
             }
             (Err(_), true, Some(true)) => {
@@ -119,4 +120,27 @@ fn a_key_moves_only_from_a_silent_holder_by_a_token_from_after_its_last_answer()
         }
     }
     assert!(number("SIM_SEED").is_some() || outcomes.len() == 4, "{outcomes:?}");
+}
+
+#[test]
+fn only_the_same_machine_takes_a_key_from_an_address_that_is_in_use() {
+    for kind in [HostKind::Agent, HostKind::Server] {
+        for (former, has_answered, moves) in
+            [(None, false, false), (Some(4), false, false), (Some(2), true, false), (Some(2), false, true)]
+        {
+            let mut simulation = Simulation::new(kind, false);
+            simulation.give_token(3, "new-token".to_owned());
+            assert_eq!(simulation.join(3), "probe");
+
+            let Simulation { mut cluster, key, mut probes, .. } = simulation;
+            let probe = probes.remove(&3).map(|probe| HolderProbe { has_answered, ..probe });
+            let host = Applicant { former_address: former.map(ip), ..host(3, kind, &key) };
+            let reply =
+                cluster.call(Call::Join { token: "new-token".to_owned(), host, dead_server: None, probe });
+            assert_eq!(reply.is_ok(), moves, "{former:?}: {reply:?}");
+
+            // A refusal holds while the original reboots.
+            assert_eq!(cluster.join("new-token", 3, kind, &key).is_ok(), moves);
+        }
+    }
 }

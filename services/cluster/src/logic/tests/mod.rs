@@ -27,7 +27,7 @@ fn key() -> HostKey {
 }
 
 fn host(last: u8, kind: HostKind, key: &HostKey) -> Applicant {
-    Applicant { address: ip(last), name: format!("h{last}\n"), kind, key: key.public() }
+    Applicant { address: ip(last), name: format!("h{last}\n"), kind, key: key.public(), former_address: None }
 }
 
 #[track_caller]
@@ -86,7 +86,7 @@ impl Cluster {
         match serde_json::from_value(reply.clone()).unwrap() {
             JoinReply::Accepted(_) => Ok(reply),
             JoinReply::NeedsProbe(key_move) => {
-                self.call(call(Some(HolderProbe { key_move, has_answered: false })))
+                self.call(call(Some(HolderProbe { key_move, has_answered: false, is_address_in_use: false })))
             }
         }
     }
