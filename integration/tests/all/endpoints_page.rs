@@ -119,7 +119,10 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/redirect", "redirects to the leading master"),
     ("/registrar(1)/registry", "the agents in the master's registry, in Mesos' format"),
     ("/reserve", "[reserves resources](../mesos/roles.md#reservations-and-volumes)"),
-    ("/roles", "roles with their weights, quota and resources"),
+    (
+        "/roles",
+        "roles with their weights, quota and resources; `?shares=PATH` adds the agents, and what the workloads below that path take",
+    ),
     ("/secrets", "[secrets](../workloads/secrets.md)"),
     ("/slaves", "agents and their resources"),
     ("/state", "everything about agents, frameworks and tasks"),

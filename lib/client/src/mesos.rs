@@ -123,6 +123,11 @@ api::responses! {
     struct RoleQuota { name: String, quota: Quota }
     struct Quota { limit: ResourceSummary, consumed: ResourceSummary }
 
+    /// `/roles?shares=PATH`: one snapshot of the master. An older one gives only the roles.
+    struct Capacity { roles: Vec<RoleQuota>, slaves: Vec<Agent>, shares: Option<Vec<WorkloadShare>> }
+    /// What a workload's tasks and holds take on an agent.
+    struct WorkloadShare { path: String, agent_id: String, resources: ResourceSummary }
+
     /// `/access/may`: the caller's permissions, and the decision about an action if the query names one.
     struct Permissions {
         name: Option<String>,

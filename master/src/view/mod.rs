@@ -2,6 +2,7 @@
 //! Tables are copy-on-write, so a snapshot takes microseconds. Snapshots of unchanged tables have the same version,
 //! which lets the response cache reuse what was encoded from them.
 
+mod shares;
 mod visible;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -18,7 +19,7 @@ pub use visible::Visibility;
 
 use crate::logic::{
     Agent, AgentNeeds, ClaimTable, Deactivation, Executor, ExecutorKey, Framework, InverseOfferState,
-    LostAgent, MasterCounters, NetworkTable, Offer, PortInstances, RoleConfig, Schedule, Secrets,
+    LostAgent, MasterCounters, NetworkTable, Offer, PortInstances, ReplicaId, RoleConfig, Schedule, Secrets,
     SharingSettings, State, Task, TaskCounts, TaskKey, VipTable,
 };
 
@@ -31,7 +32,7 @@ pub struct View {
     pub agents: CowMap<AgentId, Agent>,
     pub recovered: CowMap<AgentId, v1::AgentInfo>,
     pub unreachable: CowMap<AgentId, LostAgent>,
-    pub absent_holds: CowMap<AgentId, Vec<Resources>>,
+    pub absent_holds: CowMap<AgentId, BTreeMap<ReplicaId, Resources>>,
     pub frameworks: CowMap<FrameworkId, Framework>,
     pub completed_frameworks: VecDeque<Arc<Framework>>,
     pub tasks: CowMap<TaskKey, Task>,

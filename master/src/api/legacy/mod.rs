@@ -44,7 +44,7 @@ fn write(page: LegacyEndpoint, o: &mut Object<'_>, about: &ServerInfo, view: &Cl
         LegacyEndpoint::Slaves => slaves::write(o, view, query.get("slave_id")),
         LegacyEndpoint::Frameworks => frameworks::write(o, view, query.get("framework_id")),
         LegacyEndpoint::Tasks => tasks::write(o, view, query),
-        LegacyEndpoint::Roles => roles::write(o, view),
+        LegacyEndpoint::Roles => roles::write(o, view, query.get("shares")),
         LegacyEndpoint::OfferConstraints => frameworks::offer_constraints(o, view),
         LegacyEndpoint::Registry => slaves::registry(o, view),
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::Role;
 use model::overview::NamedAmounts;
-use security::access::Action;
+use security::access::{Action, Path};
 use serving::legacy_json::Object;
 use wire::v1;
 
@@ -65,7 +65,9 @@ pub fn entries<'a>(view: &'a ClientView<'_>) -> Vec<RoleEntry<'a>> {
     usage.into_iter().map(entry).collect()
 }
 
-pub fn write(o: &mut Object<'_>, view: &ClientView<'_>) {
+/// Writes the page. Not in Mesos: a `scope` adds the agents, and the shares of the workloads below that path. They come from
+/// the same snapshot as the quota, so an instance that starts or exits meanwhile can't seem to be someone else's.
+pub fn write(o: &mut Object<'_>, view: &ClientView<'_>, scope: Option<&str>) {
     let no_quota = RoleQuota::default();
     o.objects("roles", entries(view), |o, entry| {
         let usage = &entry.usage;
@@ -84,6 +86,15 @@ pub fn write(o: &mut Object<'_>, view: &ClientView<'_>) {
         amounts(o, "reserved", &usage.reserved.named());
         o.texts("frameworks", entry.frameworks.iter().map(|framework| framework.id.as_str()));
     });
+
+    if let Some(scope) = scope {
+        super::slaves::write(o, view, None);
+        o.objects("shares", view.shares(&Path::of(scope)), |o, ((path, agent), taken)| {
+            o.text("path", path.as_str());
+            o.text("agent_id", agent.as_str());
+            amounts(o, "resources", &taken.named());
+        });
+    }
 }
 
 fn amounts(o: &mut Object<'_>, name: &str, amounts: &NamedAmounts) {

@@ -224,7 +224,7 @@ pub(super) fn settle(state: &mut State, agent: &AgentId) {
 
     let holds = holds_on(state, agent);
     if state.agents.get(agent).is_none() && !holds.is_empty() {
-        state.replicas.absent_holds.insert(agent.clone(), holds.values().cloned().collect::<Vec<_>>());
+        state.replicas.absent_holds.insert(agent.clone(), holds.clone());
     } else if state.replicas.absent_holds.contains(agent) {
         state.replicas.absent_holds.remove(agent);
     }

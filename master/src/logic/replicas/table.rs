@@ -45,7 +45,7 @@ pub struct Replicas {
     /// Replicas that have a hold on an open agent, and no live task.
     pub(super) idle: BTreeSet<ReplicaId>,
     /// The holds on agents that aren't registered. They still count against quota.
-    pub(crate) absent_holds: CowMap<AgentId, Vec<Resources>>,
+    pub(crate) absent_holds: CowMap<AgentId, BTreeMap<ReplicaId, Resources>>,
     /// Agents on which only quota keeps a replica from its room.
     pub(super) short_of_quota: BTreeSet<AgentId>,
     pub(super) is_timer_set: bool,

@@ -9,6 +9,7 @@ use model::replicas::{
 };
 use model::volumes::VolumeRecord;
 use model::{Moment, Resources, Role, TaskState};
+use security::access::Path;
 use serde_json::json;
 use wire::link::from_master::Body;
 use wire::v1;
@@ -20,7 +21,7 @@ use crate::logic::{
     ReportedTask, RoleAction, RoleQuota, SchedulerAction, SchedulerEvent, State, StreamId, Subscription,
     TaskKey, TeamRequest, fixture,
 };
-use crate::view::View;
+use crate::view::{ClientView, View};
 
 const AGENT: &str = "m-S0";
 const MARATHON: &str = "marathon";
@@ -250,6 +251,15 @@ impl Cluster {
 
     fn root(&self) -> String {
         self.db().record.root.clone().unwrap()
+    }
+
+    /// The memory of each share that a user sees below a path.
+    fn shares(&self, user: &str, scope: &str) -> Vec<f64> {
+        let caller = caller(user);
+        let rights = self.state.policy.rights(caller.subject());
+        let shares =
+            ClientView::with(&View::of(&self.state), &caller, &rights, |view| view.shares(&Path::of(scope)));
+        shares.values().map(|share| share.named()["mem"]).collect()
     }
 
     fn held(&self) -> Resources {
@@ -484,6 +494,21 @@ fn reported_consumption_includes_holds_on_lost_agents() {
 }
 
 #[test]
+fn share_stays_the_same_through_a_crash_and_the_loss_of_its_agent() {
+    let mut cluster = Cluster::new();
+    assert_eq!(cluster.shares(MARATHON, "/shop"), [128.0]);
+    assert!(cluster.shares(MARATHON, "/sho").is_empty());
+
+    cluster.crash(MARATHON, "db1");
+    assert_eq!(cluster.shares(MARATHON, "/shop"), [128.0]);
+
+    assert!(cluster.launch(MARATHON, "db2", DB, replica(1, "v1")));
+    cluster.step(Event::LinkLost { link: LinkId(1) });
+    cluster.wait(601);
+    assert_eq!(cluster.shares(MARATHON, "/shop"), [128.0]);
+}
+
+#[test]
 fn another_team_neither_sees_holds_nor_gets_any() {
     let mut cluster = Cluster::new();
     cluster.crash(MARATHON, "db1");
@@ -502,6 +527,10 @@ fn another_team_neither_sees_holds_nor_gets_any() {
     assert_eq!(cluster.held(), parse(DB));
     assert!(visible.agents.values().all(|agent| agent.holds.is_empty()));
     assert!(!super::is_watching(state, &RIVAL.into()));
+
+    cluster.step(Event::LinkLost { link: LinkId(1) });
+    cluster.wait(601);
+    assert!(cluster.shares(RIVAL, "/").is_empty());
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use model::{AgentId, CowMap, Resources, Role};
 
 use crate::allocator::{Quantities, counted};
-use crate::logic::tables::Agent;
+use crate::logic::tables::{Agent, ReplicaId};
 
 /// Resources of a role and all roles below it. Mesos: ports count with their number.
 #[derive(Clone, Debug, Default)]
@@ -37,7 +37,7 @@ impl RoleUsage {
 /// Returns the usage of `listed`, of each role with an allocation or a reservation, and of all roles above those.
 pub(crate) fn role_usage<'a>(
     agents: &CowMap<AgentId, Agent>,
-    absent_holds: &CowMap<AgentId, Vec<Resources>>,
+    absent_holds: &CowMap<AgentId, BTreeMap<ReplicaId, Resources>>,
     listed: impl Iterator<Item = &'a Role>,
 ) -> BTreeMap<Role, RoleUsage> {
     let mut direct_usage: BTreeMap<Role, RoleUsage> =
@@ -74,7 +74,7 @@ pub(crate) fn role_usage<'a>(
     }
 
     let holds = agents.values().flat_map(|agent| agent.holds.values());
-    for held in holds.chain(absent_holds.values().flat_map(|holds| holds.iter())) {
+    for held in holds.chain(absent_holds.values().flat_map(|holds| holds.values())) {
         if let Some(role) = held.allocated_role() {
             direct_usage.entry(role.clone()).or_default().held.add(&counted(&held.unreserved()));
         }
