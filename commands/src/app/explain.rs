@@ -2,17 +2,18 @@
 
 use api::PathId;
 use clap::{ArgMatches, Command};
-use client::{App, Details, Marathon, Queue, Queued};
+use client::{App, Details, Marathon, Queue, Queued, decoration};
 use command_line::connection::{Connection, MarathonClientFlags};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
 use command_line::print::{self, TextTable, visible};
+use routing::warning::RouteWarning;
 use sdk::explanation::Explanation;
 use serde_json::{Value, json};
 
 use super::{app_argument, app_or_service, listeners, offers, reported, status, traffic};
 use crate::network::separation;
-use crate::stack::rollout::watch::Feed;
+use crate::stack::read::feed::Feed;
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 
@@ -45,7 +46,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             return Ok(print::json(&answer)?);
         }
 
-        let Details { apps, explanation, expected_ports, .. } = marathon.details(&id).await;
+        let Details { apps, explanation, expected_ports, .. } = marathon.details(&id).await?;
         let mut explained = explanation.unwrap_or_else(|| summary(&app, queued.map(|entry| &entry.typed)));
         if let Some(expected) = expected_ports {
             let is_running = apps.iter().any(|app| ["running", "healthy"].contains(&app.state.as_str()));
@@ -59,9 +60,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let (mut problems, requests) =
             tokio::join!(Box::pin(reported::by_hosts(flags, &id)), traffic::fetch(&marathon, &id));
         // Marathon and the gateways both report a closed route.
-        let prefix = format!("the gateway closes a route of {id}: ");
-        for why in explained.remedies.iter().filter_map(|remedy| remedy.strip_prefix(&prefix)) {
-            problems.retain(|problem| !problem.contains(why));
+        for remedy in &explained.remedies {
+            if let Some(RouteWarning::Closed { problem, .. }) = RouteWarning::decode(remedy) {
+                problems.retain(|reported| !reported.contains(&problem));
+            }
         }
 
         explained.remedies.extend(problems);
@@ -75,7 +77,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 async fn describe_separation(marathon: &Marathon, app: &App) -> Option<String> {
     let networks = separation::networks_of_app(app)?;
     let stack = app.labels.get(model::services::STACK_LABEL)?.as_str()?;
-    separation::describe(&networks, &Feed::new(marathon, stack).next().await.ok()?.apps)
+    separation::describe(&networks, &decoration(Feed::new(marathon, stack).next().await)?.apps)
 }
 
 /// An explanation for an app of a Marathon other than tepui's, made from its state and the queue.

@@ -9,3 +9,4 @@ pub mod default_route;
 pub mod dns_labels;
 pub mod labels;
 pub mod route_check;
+pub mod warning;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use routing::claims::{Claim, Kind, NameHolders};
 use routing::dns_labels::LabelRule;
+use routing::warning::RouteWarning;
 use scheduling::stack_volumes;
 use security::access::Path;
 use wire::query::encode;
@@ -113,7 +114,7 @@ fn dns_warning(view: &View, id: &PathId) -> Option<String> {
 pub(super) fn closed_routes(view: &View, id: &PathId) -> Vec<String> {
     let tasks = view.run_spec(id).into_iter().flat_map(|(_, goal)| goal.spec.gateway_routes("*"));
     let problems = tasks.flat_map(|routes| routes.problems);
-    problems.map(|problem| format!("the gateway closes a route of {id}: {problem}")).collect()
+    problems.map(|problem| RouteWarning::Closed { app: id.to_string(), problem }.to_string()).collect()
 }
 
 /// Warns about labels that disable an ingress route, and about names that another visible app claims, too.
@@ -151,10 +152,11 @@ pub(super) fn warnings_by_app<'a>(view: &View, apps: &'a [PathId]) -> BTreeMap<&
                 Kind::Service => "requests go to either app",
                 _ => "only the app with the larger weight, or else the older one, gets the traffic",
             };
-            Some((*id, format!("{id} and {other} both claim {claim}: {effect}")))
+            let conflict = format!("{claim}: {effect}");
+            Some((*id, RouteWarning::Rival { app: id.to_string(), rival: other.to_string(), conflict }))
         });
         if let Some((id, warning)) = conflict {
-            warnings.entry(id).or_default().push(warning);
+            warnings.entry(id).or_default().push(warning.to_string());
         }
     }
     warnings
