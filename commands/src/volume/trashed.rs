@@ -6,8 +6,10 @@ use client::Master;
 use model::volumes::VolumeList;
 
 use super::{Kind, fetch_trashed};
+use crate::unknown::warn_if_unknown;
 
 /// An entry of an agent's trash.
+#[derive(Clone)]
 pub(crate) struct TrashedCopy {
     pub id: String,
     pub host: String,
@@ -22,7 +24,9 @@ pub(crate) async fn find_last(
     if paths.is_empty() || list.with_trash.is_empty() {
         return BTreeMap::new();
     }
-    let mut entries = Box::pin(fetch_trashed(master, list)).await.unwrap_or_default();
+    let mut entries =
+        warn_if_unknown("the volumes in the trash", Box::pin(fetch_trashed(master, list)).await)
+            .unwrap_or_default();
     entries.retain(|entry| entry.kind == Kind::Named && paths.contains(&entry.volume));
     // A deleted copy outranks a replaced one, which may reach the trash long after its last use.
     entries.sort_by(|a, b| {

@@ -15,7 +15,6 @@ use super::super::mounts::Mounts;
 use super::super::room::Room;
 use super::{Consent, Entry};
 use crate::stack::MAX_PARALLEL;
-use crate::stack::logic::hosts::locate_on;
 
 /// A host without these files is on UTC, which a container then is too.
 const OPTIONAL_PATHS: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
@@ -48,9 +47,11 @@ pub(super) async fn locate<'a>(master: &Master, agents: &'a [Agent], verdict: &V
     let owner = workload.as_str().trim_start_matches('/');
     let candidates: Vec<&Agent> = agents.iter().filter(|agent| verdict.agents.contains(&agent.id)).collect();
     for agents in candidates.chunks(MAX_PARALLEL) {
-        let answers =
-            join_all(agents.iter().map(|agent| Box::pin(locate_on(master, agent, owner, &paths, "files"))))
-                .await;
+        let paths = &paths;
+        let requests = agents.iter().map(|agent| async move {
+            anyhow::Ok(master.client_for(agent)?.locate_paths(owner, paths, "files").await?)
+        });
+        let answers = join_all(requests).await;
         located.extend(agents.iter().zip(answers).map(|(agent, paths)| Located { agent, paths }));
     }
     located

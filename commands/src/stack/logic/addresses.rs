@@ -1,8 +1,8 @@
 //! Gives each Compose service the [addresses](ReplicaAddresses) to which its replicas return after a restart. They are part
 //! of its definition, and the stack's record keeps them after `down`. No I/O.
 
+use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
 
 use api::Count;
 use api::definition::{Definition, Network};

@@ -3,27 +3,22 @@
 use std::collections::BTreeMap;
 
 use api::labels::{START_FIRST, UPDATE_ORDER_LABEL, UPDATE_PARALLELISM_LABEL};
-use client::{Agent, App, RoleQuota, RoleQuotas};
+use client::{Agent, App, Capacity, RoleQuota, WorkloadShare};
 use compose::stack::{Kind, Object};
 use model::overview::amount_text;
 
+use super::agents::AgentState;
 use super::amounts::{Amounts, RESOURCES, TOLERANCE};
+use super::facts::{Facts, Step};
 use super::plan::{Action, Plan};
-use crate::stack::read::agents::AgentState;
-use crate::stack::rollout::watch::Feed;
-use crate::stack::{Clients, Findings};
-
-/// How often room must be lacking before a plan is refused. Instances and the resources in use come from separate requests,
-/// so an instance that starts between them, as in a crash loop, seems to belong to someone else.
-const READINGS: usize = 3;
+use crate::stack::Findings;
 
 /// An app, pod or one-shot job that a plan launches.
 struct Demand<'a> {
     object: &'a Object,
     action: &'a Action,
     live: Option<&'a App>,
-    /// The agents that may hold resources for its replicas.
-    holders: &'a [Agent],
+    usage: &'a Usage<'a>,
 }
 
 fn amount_of(app: &App, resource: &str) -> f64 {
@@ -35,10 +30,49 @@ fn amount_of(app: &App, resource: &str) -> f64 {
     }
 }
 
-/// What counts against the quota for an app: its instances, and the holds of its replicas.
-fn consumed_by(app: &App, holders: &[Agent], resource: &str) -> f64 {
-    let held: f64 = holders.iter().map(|agent| agent.held_for(&app.id, resource)).sum();
-    amount_of(app, resource) * app.tasks.len() as f64 + held
+/// The stack's part of the resources in use: its instances, and the holds of its replicas.
+struct Usage<'a> {
+    agents: &'a [Agent],
+    /// By app. `None` from an older master, for which Marathon's instances give an estimate.
+    shares: Option<BTreeMap<&'a str, Vec<&'a WorkloadShare>>>,
+}
+
+impl<'a> Usage<'a> {
+    fn new(capacity: &'a Capacity) -> Usage<'a> {
+        let mut by_app = BTreeMap::<_, Vec<_>>::new();
+        for share in capacity.shares.iter().flatten() {
+            by_app.entry(share.path.as_str()).or_default().push(share);
+        }
+        Usage { agents: &capacity.slaves, shares: capacity.shares.is_some().then_some(by_app) }
+    }
+
+    /// What counts against the quota for an app.
+    fn consumed_by(&self, app: &App, resource: &str) -> f64 {
+        if let Some(shares) = &self.shares {
+            let shares = shares.get(app.id.as_str()).into_iter().flatten();
+            return shares.map(|share| share.resources.amount(resource)).sum();
+        }
+
+        // A missing instance may have started since Marathon's answer, and must not block the fix of its crash loop.
+        let each = amount_of(app, resource);
+        let held: f64 = self.agents.iter().map(|agent| agent.held_for(&app.id, resource)).sum();
+        (each * app.tasks.len() as f64 + held).max(each * app.instances as f64)
+    }
+
+    /// What an app takes on one agent.
+    fn taken_by(&self, app: &App, agent: &Agent, resource: &str) -> f64 {
+        let Some(shares) = &self.shares else {
+            return amount_of(app, resource) * instances_on(app, agent) + agent.held_for(&app.id, resource);
+        };
+
+        let share =
+            shares.get(app.id.as_str()).into_iter().flatten().find(|share| share.agent_id == agent.id);
+        share.map_or(0.0, |share| share.resources.amount(resource))
+    }
+}
+
+fn instances_on(app: &App, agent: &Agent) -> f64 {
+    app.tasks.iter().filter(|task| task.slave_id == agent.id).count() as f64
 }
 
 /// Whether a rolling update starts a new instance before it stops an old one. That is the default for several instances.
@@ -71,7 +105,7 @@ impl Demand<'_> {
 
     /// How much more of a resource the workload holds after the change; negative if it shrinks.
     fn growth(&self, resource: &str) -> f64 {
-        let held = self.live.map_or(0.0, |app| consumed_by(app, self.holders, resource));
+        let held = self.live.map_or(0.0, |app| self.usage.consumed_by(app, resource));
         self.count().unwrap_or(self.running()) * self.each(resource) - held
     }
 
@@ -85,55 +119,31 @@ impl Demand<'_> {
     }
 
     /// Whether the agent is active and meets the workload's constraints.
-    fn accepts(&self, state: &AgentState) -> bool {
-        state.agent.active && state.agent.meets_all(self.object.definition.constraints())
+    fn accepts(&self, agent: &Agent) -> bool {
+        agent.active && agent.meets_all(self.object.definition.constraints())
     }
-}
-
-/// Adds an error to `findings` if a quota or the agents lack room for the plan. Skipped if there are errors already.
-pub(crate) async fn check(
-    clients: &Clients,
-    plan: &Plan,
-    agents: &[AgentState],
-    findings: &mut Findings,
-) -> anyhow::Result<()> {
-    if !findings.errors.is_empty() || !plan.steps().any(|step| launches(&step)) {
-        return Ok(());
-    }
-    for reading in 0..READINGS {
-        // The stack's holds can only add to its quota, so they are read once that seems too small.
-        let holders = if reading > 0 { clients.master.agents().await? } else { Vec::new() };
-        findings.errors.clear();
-        check_once(clients, plan, agents, &holders, findings).await?;
-        if findings.errors.is_empty() {
-            break;
-        }
-    }
-    Ok(())
 }
 
 fn launches((object, action): &(&Object, &Action)) -> bool {
     !matches!(action, Action::Keep) && (object.one_shot || matches!(object.kind, Kind::App | Kind::Pod))
 }
 
-/// Compares the plan with one reading of the instances and the quotas.
-async fn check_once(
-    clients: &Clients,
-    plan: &Plan,
-    agents: &[AgentState],
-    holders: &[Agent],
-    findings: &mut Findings,
-) -> anyhow::Result<()> {
-    let live = Feed::new(&clients.marathon, &plan.stack.name).next().await?.apps;
-    // A user who may not see the quotas learns of them when an instance waits.
-    let quotas: RoleQuotas = clients.master.get("/roles").await.unwrap_or_default();
+/// Adds an error to `findings` if a quota or the agents lack room for the plan. Skipped if there are errors already.
+pub(crate) fn check(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step<()> {
+    if !findings.errors.is_empty() || !plan.steps().any(|step| launches(&step)) {
+        return Ok(());
+    }
+
+    let live = facts.live_apps()?;
+    let capacity = facts.capacity()?;
+    let usage = &Usage::new(capacity);
 
     let find = |id: &str| live.iter().find(|app| app.id == id);
     let demands = plan.steps().filter(launches).map(|(object, action)| Demand {
         object,
         action,
         live: find(&object.id),
-        holders,
+        usage,
     });
     // Resident apps have their reservations, and what an adopted app holds is unknown.
     let is_known = |demand: &Demand<'_>| {
@@ -149,42 +159,34 @@ async fn check_once(
     let stopped = stops.map(|stop| &stop.key).chain(&plan.former_kinds);
     let stopped: Vec<&App> = stopped.filter_map(|key| find(&key.id)).collect();
 
-    for quota in &quotas.roles {
-        check_quota(quota, &demands, &stopped, holders, plan, findings);
+    for quota in &capacity.roles {
+        check_quota(quota, &demands, &stopped, usage, plan, findings);
     }
-    if !agents.is_empty() {
-        check_room(&demands, &stopped, agents, &plan.roles, findings);
-    } else if demands.iter().any(|demand| demand.running() > 0.0) {
-        let state = |agent: Agent| AgentState { agent, ..AgentState::default() };
-        let agents: Vec<AgentState> = clients.master.agents().await?.into_iter().map(state).collect();
-        check_room(&demands, &stopped, &agents, &plan.roles, findings);
+    if !facts.agents.is_empty() || demands.iter().any(|demand| demand.running() > 0.0) {
+        check_room(&demands, &stopped, usage, &facts.agents, &plan.roles, findings);
     }
     Ok(())
 }
 
-/// Refuses the restart of a service if its quota has no room for the instance that starts first.
-pub(crate) async fn check_restart(clients: &Clients, app: &App) -> anyhow::Result<()> {
+/// Whether the restart of a service needs room for one more instance.
+pub(crate) fn restarts_start_first(app: &App) -> bool {
     // Replicas that keep their addresses or their files restart like a single instance.
     let labels = [model::services::ONE_HOST_LABEL, model::replicas::KEPT_ROOT_LABEL];
     let count =
         if labels.iter().any(|label| app.labels.contains_key(*label)) { 1.0 } else { app.instances as f64 };
-    if app.tasks.len() as u64 != app.instances || !is_start_first(|key| app.labels.get(key)?.as_str(), count)
-    {
-        return Ok(());
-    }
-    let quotas: RoleQuotas = clients.master.get("/roles").await.unwrap_or_default();
-    let Some(role) = quotas.roles.iter().find(|role| role.name == app.role) else { return Ok(()) };
-    for resource in RESOURCES {
-        let Some(limit) = role.quota.limit.scalar(resource) else { continue };
-        let available = (limit - role.quota.consumed.scalar(resource).unwrap_or_default()).max(0.0);
-        anyhow::ensure!(
-            amount_of(app, resource) <= available + TOLERANCE,
-            "{}: the quota of {} has no room for the instance that starts first; use `tepui compose stop` and `start`, \
-             or set update_config.order to stop-first",
-            app.id,
-            app.role
-        );
-    }
+    app.tasks.len() as u64 == app.instances && is_start_first(|key| app.labels.get(key)?.as_str(), count)
+}
+
+/// Fails if the quota of a service has no room for that instance.
+pub(crate) fn require_spare_quota(app: &App, quotas: &[RoleQuota]) -> anyhow::Result<()> {
+    let Some(role) = quotas.iter().find(|role| role.name == app.role) else { return Ok(()) };
+    anyhow::ensure!(
+        Amounts::left_of(role).places_for(Amounts::from_fn(|name| amount_of(app, name))) >= 1.0,
+        "{}: the quota of {} has no room for the instance that starts first; use `tepui compose stop` and `start`, \
+         or set update_config.order to stop-first",
+        app.id,
+        app.role
+    );
     Ok(())
 }
 
@@ -193,7 +195,7 @@ fn check_quota(
     role: &RoleQuota,
     demands: &[Demand<'_>],
     stopped: &[&App],
-    holders: &[Agent],
+    usage: &Usage<'_>,
     plan: &Plan,
     findings: &mut Findings,
 ) {
@@ -204,7 +206,7 @@ fn check_quota(
     let role_demands: Vec<&Demand<'_>> = demands.iter().filter(has_role).collect();
     for resource in RESOURCES {
         let Some(limit) = role.quota.limit.scalar(resource) else { continue };
-        let held = |app: &&App| consumed_by(app, holders, resource);
+        let held = |app: &&App| usage.consumed_by(app, resource);
         let freed: f64 = stopped.iter().map(held).sum();
         let left = (limit - role.quota.consumed.scalar(resource).unwrap_or_default() + freed).max(0.0);
 
@@ -243,7 +245,8 @@ fn check_quota(
 fn check_room(
     demands: &[Demand<'_>],
     stopped: &[&App],
-    agents: &[AgentState],
+    usage: &Usage<'_>,
+    states: &[AgentState],
     new_roles: &BTreeMap<String, String>,
     findings: &mut Findings,
 ) {
@@ -254,20 +257,17 @@ fn check_room(
 
     let live = demands.iter().filter_map(|demand| demand.live.map(|app| &app.role));
     let roles: Vec<&str> = live.chain(new_roles.values()).map(String::as_str).collect();
+    let states: BTreeMap<&String, &AgentState> =
+        states.iter().map(|state| (&state.agent.id, state)).collect();
     let no_app = App::default();
-    let instances_on = |app: &App, state: &AgentState| {
-        app.tasks.iter().filter(|task| task.slave_id == state.agent.id).count() as f64
-    };
-    let taken_by = |app: &App, state: &AgentState, name: &str| {
-        amount_of(app, name) * instances_on(app, state) + state.agent.held_for(&app.id, name)
-    };
-    let unused = |state: &AgentState| {
-        Amounts::from_fn(|name| {
-            let freed: f64 = stopped.iter().map(|app| taken_by(app, state, name)).sum();
-            state.agent.room(name, &roles) + freed
-        })
-    };
-    let mut free: Vec<Amounts> = agents.iter().map(unused).collect();
+
+    let mut free = Vec::new();
+    for agent in usage.agents {
+        free.push(Amounts::from_fn(|name| {
+            let freed: f64 = stopped.iter().map(|app| usage.taken_by(app, agent, name)).sum();
+            agent.room(name, &roles) + freed
+        }));
+    }
 
     // Replaced apps are placed first, beginning with the ones that don't grow, since they make room for the others.
     apps.sort_by_key(|demand| {
@@ -277,23 +277,25 @@ fn check_room(
         let app = demand.live.unwrap_or(&no_app);
         let needs = Amounts::from_fn(|name| demand.each(name));
         let mut volumes = demand.object.definition.named_volumes();
-        volumes.retain(|path| agents.iter().any(|state| state.has_volume(path)));
+        volumes.retain(|path| states.values().any(|state| state.has_volume(path)));
         let desired = demand.count().unwrap_or(1.0);
         let mut missing = desired;
         let mut candidates = Vec::new();
 
-        let mut places: Vec<_> = agents.iter().zip(&mut free).collect();
+        let mut places: Vec<_> = usage.agents.iter().zip(&mut free).collect();
         // Agents that already run the app come first, and get back what its old instances hold.
-        places.sort_by_key(|(state, _)| instances_on(app, state) < 1.0);
-        for (state, free) in places {
-            let instances = instances_on(app, state);
-            free.add(1.0, Amounts::from_fn(|name| taken_by(app, state, name)));
-            let has_volumes = instances > 0.0 || volumes.iter().all(|path| state.has_volume(path));
-            if demand.accepts(state) && has_volumes {
+        places.sort_by_key(|(agent, _)| instances_on(app, agent) < 1.0);
+        for (agent, free) in places {
+            free.add(1.0, Amounts::from_fn(|name| usage.taken_by(app, agent, name)));
+
+            let state = states.get(&agent.id);
+            let has_volumes = instances_on(app, agent) > 0.0
+                || volumes.iter().all(|path| state.is_some_and(|state| state.has_volume(path)));
+            if demand.accepts(agent) && has_volumes {
                 let count = free.places_for(needs).min(missing);
                 free.add(-count, needs);
                 missing -= count;
-                candidates.push(&state.agent);
+                candidates.push(agent);
             }
         }
 
@@ -306,6 +308,65 @@ fn check_room(
                 needs.describe(),
                 client::describe_holds(candidates)
             )));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::stack::fixtures::{snapshot, stack};
+
+    /// The errors of replacing an instance of 64 MB with one of `mem`, while 100 MB of quota and agent are all in use.
+    /// Marathon lists `tasks`, and the master `shares`.
+    fn errors(mem: u32, tasks: &Value, shares: &Value) -> String {
+        let full = json!({"mem": 100});
+        let app = json!({"id": "/shop/web", "role": "shop", "instances": 1, "mem": 64, "tasks": tasks});
+        let mut facts = Facts {
+            name: "shop".to_owned(),
+            snapshot: snapshot(json!([{"id": "/shop/web"}])),
+            ..Facts::default()
+        };
+        facts.probes.apps = Some(vec![view(&app)]);
+        facts.probes.capacity = Some(view(&json!({
+            "roles": [{"name": "shop", "quota": {"limit": full, "consumed": full}}],
+            "slaves": [{"id": "a1", "active": true, "resources": full, "used_resources": full}],
+            "shares": shares,
+        })));
+
+        let stack = stack(json!([{"id": "/shop/web", "instances": 1, "mem": mem}]));
+        let plan = Plan { stack, actions: vec![Action::Create], ..Plan::default() };
+        let mut findings = Findings::default();
+        assert!(check(&facts, &plan, &mut findings).is_ok());
+        findings.errors.into_iter().map(|error| error.message).collect()
+    }
+
+    fn shares(path: &str) -> Value {
+        json!([{"path": path, "agent_id": "a1", "resources": {"mem": 64}}])
+    }
+
+    #[test]
+    fn instance_that_marathon_has_not_listed_belongs_to_its_app() {
+        let no_tasks = json!([]);
+        assert_eq!(errors(64, &no_tasks, &shares("/shop/web")), "");
+        assert_eq!(errors(64, &no_tasks, &Value::Null), "");
+        assert!(errors(64, &no_tasks, &shares("/shop/other")).contains("the quota of shop"));
+    }
+
+    #[test]
+    fn only_growth_needs_quota_and_room() {
+        let tasks = json!([{"slaveId": "a1"}]);
+        for shares in [shares("/shop/web"), Value::Null] {
+            assert_eq!(errors(64, &tasks, &shares), "");
+
+            let refusal = errors(65, &tasks, &shares);
+            assert!(
+                refusal.contains("the quota of shop") && refusal.contains("no active agent"),
+                "{refusal}"
+            );
         }
     }
 }

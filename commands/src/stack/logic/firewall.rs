@@ -1,18 +1,14 @@
 //! Tells which ports of a stack the hosts' firewalls close, and refuses a substitute that evades a denial.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::slice::from_ref;
 
 use api::published::{self, Published};
-use client::Master;
 use compose::Location;
 use compose::stack::{Object, Stack};
-use futures_util::future::join_all;
 use model::services::PortReport;
 
-use super::ports::ask;
-use crate::stack::read::agents::AgentState;
-use crate::stack::{Findings, MAX_PARALLEL};
+use super::facts::{Facts, Step};
+use crate::stack::Findings;
 
 /// Stands for the host ports that Marathon chooses.
 const DYNAMIC_PORT: &str = "31000/tcp";
@@ -43,27 +39,14 @@ fn served<'a>(stack: &'a Stack, host: &str) -> Vec<(&'a Object, Published)> {
         .collect()
 }
 
-/// Asks a host about the ports that it serves, and then about replaced and dynamic ones.
-/// Remedies come only from the first answer, and denials only from the second.
-async fn inspect(master: &Master, state: &AgentState, stack: &Stack) -> PortReport {
-    let host = &state.agent.hostname;
-    let ports = served(stack, host);
-    let served_names: Vec<String> = ports.iter().map(|(_, port)| name(port.port, *port)).collect();
-    let substituted = ports.iter().filter(|(_, port)| port.port != port.requested);
-    let mut unserved_names: Vec<String> = substituted.map(|(_, port)| name(port.requested, *port)).collect();
+/// The ports that the stack uses on a host without serving them under that number: replaced and dynamic ones.
+fn unserved_names(stack: &Stack, host: &str) -> Vec<String> {
+    let substituted = served(stack, host).into_iter().filter(|(_, port)| port.port != port.requested);
+    let mut names: Vec<String> = substituted.map(|(_, port)| name(port.requested, port)).collect();
     if stack.objects.iter().any(|app| has_dynamic_port(app, host)) {
-        unserved_names.push(DYNAMIC_PORT.to_owned());
+        names.push(DYNAMIC_PORT.to_owned());
     }
-    let mut combined = PortReport::default();
-    for (_, report) in ask(master, from_ref(state), &served_names).await {
-        combined.closed.extend(report.closed);
-        combined.remedies.extend(report.remedies);
-    }
-    for (_, report) in ask(master, from_ref(state), &unserved_names).await {
-        combined.closed.extend(report.closed);
-        combined.denied.extend(report.denied);
-    }
-    combined
+    names
 }
 
 fn has_dynamic_port(app: &Object, host: &str) -> bool {
@@ -71,14 +54,27 @@ fn has_dynamic_port(app: &Object, host: &str) -> bool {
         && app.definition.port_mappings().iter().any(|mapping| mapping.host_port.get() == Some(&0))
 }
 
-/// Asks all agents how their firewalls treat the stack's ports, and adds the results to `findings`.
-pub(crate) async fn check(master: &Master, stack: &Stack, agents: &[AgentState], findings: &mut Findings) {
-    let mut reports = Vec::new();
-    for agents in agents.chunks(MAX_PARALLEL) {
-        let batch = join_all(agents.iter().map(|state| inspect(master, state, stack))).await;
-        reports.extend(agents.iter().map(|state| state.agent.hostname.as_str()).zip(batch));
+/// Reports how the agents' firewalls treat the stack's ports.
+pub(crate) fn check(facts: &Facts, stack: &Stack, findings: &mut Findings) -> Step<()> {
+    let on_served = facts
+        .port_reports(|host| served(stack, host).iter().map(|(_, port)| name(port.port, *port)).collect())?;
+    let on_unserved = facts.port_reports(|host| unserved_names(stack, host))?;
+
+    // Only served ports should be opened, and only the denial of a replaced one can be evaded.
+    let mut reports = BTreeMap::<&str, PortReport>::new();
+    for (host, report) in on_served {
+        let combined = reports.entry(host).or_default();
+        combined.closed.extend_from_slice(&report.closed);
+        combined.remedies.extend_from_slice(&report.remedies);
     }
-    explain(stack, &reports, findings);
+    for (host, report) in on_unserved {
+        let combined = reports.entry(host).or_default();
+        combined.closed.extend_from_slice(&report.closed);
+        combined.denied.extend_from_slice(&report.denied);
+    }
+
+    explain(stack, &Vec::from_iter(reports), findings);
+    Ok(())
 }
 
 /// Adds a note for each group of closed ports, and an error for each substitute that evades a firewall's denial.

@@ -3,16 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use client::{Agent, Master, escape, json_request, parse};
 use compose::stack::{Object, Stack};
-use futures_util::future::join_all;
 use model::stacks::{HostPath, MAX_LOCATED_PATHS};
-use serde_json::json;
 
+use super::agents::AgentState;
+use super::facts::{Facts, Step};
 use super::snapshot::Snapshot;
-use crate::stack::read::agents::AgentState;
-use crate::stack::rollout::watch::Feed;
-use crate::stack::{Clients, MAX_PARALLEL};
 
 #[derive(Debug, Default)]
 pub(crate) struct Hosts {
@@ -27,13 +23,8 @@ pub(crate) struct Hosts {
 impl Hosts {
     /// Adds the deployed services' hosts to `kept`, those of the stack's record. Asks Marathon only if a service that uses its
     /// host isn't pinned, and the agents only if a host path is new.
-    pub async fn fetch(
-        clients: &Clients,
-        stack: &Stack,
-        snapshot: &Snapshot,
-        agents: &[AgentState],
-        kept: BTreeMap<String, String>,
-    ) -> anyhow::Result<Hosts> {
+    pub fn new(facts: &Facts, stack: &Stack, kept: BTreeMap<String, String>) -> Step<Hosts> {
+        let snapshot = &facts.snapshot;
         let mut hosts = Hosts { kept, ..Hosts::default() };
         hosts.kept.extend(of_deployed(&stack.name, snapshot));
 
@@ -42,10 +33,9 @@ impl Hosts {
             .filter_map(|object| snapshot.find(object))
             .any(|deployed| deployed.definition.pinned_host().is_none())
         {
-            let apps = Feed::new(&clients.marathon, &stack.name).next().await?.apps;
-            let user_apps = apps.into_iter().filter(|app| users().any(|object| object.id == app.id));
+            let user_apps = facts.live_apps()?.iter().filter(|app| users().any(|object| object.id == app.id));
             hosts.running =
-                user_apps.filter_map(|app| Some((app.id, app.tasks.first()?.host.clone()))).collect();
+                user_apps.filter_map(|app| Some((app.id.clone(), app.tasks.first()?.host.clone()))).collect();
         }
 
         let members =
@@ -61,12 +51,7 @@ impl Hosts {
         if members().any(has_new_path) {
             let paths = members().flat_map(|object| object.definition.host_paths()).map(|(path, _)| path);
             let paths: BTreeSet<&str> = paths.take(MAX_LOCATED_PATHS).collect();
-            for agents in agents.chunks(MAX_PARALLEL) {
-                let located =
-                    join_all(agents.iter().map(|state| locate(&clients.master, state, &stack.name, &paths)))
-                        .await;
-                hosts.paths.extend(located.into_iter().flatten());
-            }
+            hosts.paths.clone_from(facts.located(&paths)?);
         }
         Ok(hosts)
     }
@@ -85,37 +70,6 @@ impl Hosts {
     pub fn find(&self, agent: &AgentState, path: &str) -> Option<HostPath> {
         self.paths.get(&agent.agent.id)?.get(path).copied()
     }
-}
-
-/// Asks an agent what it has at these host paths, and returns that with its id. `None` if it is away or too old.
-pub(crate) async fn locate(
-    master: &Master,
-    state: &AgentState,
-    stack: &str,
-    paths: &BTreeSet<&str>,
-) -> Option<(String, BTreeMap<String, HostPath>)> {
-    if state.keeps_files != Some(true) {
-        return None;
-    }
-    Some((state.agent.id.clone(), locate_on(master, &state.agent, stack, paths, "entries").await.ok()?))
-}
-
-/// What an agent has at those of these host paths that the `stack` may mount. `count` is `entries` or `files`: what a
-/// directory must have to be present.
-pub(crate) async fn locate_on(
-    master: &Master,
-    agent: &Agent,
-    stack: &str,
-    paths: &BTreeSet<&str>,
-    count: &str,
-) -> anyhow::Result<BTreeMap<String, HostPath>> {
-    let request = json_request(
-        &format!("/api/volumes?action=locate&count={count}&stack={}", escape(stack)),
-        &json!(paths),
-    );
-    let reply = master.client_for(agent)?.send(&request).await?;
-    anyhow::ensure!(reply.status.is_success(), "{} {}", reply.status, reply.message());
-    Ok(parse(&reply.body)?)
 }
 
 /// The hosts of the paths to which the deployed services write, by path.

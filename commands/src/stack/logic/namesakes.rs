@@ -8,8 +8,8 @@ use compose::translate::stack_name;
 use model::named_volumes::VolumePath;
 use model::volumes::VolumeRecord;
 
+use super::source::Source;
 use crate::stack::Findings;
-use crate::stack::read::files::Source;
 use crate::volume::named::Records;
 
 /// Maximum number of further volumes that a message lists.

@@ -1,6 +1,6 @@
 //! Says who has a port that a service wants to publish, and how to free it. No I/O.
 
-use std::net::IpAddr;
+use core::net::IpAddr;
 
 use api::published::Published;
 use authority::{ClusterView, Ports};

@@ -8,20 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::Count;
 use api::definition::{Definition, Port};
 use api::published::{self, PUBLISH_LABEL, Published, REQUESTED_LABEL};
-use client::{Master, Permissions, escape};
 use compose::Project;
 use compose::stack::{Kind, Stack};
 use compose::translate::ids;
-use futures_util::future::join_all;
-use model::services::{MAX_CHECKED_PORTS, PortReport, is_reserved_port};
+use model::services::{PortReport, is_reserved_port};
 use security::access::Rule;
 
 use super::default_route::{self, Assignment};
+use super::facts::{Facts, Step};
+use super::options::Options;
 use super::port_holders::{Obstacle, Servers};
-use super::prepare::Options;
 use super::snapshot::{Deployed, Key, Snapshot};
-use crate::stack::read::agents::AgentState;
-use crate::stack::{Clients, Findings, MAX_PARALLEL};
+use crate::stack::Findings;
 
 /// 8080 becomes 18080.
 const SUBSTITUTE_OFFSET: u16 = 10_000;
@@ -212,64 +210,29 @@ impl Usage {
     }
 }
 
-/// The reports of the reachable agents, with their host names. The others list a taken port as a problem later.
-pub(crate) async fn ask(
-    master: &Master,
-    agents: &[AgentState],
-    ports: &[String],
-) -> Vec<(String, PortReport)> {
-    let mut reports = Vec::new();
-    for ports in ports.chunks(MAX_CHECKED_PORTS) {
-        let path = format!("/ports?ports={}", escape(&ports.join(",")));
-        for agents in agents.chunks(MAX_PARALLEL) {
-            reports.extend(
-                join_all(agents.iter().map(|state| ask_one(master, state, &path)))
-                    .await
-                    .into_iter()
-                    .flatten(),
-            );
-        }
-    }
-    reports
-}
-
-async fn ask_one(master: &Master, state: &AgentState, path: &str) -> Option<(String, PortReport)> {
-    let is_reachable = state.volumes.is_some();
-    if !is_reachable {
-        return None;
-    }
-    let client = master.client_for(&state.agent).ok()?;
-    Some((state.agent.hostname.clone(), client.get(path).await.ok()?))
-}
-
 /// Replaces the published ports that are taken, shares those of the ingress, and pins services to their addresses. Returns
 /// the default routes. A rollback has no `project`.
-pub(crate) async fn assign(
-    clients: &Clients,
+pub(crate) fn assign(
+    facts: &Facts,
     stack: &mut Stack,
-    snapshot: &Snapshot,
-    agents: &[AgentState],
     project: Option<&Project>,
     options: &Options,
     findings: &mut Findings,
-) -> anyhow::Result<Assignment> {
-    let master = &clients.master;
+) -> Step<Assignment> {
+    let snapshot = &facts.snapshot;
     let mut wishes = wishes(stack, snapshot);
     if wishes.is_empty() {
         return Ok(Assignment::default());
     }
 
     let assignment = match project {
-        Some(project) => {
-            Box::pin(default_route::assign(clients, stack, snapshot, project, options, findings)).await?
-        }
+        Some(project) => default_route::assign(facts, stack, project, options, findings)?,
         None => Assignment::default(),
     };
 
-    let Permissions { policy, .. } =
-        master.get(&format!("/access/may?path=/{}", escape(&stack.name))).await?;
+    let policy = facts.permissions()?.policy.as_ref();
     let is_restricted = policy.is_some_and(|policy| !policy.restrictions().allows(Rule::HostNetwork));
-    let servers = clients.servers.clone();
+    let servers = facts.servers.clone();
     let mut usage = Usage { is_restricted, servers, ..Usage::of(stack, snapshot, options.prune) };
 
     let services: BTreeMap<String, &str> = project
@@ -284,8 +247,8 @@ pub(crate) async fn assign(
     let moved = wishes.iter().filter(|wish| wish.has_substitute());
     let requested_names: Vec<String> =
         moved.flat_map(|wish| wish.requested().map(|port| wish.name(port))).collect();
-    let mut reports = ask(master, agents, &requested_names).await;
-    usage.learn(requested_names, &reports);
+    let mut reports = facts.port_reports(|_| requested_names.clone())?;
+    usage.learn(requested_names, reports);
     usage.reclaim(&mut wishes, |wish| {
         options.selection.recreates(&service_of(&wish.id))
             || snapshot.find(&stack.objects[wish.object]).is_some_and(Deployed::is_stopped)
@@ -294,13 +257,13 @@ pub(crate) async fn assign(
     // Repeats until the agents have been asked about every candidate.
     while !usage.choose(&mut wishes).is_empty() {
         let port_names: Vec<String> = wishes.iter().flat_map(Wish::names).collect();
-        reports = ask(master, agents, &port_names).await;
-        usage.learn(port_names, &reports);
+        reports = facts.port_reports(|_| port_names.clone())?;
+        usage.learn(port_names, reports);
     }
 
     for wish in &wishes {
         store(stack, wish, &service_of(&wish.id), findings);
-        pin_to_address(stack, wish, snapshot, &reports, findings);
+        pin_to_address(stack, wish, snapshot, reports, findings);
     }
     if let Some(claim) = &assignment.claim {
         claim.withhold_labels(stack);

@@ -10,10 +10,10 @@ use model::project_files::is_project_volume;
 use model::replicas::{is_of_app, replica_of};
 use model::volumes::VolumeRecord;
 
+use super::agents::AgentState;
 use super::placement::PlacedVolume;
 use super::plan::sort_jobs;
 use super::snapshot::{Key, Snapshot};
-use crate::stack::read::agents::AgentState;
 
 /// Lists the volumes of a workload that its stack must never delete. The files may be gone by then.
 const EXTERNAL_LABEL: &str = "tepui.stack.external-volumes";

@@ -1,16 +1,15 @@
 //! Checks that the replicas of a stack can get [their own volumes](model::replicas), which Marathon places.
 
 use api::Count;
-use client::{Error, Marathon, StackStatus};
 use compose::stack::{Object, Stack};
-use http::StatusCode;
 use model::replicas::{for_replica, replica_of};
 use model::volumes::{Obstacle, VolumeMap, VolumeRecord};
 
+use super::agents::AgentState;
+use super::facts::{Facts, Step};
 use super::plan::Plan;
 use super::snapshot::Snapshot;
 use crate::stack::Findings;
-use crate::stack::read::agents::AgentState;
 
 /// The recorded volumes that an app's replicas would mount.
 pub(crate) fn in_use(app: &Object, map: &VolumeMap) -> Vec<String> {
@@ -78,7 +77,7 @@ pub(crate) fn check(
 }
 
 /// Refuses to send apps with per-replica volumes to an older Marathon, which would give all replicas the volumes of the first.
-pub(crate) async fn check_scheduler(marathon: &Marathon, plan: &Plan, findings: &mut Findings) {
+pub(crate) fn check_scheduler(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step<()> {
     let has_replica_volumes =
         |app: &Object| app.definition.named_volumes().iter().any(|path| replica_of(path).is_some());
     // After a rejected dry run, the plan shows no change.
@@ -86,16 +85,16 @@ pub(crate) async fn check_scheduler(marathon: &Marathon, plan: &Plan, findings: 
     let Some((app, _)) =
         plan.steps().find(|(app, action)| (action.is_change() || is_rejected) && has_replica_volumes(app))
     else {
-        return;
+        return Ok(());
     };
-    // This route was added together with replica numbers, so a 404 means that Marathon lacks them.
-    let status = marathon.get::<StackStatus>("/overview/stack?apps=false").await;
-    if matches!(status, Err(Error::Refused { status: StatusCode::NOT_FOUND, .. })) {
+
+    if !facts.supports_replicas()? {
         findings.errors.push(app.location.problem(format!(
             "{} needs a volume for each replica, and Marathon's leader is too old for that; upgrade all servers first",
             app.id
         )));
     }
+    Ok(())
 }
 
 #[cfg(test)]

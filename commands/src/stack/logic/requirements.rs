@@ -3,8 +3,8 @@
 use compose::stack::{FixedHostPort, Object, Stack};
 use compose::{Location, Problem};
 
+use super::agents::AgentState;
 use crate::stack::Findings;
-use crate::stack::read::agents::AgentState;
 
 pub(crate) fn host_paths(object: &Object) -> impl Iterator<Item = &str> {
     object.definition.host_paths().map(|(path, _)| path)

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::{AppDefinition, Definition, Network, Port};
-use compose::Problem;
 use routing::labels::{self, Exposures, RouteAddress, SERVICE_PORTS, TaskPort, TaskPorts};
+use routing::warning::RouteWarning;
 use serde_json::Value;
 
 use super::plan::Plan;
@@ -43,12 +43,14 @@ pub(crate) fn check(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
         let problem = mistakes
             .get(&key)
             .cloned()
-            .or_else(|| find_unsupported(&key, &before, &after, &findings.warnings));
+            .or_else(|| find_unsupported(&key, &before, &after, findings.route_warnings.values()));
         if let Some(problem) = problem {
             // The error replaces the dry run's warning.
-            findings
-                .warnings
-                .retain(|warning| closed_route(warning, &key).is_none_or(|why| !problem.starts_with(why)));
+            findings.warnings.retain(|warning| {
+                let why =
+                    findings.route_warnings.get(warning).and_then(|warning| closed_route(warning, &key));
+                why.is_none_or(|why| !problem.starts_with(why))
+            });
             let text = format!("{key}: this change would close a working route: {problem}");
             findings.errors.push(object.location.problem(text));
         }
@@ -70,16 +72,23 @@ fn remarks(task: &Exposures, project: &[Exposures]) -> Vec<String> {
 }
 
 /// The reason in a dry run's warning that a route of this workload is closed.
-fn closed_route<'a>(warning: &'a Problem, key: &Key) -> Option<&'a str> {
-    let (_, why) = warning.message.split_once(&format!("the gateway closes a route of {}: ", key.id))?;
-    Some(why)
+fn closed_route<'a>(warning: &'a RouteWarning, key: &Key) -> Option<&'a str> {
+    match warning {
+        RouteWarning::Closed { app, problem } if *app == key.id => Some(problem),
+        _ => None,
+    }
 }
 
 /// A middleware that only older servers reject, if the workload changes an open route. They name it in the `warnings` of
 /// their dry run.
-fn find_unsupported(key: &Key, before: &Routes, after: &Routes, warnings: &[Problem]) -> Option<String> {
+fn find_unsupported<'a>(
+    key: &Key,
+    before: &Routes,
+    after: &Routes,
+    warnings: impl IntoIterator<Item = &'a RouteWarning>,
+) -> Option<String> {
     let known = problems(after, key);
-    let problem = warnings.iter().find_map(|warning| {
+    let problem = warnings.into_iter().find_map(|warning| {
         let problem = closed_route(warning, key)?;
         let (router, _) = problem.split_once(": middleware ")?;
         let is_known = known.iter().any(|other| other.starts_with(&format!("{router}: ")));
@@ -318,12 +327,11 @@ mod tests {
     #[test]
     fn a_middleware_that_older_servers_reject_is_refused() {
         let key = Key::new(Kind::App, "web");
-        let warnings = [compose::Location::default().problem(
-            "the gateway closes a route of web: traefik.http.routers.web: middleware m: basicauth is not supported",
-        )];
+        let problem = "traefik.http.routers.web: middleware m: basicauth is not supported".to_owned();
+        let warnings = [RouteWarning::Closed { app: key.id.clone(), problem }];
         let users = "ann:$apr1$saltsalt$6BwcdpRros16.J9J/tHRr/";
         let login = json!({"web": {RULE: SITE, MIDDLEWARES: "m", "traefik.http.middlewares.m.basicauth.users": users}});
-        let is_refused = |before: &Value, warnings: &[Problem]| {
+        let is_refused = |before: &Value, warnings: &[RouteWarning]| {
             find_unsupported(&key, &stack(before), &stack(&login), warnings).is_some()
         };
         let site = json!({"web": {RULE: SITE}});

@@ -2,21 +2,18 @@
 
 use std::time::Duration;
 
-use anyhow::Context as _;
-use client::{Master, json_request};
-use command_line::print::visible;
 use compose::stack::Stack;
 use model::time::format_duration;
 use model::volumes::backups::{BackupOverview, Schedule};
 
 use crate::stack::Findings;
-use crate::volume::schedule::{NO_TARGET, change};
+use crate::volume::schedule::NO_TARGET;
 
 #[derive(Debug)]
 pub(crate) struct ScheduleChange {
-    path: String,
+    pub path: String,
     old: Option<Schedule>,
-    new: Option<Schedule>,
+    pub new: Option<Schedule>,
 }
 
 /// The changes of the backup schedules. A schedule that was set by hand is replaced only by one from the files, and never
@@ -58,12 +55,6 @@ impl ScheduleChange {
             (Some(old), Some(new)) => format!("~ backup schedule {path}: {old} -> {new}"),
             (_, None) => format!("- backup schedule {path}"),
         }
-    }
-
-    pub async fn send(&self, master: &Master) -> anyhow::Result<()> {
-        let sent =
-            master.send(&json_request("/volumes", &change(&self.path, self.new)), "backups of volumes").await;
-        sent.map(drop).with_context(|| format!("x-tepui-backup of {}", visible(&self.path)))
     }
 }
 

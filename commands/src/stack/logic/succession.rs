@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::Definition;
 use api::published::of_mappings;
-use client::Master;
 use compose::stack::{Kind, Object, Stack};
 use model::replicas::replica_of;
+use routing::warning::RouteWarning;
 
+use super::facts::{Facts, Step};
 use super::removal::Stop;
 use super::snapshot::{Deployed, Key, Snapshot};
 use crate::stack::Findings;
-use crate::volume::named::Records;
-use crate::volume::trashed::{self, TrashedCopy};
+use crate::volume::trashed::TrashedCopy;
 
 /// An app to be pruned whose volume or host port another app takes over.
 #[derive(Debug)]
@@ -79,10 +79,10 @@ pub(crate) fn predecessors(
 
 /// Drops Marathon's warnings about the names that an app shares with one that is `pruned`.
 pub(crate) fn drop_claim_warnings(pruned: &[Key], findings: &mut Findings) {
-    for key in pruned {
-        let rival = format!(" and {} both claim ", key.id);
-        findings.warnings.retain(|warning| !warning.message.contains(&rival));
-    }
+    findings.warnings.retain(|warning| match findings.route_warnings.get(warning) {
+        Some(RouteWarning::Rival { rival, .. }) => pruned.iter().all(|key| key.id != *rival),
+        _ => true,
+    });
 }
 
 /// What the cluster has of a stack's named volumes.
@@ -95,30 +95,25 @@ struct Holdings {
 }
 
 /// Says where the data is of the volumes that the stack gives up or creates anew, since it would seem to be lost.
-/// `records` is `None` if the caller has not fetched them.
-pub(crate) async fn note_volumes(
-    master: &Master,
-    stack: &Stack,
-    snapshot: &Snapshot,
-    records: Option<&Records>,
-    findings: &mut Findings,
-) {
+pub(crate) fn note_volumes(facts: &Facts, stack: &Stack, findings: &mut Findings) -> Step<()> {
+    let snapshot = &facts.snapshot;
     let mut paths: BTreeSet<String> =
         stack.objects.iter().flat_map(|object| snapshot.data_of(&object.definition)).collect();
-    let mut fetched = Records::default();
-    if records.is_none() && !paths.is_empty() {
-        fetched = Records::fetch(master).await.unwrap_or_default();
-    }
-    let records = records.unwrap_or(&fetched);
+    let records = if paths.is_empty() { &facts.records } else { facts.volume_records()? };
+
     let mut holdings = Holdings::default();
     if records.is_tracked && records.list.unlisted.is_empty() {
         let existing: BTreeSet<String> = records.all().map(|record| record.path.clone()).collect();
         paths.retain(|path| !existing.contains(path));
-        holdings.trashed = trashed::find_last(master, &records.list, &paths).await;
+        if !paths.is_empty() && !records.list.with_trash.is_empty() {
+            holdings.trashed.clone_from(facts.trashed(paths)?);
+        }
         holdings.existing = Some(existing);
     }
+
     note_unmounted(stack, snapshot, &holdings, findings);
     note_trashed(stack, &holdings, findings);
+    Ok(())
 }
 
 /// Reports the volumes that the stack's workloads give up.
@@ -224,10 +219,12 @@ mod tests {
 
     #[test]
     fn only_a_rival_that_stays_is_reported() {
-        let warning =
-            |rival: &str| compose::Location::default().problem(format!("/a and {rival} both claim path:x/"));
-        let mut findings =
-            Findings { warnings: vec![warning("/web"), warning("/web2")], ..Findings::default() };
+        let warning = |rival: &str| compose::Location::default().problem(rival);
+        let mut findings = Findings::default();
+        for rival in ["/web", "/web2"] {
+            findings.add_scheduler_warning(warning(rival), &format!("/a and {rival} both claim path:x/"));
+        }
+
         drop_claim_warnings(&[Key::new(Kind::App, "/web")], &mut findings);
         assert_eq!(findings.warnings, [warning("/web2")]);
     }

@@ -5,36 +5,30 @@
 
 use std::collections::BTreeSet;
 
-use client::Master;
 use compose::stack::Stack;
 use model::named_volumes::VolumePath;
 use model::replicas::replica_of;
 use model::stacks::StackRecord;
 use model::volumes::VolumeMap;
 
+use super::facts::{Facts, Step};
 use super::removal::Removal;
 use super::snapshot::Snapshot;
-use crate::volume::named::Records;
 
 /// What tells the volumes of one stack from those of others.
 struct Owners<'a> {
     stack: &'a Stack,
     snapshot: &'a Snapshot,
-    stack_records: Vec<StackRecord>,
+    stack_records: &'a [StackRecord],
     volumes: VolumeMap,
 }
 
 /// Takes the volumes of other stacks out of a removal, and notes why they stay.
-pub(crate) async fn spare_foreign(
-    master: &Master,
-    removal: &mut Removal,
-    stack: &Stack,
-    snapshot: &Snapshot,
-    records: &Records,
-) -> anyhow::Result<()> {
+pub(crate) fn spare_foreign(facts: &Facts, removal: &mut Removal, stack: &Stack) -> Step<()> {
     if !removal.volumes.is_empty() || !removal.left.is_empty() {
-        let stack_records = Box::pin(master.find_stacks("")).await?.unwrap_or_default();
-        Owners { stack, snapshot, stack_records, volumes: records.to_map() }.spare(removal);
+        let stack_records = facts.stack_records()?;
+        Owners { stack, snapshot: &facts.snapshot, stack_records, volumes: facts.records.to_map() }
+            .spare(removal);
     }
     Ok(())
 }
@@ -111,7 +105,7 @@ mod tests {
         let owners = Owners {
             stack: &stack(json!([])),
             snapshot: &snapshot(json!([{"id": "/blog/reader"}])),
-            stack_records: declarers.iter().map(declare).collect(),
+            stack_records: &declarers.iter().map(declare).collect::<Vec<_>>(),
             volumes: VolumeMap::of([record], MapContext::default()),
         };
         let volumes = vec![PlacedVolume::new(path, &agent("a1", 64, &[]))];

@@ -9,23 +9,23 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use anyhow::Context as _;
 use api::definition::Definition;
 use api::published::{self, PUBLISH_LABEL};
-use client::{ClaimList, Error, Master, Permissions, escape, json_request};
+use client::ClaimList;
 use compose::Project;
 use compose::stack::{Kind, Object, Stack};
 use compose::translate::ids;
 use routing::claims::{Claim, TaskClaims};
 use routing::default_route::{IngressInfo, label_key};
 use security::access::Path;
-use serde_json::json;
 
+use super::facts::{Facts, Step};
+use super::options::Options;
 use super::plan::Plan;
-use super::prepare::Options;
+use super::probes::Ingress;
 use super::routes::label_texts;
 use super::snapshot::{Deployed, Snapshot};
-use crate::stack::{Clients, Findings};
+use crate::stack::Findings;
 
 /// The ports that the ingress has by default.
 const USUAL_PORTS: [u16; 2] = [80, 443];
@@ -130,9 +130,9 @@ pub(crate) struct Assignment {
 #[derive(Debug)]
 pub(crate) struct NewClaim {
     /// The top-level path of the stack.
-    owner: Path,
+    pub owner: Path,
     /// A team needs it shared first. Other paths get it with the label.
-    is_team: bool,
+    pub is_team: bool,
     /// The labels that Marathon would refuse until then.
     withheld: Vec<Label>,
 }
@@ -165,21 +165,10 @@ impl NewClaim {
         let effect = if self.is_team { " (also allows the team routes without a host name)" } else { "" };
         format!("+ claim {} for {}{effect}", Claim::catch_all(), self.owner)
     }
-
-    /// Shares the claim with a team.
-    pub async fn take(&self, master: &Master) -> anyhow::Result<()> {
-        if self.is_team {
-            let body = json!({"share": {"name": Claim::catch_all(), "path": self.owner}});
-            let request = json_request("/claims", &body);
-            master.send(&request, "claims").await.context("failed to take the claim host:*")?;
-        }
-        Ok(())
-    }
 }
 
 /// What the cluster says about the ingress, the claim and the user.
-#[derive(Default)]
-struct Facts {
+struct Standing {
     ingress: IngressInfo,
     /// The visible paths that have the claim: apps, and top-level paths with which it is shared.
     holders: BTreeSet<Path>,
@@ -187,48 +176,13 @@ struct Facts {
     may_edit_owner: bool,
 }
 
-impl Facts {
-    async fn fetch(
-        master: &Master,
-        ingress: IngressInfo,
-        stack: &Stack,
-        snapshot: &Snapshot,
-    ) -> anyhow::Result<Facts> {
-        let holders = if ingress.has_teams {
-            recorded_holders(master, snapshot).await?
-        } else {
-            labelled_holders(snapshot)
-        };
-        let is_admin = may_edit(master, "/").await?;
-        let may_edit_owner = is_admin || may_edit(master, &escape(owner_of(stack).as_str())).await?;
-        Ok(Facts { ingress, holders, is_admin, may_edit_owner })
-    }
-}
-
-/// Asks Marathon about the ingress; `None` if it is too old for default routes.
-async fn fetch_ingress(clients: &Clients, stack: &Stack) -> anyhow::Result<Option<IngressInfo>> {
-    let owner = escape(owner_of(stack).as_str());
-    match clients.marathon.get::<IngressInfo>(&format!("/overview/addresses?default_route={owner}")).await {
-        // An older Marathon looks for an app.
-        Err(Error::Refused { status, .. }) if status.is_client_error() => Ok(None),
-        answer => Ok(Some(answer?)),
-    }
-}
-
-async fn may_edit(master: &Master, escaped_path: &str) -> anyhow::Result<bool> {
-    let answer: Permissions =
-        master.get(&format!("/access/may?action=edit_apps&path={escaped_path}")).await?;
-    Ok(answer.allowed)
-}
-
 /// The holders in a cluster with teams. A stack that is down keeps its names only within its team, so it isn't one.
-async fn recorded_holders(master: &Master, snapshot: &Snapshot) -> anyhow::Result<BTreeSet<Path>> {
-    let list: ClaimList = master.get("/claims").await?;
+fn recorded_holders(list: &ClaimList, snapshot: &Snapshot) -> BTreeSet<Path> {
     let name = Claim::catch_all().to_string();
     let rows = list.claims.iter().filter(|row| row.name == name && row.source != "stack");
     // The row of a deleted app stays for a moment.
     let rows = rows.filter(|row| row.source != "app" || snapshot.at_path(&row.path).is_some());
-    Ok(rows.map(|row| Path::of(&row.path)).collect())
+    rows.map(|row| Path::of(&row.path)).collect()
 }
 
 /// The holders in a cluster without teams: the apps with a default route, or a route without a host name.
@@ -246,19 +200,20 @@ fn claims_of(app: &Definition) -> TaskClaims {
     TaskClaims::at_gateway(&label_texts(&app.to_json()["labels"]))
 }
 
-fn owner_of(stack: &Stack) -> Path {
-    Path::of(&format!("/{}", stack.name)).top_level()
+/// The path that holds the claim for a stack.
+pub(crate) fn owner_of(stack: &str) -> Path {
+    Path::of(&format!("/{stack}")).top_level()
 }
 
 /// Adds the labels of default routes, and warns about each published port of the ingress that doesn't reach its service.
-pub(crate) async fn assign(
-    clients: &Clients,
+pub(crate) fn assign(
+    facts: &Facts,
     stack: &mut Stack,
-    snapshot: &Snapshot,
     project: &Project,
     options: &Options,
     findings: &mut Findings,
-) -> anyhow::Result<Assignment> {
+) -> Step<Assignment> {
+    let snapshot = &facts.snapshot;
     copy_deployed_labels(stack, snapshot);
     let ports: Vec<TcpPort> = stack.objects.iter().flat_map(|app| tcp_ports(&app.definition)).collect();
     if ports.is_empty() {
@@ -275,7 +230,7 @@ pub(crate) async fn assign(
         services.insert(id, name);
     }
 
-    let Some(ingress) = fetch_ingress(clients, stack).await? else {
+    let Ingress::Known(ingress) = facts.ingress()? else {
         note_old_leader(stack, snapshot, options, &services, findings);
         return Ok(Assignment::default());
     };
@@ -283,8 +238,18 @@ pub(crate) async fn assign(
         return Ok(Assignment::default());
     }
 
-    let facts = Facts::fetch(&clients.master, ingress, stack, snapshot).await?;
-    Ok(Chooser { facts, snapshot, options, services }.choose(stack, findings))
+    let rights = facts.claim_rights()?;
+    let standing = Standing {
+        ingress: ingress.clone(),
+        holders: if ingress.has_teams {
+            recorded_holders(&rights.list, snapshot)
+        } else {
+            labelled_holders(snapshot)
+        },
+        is_admin: rights.is_admin,
+        may_edit_owner: rights.may_edit_owner,
+    };
+    Ok(Chooser { standing, snapshot, options, services }.choose(stack, findings))
 }
 
 /// Warns about the services that would get a default route from a newer Marathon. `services` are as in [`Chooser`].
@@ -333,9 +298,9 @@ enum Obstacle {
     Deployed,
 }
 
-/// Decides about the default routes of a stack. No I/O.
+/// Decides about the default routes of a stack.
 struct Chooser<'a> {
-    facts: Facts,
+    standing: Standing,
     snapshot: &'a Snapshot,
     options: &'a Options,
     /// The names of the selected services, by the ids of their apps.
@@ -344,15 +309,15 @@ struct Chooser<'a> {
 
 impl Chooser<'_> {
     fn choose(&self, stack: &mut Stack, findings: &mut Findings) -> Assignment {
-        let owner = owner_of(stack);
+        let owner = owner_of(&stack.name);
         let has_claim = self.has_claim(&owner);
-        let is_team = self.facts.ingress.is_team;
+        let is_team = self.standing.ingress.is_team;
         let mut assignment = Assignment::default();
 
         for object in 0..stack.objects.len() {
             let Some(service) = self.services.get(&stack.objects[object].id) else { continue };
             let mut ports = tcp_ports(&stack.objects[object].definition);
-            ports.retain(|port| self.facts.ingress.ports.contains(&port.number));
+            ports.retain(|port| self.standing.ingress.ports.contains(&port.number));
             for port in ports {
                 let obstacle = self.obstacle(stack, &stack.objects[object], service, port);
                 let remark = match &obstacle {
@@ -375,7 +340,7 @@ impl Chooser<'_> {
                 let value = app.definition.label(&key).map_or_else(|| port.index.to_string(), str::to_owned);
                 app.definition.set_label(&key, &value);
                 // A cluster without teams records no claims.
-                if !has_claim && self.facts.ingress.has_teams {
+                if !has_claim && self.standing.ingress.has_teams {
                     let claim = assignment.claim.get_or_insert_with(|| NewClaim {
                         owner: owner.clone(),
                         is_team,
@@ -391,7 +356,7 @@ impl Chooser<'_> {
     }
 
     fn has_claim(&self, owner: &Path) -> bool {
-        self.facts.holders.iter().any(|holder| owner.covers(holder))
+        self.standing.holders.iter().any(|holder| owner.covers(holder))
     }
 
     fn is_deployed_with(&self, app: &Object, port: u16) -> bool {
@@ -403,7 +368,7 @@ impl Chooser<'_> {
             return Some(Obstacle::HostAddress);
         }
 
-        let owner = owner_of(stack);
+        let owner = owner_of(&stack.name);
         let has_claim = self.has_claim(&owner);
         if has_claim && self.is_deployed_with(app, port.number) {
             return None;
@@ -413,11 +378,11 @@ impl Chooser<'_> {
             return Some(Obstacle::Holder(rival));
         }
         // An app says more than the top-level path above it, which sorts first.
-        if !has_claim && let Some(holder) = self.facts.holders.last() {
+        if !has_claim && let Some(holder) = self.standing.holders.last() {
             return Some(Obstacle::Holder(holder.clone()));
         }
 
-        let is_allowed = if has_claim { self.facts.may_edit_owner } else { self.facts.is_admin };
+        let is_allowed = if has_claim { self.standing.may_edit_owner } else { self.standing.is_admin };
         if !is_allowed {
             return Some(Obstacle::NotAdmin);
         }
@@ -440,7 +405,7 @@ impl Chooser<'_> {
                 && !is_pruned
                 && stack.objects.iter().all(|object| object.id != key.id)
         });
-        others.find_map(|(key, _)| self.facts.holders.get(&Path::of(&key.id)).cloned())
+        others.find_map(|(key, _)| self.standing.holders.get(&Path::of(&key.id)).cloned())
     }
 
     /// An app with a route for all hosts, once the stack is deployed.
@@ -450,7 +415,7 @@ impl Chooser<'_> {
             return Some(app.id.clone());
         }
         let (key, _) = self.snapshot.objects.iter().find(|(key, deployed)| {
-            self.facts.holders.contains(&Path::of(&key.id))
+            self.standing.holders.contains(&Path::of(&key.id))
                 && stack.objects.iter().all(|object| object.id != key.id)
                 && is_catch_all(&deployed.definition)
         })?;
@@ -467,13 +432,13 @@ impl Chooser<'_> {
     }
 
     fn describe(&self, obstacle: &Obstacle, stack: &Stack, service: &str, port: u16) -> String {
-        let owner = owner_of(stack);
+        let owner = owner_of(&stack.name);
         let recreate = recreate_command(stack, service);
         let why = match obstacle {
             Obstacle::HostAddress => "the port has a host address or `mode: host`".to_owned(),
             Obstacle::Holder(holder) => {
                 let team = holder.top_level();
-                let remedy = if team != owner && self.facts.holders.contains(&team) {
+                let remedy = if team != owner && self.standing.holders.contains(&team) {
                     format!("run `tepui claim release 'host:*' {team}`")
                 } else {
                     "delete that app, or remove its port or its route without a host name".to_owned()

@@ -7,11 +7,13 @@ use compose::stack::Object;
 use routing::default_route::IngressInfo;
 use routing::labels::{EntryPoints, Exposure, HostPattern};
 
-use super::{fetch_ingress, has_label};
+use super::has_label;
+use crate::stack::Findings;
+use crate::stack::logic::facts::{Facts, Step};
 use crate::stack::logic::plan::Plan;
+use crate::stack::logic::probes::Ingress;
 use crate::stack::logic::routes::routes_of;
 use crate::stack::logic::snapshot::Snapshot;
-use crate::stack::{Clients, Findings};
 
 /// What a new route takes from a default route, besides the requests that it matches.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,19 +25,18 @@ pub(super) enum Loss {
 }
 
 /// Adds a note for each loss that the plan causes.
-pub(crate) async fn check(clients: &Clients, plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
+pub(crate) fn check(facts: &Facts, plan: &Plan, findings: &mut Findings) -> Step<()> {
+    let snapshot = &facts.snapshot;
     let selected = plan.stack.objects.iter().filter(|object| !plan.skipped.contains(&object.id));
-    let losses = find_losses(&selected.collect::<Vec<_>>(), snapshot);
-    if losses.is_empty() {
-        return;
-    }
-    // The plan is valid without these notes.
-    let Ok(Some(ingress)) = fetch_ingress(clients, &plan.stack).await else { return };
-    for (object, loss) in losses {
-        if let Some(text) = describe(&loss, &ingress, &plan.stack.name, snapshot) {
+
+    for (object, loss) in find_losses(&selected.collect::<Vec<_>>(), snapshot) {
+        if let Ingress::Known(ingress) = facts.ingress()?
+            && let Some(text) = describe(&loss, ingress, &plan.stack.name, snapshot)
+        {
             findings.notes.push(object.location.problem(format!("{}: {text}", object.id)));
         }
     }
+    Ok(())
 }
 
 fn http_routes(definition: &Definition) -> Vec<Exposure> {

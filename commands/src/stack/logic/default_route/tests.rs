@@ -1,6 +1,6 @@
 //! Tests of the decision about default routes.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::stack::fixtures::{snapshot, stack};
@@ -24,18 +24,18 @@ fn sharing(id: &str) -> Value {
 }
 
 /// An admin's cluster without teams.
-fn plain(deployed: &Value) -> Facts {
+fn plain(deployed: &Value) -> Standing {
     let ingress = IngressInfo { ports: vec![80, 443], ..IngressInfo::default() };
     let holders = labelled_holders(&snapshot(deployed.clone()));
-    Facts { ingress, holders, is_admin: true, may_edit_owner: true }
+    Standing { ingress, holders, is_admin: true, may_edit_owner: true }
 }
 
 /// A cluster in which `/shop` is a team.
-fn team(holders: &[&str], is_admin: bool) -> Facts {
+fn team(holders: &[&str], is_admin: bool) -> Standing {
     let ingress =
         IngressInfo { ports: vec![80, 443], has_teams: true, is_team: true, ..IngressInfo::default() };
     let holders = holders.iter().map(|path| Path::of(path)).collect();
-    Facts { ingress, holders, is_admin, may_edit_owner: true }
+    Standing { ingress, holders, is_admin, may_edit_owner: true }
 }
 
 struct Chosen {
@@ -58,7 +58,7 @@ fn routes(stack: &Stack) -> String {
     routes.join(" ")
 }
 
-fn choose(files: Value, deployed: Value, facts: Facts, recreate: bool) -> Chosen {
+fn choose(files: Value, deployed: Value, standing: Standing, recreate: bool) -> Chosen {
     let mut stack = stack(files);
     let snapshot = snapshot(deployed);
     let mut options = Options::default();
@@ -66,15 +66,15 @@ fn choose(files: Value, deployed: Value, facts: Facts, recreate: bool) -> Chosen
     let services = ["web", "other"].map(|name| (format!("/shop/{name}"), name)).into();
     let mut findings = Findings::default();
     copy_deployed_labels(&mut stack, &snapshot);
-    let Assignment { claim, ports } =
-        Chooser { facts, snapshot: &snapshot, options: &options, services }.choose(&mut stack, &mut findings);
+    let Assignment { claim, ports } = Chooser { standing, snapshot: &snapshot, options: &options, services }
+        .choose(&mut stack, &mut findings);
     let notes: Vec<&str> = findings.notes.iter().map(|note| note.message.as_str()).collect();
     Chosen { stack, claim, ports, notes: notes.join("\n") }
 }
 
 fn choose_plain(files: Value, deployed: Value, recreate: bool) -> Chosen {
-    let facts = plain(&deployed);
-    choose(files, deployed, facts, recreate)
+    let standing = plain(&deployed);
+    choose(files, deployed, standing, recreate)
 }
 
 #[test]

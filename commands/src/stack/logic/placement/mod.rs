@@ -16,12 +16,12 @@ use model::replicas::replica_of;
 use model::stacks::HostPath;
 use model::volumes::{self, Obstacle, Terms, VolumeMap, VolumeRecord};
 
+use super::agents::AgentState;
 use super::hosts::Hosts;
 use super::replica_volumes;
 use super::requirements::host_paths;
 use super::snapshot::Snapshot;
 use crate::stack::Findings;
-use crate::stack::read::agents::AgentState;
 use crate::volume::named::Records;
 
 /// A named volume on an agent.

@@ -16,11 +16,11 @@ use compose::{Location, Project};
 use model::stack_networks::{NETWORKS_LABEL, StackNetworks};
 use model::stacks::Separation;
 
+use super::agents::AgentState;
 use super::plan::Plan;
 use super::services::ServiceSelection;
 use super::snapshot::{Key, Snapshot};
 use crate::stack::Findings;
-use crate::stack::read::agents::AgentState;
 use widening::Widening;
 
 /// Maximum number of agents or apps that a message names.

@@ -7,17 +7,12 @@
 use std::collections::BTreeMap;
 
 use api::definition::Scalars;
-use client::Marathon;
 use compose::stack::{Kind, Object};
-use http::Method;
 use model::stack_networks::{NETWORKS_LABEL, StackNetworks};
-use serde_json::json;
 
 use super::networks_of;
 use crate::stack::logic::plan::Plan;
 use crate::stack::logic::snapshot::{Key, Snapshot};
-use crate::stack::rollout::watch::{self, Feed, Target, Wait};
-use crate::stack::warn;
 
 /// An app that joins its new networks before it leaves the old ones.
 #[derive(Debug)]
@@ -51,9 +46,8 @@ struct Move<'a> {
 /// Whether the old instances of an app are gone before a peer gets its new definition.
 fn is_replaced_before(plan: &Plan, app: &Object, peer: &Object) -> bool {
     // The apps of a phase with jobs are awaited before those jobs and the next phase.
-    let is_awaited = plan
-        .steps()
-        .any(|(job, _)| job.kind == Kind::Job && job.phase == app.phase && !plan.skipped.contains(&job.id));
+    let is_awaited =
+        plan.steps().any(|(job, _)| job.ends_phase(app.phase) && !plan.skipped.contains(&job.id));
     if peer.phase != app.phase || peer.kind == Kind::Job {
         return is_awaited && peer.phase >= app.phase;
     }
@@ -93,32 +87,4 @@ pub(super) fn plan(
         }
     }
     widenings
-}
-
-/// Restarts the apps of the plan's widenings. A failure is only a warning, since the plan may be what repairs them.
-pub(crate) async fn run(marathon: &Marathon, plan: &Plan) {
-    if !plan.separation.widenings.is_empty()
-        && let Err(error) = Box::pin(restart(marathon, plan)).await
-    {
-        warn(format_args!("services may not reach each other until all have their new networks: {error:#}"));
-    }
-}
-
-async fn restart(marathon: &Marathon, plan: &Plan) -> anyhow::Result<()> {
-    let stack = &plan.stack.name;
-    let apps = Feed::new(marathon, stack).next().await?.apps;
-    let is_running =
-        |widening: &&Widening| apps.iter().any(|app| app.id == widening.id && app.tasks_running > 0);
-    let due: Vec<&Widening> = plan.separation.widenings.iter().filter(is_running).collect();
-    if due.is_empty() {
-        return Ok(());
-    }
-    let changes: Vec<_> = due.iter().map(|app| json!({"id": app.id, "labels": app.labels})).collect();
-    let path = format!("/v2/apps?partialUpdate=true&force={}&awaitPorts=true", plan.is_resumed);
-    let quiet = Marathon(marathon.0.without_warnings());
-    let accepted = quiet.send(Method::PUT, &path, Some(&json!(changes))).await?;
-    // As in any update, an app may exit until a dependency that restarts with it accepts connections.
-    let targets = due.iter().map(|app| (app.id.clone(), Target::new(Some(accepted.version.clone()), true)));
-    Box::pin(watch::apps(marathon, stack, targets.collect(), Wait::Works)).await?;
-    Ok(())
 }

@@ -1,16 +1,23 @@
 //! The addresses that the networks of a stack must avoid.
 
-use std::net::SocketAddr;
+use core::net::SocketAddr;
 
-use client::{Master, Vips};
 use model::networks::Subnet;
-use model::overview::Networks;
+
+use super::facts::{Facts, Step};
+use super::probes::Addresses;
 
 /// The subnets of the networks, the range of the VIPs, and the agents' addresses.
-pub(crate) async fn taken(master: &Master, networks: &Networks) -> anyhow::Result<Vec<Subnet>> {
-    let vips: Vips = master.get("/virtual_addresses").await?;
-    let ranges = networks.networks.iter().map(|network| network.subnet.as_str()).chain([vips.range.as_str()]);
-    let agents = master.agents().await?;
+pub(crate) fn taken(facts: &Facts) -> Step<Vec<Subnet>> {
+    let Addresses { vip_range, agents } = facts.addresses()?;
+    let ranges = facts
+        .snapshot
+        .networks
+        .networks
+        .iter()
+        .map(|network| network.subnet.as_str())
+        .chain([vip_range.as_str()]);
+
     // An agent's pid has the form `name@ip:port`.
     let hosts = agents.iter().filter_map(|agent| match agent.pid.rsplit('@').next()?.parse().ok()? {
         SocketAddr::V4(address) => Some(Subnet::around(*address.ip(), 32)),

@@ -1,0 +1,136 @@
+//! The agents of the cluster with their named volumes and settings.
+
+use std::path::Path;
+
+use api::definition::Definition;
+use client::{Agent, AgentSettings, App};
+use command_line::print::visible;
+use model::services::PortReport;
+use model::volumes::VolumeList;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AgentState {
+    pub agent: Agent,
+    /// The paths of its named volumes; `None` if it is unreachable.
+    pub volumes: Option<Vec<String>>,
+    /// `None` if it is unreachable, or the user may not view its flags.
+    pub settings: Option<AgentSettings>,
+    /// Whether it or its master is too old for published ports.
+    pub is_old: bool,
+    /// See [`PortReport::platform`]; `None` if it is unreachable.
+    pub platform: Option<String>,
+    /// See [`PortReport::keeps_files`]; `None` if it is unreachable.
+    pub keeps_files: Option<bool>,
+    /// Why it doesn't separate services by their networks; `None` if it does, or is unreachable.
+    pub separation_problem: Option<String>,
+    /// See [`PortReport::mounts_subpaths`]; `None` if it is unreachable.
+    pub mounts_subpaths: Option<bool>,
+    /// See [`PortReport::creates_dockerenv`]; `None` if it is unreachable.
+    pub creates_dockerenv: Option<bool>,
+}
+
+impl AgentState {
+    /// Takes the agent's features from its answer to `/ports`; `None` if it is too old for that route.
+    pub fn learn_features(&mut self, report: Option<PortReport>) {
+        self.is_old = report.is_none();
+        self.platform = report.as_ref().map(|report| report.platform.clone());
+
+        let report = report.unwrap_or_default();
+        self.keeps_files = Some(report.keeps_files);
+        self.mounts_subpaths = Some(report.mounts_subpaths);
+        self.creates_dockerenv = Some(report.creates_dockerenv);
+        self.separation_problem = if report.separates_networks {
+            None
+        } else if report.separation_problem.is_empty() {
+            Some("it or its master is too old; upgrade them".to_owned())
+        } else {
+            Some(report.separation_problem)
+        };
+    }
+
+    /// Whether it has reported its features, so that further questions are worth asking.
+    pub fn has_answered(&self) -> bool {
+        self.platform.is_some()
+    }
+
+    pub fn has_volume(&self, path: &str) -> bool {
+        self.volumes.iter().flatten().any(|volume| volume == path)
+    }
+
+    /// Whether tasks may mount this path of the host; `None` if that is unknown.
+    pub fn allows_host_path(&self, path: &str) -> Option<bool> {
+        let mut dirs = self.settings.as_ref()?.host_path_volume_dirs.split(',').map(str::trim);
+        Some(
+            self.settings.as_ref()?.host_access.contains("paths")
+                || dirs.any(|dir| !dir.is_empty() && Path::new(path).starts_with(dir)),
+        )
+    }
+
+    /// Whether its containers get the cluster's DNS; `None` if that is unknown.
+    pub fn has_dns(&self) -> Option<bool> {
+        let settings = self.settings.as_ref()?;
+        Some(!settings.dns.is_empty() || !settings.default_container_dns.is_empty())
+    }
+}
+
+/// Names the first app that depends on an agent that is down, and that agent.
+pub(crate) fn find_silent_agent(
+    apps: &[App],
+    starting: &[Definition],
+    agents: &[Agent],
+    volumes: &VolumeList,
+) -> Option<String> {
+    let describe = |id: &str, host: &str| visible(&format!("{id}: its agent {host} doesn't answer"));
+    for app in apps {
+        if let Some(task) =
+            app.tasks.iter().find(|task| task.is_running() && volumes.down.contains(&task.slave_id))
+        {
+            return Some(describe(&app.id, &task.host));
+        }
+    }
+
+    for app in starting {
+        if let Some(host) = app.pinned_host() {
+            // A host that has registered again is also listed under its former id.
+            let host_agents: Vec<&Agent> = agents.iter().filter(|agent| agent.hostname == host).collect();
+            if !host_agents.is_empty() && host_agents.iter().all(|agent| volumes.down.contains(&agent.id)) {
+                return Some(describe(app.id(), host));
+            }
+        }
+
+        for path in app.named_volumes() {
+            let records = volumes.volumes.iter().map(|listed| &listed.record);
+            let copies: Vec<_> = records.filter(|copy| copy.path == path && !copy.is_lost()).collect();
+            if let Some(first) = copies.first()
+                && copies.iter().all(|copy| volumes.down.contains(&copy.agent_id))
+            {
+                return Some(describe(app.id(), &first.host));
+            }
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use client::view;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn silent_agent_is_named_for_running_and_pinned_apps() {
+        let volumes = VolumeList { down: ["lost".to_owned()].into(), ..VolumeList::default() };
+        let agents: Vec<Agent> =
+            view(&json!([{"id": "lost", "hostname": "a1"}, {"id": "new", "hostname": "a1"}]));
+        let expected = Some("/web: its agent a1 doesn't answer".to_owned());
+        let app = |state: &str| -> [App; 1] {
+            [view(&json!({"id": "/web", "tasks": [{"slaveId": "lost", "host": "a1", "state": state}]}))]
+        };
+        assert_eq!(find_silent_agent(&app("TASK_RUNNING"), &[], &agents, &volumes), expected);
+        assert_eq!(find_silent_agent(&app("TASK_UNREACHABLE"), &[], &agents, &volumes), None);
+        let pinned = [Definition::of_app(&json!({"id": "/web", "constraints": [["hostname", "IS", "a1"]]}))];
+        assert_eq!(find_silent_agent(&[], &pinned, &agents[..1], &volumes), expected);
+        assert_eq!(find_silent_agent(&[], &pinned, &agents, &volumes), None);
+    }
+}

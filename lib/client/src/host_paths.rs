@@ -1,0 +1,27 @@
+//! Asks an agent about paths of its host.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::stacks::HostPath;
+use serde_json::json;
+
+use crate::error::{Error, Result};
+use crate::{AgentClient, escape, json_request, parse};
+
+impl AgentClient {
+    /// What the agent has at those of these paths that the `stack` may mount. `count` is `entries` or `files`: what a
+    /// directory must have to be present.
+    pub async fn locate_paths(
+        &self,
+        stack: &str,
+        paths: &BTreeSet<&str>,
+        count: &str,
+    ) -> Result<BTreeMap<String, HostPath>> {
+        let route = format!("/api/volumes?action=locate&count={count}&stack={}", escape(stack));
+        let reply = self.send(&json_request(&route, &json!(paths))).await?;
+        if !reply.status.is_success() {
+            return Err(Error::refused(&reply, format!("{} {}", reply.status, reply.message())));
+        }
+        parse(&reply.body).map_err(|why| Error::unexpected(&route, why))
+    }
+}
