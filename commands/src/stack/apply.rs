@@ -5,11 +5,11 @@
 //!    ▼
 //!   Lease::acquire   waits for other commands on this stack (--dry_run takes no lease)
 //!    ▼
-//!   prepare::plan    validates, builds images, validates again, and compares with the cluster
+//!   planning::plan   validates, builds images, validates again, and compares with the cluster
 //!    ▼               ──▶ an error or --dry_run ends here, and no workload has changed
 //!   confirm          asks before volumes are destroyed
 //!    ▼
-//!   release::confirm marks the release of an earlier `compose up -d` as good, if the stack works
+//!   release::review  marks the release of an earlier `compose up -d` as good, if the stack works
 //!    ▼
 //!   Begin            records the apply in the stack's history
 //!    ▼
@@ -40,13 +40,15 @@ use command_line::process::forbid_core_files;
 use model::stacks::StackChange;
 
 use super::arguments::{self, args};
+use super::logic::facts::Facts;
+use super::logic::options::Options;
 use super::logic::plan::Plan;
-use super::logic::prepare::{self, Options};
 use super::logic::services::ServiceSelection;
+pub use super::logic::target::Wait;
+use super::planning;
 use super::read::files;
 use super::rollout::record::Lease;
-pub use super::rollout::watch::Wait;
-use super::rollout::{release, secrets, teardown};
+use super::rollout::{prebuilt, release, secrets, teardown};
 use super::{Clients, PlanFlags, RunFlags, ServerFlags, rollback, rollout, with_timeout};
 
 model::flags! {
@@ -85,6 +87,8 @@ pub struct Request {
     pub prune: bool,
     /// Also start the services that have finished with success.
     pub rerun: bool,
+    /// Deploy what `compose build` has made.
+    pub uses_prebuilt: bool,
     pub wait: Wait,
     pub timeout: Option<std::time::Duration>,
 }
@@ -96,7 +100,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 
 /// Plans and applies a stack under its lease, in the steps of the diagram above. `tepui compose up` uses it too.
 pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> CommandResult {
-    let Request { services, no_deps, scale, recreate, no_recreate, prune, rerun, wait, timeout } = request;
+    let Request { services, no_deps, scale, recreate, no_recreate, prune, rerun, wait, .. } = request;
     let run_flags: RunFlags = flags.typed();
     let selection = ServiceSelection { named: services, no_deps, scale, recreate, no_recreate };
     let mut options = Options { volumes: run_flags.volumes.get()?, selection, ..Options::read(flags)? };
@@ -108,19 +112,25 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
     let apply_flags: ApplyFlags = flags.typed();
     options.is_dry_run = apply_flags.dry_run.get()?;
     let rolls_back = apply_flags.rollback.get()?;
-    let wait = if rolls_back { Wait::Works } else { wait };
     let is_confirmed = run_flags.yes.get()?;
     let force_unlock = run_flags.force_unlock.get()?;
-    let timeout = run_flags.timeout.get()?.or(timeout);
+    let timeout = run_flags.timeout.get()?.or(request.timeout);
 
     forbid_core_files();
+    options.is_name_implied = project.name.is_none();
     let source = files::read(project, &options.selection.named)?;
     let name = &source.name();
 
     block_on(async {
         let clients = Clients::connect(flags).await.map_err(|error| source.prefer_own_errors(error))?;
+        if request.uses_prebuilt
+            && let Some(project) = source.project()
+        {
+            options.building.prebuilt =
+                Box::pin(prebuilt::undeployed(&clients, project, &options)).await.map_err(failed)?;
+        }
         if options.is_dry_run {
-            let plan = Box::pin(prepare::plan(&clients, &source, &options)).await.map_err(failed)?;
+            let (plan, _) = Box::pin(planning::plan(&clients, &source, &options)).await.map_err(failed)?;
             print::line(&format!("{}{name}: dry run, nothing was changed", plan.describe()))
                 .map_err(failed)?;
             return Ok(ExitCode::SUCCESS);
@@ -129,29 +139,39 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
         let lease = Lease::new(&clients.master, name).map_err(failed)?;
         let work = async {
             with_timeout(timeout, lease.acquire(force_unlock)).await?;
-            let plan = Box::pin(prepare::plan(&clients, &source, &options)).await?;
+            let (plan, mut facts) = Box::pin(planning::plan(&clients, &source, &options)).await?;
             // A closed pipe must not end the command with success before anything is applied.
             let _ = print::text(&plan.describe());
             teardown::confirm(&plan.removal, is_confirmed).await?;
 
-            Box::pin(release::confirm(&clients, &lease, name)).await;
+            // Without changes, a rollout that waits judges the running release itself.
+            let baseline = if rolls_back || plan.has_changes() || wait != Wait::Works {
+                Box::pin(release::review(&clients, &lease, &plan, &mut facts, rolls_back)).await?
+            } else {
+                None
+            };
             let begin = |settings| StackChange::Begin { origin: plan.origin.clone(), settings };
             lease.update(begin(plan.settings.clone())).await?;
 
             let changes = async {
-                let outcome = Box::pin(rollout::run(&clients, &plan, wait, rerun)).await?;
-                Box::pin(remove_unused(&clients, &plan, options.prune)).await?;
+                let outcome = if rolls_back {
+                    rollout::run_strictly(&clients, &plan, rerun).await?
+                } else {
+                    rollout::run(&clients, &plan, wait, rerun).await?
+                };
+                Box::pin(remove_unused(&clients, &plan, &facts, options.prune)).await?;
                 Ok(outcome)
             };
             let outcome = match with_timeout(timeout, Box::pin(changes)).await {
                 Ok(outcome) => outcome,
                 Err(cause) => {
                     let error = if rolls_back {
-                        Box::pin(rollback::undo(&clients, &lease, &plan, cause)).await
+                        Box::pin(rollback::undo(&clients, &lease, &plan, baseline, cause)).await
                     } else {
-                        Box::pin(rollback::advise(&clients, name, cause)).await
+                        Box::pin(rollback::advise(&clients, &plan, cause)).await
                     };
-                    Box::pin(super::logic::outdated_secrets::note_after_failure(&clients, &plan.stack)).await;
+                    Box::pin(super::rollout::outdated_secrets::note_after_failure(&clients, &plan.stack))
+                        .await;
                     return Err(error);
                 }
             };
@@ -160,10 +180,19 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
             if settings != plan.settings {
                 lease.update(begin(settings)).await?;
             }
-            Box::pin(release::keep(&clients, &lease, &plan, outcome)).await;
-            Box::pin(super::logic::outdated_secrets::note(&clients, &plan.stack)).await;
 
             let has_changed = plan.has_changes() || plan.is_resumed || outcome.has_started;
+            let unchanged = if has_changed { None } else { Some(&facts.snapshot) };
+            Box::pin(release::keep(&clients, &lease, &plan, outcome, unchanged)).await;
+            if let Some(project) = source.project()
+                && let Err(error) = prebuilt::mark_deployed(project, &options)
+            {
+                super::warn(format_args!(
+                    "the next `up` may deploy the last `compose build` again: {error:#}"
+                ));
+            }
+            Box::pin(super::rollout::outdated_secrets::note(&clients, &plan.stack)).await;
+
             let message = if has_changed { "applied" } else { "up to date" };
             let _ = print::line(&format!("{name}: {message}"));
             Ok(StackChange::Finish { is_success: true, message: message.to_owned() })
@@ -173,10 +202,17 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
 }
 
 /// Carries out the removals of a plan, and deletes unused copies of mounted files.
-async fn remove_unused(clients: &Clients, plan: &Plan, is_pruning: bool) -> anyhow::Result<()> {
+async fn remove_unused(
+    clients: &Clients,
+    plan: &Plan,
+    facts: &Facts,
+    is_pruning: bool,
+) -> anyhow::Result<()> {
     let name = &plan.stack.name;
     teardown::run(clients, name, &plan.removal).await?;
-    let applied = secrets::Applied { stack: &plan.stack, is_pruning };
+
+    let facts = if plan.has_changes() || plan.is_resumed { None } else { Some(facts) };
+    let applied = secrets::Applied { stack: &plan.stack, is_pruning, facts };
     match secrets::prune(clients, name, Some(applied)).await {
         // The stack works, and the next apply tries again.
         Err(error) if !is_pruning => {

@@ -10,7 +10,8 @@ use command_line::print;
 use command_line::process::forbid_core_files;
 
 use super::arguments::{self, args};
-use super::logic::prepare::{self, Options};
+use super::logic::options::Options;
+use super::planning;
 use super::read::files;
 use super::{Clients, PlanFlags, ServerFlags};
 
@@ -43,9 +44,9 @@ fn compare(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let options = Options { is_diff: true, is_dry_run: true, ..Options::read(&flags)? };
     forbid_core_files();
     let source = files::read(arguments::options(matches)?, &[])?;
-    let plan = block_on(async {
+    let (plan, _) = block_on(async {
         let clients = Clients::connect(&flags).await.map_err(|error| source.prefer_own_errors(error))?;
-        Box::pin(prepare::plan(&clients, &source, &options)).await.map_err(failed)
+        Box::pin(planning::plan(&clients, &source, &options)).await.map_err(failed)
     })?;
     match print::text(&plan.describe()).map_err(anyhow::Error::from) {
         Err(error) if !print::is_closed_pipe(&error) => Err(failed(error)),

@@ -5,9 +5,9 @@ use client::view;
 use compose::stack::{Kind, LABEL, Stack};
 use serde_json::{Value, json};
 
+use super::logic::agents::AgentState;
 use super::logic::native;
 use super::logic::snapshot::{Deployed, Key, Snapshot};
-use super::read::agents::AgentState;
 
 /// The stack `shop` with a list of native definitions.
 pub fn stack(definitions: Value) -> Stack {

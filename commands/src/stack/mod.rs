@@ -12,10 +12,12 @@ pub mod diff;
 mod fixtures;
 pub(crate) mod logic;
 pub(crate) mod one_off;
+mod planning;
 pub(crate) mod read;
 pub mod rollback;
 pub(crate) mod rollout;
 
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::time::Duration;
 
@@ -26,12 +28,13 @@ use command_line::flags::Flags;
 use command_line::invocation::{CommandError, failed};
 use command_line::print::{self, visible};
 use compose::{Problem, Problems};
+use routing::warning::RouteWarning;
 
 use crate::cluster_images::registry::Registry;
 
 pub(crate) use read::agents::{require_responsive, silent_agents};
 pub use rollout::build::{BuildFlags, BuilderFlags};
-pub(crate) use rollout::release::restart::RestartRelease;
+pub(crate) use rollout::restart::RestartRelease;
 
 /// Maximum number of requests in parallel.
 pub(crate) const MAX_PARALLEL: usize = 32;
@@ -124,9 +127,19 @@ pub(crate) struct Findings {
     warnings: Vec<Problem>,
     /// Warnings that `--strict` doesn't turn into errors.
     notes: Vec<Problem>,
+    /// The meaning of the `warnings` that are about routes.
+    route_warnings: BTreeMap<Problem, RouteWarning>,
 }
 
 impl Findings {
+    /// Adds the warning that a dry run has given as `text`.
+    fn add_scheduler_warning(&mut self, problem: Problem, text: &str) {
+        if let Some(warning) = RouteWarning::decode(text) {
+            self.route_warnings.insert(problem.clone(), warning);
+        }
+        self.warnings.push(problem);
+    }
+
     /// Prints the warnings, and fails if there are errors.
     fn report(mut self, is_strict: bool) -> anyhow::Result<()> {
         if is_strict {

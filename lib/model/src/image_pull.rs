@@ -38,6 +38,7 @@ pub enum PullState {
 
 crate::answers! {
     /// A request, which the client repeats for the agents that are still pulling.
+    #[derive(PartialEq, Eq)]
     struct PullRequest {
         /// The name as in a task.
         image: String,

@@ -30,7 +30,7 @@ pub(crate) fn find_missing(
     record: &mut BTreeMap<String, String>,
 ) -> Missing {
     let stack = stack_name(&project.name);
-    let deployed = earlier_rules::deployed(project, snapshot);
+    let deployed = earlier_rules::find_deployed(project, snapshot);
     // This includes services that the project doesn't have now, such as those of inactive profiles.
     let all_ids: BTreeSet<&str> = snapshot
         .owned_by(&stack)

@@ -8,8 +8,8 @@ use compose::stack::{Kind, Stack};
 use model::stacks::{DOCKERENV_KEY, StackRecord, StackSettings};
 use model::volumes::VolumeList;
 
+use super::agents::AgentState;
 use super::snapshot::{Key, Snapshot};
-use crate::stack::read::agents::AgentState;
 
 /// Whether the record shows no earlier deployment, all volumes are known, and no agent would begin to create the file only
 /// with its upgrade. Servers are upgraded before agents.

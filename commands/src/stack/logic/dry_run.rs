@@ -1,24 +1,71 @@
-//! Has Marathon and Chronos validate the definitions of a stack and compare them with their own, and finds the lines of
-//! their errors.
+//! The dry run in which Marathon and Chronos validate the definitions of a stack and compare them with their own: what is
+//! sent, and which lines their errors belong to.
 
 use std::collections::BTreeSet;
 
 use api::ErrorCode;
 use api::definition::Definition;
 use api::fields::{APP, JOB, POD};
-use client::{Diff, Error, Rejected, StackDiff};
+use client::{Diff, Rejected, StackDiff};
 use compose::stack::{Kind, Object, Stack};
 use compose::{Location, Node, Problem};
-use futures_util::future::join_all;
-use http::StatusCode;
 use model::networks::Subnet;
 use model::overview::FieldChange;
-use serde_json::{Value, json};
 
+use super::facts::{Facts, Question, Step};
+use super::secrets::NewSecret;
 use super::snapshot::{Key, Snapshot};
-use super::unrecognized;
-use crate::stack::rollout::secrets::NewSecret;
-use crate::stack::{Clients, Findings, MAX_PARALLEL};
+use super::{plan, unrecognized};
+use crate::stack::Findings;
+
+#[derive(PartialEq, Debug, Default)]
+pub(crate) struct DryRun {
+    pub apps: Vec<Definition>,
+    pub pods: Vec<Definition>,
+    pub jobs: Vec<Definition>,
+    /// The networks and secrets that will exist by the time of the change.
+    pub networks: Vec<Definition>,
+    pub secrets: Vec<String>,
+    /// Whether the change replaces a running deployment.
+    pub force: bool,
+}
+
+impl DryRun {
+    pub fn new(stack: &Stack, snapshot: &Snapshot, secrets: &[NewSecret]) -> DryRun {
+        let mut run = DryRun {
+            secrets: secrets.iter().map(|secret| secret.path.clone()).collect(),
+            force: !plan::running(stack, snapshot).is_empty(),
+            ..DryRun::default()
+        };
+        for object in &stack.objects {
+            let list = match object.kind {
+                Kind::App => &mut run.apps,
+                Kind::Pod => &mut run.pods,
+                Kind::Job => &mut run.jobs,
+                Kind::Network if snapshot.find(object).is_none() => &mut run.networks,
+                Kind::Network => continue,
+            };
+            list.push(object.definition.clone());
+        }
+
+        // Marathon would only repeat the error about an invalid subnet.
+        let mut networks = run.networks.iter().filter_map(Definition::network);
+        if networks.any(|network| network.subnet.as_str().parse::<Subnet>().is_err()) {
+            run.apps.clear();
+            run.pods.clear();
+        }
+        run
+    }
+}
+
+/// The schedulers' replies, in the order of the definitions.
+pub(crate) struct Replies {
+    pub workloads: Result<StackDiff, Vec<Rejected>>,
+    pub jobs: Vec<Result<Diff, Vec<Rejected>>>,
+}
+
+/// The message of a scheduler that has no room to store the definitions.
+pub(crate) struct DiskFull(pub String);
 
 /// A stack with the sources of its objects, which only native definitions have.
 #[derive(Clone, Copy)]
@@ -57,7 +104,7 @@ impl Located<'_> {
     }
 
     /// Records the warnings of a dry run, and returns its changes.
-    fn accept(self, index: usize, diff: Diff, findings: &mut Findings) -> Vec<FieldChange> {
+    fn accept(self, index: usize, diff: &Diff, findings: &mut Findings) -> Vec<FieldChange> {
         let object = &self.stack.objects[index];
         let table = match object.kind {
             Kind::Pod => &POD,
@@ -65,114 +112,99 @@ impl Located<'_> {
             _ => &APP,
         };
         // Unknown fields have been reported as errors. The other warnings appear once they are fixed.
-        if table.unknown_fields(&object.definition.to_json()).is_empty() {
-            findings.warnings.extend(diff.warnings.iter().map(|warning| self.problem(index, "", warning)));
+        if !diff.warnings.is_empty() && table.unknown_fields(&object.definition.to_json()).is_empty() {
+            for warning in &diff.warnings {
+                findings.add_scheduler_warning(self.problem(index, "", warning), warning);
+            }
         }
         if findings.errors.is_empty()
             && let Some(obstacle) = &diff.obstacle
         {
             findings.notes.push(self.problem(index, "", obstacle));
         }
-        diff.changes.unwrap_or_default()
+        diff.changes.clone().unwrap_or_default()
     }
 }
 
-/// The changed fields of each object. There are none for networks, and for definitions that are refused. Instances that may run
-/// another definition than the stored one count as a change.
-pub(crate) async fn compare(
-    clients: &Clients,
-    located: Located<'_>,
-    snapshot: &Snapshot,
-    secrets: &[NewSecret],
-    findings: &mut Findings,
-) -> anyhow::Result<Vec<Vec<FieldChange>>> {
-    let stack = located.stack;
-    let mut changes = vec![Vec::new(); stack.objects.len()];
+impl Replies {
+    /// The changed fields of each object. There are none for networks, and for definitions that are refused. Instances that
+    /// may run another definition than the stored one count as a change.
+    pub fn changes(
+        &self,
+        located: Located<'_>,
+        snapshot: &Snapshot,
+        findings: &mut Findings,
+    ) -> Vec<Vec<FieldChange>> {
+        let objects = &located.stack.objects;
+        let mut changes = vec![Vec::new(); objects.len()];
 
-    let workloads = [located.indexes(Kind::App), located.indexes(Kind::Pod)].concat();
-    // The dry run is skipped if a new network has an invalid subnet, since Marathon would only repeat that error.
-    let has_subnet = |object: &Object| {
-        object.definition.network().is_some_and(|network| network.subnet.as_str().parse::<Subnet>().is_ok())
-    };
-    if !workloads.is_empty() && new_networks(stack, snapshot).all(has_subnet) {
-        let force = !super::plan::running(stack, snapshot).is_empty();
-        match clients.marathon.dry_run_all(&request(stack, snapshot, secrets), force).await? {
+        match &self.workloads {
             Ok(StackDiff { apps, pods, destroys_volumes }) => {
-                anyhow::ensure!(
-                    apps.len() + pods.len() == workloads.len(),
-                    "Marathon can't plan stacks; upgrade it"
-                );
-                for (index, diff) in workloads.into_iter().zip(apps.into_iter().chain(pods)) {
-                    let restart =
-                        unrecognized::change(&stack.objects[index], diff.unrecognized_instances, snapshot);
+                let workloads = [located.indexes(Kind::App), located.indexes(Kind::Pod)].concat();
+                for (index, diff) in workloads.into_iter().zip(apps.iter().chain(pods)) {
                     changes[index] = located.accept(index, diff, findings);
-                    changes[index].extend(restart);
+                    changes[index].extend(unrecognized::change(
+                        &objects[index],
+                        diff.unrecognized_instances,
+                        snapshot,
+                    ));
                 }
-                findings.errors.extend(destroys_volumes.iter().map(|volume| {
-                    Location::default().problem(format!(
+                for volume in destroys_volumes {
+                    findings.errors.push(Location::default().problem(format!(
                         "the volume {} on {} belongs to an app that is being deleted; wait until that has finished",
                         volume.persistence_id, volume.host
-                    ))
-                }));
+                    )));
+                }
             }
-            Err(mut errors) => {
-                // Drops errors that are known already: the placement of volumes finds the same obstacles.
-                errors.retain(|error| {
-                    !findings.errors.iter().any(|problem| error.text.contains(&problem.message))
-                });
-                // Marathon's message about persistent volumes names no app.
-                let resident = stack.objects.iter().position(|object| changes_volumes(object, snapshot));
-                findings.errors.extend(errors.iter().map(
-                    |Rejected { path, id, text, code }| match resident {
-                        Some(index) if *code == Some(ErrorCode::VolumesChanged) => {
-                            located.problem(index, "", text)
-                        }
-                        _ => located.locate(path, id, text),
-                    },
-                ));
-            }
+            Err(errors) => add_rejections(errors, located, snapshot, findings),
         }
-    }
 
-    let jobs = located.indexes(Kind::Job);
-    if !jobs.is_empty() {
-        clients.chronos.require_dry_runs().await?;
-    }
-    for jobs in jobs.chunks(MAX_PARALLEL) {
-        let bodies: Vec<Value> =
-            jobs.iter().map(|index| stack.objects[*index].definition.to_json()).collect();
-        let requests = bodies.iter().map(|body| clients.chronos.dry_run(body));
-        for (index, result) in jobs.iter().copied().zip(join_all(requests).await) {
-            match result? {
+        for (index, reply) in located.indexes(Kind::Job).into_iter().zip(&self.jobs) {
+            match reply {
                 Ok(diff) => changes[index] = located.accept(index, diff, findings),
                 Err(errors) => {
-                    let locate = |Rejected { path, text, .. }: &Rejected| located.problem(index, path, text);
-                    findings.errors.extend(errors.iter().map(locate));
+                    for error in errors {
+                        findings.errors.push(located.problem(index, &error.path, &error.text));
+                    }
                 }
             }
         }
+        changes
     }
-    Ok(changes)
 }
 
-/// Like [`compare`]. A full disk may refuse the `skipped` services, which won't be sent, so then they are left out.
-pub(crate) async fn compare_selected(
-    clients: &Clients,
+fn add_rejections(errors: &[Rejected], located: Located<'_>, snapshot: &Snapshot, findings: &mut Findings) {
+    // Marathon's message about persistent volumes names no app.
+    let resident = located.stack.objects.iter().position(|object| changes_volumes(object, snapshot));
+
+    let mut problems = Vec::new();
+    for Rejected { path, id, text, code } in errors {
+        // The placement of volumes finds the same obstacles, and no error is shown twice.
+        if findings.errors.iter().any(|problem| text.contains(&problem.message)) {
+            continue;
+        }
+        problems.push(match resident {
+            Some(index) if *code == Some(ErrorCode::VolumesChanged) => located.problem(index, "", text),
+            _ => located.locate(path, id, text),
+        });
+    }
+    findings.errors.extend(problems);
+}
+
+/// The [changes](Replies::changes) of a stack. A full disk may refuse the `skipped` services, which won't be sent, so then
+/// they are left out.
+pub(crate) fn compare(
+    facts: &Facts,
     located: Located<'_>,
     skipped: &BTreeSet<usize>,
-    snapshot: &Snapshot,
     secrets: &[NewSecret],
     findings: &mut Findings,
-) -> anyhow::Result<Vec<Vec<FieldChange>>> {
-    let compared = Box::pin(compare(clients, located, snapshot, secrets, findings)).await;
-    let is_disk_full = compared.as_ref().is_err_and(|error| {
-        matches!(
-            error.downcast_ref::<Error>(),
-            Some(Error::Refused { status: StatusCode::INSUFFICIENT_STORAGE, .. })
-        )
-    });
-    if !is_disk_full || skipped.is_empty() {
-        return compared;
+) -> Step<Vec<Vec<FieldChange>>> {
+    let run = DryRun::new(located.stack, &facts.snapshot, secrets);
+    match facts.answers.dry_runs.get_or_ask(run, |run| Question::DryRun(Box::new(run)))? {
+        Ok(replies) => return Ok(replies.changes(located, &facts.snapshot, findings)),
+        Err(DiskFull(message)) if skipped.is_empty() => return Err(anyhow::anyhow!("{message}").into()),
+        Err(_) => {}
     }
 
     let mut stack = located.stack.clone();
@@ -180,7 +212,7 @@ pub(crate) async fn compare_selected(
         stack.objects.remove(*index);
     }
     let selected = Located { stack: &stack, nodes: &[] };
-    let mut changes = Box::pin(compare(clients, selected, snapshot, secrets, findings)).await?;
+    let mut changes = compare(facts, selected, &BTreeSet::new(), secrets, findings)?;
     for index in skipped {
         changes.insert(*index, Vec::new());
     }
@@ -194,22 +226,6 @@ fn changes_volumes(app: &Object, snapshot: &Snapshot) -> bool {
     };
     app.kind == Kind::App
         && snapshot.find(app).is_some_and(|deployed| paths(&deployed.definition) != paths(&app.definition))
-}
-
-fn new_networks<'a>(stack: &'a Stack, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a Object> {
-    stack.objects.iter().filter(|object| object.kind == Kind::Network && snapshot.find(object).is_none())
-}
-
-/// The body of Marathon's dry run, with the networks and secrets that will exist by the time of the change.
-fn request(stack: &Stack, snapshot: &Snapshot, secrets: &[NewSecret]) -> Value {
-    let objects_of = |kind| stack.objects.iter().filter(move |object: &&Object| object.kind == kind);
-    let definitions = |kind| objects_of(kind).map(|object| &object.definition).collect::<Vec<_>>();
-    json!({
-        "apps": definitions(Kind::App),
-        "pods": definitions(Kind::Pod),
-        "networks": new_networks(stack, snapshot).map(|network| &network.definition).collect::<Vec<_>>(),
-        "secrets": secrets.iter().map(|secret| &secret.path).collect::<Vec<_>>(),
-    })
 }
 
 #[cfg(test)]

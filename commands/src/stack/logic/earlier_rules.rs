@@ -8,15 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::definition::Definition;
 use api::labels::STACK_FORMAT_LABEL;
 use compose::stack::Kind;
-use compose::translate::{self, Earlier, EarlierServices, LackingBehaviours, ids, stack_name, translate};
+use compose::translate::{self, Earlier, EarlierServices, LackingBehaviours, ids, stack_name};
 use compose::{Node, Project};
 use model::services::ONE_HOST_LABEL;
 use ring::digest::{SHA256, digest};
 use serde_json::json;
 
 use super::added_behaviours;
+use super::facts::{Facts, Step};
+use super::options::Options;
 use super::plan::Plan;
-use super::prepare::Options;
 use super::restarts::keeps_files;
 use super::snapshot::{Key, Snapshot};
 
@@ -64,8 +65,19 @@ impl Unchanged {
     }
 }
 
-/// The app or job of each service that the stack has in the cluster.
+/// Copies of the definitions of [`find_deployed`].
 pub(crate) fn deployed(project: &Project, snapshot: &Snapshot) -> BTreeMap<String, Definition> {
+    find_deployed(project, snapshot)
+        .into_iter()
+        .map(|(name, definition)| (name, definition.clone()))
+        .collect()
+}
+
+/// The app or job of each service that the stack has in the cluster.
+pub(crate) fn find_deployed<'a>(
+    project: &Project,
+    snapshot: &'a Snapshot,
+) -> BTreeMap<String, &'a Definition> {
     let stack = stack_name(&project.name);
     let team = stack.split('/').next().unwrap_or_default();
     let find = |service: &String| {
@@ -79,7 +91,7 @@ pub(crate) fn deployed(project: &Project, snapshot: &Snapshot) -> BTreeMap<Strin
             .iter()
             .filter_map(|key| snapshot.objects.get(key))
             .find(|object| object.owner() == Some(&stack))?;
-        Some((service.clone(), object.definition.clone()))
+        Some((service.clone(), &object.definition))
     };
     project.services.keys().filter_map(find).collect()
 }
@@ -106,9 +118,9 @@ fn rules_of(deployed: &Definition) -> Option<Earlier> {
 
 /// The services that earlier releases have deployed.
 pub(crate) fn as_deployed(project: &Project, snapshot: &Snapshot) -> EarlierServices {
-    deployed(project, snapshot)
+    find_deployed(project, snapshot)
         .into_iter()
-        .filter_map(|(name, definition)| Some((name, rules_of(&definition)?)))
+        .filter_map(|(name, definition)| Some((name, rules_of(definition)?)))
         .collect()
 }
 
@@ -129,7 +141,7 @@ fn with_same_hash(
     hashes: &mut BTreeMap<String, String>,
 ) -> EarlierServices {
     let mut candidates = as_deployed(project, snapshot);
-    let deployed_services = deployed(project, snapshot);
+    let deployed_services = find_deployed(project, snapshot);
     // Forgets the hashes of services that now run under the current rules. `/2` marks a key of the second format.
     hashes.retain(|key, _| {
         let name = key.trim_end_matches("/2");
@@ -146,34 +158,38 @@ fn with_same_hash(
 
 /// Gives services the newest rules that the cluster has in the middle of an upgrade, unless they run under newer ones.
 pub(crate) fn limit(services: &mut EarlierServices, newest: Earlier, project: &Project, snapshot: &Snapshot) {
-    let deployed = deployed(project, snapshot);
+    let deployed = find_deployed(project, snapshot);
     for name in project.services.keys() {
-        if let Some(rules) = deployed.get(name).map_or(Some(newest), rules_of) {
+        if let Some(rules) = deployed.get(name).copied().map_or(Some(newest), rules_of) {
             services.entry(name.clone()).or_insert(rules.max(newest));
         }
     }
 }
 
 /// Leaves out the services with settings that their rules refuse: they must have changed.
-pub(crate) fn drop_refused(project: &Project, options: &mut translate::Options) {
-    let is_first = |rules: &Earlier| *rules == Earlier::FirstFormat;
-    if !options.earlier.values().any(is_first) || translate(project, options).is_ok() {
-        return;
+pub(crate) fn drop_refused(facts: &Facts, options: &mut translate::Options) -> Step<()> {
+    let (first_format, others): (EarlierServices, EarlierServices) =
+        options.earlier.clone().into_iter().partition(|(_, rules)| *rules == Earlier::FirstFormat);
+    if first_format.is_empty() || facts.translation(options)?.is_ok() {
+        return Ok(());
     }
-    let services = std::mem::take(&mut options.earlier);
-    let mut kept = services.clone();
+
     // Each service in the first format is tried as the only one in that format, to find the ones that are refused.
-    kept.retain(|name, rules| {
-        let mut earlier = services.clone();
-        earlier.retain(|other, rules| other == name || !is_first(rules));
-        !is_first(rules) || translate(project, &translate::Options { earlier, ..options.clone() }).is_ok()
-    });
+    let mut kept = others.clone();
+    for (name, rules) in first_format {
+        options.earlier.clone_from(&others);
+        options.earlier.insert(name.clone(), rules);
+        if facts.translation(options)?.is_ok() {
+            kept.insert(name, rules);
+        }
+    }
     options.earlier = kept;
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use compose::translate::Behaviour;
+    use compose::translate::{Behaviour, translate};
     use model::overview::FieldChange;
 
     use super::*;

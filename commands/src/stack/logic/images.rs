@@ -5,31 +5,26 @@
 //! A service whose image is unknown is refused, since it would start without its VOLUMEs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use api::definition::{Definition, Field};
-use client::Master;
-use command_line::print;
 use compose::stack::{Kind, Object, Stack};
 use compose::translate::{self, ids};
 use compose::{Location, Project};
-use futures_util::future::join_all;
 use model::image_pull::{ImageChoice, ImageInfo, PIN_LABEL, PullRequest, Resolution, is_local, is_tag};
 
-use super::kept_images::{self, LiveApp};
-use super::prepare::Options;
+use super::agents::AgentState;
+use super::build::is_pending;
+use super::earlier_rules;
+use super::facts::{Facts, Question, Step};
+use super::kept_images::{self, Running};
+use super::options::Options;
 use super::snapshot::Key;
-use crate::stack::read::agents::AgentState;
-use crate::stack::read::image_lookup::{insist, resolve_all};
-use crate::stack::{Clients, Findings};
-
-/// Enough for a nearby registry, or to find that it is down.
-const OPTIONAL_WAIT: Duration = Duration::from_millis(80);
+use crate::stack::Findings;
 
 /// What decides the images of a project.
 pub(crate) struct Inputs<'a> {
     pub project: &'a Project,
-    /// Its translation without any knowledge of images.
+    /// Its translation before the images are chosen.
     pub draft: &'a Stack,
     pub translation: &'a translate::Options,
     /// Without agents, only the deployed images are known.
@@ -39,7 +34,11 @@ pub(crate) struct Inputs<'a> {
 
 /// The images of a project's services.
 #[derive(Default)]
-pub(crate) struct Images(Vec<Service>);
+pub(crate) struct Images {
+    services: Vec<Service>,
+    /// Tells the user that a deleted stack gets its old images.
+    pub remark: Option<String>,
+}
 
 struct Service {
     name: String,
@@ -51,6 +50,7 @@ struct Service {
     /// Whether the command deploys it.
     is_selected: bool,
     is_legacy: bool,
+    is_scheduled: bool,
     is_pulled: bool,
     is_pinned: bool,
     /// Whether the registry is asked even if the image is known.
@@ -71,18 +71,20 @@ struct Service {
 }
 
 impl Service {
-    /// Starts the choice of a service's image from what is deployed. `live` is the service's app or job in the cluster.
+    /// Starts the choice of a service's image from what is deployed. `live` is the service's app or job in the cluster,
+    /// and `resolved` the image of that app.
     fn new(
         name: &str,
         object: &Object,
         live: Option<&Definition>,
+        resolved: Option<&ImageInfo>,
         is_legacy: bool,
         is_pulled: bool,
     ) -> Service {
         let image = object.definition.image();
         let live_name = live.map_or("", Definition::image);
         let deployed = match live.and_then(Definition::app) {
-            Some(app) => app.resolved_image(live_name),
+            Some(_) => resolved.cloned(),
             None => live_name
                 .split_once('@')
                 .map(|(_, digest)| ImageInfo { digest: digest.to_owned(), ..ImageInfo::default() }),
@@ -108,6 +110,7 @@ impl Service {
             wanted,
             is_selected: true,
             is_legacy,
+            is_scheduled: object.definition.is_scheduled_service(),
             is_pulled,
             is_pinned,
             force,
@@ -141,12 +144,10 @@ impl Service {
         }
     }
 
-    /// Whether two pinned apps have the same image name, but different digests.
-    fn is_other_build(&self, other: &Service) -> bool {
-        let images = self.choice.image.as_ref().zip(other.choice.image.as_ref());
-        self.image == other.image
-            && [self, other].iter().all(|service| service.is_pinned && service.key.kind == Kind::App)
-            && images.is_some_and(|(image, other)| image.digest != other.digest)
+    /// The chosen digest, if it is a pinned app.
+    fn digest(&self) -> Option<&str> {
+        let image = self.choice.image.as_ref()?;
+        (self.is_pinned && self.key.kind == Kind::App).then_some(image.digest.as_str())
     }
 
     /// Why it can't be deployed: its image is unknown, or the user wants the registry's and didn't get it.
@@ -200,64 +201,66 @@ impl Service {
 impl Images {
     /// Finds each service's image: from its deployed definition, from its agents' stores, from the digests that the stack
     /// has run, and finally from the registry.
-    pub(crate) async fn choose(clients: &Clients, inputs: &Inputs<'_>) -> anyhow::Result<Images> {
+    pub(crate) fn choose(facts: &Facts, inputs: &Inputs<'_>) -> Step<Images> {
         let Inputs { project, draft, translation, options, agents } = *inputs;
-        let master = &clients.master;
-        let apps = kept_images::fetch_apps(clients, &draft.name).await?;
+        let snapshot = &facts.snapshot;
+        let deployed = earlier_rules::find_deployed(project, snapshot);
+        let workloads = draft.objects.iter().filter(|object| object.kind != Kind::Network);
+        let workloads: BTreeMap<&str, &Object> =
+            workloads.map(|object| (object.id.as_str(), object)).collect();
         let selected = options.selection.resolve(project)?;
 
         let mut services = Vec::new();
         for name in project.services.keys() {
             let ids = ids(&draft.name, name);
-            let mut workloads = draft.objects.iter().filter(|object| object.kind != Kind::Network);
-            let Some(object) = workloads.find(|object| ids.contains(&object.id)) else { continue };
-            let app = apps.iter().find(|app| object.kind == Kind::App && app.definition.id() == object.id);
+            let Some(&object) = ids.iter().find_map(|id| workloads.get(id.as_str())) else { continue };
             let live = match object.kind {
-                Kind::Job => translation.deployed.get(name).filter(|deployed| deployed.job().is_some()),
-                _ => app.map(|app| &app.definition),
+                Kind::Job => deployed.get(name).copied().filter(|deployed| deployed.job().is_some()),
+                _ => snapshot.find(object).map(|app| &app.definition),
             };
 
             let is_selected = selected.contains(name.as_str());
             let image = object.definition.image();
             let is_pulled = is_selected && (options.pull || options.settings.pulled.contains(image));
             let is_legacy = translation.earlier.get(name) == Some(&translate::Earlier::FirstFormat);
-            let is_pending = crate::stack::rollout::build::is_pending(draft, options, name);
+            let is_pending = is_pending(draft, options, name);
             services.push(Service {
-                agents: app.map(LiveApp::agents).unwrap_or_default(),
                 is_selected,
                 is_pending,
                 is_skipped: is_pending,
                 is_buildable: project.services[name].get("build").is_some()
                     && !translation.build.made.values().any(|made| made == image),
-                ..Service::new(name, object, live, is_legacy, is_pulled)
+                ..Service::new(name, object, live, snapshot.images.get(&object.id), is_legacy, is_pulled)
             });
         }
         if agents.is_empty() {
-            return Ok(Images(services));
+            return Ok(Images { services, remark: None });
         }
 
-        let requests: Vec<_> = services
-            .iter()
-            .filter(|service| service.needs_stored())
-            .map(|service| service.request(inputs, true))
-            .collect();
-        let stored = resolve_all(master, &requests).await;
-        for (service, found) in services.iter_mut().filter(|service| service.needs_stored()).zip(stored) {
-            service.choice.image = found.image;
+        for service in &mut services {
+            let is_open = service.needs_registry() || (service.choice.image.is_none() && !service.is_legacy);
+            if is_open && service.key.kind == Kind::App && snapshot.objects.contains_key(&service.key) {
+                service.agents = kept_images::agents(facts.live_apps()?, &service.key.id);
+            }
         }
-        Box::pin(reuse_digests(master, inputs, &apps, &mut services)).await;
+
+        find_stored(facts, inputs, &mut services)?;
+        let remark = reuse_digests(facts, inputs, &mut services)?;
 
         // Images only add warnings to the diff of a new stack.
-        let is_optional =
-            options.is_diff && !options.strict && !options.pull && translation.deployed.is_empty();
-        let limit = if is_optional { OPTIONAL_WAIT } else { Duration::MAX };
-        let Ok(found) = tokio::time::timeout(limit, Box::pin(look_up(master, inputs, &services))).await
-        else {
-            services.iter_mut().for_each(|service| service.is_skipped = true);
-            return Ok(Images(services));
+        let is_optional = options.is_diff && !options.strict && !options.pull && deployed.is_empty();
+        let lookups = Lookups { is_optional, ..Lookups::new(inputs, &services) };
+        let found = if lookups.requests.is_empty() {
+            None
+        } else {
+            facts.answers.images.get_or_ask(lookups, Question::Images)?.as_ref()
         };
 
         for service in services.iter_mut().filter(|service| service.needs_registry()) {
+            let Some(found) = found else {
+                service.is_skipped = true;
+                continue;
+            };
             let mut resolution = found[&service.wanted].clone();
             // After `compose pull`, the agents' copy is the image that the user wants.
             if service.is_pulled && !options.pull && resolution.image.is_some() {
@@ -267,13 +270,22 @@ impl Images {
             service.choice = resolution.choose(&service.wanted, service.choice.image.take());
         }
         align_jobs(&mut services);
-        Ok(Images(services))
+        Ok(Images { services, remark })
     }
 
     /// Reports the images that are unknown or may be outdated, and tags that have two images.
     pub(crate) fn check(&self, options: &Options, agents: &[AgentState], findings: &mut Findings) {
         let is_old = options.is_old_cluster || agents.iter().any(|agent| agent.is_old);
-        for service in self.0.iter().filter(|service| service.is_selected) {
+
+        // The first service with each digest of an image name.
+        let mut builds = BTreeMap::<&str, BTreeMap<&str, &Service>>::new();
+        for service in &self.services {
+            if let Some(digest) = service.digest() {
+                builds.entry(&service.image).or_default().entry(digest).or_insert(service);
+            }
+        }
+
+        for service in self.services.iter().filter(|service| service.is_selected) {
             let Service { location, image, choice, .. } = service;
             let is_unanswered = service.is_skipped || agents.is_empty();
             let is_needed = service.is_pulled || (service.key.kind == Kind::App && choice.image.is_none());
@@ -294,7 +306,10 @@ impl Images {
                         "no agent is connected that could look up the image {image}; see `tepui status`"
                     )));
                 }
-            } else if let Some(other) = self.0.iter().find(|other| service.is_other_build(other)) {
+            } else if let Some(digest) = service.digest()
+                && let Some(other) =
+                    builds[image.as_str()].values().find(|other| other.digest() != Some(digest))
+            {
                 findings.notes.push(location.problem(format!(
                     "{} runs another build of {image}; --pull for the whole stack gives both the current one",
                     other.name
@@ -306,7 +321,7 @@ impl Images {
     /// The names that their registry has refused and that the stack has never run, with the reason. Compose builds
     /// those. An outage doesn't count, since the registry's image may differ from the sources.
     pub(crate) fn missing(&self) -> BTreeMap<String, String> {
-        let refused = self.0.iter().filter(|service| service.is_selected && service.choice.is_refused);
+        let refused = self.services.iter().filter(|service| service.is_selected && service.choice.is_refused);
         let unknown =
             refused.filter(|service| service.choice.image.is_none() && service.wanted == service.image);
         unknown.filter_map(|service| Some((service.image.clone(), service.choice.warning.clone()?))).collect()
@@ -315,21 +330,24 @@ impl Images {
     /// The names of which jobs get a new build. They count as pulled until all their services have it, so that a failed
     /// `apply` doesn't leave an app behind its migration.
     pub(crate) fn moved_for_jobs(&self) -> BTreeSet<String> {
-        let jobs = self.0.iter().filter(|service| service.key.kind == Kind::Job && service.is_selected);
+        let jobs =
+            self.services.iter().filter(|service| service.key.kind == Kind::Job && service.is_selected);
         jobs.filter(|job| job.choice.is_moved).map(|job| job.image.clone()).collect()
     }
 
     /// What the image of each app declares, by service.
     pub(crate) fn declared(&self) -> BTreeMap<String, ImageInfo> {
-        let apps = self.0.iter().filter(|service| service.key.kind == Kind::App && !service.is_legacy);
+        let apps = self.services.iter().filter(|service| service.key.kind == Kind::App && !service.is_legacy);
         apps.filter_map(|app| Some((app.name.clone(), app.info()?))).collect()
     }
 
     /// Writes the images into the definitions.
     pub(crate) fn pin(&self, stack: &mut Stack) {
+        let services: BTreeMap<&Key, &Service> =
+            self.services.iter().map(|service| (&service.key, service)).collect();
         for object in &mut stack.objects {
             let key = Key::of(object);
-            let Some(service) = self.0.iter().find(|service| service.key == key) else { continue };
+            let Some(service) = services.get(&key) else { continue };
             if let Definition::Job(job) = &mut object.definition {
                 if service.is_pinned
                     && let Some(image) = &service.choice.image
@@ -357,6 +375,18 @@ impl Images {
     }
 }
 
+/// What the deployed image of each app declares, by service.
+pub(crate) fn as_deployed(project: &Project, facts: &Facts) -> BTreeMap<String, ImageInfo> {
+    let mut images = BTreeMap::new();
+    for name in project.services.keys() {
+        let [id, _] = ids(&facts.name, name);
+        if let Some(image) = facts.snapshot.images.get(&id) {
+            images.insert(name.clone(), image.clone());
+        }
+    }
+    images
+}
+
 /// Has Marathon resolve the tags of an app or a pod again.
 pub(crate) fn pull(object: &mut Object) {
     match &mut object.definition {
@@ -367,7 +397,7 @@ pub(crate) fn pull(object: &mut Object) {
 }
 
 /// Gives a job the image of an app with the same image name, if the app's tag has moved or the name is new to the job.
-/// A migration must be of the same build as its app.
+/// A migration must be of the same build as its app. A scheduled service always follows, since that runs nothing again.
 fn align_jobs(services: &mut [Service]) {
     let (jobs, apps): (Vec<_>, Vec<_>) =
         services.iter_mut().partition(|service| service.key.kind == Kind::Job);
@@ -375,14 +405,33 @@ fn align_jobs(services: &mut [Service]) {
         let apps_with_image =
             apps.iter().filter(|app| app.image == job.image && app.is_pinned && app.choice.image.is_some());
         let app = apps_with_image.max_by_key(|app| app.choice.is_moved);
-        if let Some(app) = app.filter(|app| app.choice.is_moved || !job.has_same_name) {
+        if let Some(app) = app.filter(|app| app.choice.is_moved || !job.has_same_name || job.is_scheduled) {
             job.choice.image.clone_from(&app.choice.image);
         }
     }
 }
 
+/// Finds the images that only the agents know. Services with the same name on the same agents share a request.
+fn find_stored(facts: &Facts, inputs: &Inputs<'_>, services: &mut [Service]) -> Step<()> {
+    let mut groups = BTreeMap::new();
+    for service in services.iter_mut().filter(|service| service.needs_stored()) {
+        let request = service.request(inputs, true);
+        let key = (request.image.clone(), request.agents.clone(), request.force);
+        groups.entry(key).or_insert((request, Vec::new())).1.push(service);
+    }
+
+    let (requests, groups): (Vec<PullRequest>, Vec<Vec<&mut Service>>) = groups.into_values().unzip();
+    for (group, found) in groups.into_iter().zip(facts.stored_images(&requests)?) {
+        for service in group {
+            service.choice.image.clone_from(&found.image);
+        }
+    }
+    Ok(())
+}
+
 /// Gives new services the digests that their names have in the stack, unless this command resolves them again.
-async fn reuse_digests(master: &Master, inputs: &Inputs<'_>, apps: &[LiveApp], services: &mut [Service]) {
+/// Returns the [remark](Images::remark).
+fn reuse_digests(facts: &Facts, inputs: &Inputs<'_>, services: &mut [Service]) -> Step<Option<String>> {
     let forced: BTreeSet<String> = services
         .iter()
         .filter(|service| service.force && service.is_selected)
@@ -392,12 +441,14 @@ async fn reuse_digests(master: &Master, inputs: &Inputs<'_>, apps: &[LiveApp], s
         service.is_pinned && !service.force && !service.has_same_name && !forced.contains(&service.image)
     };
     if !services.iter().any(is_new) {
-        return;
+        return Ok(None);
     }
 
     let stack = &inputs.draft.name;
     let settings = &inputs.options.settings;
-    let running = kept_images::running(master, stack, apps, settings.pull_secret.as_ref()).await;
+    let running = Running::new(stack, &facts.snapshot, facts.live_apps()?, settings.pull_secret.as_ref());
+    let stored = facts.stored_images(&running.requests)?;
+    let running = running.complete(stored);
     for service in services.iter_mut().filter(|service| is_new(service)) {
         let find = |images| kept_images::find(images, &service.key.id, &service.image);
         if let Some(pinned) = find(&running).or_else(|| find(&settings.images)) {
@@ -410,42 +461,55 @@ async fn reuse_digests(master: &Master, inputs: &Inputs<'_>, apps: &[LiveApp], s
         let pulled = Vec::from_iter(forced.iter().map(String::as_str)).join(", ");
         let except =
             if pulled.is_empty() { pulled } else { format!(", except for the newly pulled {pulled}") };
-        print::note(print::visible(&format!(
-            "{stack}: using the images that it last ran{except}; --pull updates them"
-        )));
+        return Ok(Some(format!("{stack}: using the images that it last ran{except}; --pull updates them")));
     }
+    Ok(None)
 }
 
-/// Makes one request for each wanted name, so that its services get the same image.
-async fn look_up(master: &Master, inputs: &Inputs<'_>, services: &[Service]) -> BTreeMap<String, Resolution> {
-    let unresolved = || services.iter().filter(|service| service.needs_registry());
-    let mut requests = BTreeMap::new();
-    for service in unresolved() {
-        requests.entry(&service.wanted).or_insert_with(|| service.request(inputs, false)).force |=
-            service.force;
-    }
-    let requests: Vec<PullRequest> = requests.into_values().collect();
+/// What the registries are asked.
+#[derive(PartialEq, Debug, Default)]
+pub(crate) struct Lookups {
+    /// One for each wanted name, so that its services get the same image.
+    pub requests: Vec<PullRequest>,
+    /// The agents that can repeat a lookup.
+    pub agents: Vec<String>,
+    /// Whether the command goes on without slow answers.
+    pub is_optional: bool,
+    /// The names of `--pull`, for which an agent's copy won't do.
+    pulled: BTreeSet<String>,
+    /// The names for which a service has no image yet.
+    unknown: BTreeSet<String>,
+}
 
-    // `volumes` is `None` for an unreachable agent.
-    let connected = inputs.agents.iter().filter(|state| state.volumes.is_some());
-    let agents: &Vec<String> = &connected.map(|state| state.agent.id.clone()).collect();
-    let resolved = resolve_all(master, &requests).await;
-    let lookups = requests.iter().zip(resolved).map(|(request, mut resolved)| {
-        let is_needed = unresolved()
-            .filter(|service| service.is_selected && service.wanted == request.image)
-            .any(|service| {
-                let is_pull_requested = service.force && inputs.options.pull;
-                let has_no_image = service.choice.image.is_none() && resolved.image.is_none();
-                is_pull_requested || has_no_image
-            });
-        async move {
-            if is_needed && !inputs.options.is_diff && !resolved.message.is_empty() {
-                resolved = Box::pin(insist(master, request, agents, resolved)).await;
+impl Lookups {
+    fn new(inputs: &Inputs<'_>, services: &[Service]) -> Lookups {
+        // `volumes` is `None` for an unreachable agent.
+        let connected = inputs.agents.iter().filter(|state| state.volumes.is_some());
+        let agents = connected.map(|state| state.agent.id.clone()).collect();
+        let mut lookups = Lookups { agents, ..Lookups::default() };
+
+        let mut requests = BTreeMap::new();
+        for service in services.iter().filter(|service| service.needs_registry()) {
+            requests.entry(&service.wanted).or_insert_with(|| service.request(inputs, false)).force |=
+                service.force;
+            if !service.is_selected || inputs.options.is_diff {
+                continue;
             }
-            (request.image.clone(), resolved)
+            if service.force && inputs.options.pull {
+                lookups.pulled.insert(service.wanted.clone());
+            } else if service.choice.image.is_none() {
+                lookups.unknown.insert(service.wanted.clone());
+            }
         }
-    });
-    join_all(lookups).await.into_iter().collect()
+        lookups.requests = requests.into_values().collect();
+        lookups
+    }
+
+    /// Whether a lookup has failed, and the command can't go on with its result.
+    pub fn insists_on(&self, name: &str, result: &Resolution) -> bool {
+        !result.message.is_empty()
+            && (self.pulled.contains(name) || (self.unknown.contains(name) && result.image.is_none()))
+    }
 }
 
 #[cfg(test)]
@@ -459,7 +523,9 @@ mod tests {
         let definition = read(&json!({"container": {"image": image, "docker": {"image": image}}}));
         let location = Location::default();
         let object = Object { kind, id: "x".to_owned(), definition, phase: 0, one_shot: false, location };
-        Service::new("x", &object, Some(&read(live)), false, false)
+        let live = read(live);
+        let resolved = live.app().and_then(|app| app.resolved_image(live.image()));
+        Service::new("x", &object, Some(&live), resolved.as_ref(), false, false)
     }
 
     fn live_app() -> Value {
@@ -489,6 +555,14 @@ mod tests {
             let obstacle = db.obstacle(&Options { pull, is_diff, ..Options::default() });
             assert_eq!(obstacle.is_some(), is_stopped, "{name} {pull} {is_diff}");
         }
+    }
+
+    #[test]
+    fn scheduled_service_catches_up_with_its_app() {
+        let job = service(Kind::Job, "db", &json!({"container": {"image": "db:latest@sha256:0"}}));
+        let mut services = [service(Kind::App, "db", &live_app()), Service { is_scheduled: true, ..job }];
+        align_jobs(&mut services);
+        assert_eq!(services[1].choice.image.as_ref().unwrap().digest, "sha256:1");
     }
 
     #[test]

@@ -3,18 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use api::definition::Definition;
-use client::stack_apps::StackApps;
-use client::{Instance, Master, escape};
-use compose::stack::{LABEL, Object};
-use model::image_pull::{PullRequest, RESOLVED_FIELD, digest_for, is_tag, unpinned};
-use model::stacks::{StackChange, StackSettings};
+use client::App;
+use compose::stack::{Kind, Object};
+use model::image_pull::{PullRequest, Resolution, digest_for, is_tag, unpinned};
+use model::stacks::StackSettings;
 
 use super::plan::Plan;
 use super::snapshot::Snapshot;
-use crate::stack::read::image_lookup::resolve_all;
-use crate::stack::rollout::record::Lease;
-use crate::stack::{Clients, MAX_PARALLEL};
+use crate::stack::MAX_PARALLEL;
 
 /// Maximum number of images in a record.
 const MAX_KEPT: usize = 200;
@@ -22,70 +18,57 @@ const MAX_KEPT: usize = 200;
 /// `name:tag@digest` by the id of an app.
 pub(crate) type PinnedNames = BTreeMap<String, String>;
 
-/// An app of the cluster.
-pub(crate) struct LiveApp {
-    pub definition: Definition,
-    pub tasks: Vec<Instance>,
+/// The agents of the running instances of the app with this id.
+pub(crate) fn agents(apps: &[App], id: &str) -> Vec<String> {
+    let tasks = apps.iter().filter(|app| app.id == id).flat_map(|app| &app.tasks);
+    tasks.filter(|task| task.is_running()).map(|task| task.slave_id.clone()).take(MAX_PARALLEL).collect()
 }
 
-impl LiveApp {
-    /// The agents of its running instances.
-    pub fn agents(&self) -> Vec<String> {
-        let running = self.tasks.iter().filter(|task| task.is_running());
-        running.map(|task| task.slave_id.clone()).take(MAX_PARALLEL).collect()
-    }
+/// What the apps of a stack run.
+#[derive(Default)]
+pub(crate) struct Running {
+    pinned: PinnedNames,
+    /// Only their agents know the digests of apps that earlier releases have deployed.
+    pub requests: Vec<PullRequest>,
 }
 
-/// The apps of a stack, with their tasks and images.
-pub(crate) async fn fetch_apps(clients: &Clients, stack: &str) -> anyhow::Result<Vec<LiveApp>> {
-    let path = format!("/v2/apps?id=/{}/&embed=tasks&embed={RESOLVED_FIELD}", escape(stack));
-    let list: StackApps = clients.marathon.get(&path).await?;
-    let apps = list.apps.into_iter();
-    Ok(apps
-        .map(|app| LiveApp { definition: Definition::of_app(&app.json), tasks: app.typed.tasks })
-        .collect())
-}
+impl Running {
+    pub fn new(stack: &str, snapshot: &Snapshot, apps: &[App], secret: Option<&String>) -> Running {
+        let mut running = Running::default();
+        for key in snapshot.owned_by(stack).filter(|key| key.kind == Kind::App) {
+            let name = snapshot.objects[key].definition.image();
+            if name.is_empty() || !is_tag(name) {
+                continue;
+            }
 
-/// What the apps of a stack run. For apps that earlier releases deployed, their agents are asked for the digest.
-pub(crate) async fn running(
-    master: &Master,
-    stack: &str,
-    apps: &[LiveApp],
-    secret: Option<&String>,
-) -> PinnedNames {
-    let mut pinned = PinnedNames::new();
-    let mut requests = Vec::new();
-    for app in apps.iter().filter(|app| {
-        app.definition.label(LABEL) == Some(stack)
-            && !app.definition.image().is_empty()
-            && is_tag(app.definition.image())
-    }) {
-        let name = app.definition.image();
-        let id = app.definition.id().to_owned();
-        match app
-            .definition
-            .app()
-            .and_then(|app| app.resolved_image(name))
-            .filter(|image| !image.digest.is_empty())
-        {
-            Some(image) => drop(pinned.insert(id, image.pin(name))),
-            None => requests.push(PullRequest {
-                image: name.to_owned(),
-                force: false,
-                secret: secret.cloned(),
-                path: id,
-                agents: app.agents(),
-                resolve_only: true,
-                prefer_stored: true,
-            }),
+            let id = key.id.clone();
+            match snapshot.images.get(&id) {
+                Some(image) if !image.digest.is_empty() => {
+                    running.pinned.insert(id, image.pin(name));
+                }
+                _ => running.requests.push(PullRequest {
+                    image: name.to_owned(),
+                    force: false,
+                    secret: secret.cloned(),
+                    path: id,
+                    agents: agents(apps, &key.id),
+                    resolve_only: true,
+                    prefer_stored: true,
+                }),
+            }
         }
+        running
     }
 
-    let stored = resolve_all(master, &requests).await;
-    for (request, resolution) in requests.into_iter().zip(stored) {
-        pinned.extend(resolution.image.map(|image| (request.path, image.pin(&request.image))));
+    /// `stored` has the answers to the requests.
+    pub fn complete(mut self, stored: &[Resolution]) -> PinnedNames {
+        for (request, resolution) in self.requests.into_iter().zip(stored) {
+            if let Some(image) = &resolution.image {
+                self.pinned.insert(request.path, image.pin(&request.image));
+            }
+        }
+        self.pinned
     }
-    pinned
 }
 
 /// The image of this name: that of the app itself, or else of another one.
@@ -93,32 +76,8 @@ pub(crate) fn find<'a>(images: &'a PinnedNames, id: &str, name: &str) -> Option<
     images.get(id).into_iter().chain(images.values()).find(|pinned| digest_for(name, pinned).is_some())
 }
 
-/// Records what a stack runs, before any of it is deleted.
-pub(crate) async fn remember(clients: &Clients, lease: &Lease<'_>, stack: &str) -> anyhow::Result<()> {
-    let (records, apps, snapshot) = tokio::join!(
-        clients.master.find_stacks(stack),
-        fetch_apps(clients, stack),
-        Box::pin(Snapshot::fetch(clients))
-    );
-    let Some(record) = records?.unwrap_or_default().pop() else { return Ok(()) };
-    let mut current = running(&clients.master, stack, &apps?, record.settings.pull_secret.as_ref()).await;
-    // Builds are deployed by their digest alone.
-    for (key, deployed) in snapshot?.objects.iter().filter(|(_, deployed)| deployed.owner() == Some(stack)) {
-        let image = deployed.definition.image();
-        if image.contains('@')
-            && unpinned(image).rsplit_once(&format!("/{stack}/")).is_some_and(|(_, name)| !name.contains(':'))
-        {
-            current.insert(key.id.clone(), image.to_owned());
-        }
-    }
-    if !current.is_empty() {
-        lease.update(StackChange::KeepImages(merge(record.settings.images, current))).await?;
-    }
-    Ok(())
-}
-
 /// Adds the earlier entries whose id and image name aren't in `current`. Current ones come first for `MAX_KEPT`.
-fn merge(mut earlier: PinnedNames, current: PinnedNames) -> PinnedNames {
+pub(crate) fn merge(mut earlier: PinnedNames, current: PinnedNames) -> PinnedNames {
     earlier.retain(|id, old| {
         !current.contains_key(id) && current.values().all(|new| unpinned(new) != unpinned(old))
     });

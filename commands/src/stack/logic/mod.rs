@@ -1,13 +1,19 @@
-//! The decisions about a stack.
+//! The decisions about a stack, without I/O. Start at [`prepare::plan`], which makes a [`plan::Plan`] of the [`facts`].
 
 pub(crate) mod added_behaviours;
 pub(crate) mod addresses;
+pub(crate) mod agents;
 pub(crate) mod amounts;
+pub(crate) mod build;
 pub(crate) mod capacity;
 pub(crate) mod default_route;
+pub(crate) mod define;
+pub(crate) mod deletion;
 pub(crate) mod dockerenv;
 pub(crate) mod dry_run;
 pub(crate) mod earlier_rules;
+pub(crate) mod edited_files;
+pub(crate) mod facts;
 pub(crate) mod firewall;
 pub(crate) mod hosts;
 pub(crate) mod images;
@@ -17,6 +23,7 @@ pub(crate) mod mount_points;
 pub(crate) mod namesakes;
 pub(crate) mod native;
 pub(crate) mod networks;
+pub(crate) mod options;
 pub(crate) mod outdated_secrets;
 pub(crate) mod placement;
 pub(crate) mod plan;
@@ -24,8 +31,10 @@ pub(crate) mod port_holders;
 pub(crate) mod ports;
 pub(crate) mod prepare;
 pub(crate) mod privileges;
+pub(crate) mod probes;
 pub(crate) mod project_files;
 pub(crate) mod pull_secret;
+pub(crate) mod release;
 pub(crate) mod removal;
 pub(crate) mod replica_volumes;
 pub(crate) mod requests;
@@ -33,10 +42,18 @@ pub(crate) mod requirements;
 pub(crate) mod restarts;
 pub(crate) mod routes;
 pub(crate) mod schedules;
+pub(crate) mod secrets;
+pub(crate) mod separate_jobs;
 pub(crate) mod separation;
 pub(crate) mod services;
 pub(crate) mod snapshot;
+pub(crate) mod source;
+pub(crate) mod subnet;
 pub(crate) mod succession;
+pub(crate) mod target;
+#[cfg(test)]
+mod tests;
 pub(crate) mod translation;
 pub(crate) mod unrecognized;
+pub(crate) mod verdict;
 pub(crate) mod volume_owners;

@@ -10,7 +10,7 @@ use model::project_files::{COPIED_LABEL, OWNERS_LABEL, SINGLE_FILE, SOURCE_PREFI
 use model::secrets::copies::without_digest;
 use serde_json::json;
 
-use crate::stack::rollout::edited_files::{graft, outgrown_targets, without_content};
+use super::edited_files::{graft, outgrown_targets, without_content};
 
 /// A mount or an option.
 #[derive(PartialEq, Default)]

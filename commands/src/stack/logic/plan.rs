@@ -19,6 +19,7 @@ use super::placement::PlacedVolume;
 use super::project_files::FileChanges;
 use super::removal::{Removal, Stop};
 use super::schedules::ScheduleChange;
+use super::secrets::NewSecret;
 use super::separation::Transition;
 use super::separation::widening::Widening;
 use super::snapshot::{Key, Snapshot};
@@ -26,7 +27,6 @@ use super::succession::Predecessor;
 use crate::app::status;
 use crate::job::order::JobOrder;
 use crate::stack::Findings;
-use crate::stack::rollout::secrets::NewSecret;
 
 /// What happens to an object of the stack.
 #[derive(Clone, Debug)]
@@ -81,7 +81,8 @@ pub(crate) struct Plan {
     /// Apps to be pruned whose volume or port another app takes over. They must have ended before it starts.
     pub predecessors: Vec<Predecessor>,
     pub removal: Removal,
-    /// The former apps of services that are jobs now, and the reverse. They are deleted first.
+    /// The former apps of services that are jobs now, and the reverse, and the scheduled services that a rollback
+    /// removes. They are deleted first.
     pub former_kinds: Vec<Key>,
     /// The ids of the objects that the command isn't about.
     pub skipped: BTreeSet<String>,
@@ -96,7 +97,12 @@ pub(crate) struct Plan {
     pub passwords: Passwords,
     /// Whether `passwords` may lack some. A rollback doesn't know the variables that the last apply has interpolated.
     pub guesses_passwords: bool,
+    pub is_rollback: bool,
     pub is_compose: bool,
+    /// Lines for the user that are neither changes nor problems.
+    pub remarks: Vec<String>,
+    /// The ids of the agents that were down when the plan was made; `None` if that wasn't read.
+    pub silent_agents: Option<Vec<String>>,
 }
 
 impl Plan {
@@ -113,6 +119,15 @@ impl Plan {
             || !self.schedules.is_empty()
             || !self.secrets.is_empty()
             || !self.removal.is_empty()
+    }
+
+    /// Whether a change is the translation's bookkeeping, which stands for no line of the Compose file.
+    fn is_internal(&self, change: &FieldChange) -> bool {
+        let is_internal_label = change.field.strip_prefix("labels.tepui.").is_some_and(|name| {
+            !["stack", "stack.networks", "aliases", "endpoint_mode"].contains(&name)
+                && !name.starts_with("default_route.")
+        });
+        (self.is_compose && is_internal_label) || is_replica_addresses(change)
     }
 
     /// A line for each change.
@@ -142,8 +157,9 @@ impl Plan {
                 Action::Rerun => lines.push(format!("~ {key}: runs, because it hasn't succeeded yet")),
                 Action::Update(changes) => {
                     lines.push(format!("~ {key}"));
+                    let has_only_internal = changes.iter().all(|change| self.is_internal(change));
                     let shown =
-                        changes.iter().filter(|change| changes.len() == 1 || !is_replica_addresses(change));
+                        changes.iter().filter(|change| has_only_internal || !self.is_internal(change));
                     lines.extend(shown.map(|change| {
                         format!("    {}", describe_change(change, &self.passwords, self.guesses_passwords))
                     }));
@@ -185,7 +201,7 @@ fn describe_change(change: &FieldChange, passwords: &Passwords, guesses_password
     if passwords.may_be_in(change) || (guesses_passwords && mentions_secret(change)) {
         return format!("{field}: changed");
     }
-    status::change(change)
+    status::shorten_digests(&status::change(change))
 }
 
 /// Whether a change has a word such as `--requirepass`, other than in the name of an image or a mount.

@@ -4,38 +4,35 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use anyhow::Context as _;
 use api::definition::{Definition, Volume};
-use client::{Agent, Master, json_request, parse};
+use client::Agent;
 use compose::build::LargeDirectory;
 use compose::stack::{Object, Stack};
 use compose::translate::ids;
 use compose::{Location, Project};
-use http::StatusCode;
-use model::project_files::{CopiedDirectory, CopiedFiles, Dropped, Listing, SINGLE_FILE, SOURCE_PREFIX};
+use model::project_files::{CopiedDirectory, Dropped, Listing, SINGLE_FILE, SOURCE_PREFIX};
 
+use super::facts::{Facts, Question, Step};
+use super::options::Options;
 use super::plan::Plan;
-use super::prepare::Options;
+use super::secrets;
 use super::snapshot::Snapshot;
 use crate::stack::Findings;
-use crate::stack::read::agents::AgentState;
-use crate::stack::rollout::{pack, secrets};
 
 /// Maximum number of files that a message names.
 const MAX_NAMED: usize = 10;
-/// Number of files of a large directory that one request compares.
-const BATCH: usize = 2000;
 
 /// A directory of the project as one service mounts it.
+#[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Directory {
     /// Index of the service's object.
     pub object: usize,
     service: String,
     pub target: String,
-    volume: String,
-    listing: Listing,
+    pub volume: String,
+    pub listing: Listing,
     /// If it travels as an image. Its files are hashed only when there is a volume to compare.
-    large: Option<LargeDirectory>,
+    pub large: Option<LargeDirectory>,
 }
 
 impl Directory {
@@ -116,61 +113,17 @@ fn of_large(stack: &Stack, large: &LargeDirectory) -> Option<Directory> {
 }
 
 /// What the next launch does to a volume.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct FileChanges {
     /// Index of the service's object.
     pub object: usize,
-    agent: Agent,
-    volume: String,
+    pub agent: Agent,
+    pub volume: String,
     /// The files that both sides have changed, with the project's hashes.
-    conflicts: Listing,
-    dropped: Dropped,
+    pub conflicts: Listing,
+    pub dropped: Dropped,
     /// `--overwrite_files`.
-    overwrites: bool,
-}
-
-/// Asks an agent which files of a directory conflict with its volume, and which ones the project has dropped.
-async fn compare(
-    master: &Master,
-    state: &AgentState,
-    directory: &Directory,
-    overwrites: bool,
-) -> anyhow::Result<FileChanges> {
-    let Directory { volume, listing, large, .. } = directory;
-    let agent = &state.agent;
-    let files = match large.clone() {
-        Some(large) => background::spawn_blocking(move || pack::hashes(&large)).await??,
-        None => listing.files.clone().into_iter().collect(),
-    };
-
-    let empty = Listing { files: BTreeMap::new(), ..listing.clone() };
-    let mut conflicts = empty.clone();
-    // An older agent takes a small directory only as a whole, and a batch is larger than that.
-    for batch in files.chunks(BATCH) {
-        let mut part = Listing { files: batch.iter().cloned().collect(), ..empty.clone() };
-        let conflicting: Vec<String> = request(master, agent, "compare", volume, &part).await?;
-        conflicts.files.extend(conflicting.iter().filter_map(|file| part.files.remove_entry(file)));
-    }
-
-    let mut dropped = Dropped::default();
-    if state.keeps_files == Some(true) {
-        let project = files.iter().map(|(path, _)| path.as_str()).collect();
-        let copied: CopiedFiles = request(master, agent, "list", volume, &empty).await?;
-        dropped = copied.compare(&project, &empty.directory);
-        if !dropped.removed.is_empty() {
-            let copied: CopiedFiles = request(master, agent, "inspect", volume, &empty).await?;
-            dropped = copied.compare(&project, &empty.directory);
-        }
-    }
-
-    Ok(FileChanges {
-        object: directory.object,
-        agent: agent.clone(),
-        volume: volume.clone(),
-        conflicts,
-        dropped,
-        overwrites,
-    })
+    pub overwrites: bool,
 }
 
 /// Warns if a one-off container brings new files into the directory of its deployed service.
@@ -202,14 +155,13 @@ pub(crate) fn note_early_copies(
     }
 }
 
-/// What [`check`] compares.
-pub(crate) struct Comparison<'a> {
-    pub stack: &'a Stack,
-    pub snapshot: &'a Snapshot,
-    pub agents: &'a [AgentState],
-    pub options: &'a Options,
-    /// The directories of the services that get a new container.
-    pub directories: Vec<&'a Directory>,
+/// A directory to compare with its volume.
+#[derive(Clone, PartialEq, Debug)]
+pub(crate) struct Comparison {
+    pub directory: Directory,
+    /// The id of an agent that has the volume.
+    pub agent: String,
+    pub overwrites: bool,
 }
 
 /// Whether the deployed service has files in a directory that the new one may lack.
@@ -227,18 +179,20 @@ fn may_drop_files(deployed: &Definition, directory: &Directory) -> bool {
 }
 
 /// Compares each directory with its volume on the agents that have it. Reports conflicts, and returns the changes.
-pub(crate) async fn check(
-    master: &Master,
-    comparison: Comparison<'_>,
+pub(crate) fn check(
+    facts: &Facts,
+    stack: &Stack,
+    options: &Options,
+    directories: Vec<&Directory>,
     findings: &mut Findings,
-) -> Vec<FileChanges> {
-    let Comparison { stack, snapshot, agents, options, directories } = comparison;
+) -> Step<Vec<FileChanges>> {
+    let Facts { snapshot, agents, .. } = facts;
     let overwrites = options.overwrite_files;
     let is_unchanged = |directory: &Directory| {
         directory.large.as_ref().is_some_and(|large| large.deployed.as_ref() == Some(&large.image))
     };
 
-    let mut all_changes = Vec::new();
+    let mut comparisons = Vec::new();
     for directory in directories.into_iter().filter(|directory| overwrites || !is_unchanged(directory)) {
         let object = &stack.objects[directory.object];
         let location = &object.location;
@@ -253,25 +207,37 @@ pub(crate) async fn check(
                     state.agent.hostname
                 )));
             }
-
-            let changes = match compare(master, state, directory, overwrites).await {
-                Ok(changes) => changes,
-                // The agent never overwrites a file that a container has changed, so nothing is at risk.
-                Err(error) => {
-                    findings.notes.push(location.problem(format!(
-                        "the volume {volume} was not compared with the project, and keeps the files that containers have \
-                         changed: {error:#}"
-                    )));
-                    continue;
-                }
-            };
-            if !overwrites {
-                report_conflicts(&changes, directory, location, options, findings);
-            }
-            all_changes.push(changes);
+            comparisons.push(Comparison {
+                directory: directory.clone(),
+                agent: state.agent.id.clone(),
+                overwrites,
+            });
         }
     }
-    all_changes
+    if comparisons.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let answers = facts.answers.files.get_or_ask(comparisons.clone(), Question::Files)?;
+    let mut all_changes = Vec::new();
+    for (Comparison { directory, .. }, answer) in comparisons.iter().zip(answers) {
+        let location = &stack.objects[directory.object].location;
+        match answer {
+            Ok(changes) => {
+                if !overwrites {
+                    report_conflicts(changes, directory, location, options, findings);
+                }
+                all_changes.push(changes.clone());
+            }
+            // The agent never overwrites a file that a container has changed, so nothing is at risk.
+            Err(error) => findings.notes.push(location.problem(format!(
+                "the volume {} was not compared with the project, and keeps the files that containers have changed, \
+                 which are unknown: {error:#}",
+                directory.volume
+            ))),
+        }
+    }
+    Ok(all_changes)
 }
 
 /// Reports the files that have changed both in the project and in the volume.
@@ -335,35 +301,4 @@ impl FileChanges {
         }
         lines
     }
-
-    /// Lets the agent replace and remove data when a container with the new files starts.
-    pub async fn send(&self, master: &Master) -> anyhow::Result<()> {
-        if !self.is_forced() {
-            return Ok(());
-        }
-        let removal = (!self.dropped.is_empty()).then(|| secrets::hash(self.dropped.text().as_bytes()));
-        let listing = Listing { removal, ..self.conflicts.clone() };
-        let sent = request::<Vec<String>>(master, &self.agent, "overwrite", &self.volume, &listing).await;
-        sent.map(drop).with_context(|| format!("failed to overwrite files in the volume {}", self.volume))
-    }
-}
-
-/// Posts a listing to an agent's `/api/volumes` with this action, and parses the response.
-async fn request<T: client::Response>(
-    master: &Master,
-    agent: &Agent,
-    action: &str,
-    volume: &str,
-    listing: &Listing,
-) -> anyhow::Result<T> {
-    let path = format!("/api/volumes?action={action}&volume={volume}");
-    let request = json_request(&path, &serde_json::to_value(listing)?);
-    let reply = master.client_for(agent)?.send(&request).await?;
-    let host = &agent.hostname;
-    anyhow::ensure!(
-        reply.status != StatusCode::BAD_REQUEST,
-        "the project's files are read-only until {host} is upgraded"
-    );
-    anyhow::ensure!(reply.status.is_success(), "{host} responded with {}", reply.status);
-    Ok(parse(&reply.body)?)
 }

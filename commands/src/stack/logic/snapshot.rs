@@ -5,14 +5,13 @@ use std::fmt;
 
 use anyhow::bail;
 use api::Count;
-use api::definition::{Definition, NetworkDefinition};
+use api::definition::{Definition, Field, NetworkDefinition};
 use client::stack_apps::STOPPED_LABEL;
 use client::{Deployment, Volumes};
 use compose::stack::{Kind, LABEL, Object, Stack};
+use model::image_pull::ImageInfo;
 use model::overview::{Networks, VolumeRow};
 use serde_json::{Value, json};
-
-use crate::stack::{Clients, warn};
 
 /// The identity of an object.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -68,6 +67,10 @@ impl Deployed {
 #[derive(Debug, Default)]
 pub(crate) struct Snapshot {
     pub objects: BTreeMap<Key, Deployed>,
+    /// Marathon's list as it came, with the resolved images.
+    pub apps: Vec<Value>,
+    /// What the image of each app was resolved to, by its id.
+    pub images: BTreeMap<String, ImageInfo>,
     pub deployments: Vec<Deployment>,
     pub networks: Networks,
     /// The paths of the named volumes, if the command has asked for them.
@@ -77,76 +80,67 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    pub async fn fetch(clients: &Clients) -> anyhow::Result<Snapshot> {
-        Ok(Snapshot::fetch_with_apps(clients, "/v2/apps").await?.0)
-    }
-
-    /// A snapshot with only the apps that Marathon lists at `path`, and that list.
-    pub async fn fetch_with_apps(clients: &Clients, path: &str) -> anyhow::Result<(Snapshot, Vec<Value>)> {
-        let Clients { marathon, chronos, master, .. } = clients;
-        let (apps, resident, deployments, networks, jobs) = tokio::join!(
-            Box::pin(marathon.get::<BTreeMap<String, Vec<Value>>>(path)),
-            Box::pin(marathon.get::<Volumes>("/v2/volumes")),
-            Box::pin(marathon.get("/v2/deployments")),
-            Box::pin(master.networks()),
-            Box::pin(chronos.get::<Vec<Value>>("/jobs")),
-        );
-        let mut snapshot = Snapshot { deployments: deployments?, networks: networks?, ..Snapshot::default() };
-
+    /// Adds the objects of the servers' lists.
+    pub fn add(&mut self, apps: Vec<Value>, resident: Volumes, jobs: &[Value]) {
         let mut resident: BTreeMap<_, _> =
-            resident?.apps.into_iter().map(|app| (app.id, app.volumes)).collect();
-        let apps = apps?.remove("apps").unwrap_or_default();
+            resident.apps.into_iter().map(|app| (app.id, app.volumes)).collect();
         for json in &apps {
-            let definition = Definition::of_app(json);
+            let mut definition = Definition::of_app(json);
             let kind =
                 if definition.app().is_some_and(|app| app.pod.is_set()) { Kind::Pod } else { Kind::App };
             let key = Key::new(kind, definition.id());
-            let volumes = resident.remove(&key.id);
-            snapshot.objects.insert(key, Deployed { definition, volumes });
-        }
-
-        let jobs = match jobs {
-            Err(error) if clients.is_chronos_optional => {
-                snapshot.chronos_error = Some(model::error_chain(&error));
-                Vec::new()
+            if let Some(image) = definition.app().and_then(|app| app.resolved_image(definition.image())) {
+                self.images.insert(key.id.clone(), image);
             }
-            jobs => jobs?,
-        };
+            if let Some(app) = definition.app_mut() {
+                app.resolved_images = Field::Absent;
+            }
 
-        let networks = snapshot.networks.networks.iter().map(|network| {
+            let volumes = resident.remove(&key.id);
+            self.objects.insert(key, Deployed { definition, volumes });
+        }
+        self.apps = apps;
+
+        let networks = self.networks.networks.iter().map(|network| {
             (Kind::Network, Definition::Network(Box::new(NetworkDefinition::from_json(&json!(network)))))
         });
         for (kind, definition) in networks.chain(jobs.iter().map(|job| (Kind::Job, Definition::of_job(job))))
         {
-            snapshot.objects.insert(Key::new(kind, definition.id()), Deployed { definition, volumes: None });
+            self.objects.insert(Key::new(kind, definition.id()), Deployed { definition, volumes: None });
         }
-        Ok((snapshot, apps))
     }
 
-    /// Files the stack's jobs under their names in the files. Chronos lists a job as `TEAM.NAME` if its name belongs to
-    /// another team.
+    /// Files the stack's jobs under their names in the files.
     pub fn match_job_names(&mut self, stack: &Stack) {
+        for (listed, defined) in self.renamed_jobs(stack) {
+            if let Some(deployed) = self.objects.remove(&listed) {
+                self.objects.insert(defined, deployed);
+            }
+        }
+    }
+
+    /// The listed and the defined key of each job that Chronos lists as `TEAM.NAME`, because another team has its name.
+    pub fn renamed_jobs(&self, stack: &Stack) -> Vec<(Key, Key)> {
+        let mut renamed = Vec::new();
         for job in stack.objects.iter().filter(|object| object.kind == Kind::Job) {
             let group = job.definition.job().and_then(|job| job.group.get()).unwrap_or(&stack.name);
             let team = group.trim_start_matches('/').split('/').next().unwrap_or_default();
             let listed = Key::new(Kind::Job, &format!("{team}.{}", job.id));
             if self.objects.get(&listed).is_some_and(|deployed| deployed.owner() == Some(&stack.name))
                 && stack.objects.iter().all(|other| Key::of(other) != listed)
-                && let Some(deployed) = self.objects.remove(&listed)
             {
-                self.objects.insert(Key::of(job), deployed);
+                renamed.push((listed, Key::of(job)));
             }
         }
+        renamed
     }
 
-    /// Fails if the stack has jobs, but there is no Chronos. `removes`: the command looks for jobs to remove.
-    pub fn check_jobs(&self, stack: &Stack, removes: bool) -> anyhow::Result<()> {
+    /// Fails if the stack has jobs, but there is no Chronos.
+    pub fn require_chronos(&self, stack: &Stack) -> anyhow::Result<()> {
         match &self.chronos_error {
             Some(error) if stack.objects.iter().any(|object| object.kind == Kind::Job) => bail!("{error}"),
-            Some(error) if removes => warn(format_args!("no job is removed: {error}")),
-            _ => {}
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     pub fn find(&self, object: &Object) -> Option<&Deployed> {

@@ -1,43 +1,26 @@
-//! Collects the flags and the facts about the cluster with which a Compose project is translated.
+//! Selects the flags and the facts about the cluster with which a Compose project is translated.
 
-use client::Permissions;
+use std::collections::{BTreeMap, BTreeSet};
+
 use compose::build::BuildOptions;
-use compose::{Project, translate};
+use compose::translate::{self, MountFacts};
+use model::stacks::{HostPath, MAX_LOCATED_PATHS};
 use security::access::Rule;
 
-use super::earlier_rules;
-use super::prepare::Options;
-use super::snapshot::Snapshot;
-use crate::stack::Clients;
-use crate::stack::read::agents::AgentState;
-use crate::stack::read::host_paths;
+use super::agents::AgentState;
+use super::facts::{Facts, Step};
+use super::options::Options;
 
 const TIME_ZONE_FILES: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 
-/// What the command has read so far.
-pub(crate) struct Inputs<'a> {
-    pub project: &'a Project,
-    pub snapshot: &'a Snapshot,
-    pub options: &'a Options,
-    pub agents: &'a [AgentState],
-    /// Those at the stack's path.
-    pub permissions: &'a Permissions,
-}
+/// What an agent has at the paths that the stack may mount there; `None` if it didn't answer.
+type Answer = Option<BTreeMap<String, HostPath>>;
 
 /// The options of the translation, before its images are known.
-pub(crate) async fn options(clients: &Clients, inputs: Inputs<'_>) -> translate::Options {
-    let Inputs { project, snapshot, options, agents, permissions } = inputs;
-    let policy = &permissions.policy;
+pub(crate) fn options(facts: &Facts, options: &Options, agents: &[AgentState]) -> Step<translate::Options> {
+    let policy = &facts.permissions()?.policy;
     let forbids = |rule| policy.as_ref().is_some_and(|policy| !policy.restrictions().allows(rule));
-    let mounts = host_paths::fetch_facts(
-        &clients.master,
-        project,
-        snapshot,
-        options,
-        agents,
-        forbids(Rule::HostPaths),
-    )
-    .await;
+    let mounts = mount_facts(facts, options, agents, forbids(Rule::HostPaths))?;
 
     let mut allowed =
         agents.iter().flat_map(|state| TIME_ZONE_FILES.map(|path| state.allows_host_path(path)));
@@ -45,12 +28,11 @@ pub(crate) async fn options(clients: &Clients, inputs: Inputs<'_>) -> translate:
     let has_time_zones = allowed.clone().any(|is_allowed| is_allowed.is_some())
         && allowed.all(|is_allowed| is_allowed != Some(false));
 
-    let networks = &snapshot.networks;
-    translate::Options {
+    let networks = &facts.snapshot.networks;
+    Ok(translate::Options {
         default_memory_limit: options.settings.default_memory_limit,
         earlier: options.earlier.clone(),
         lacking: options.lacking.clone(),
-        deployed: earlier_rules::deployed(project, snapshot),
         dynamic_ports: options.settings.dynamic_ports,
         has_old_agents: agents.iter().any(|state| state.is_old),
         is_host_forbidden: forbids(Rule::HostNetwork),
@@ -61,19 +43,90 @@ pub(crate) async fn options(clients: &Clients, inputs: Inputs<'_>) -> translate:
             .chain(&networks.cni)
             .cloned()
             .collect(),
-        images: Default::default(),
         mounts,
         time_zone_files: has_time_zones && !forbids(Rule::HostPaths),
         network: policy.as_ref().and_then(|policy| policy.policy.networks.first().cloned()),
         limits_are_requests: forbids(Rule::BeyondQuota),
         build: BuildOptions {
             builds_all: options.building.is_wanted == Some(true),
+            prebuilt: options.building.prebuilt.keys().cloned().collect(),
             pulls: options.pull,
             registry: options.settings.build_registry.clone(),
-            has_cluster_registry: clients.registry.is_some(),
+            has_cluster_registry: facts.has_registry,
             kept: options.settings.images.clone(),
             made: options.building.made.clone().unwrap_or_default(),
             ..BuildOptions::default()
         },
+        ..translate::Options::default()
+    })
+}
+
+/// Asks the agents only if an absolute source is in the project or has files on this machine, and the stack's policy
+/// allows host paths.
+fn mount_facts(
+    facts: &Facts,
+    options: &Options,
+    agents: &[AgentState],
+    forbids_host_paths: bool,
+) -> Step<MountFacts> {
+    let paths: BTreeSet<&str> =
+        facts.paths_to_locate.iter().take(MAX_LOCATED_PATHS).map(String::as_str).collect();
+    let mut answers = Vec::new();
+    if forbids_host_paths {
+        // Every agent would give this answer.
+        answers.push(Some(BTreeMap::new()));
+    } else if !paths.is_empty() && !agents.is_empty() {
+        let located = facts.located(&paths)?;
+        answers.extend(agents.iter().map(|state| located.get(&state.agent.id).cloned()));
+    }
+
+    let on_agents: BTreeMap<String, HostPath> =
+        paths.iter().filter_map(|path| Some(((*path).to_owned(), find_most(path, &answers)?))).collect();
+    let has_data =
+        |state: &AgentState| options.settings.hosts.values().any(|host| *host == state.agent.hostname);
+    let relevant = agents.iter().zip(answers).filter(|(state, _)| state.volumes.is_some() || has_data(state));
+    let relevant: Vec<Answer> = relevant.map(|(_, answer)| answer).collect();
+    let unknown = paths.into_iter().filter(|path| !on_agents.contains_key(*path));
+    let not_on_reachable_agents =
+        unknown.filter(|path| find_most(path, &relevant).is_some()).map(str::to_owned).collect();
+
+    Ok(MountFacts {
+        recorded: options.settings.mounts.clone(),
+        volumes: &facts.snapshot.volumes | &options.settings.volumes,
+        written_host_paths: options.settings.hosts.keys().cloned().collect(),
+        on_agents,
+        not_on_reachable_agents,
+        lacks_subpaths: options.lacks_subpaths,
+        is_literal: options.has_literal_mounts,
+        is_remote_client: facts.is_remote_client,
+    })
+}
+
+/// The most that an agent has at a path. `None` if one that didn't answer may have more.
+fn find_most(path: &str, answers: &[Answer]) -> Option<HostPath> {
+    // An agent leaves out the paths that it doesn't let the stack mount.
+    let most =
+        answers.iter().flatten().map(|found| found.get(path).copied().unwrap_or(HostPath::Missing)).max()?;
+    (most == HostPath::Present || answers.iter().all(Option::is_some)).then_some(most)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn path_is_on_no_agent_only_if_all_have_answered() {
+        let has = |found: HostPath| Some(BTreeMap::from([("/x".to_owned(), found)]));
+        let forbids = || Some(BTreeMap::new());
+        for (answers, expected) in [
+            (vec![], None),
+            (vec![has(HostPath::Missing), None], None),
+            (vec![has(HostPath::Empty), None], None),
+            (vec![None, has(HostPath::Present)], Some(HostPath::Present)),
+            (vec![forbids(), has(HostPath::Empty)], Some(HostPath::Empty)),
+            (vec![forbids()], Some(HostPath::Missing)),
+        ] {
+            assert_eq!(find_most("/x", &answers), expected, "{answers:?}");
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Tells users that a stack is outside of their paths. Lists hide such a stack, so it would seem to be empty.
 
-use client::{Master, Permissions};
+use client::{Master, Optional as _, Permissions};
 use security::access::{Path, Role};
 
 /// Advice for a user with these roles, if none covers the stack.
@@ -22,6 +22,10 @@ pub(crate) fn advise(name: &str, roles: &[(Role, Path)]) -> Option<String> {
 
 /// Fails if the master says that none of the user's roles covers the stack.
 pub(crate) async fn require_role(master: &Master, name: &str) -> anyhow::Result<()> {
-    let roles = master.get::<Permissions>("/access/may").await.ok().and_then(|permissions| permissions.roles);
+    let roles = master
+        .get::<Permissions>("/access/may")
+        .await
+        .if_available()?
+        .and_then(|permissions| permissions.roles);
     advise(name, &roles.unwrap_or_default()).map_or(Ok(()), |advice| Err(anyhow::Error::msg(advice)))
 }

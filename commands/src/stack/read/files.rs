@@ -8,61 +8,15 @@ use std::path::{Path, PathBuf};
 use command_line::invocation::{CommandError, failed, usage};
 use compose::stack::Stack;
 use compose::translate::stack_name;
-use compose::{Location, Node, Problem, Project};
+use compose::{Location, Node, Problem};
 
 use crate::stack::invalid;
-use crate::stack::logic::native::{self, Definitions};
+use crate::stack::logic::native;
 use crate::stack::logic::snapshot::Key;
-use crate::stack::rollout::release::Restored;
+use crate::stack::logic::source::Source;
 
 const STDIN: &str = "-";
 const EXTENSIONS: [&str; 3] = ["json", "yaml", "yml"];
-
-pub(crate) enum Source {
-    Compose(Box<Project>),
-    Native(Box<Definitions>),
-    /// In a rollback, a release takes the place of the files.
-    Release(Box<Restored>),
-}
-
-impl Source {
-    /// A stack without definitions.
-    pub fn named(name: String) -> Source {
-        Source::Native(Box::new(Definitions {
-            stack: Stack { name, ..Stack::default() },
-            ..Definitions::default()
-        }))
-    }
-
-    pub fn name(&self) -> String {
-        match self {
-            Source::Compose(project) => stack_name(&project.name),
-            Source::Native(native) => native.stack.name.clone(),
-            Source::Release(restored) => restored.stack.name.clone(),
-        }
-    }
-
-    /// Whether the definitions are those of a Compose project, even if its files are not at hand.
-    pub fn is_compose(&self) -> bool {
-        match self {
-            Source::Compose(_) => true,
-            Source::Native(_) => false,
-            Source::Release(restored) => restored.is_compose(),
-        }
-    }
-
-    pub fn project(&self) -> Option<&Project> {
-        if let Source::Compose(project) = self { Some(project) } else { None }
-    }
-
-    /// The errors that were found in the files, if there are any, in place of an error about the cluster.
-    pub fn prefer_own_errors(&self, error: CommandError) -> CommandError {
-        match self {
-            Source::Native(native) if !native.errors.is_empty() => failed(invalid(native.errors.clone())),
-            _ => error,
-        }
-    }
-}
 
 /// The stack's name if `-p` is given without `-f`.
 pub(crate) fn name_without_files(options: &compose::Options) -> Result<Option<String>, CommandError> {

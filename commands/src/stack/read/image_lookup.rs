@@ -25,11 +25,15 @@ pub(crate) async fn resolve_all(master: &Master, requests: &[PullRequest]) -> Ve
 
 /// Looks up one image. The result is empty if the master is too old for lookups.
 async fn resolve(master: &Master, request: &PullRequest) -> Resolution {
-    match master.send(&json_request(ROUTE, &json!(request)), "digests").await {
-        Ok(response) => serde_json::from_slice(&response.body).unwrap_or_default(),
-        Err(client::Error::OldMaster { .. }) => Resolution::default(),
-        Err(error) => Resolution { message: error.to_string(), is_outage: true, ..Resolution::default() },
-    }
+    let message = match master.send(&json_request(ROUTE, &json!(request)), "digests").await {
+        Ok(response) => match serde_json::from_slice(&response.body) {
+            Ok(resolution) => return resolution,
+            Err(error) => format!("{ROUTE}: unexpected response: {error}"),
+        },
+        Err(client::Error::OldMaster { .. }) => return Resolution::default(),
+        Err(error) => error.to_string(),
+    };
+    Resolution { message, is_outage: true, ..Resolution::default() }
 }
 
 /// Repeats a failed lookup without which a command can't go on. Other agents may have the image or access to its

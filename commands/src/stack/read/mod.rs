@@ -2,9 +2,21 @@
 
 pub(crate) mod access;
 pub(crate) mod agents;
+pub(crate) mod capacity;
+pub(crate) mod dry_run;
+pub(crate) mod evidence;
+mod facts;
+pub(crate) mod feed;
 pub(crate) mod files;
-pub(crate) mod host_paths;
 pub(crate) mod image_lookup;
+pub(crate) mod images;
 pub(crate) mod origin;
 pub(crate) mod outdated_files;
-pub(crate) mod subnet;
+pub(crate) mod probes;
+pub(crate) mod project_files;
+pub(crate) mod release;
+pub(crate) mod secrets;
+pub(crate) mod siblings;
+mod snapshot;
+
+pub(crate) use facts::{decide, facts};

@@ -4,6 +4,7 @@
 
 mod dependencies;
 mod owners;
+mod reads;
 mod style;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,11 +38,16 @@ const PURE: &[&str] = &[
     "services/dns/src/logic",
     "services/ensemble/src/logic",
     "lib/routing/src",
+    "commands/src/stack/logic",
 ];
 
 /// Code that would make logic impure, and the reason.
 const IMPURE: &[(&str, &str)] = &[
     ("tokio", "logic doesn't wait"),
+    ("async ", "logic doesn't wait"),
+    ("print::note", "logic does no I/O"),
+    ("print::line", "logic does no I/O"),
+    ("print::text", "logic does no I/O"),
     ("std::fs", "logic does no I/O"),
     ("std::net", "logic does no I/O"),
     ("std::process", "logic does no I/O"),

@@ -24,7 +24,7 @@ use crate::{Node, Project};
 const MAX_RECORDED: usize = 100;
 
 /// What the cluster knows about the sources of a stack's mounts.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct MountFacts {
     /// See [`model::stacks::StackSettings::mounts`].
     pub recorded: Vec<RecordedMount>,

@@ -50,6 +50,10 @@ fn takes_all_https(route: &Exposure) -> bool {
 /// The losses that deploying these objects causes, each with the object that has the route.
 pub(super) fn find_losses<'a>(objects: &[&'a Object], snapshot: &Snapshot) -> Vec<(&'a Object, Loss)> {
     let routes: Vec<Exposure> = objects.iter().flat_map(|object| http_routes(&object.definition)).collect();
+    if routes.is_empty() {
+        return Vec::new();
+    }
+
     let whole = routes.iter().filter(|route| route.paths.iter().any(|path| path.text() == "/"));
     let whole_hosts: BTreeSet<&HostPattern> = whole.flat_map(|route| &route.hosts).collect();
 

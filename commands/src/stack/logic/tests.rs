@@ -1,0 +1,240 @@
+//! Whole plans, without a cluster.
+
+use client::{Diff, Rejected, StackDiff, view};
+use compose::stack::Kind;
+use compose::translate::{self, translate};
+use model::image_pull::Resolution;
+use model::stacks::StackRecord;
+use serde_json::json;
+
+use super::dry_run::{DiskFull, DryRun, Replies};
+use super::facts::{Facts, Halt, Question};
+use super::options::Options;
+use super::plan::Plan;
+use super::probes::{Addresses, Probe};
+use super::snapshot::{Deployed, Key};
+use super::source::Source;
+use super::{earlier_rules, prepare};
+use crate::stack::{Findings, fixtures};
+
+const SHOP: &str =
+    "services:\n  db: {image: 'db:1', volumes: ['data:/data']}\n  web: {image: 'web:1'}\nvolumes: {data: {}}";
+
+/// Answers the planner's questions, and notes their kinds.
+struct Cluster {
+    facts: Facts,
+    asked: Vec<&'static str>,
+    registry: Resolution,
+    marathon: fn(&DryRun) -> Result<Replies, DiskFull>,
+}
+
+fn find_no_changes(run: &DryRun) -> Result<Replies, DiskFull> {
+    let apps = vec![Diff::default(); run.apps.len()];
+    Ok(Replies { workloads: Ok(StackDiff { apps, ..StackDiff::default() }), jobs: Vec::new() })
+}
+
+impl Cluster {
+    fn new() -> Cluster {
+        let mut facts = Facts {
+            name: "shop".to_owned(),
+            has_agents: true,
+            is_joined: true,
+            agents: vec![fixtures::agent("a1", 4096, &[])],
+            record: Some(StackRecord::default()),
+            ..Facts::default()
+        };
+        facts.answers.permissions = Some(Default::default());
+        facts.answers.stack_records = Some(Vec::new());
+        let registry = view(&json!({"image": {"digest": "sha256:1", "platform": "linux/amd64"}}));
+        Cluster { facts, asked: Vec::new(), registry, marathon: find_no_changes }
+    }
+
+    /// A cluster that has carried out the plan of this project.
+    fn running(yaml: &str) -> Cluster {
+        let (plan, _) = Cluster::new().plan(yaml, &Options::default()).unwrap();
+        let mut cluster = Cluster::new();
+        cluster.facts.record = Some(StackRecord { settings: plan.settings, ..StackRecord::default() });
+
+        let snapshot = &mut cluster.facts.snapshot;
+        let (apps, others): (Vec<_>, Vec<_>) =
+            plan.stack.objects.into_iter().partition(|object| object.kind == Kind::App);
+        snapshot.add(apps.iter().map(|app| app.definition.to_json()).collect(), Default::default(), &[]);
+        for object in others {
+            snapshot
+                .objects
+                .insert(Key::of(&object), Deployed { definition: object.definition, volumes: None });
+        }
+        cluster
+    }
+
+    fn plan(&mut self, yaml: &str, options: &Options) -> anyhow::Result<(Plan, Findings)> {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("compose.yaml"), yaml).unwrap();
+        let files = compose::Options {
+            directory: directory.path().to_owned(),
+            name: Some("shop".to_owned()),
+            ..compose::Options::default()
+        };
+        let source = Source::Compose(Box::new(compose::load(&files).unwrap()));
+
+        while self.asked.len() < 30 {
+            match prepare::plan(&self.facts, &source, options) {
+                Ok(result) => return Ok(result),
+                Err(Halt::Fail(error)) => return Err(error),
+                Err(Halt::Ask(question)) => {
+                    let kind = self.answer(&source, question);
+                    self.asked.push(kind);
+                }
+            }
+        }
+        panic!("the questions don't end: {:?}", self.asked)
+    }
+
+    fn answer(&mut self, source: &Source, question: Question) -> &'static str {
+        let Facts { answers, probes, snapshot, .. } = &mut self.facts;
+        match question {
+            Question::Translation(options) => {
+                let project = source.project().unwrap();
+                let deployed = earlier_rules::deployed(project, snapshot);
+                let stack = translate(project, &translate::Options { deployed, ..*options.clone() });
+                answers.translations.insert(*options, stack);
+                "translation"
+            }
+            Question::Images(lookups) => {
+                let found = lookups
+                    .requests
+                    .iter()
+                    .map(|request| (request.image.clone(), self.registry.clone()))
+                    .collect();
+                answers.images.insert(lookups, Some(found));
+                "images"
+            }
+            Question::DryRun(run) => {
+                let replies = (self.marathon)(&run);
+                answers.dry_runs.insert(*run, replies);
+                "dry run"
+            }
+            Question::Probe(probe) => {
+                match *probe {
+                    Probe::Addresses => {
+                        probes.addresses = Some(Addresses { vip_range: String::new(), agents: Vec::new() });
+                    }
+                    Probe::Apps => probes.apps = Some(Vec::new()),
+                    Probe::Capacity(_) => probes.capacity = Some(Default::default()),
+                    other => panic!("unexpected {other:?}"),
+                }
+                "probe"
+            }
+            other => panic!("unexpected {other:?}"),
+        }
+    }
+}
+
+fn errors(findings: &Findings) -> String {
+    findings.errors.iter().map(|error| format!("{error}\n")).collect()
+}
+
+fn services(count: usize) -> String {
+    let lines: String =
+        (0..count).map(|number| format!("  s{number}: {{image: 'app:{number}'}}\n")).collect();
+    format!("services:\n{lines}")
+}
+
+#[test]
+fn new_project_gets_its_volume_network_and_pinned_images() {
+    let (plan, findings) = Cluster::new().plan(SHOP, &Options::default()).unwrap();
+    assert_eq!(errors(&findings), "");
+    assert_eq!(
+        plan.describe(),
+        "+ volume /shop/data on a1\n+ app /shop/db\n+ app /shop/web\n+ network shop\n"
+    );
+    assert!(plan.settings.volumes.contains("/shop/data"));
+
+    let db = plan.stack.objects[0].definition.app().unwrap();
+    assert_eq!(db.resolved_image("db:1").unwrap().digest, "sha256:1");
+}
+
+#[test]
+fn unchanged_project_needs_one_translation_and_one_dry_run() {
+    let mut cluster = Cluster::running(&services(3));
+    let (plan, findings) = cluster.plan(&services(3), &Options::default()).unwrap();
+    assert_eq!(errors(&findings) + &plan.describe(), "");
+    assert_eq!(cluster.asked, ["translation", "dry run"]);
+}
+
+#[test]
+fn more_services_need_no_more_questions() {
+    let [few, many] = [2, 20].map(|count| {
+        let mut cluster = Cluster::new();
+        cluster.plan(&services(count), &Options::default()).unwrap();
+        cluster.asked
+    });
+    assert_eq!(few, many);
+}
+
+#[test]
+fn dropped_service_is_removed_only_with_prune() {
+    for (prune, expected) in [(false, ""), (true, "- app /shop/s2\n")] {
+        let options = Options { prune, ..Options::default() };
+        let (plan, _) = Cluster::running(&services(3)).plan(&services(2), &options).unwrap();
+        assert_eq!(plan.describe(), expected);
+    }
+}
+
+#[test]
+fn external_volume_must_exist() {
+    let yaml = SHOP.replace("data: {}", "data: {external: true}");
+    let (plan, findings) = Cluster::new().plan(&yaml, &Options::default()).unwrap();
+    assert!(plan.volumes.is_empty());
+    assert!(errors(&findings).contains("/data"), "{findings:?}");
+}
+
+#[test]
+fn registry_outage_refuses_only_the_new_image() {
+    let mut cluster = Cluster::running(&services(2));
+    cluster.registry = Resolution { message: "down".to_owned(), is_outage: true, ..Resolution::default() };
+    let (_, findings) = cluster.plan(&services(3), &Options::default()).unwrap();
+    assert_eq!(findings.errors.len(), 1);
+    assert!(errors(&findings).contains("compose.yaml:4"), "{findings:?}");
+}
+
+#[test]
+fn rejection_names_the_line_of_its_service() {
+    let mut cluster = Cluster::new();
+    cluster.marathon = |_| {
+        let error = Rejected {
+            path: "/apps(1)/mem".to_owned(),
+            id: String::new(),
+            text: "too small".to_owned(),
+            code: None,
+        };
+        Ok(Replies { workloads: Err(vec![error]), jobs: Vec::new() })
+    };
+    let (_, findings) = cluster.plan(SHOP, &Options::default()).unwrap();
+    assert!(errors(&findings).ends_with("compose.yaml:3: app /shop/web: mem: too small\n"), "{findings:?}");
+}
+
+#[test]
+fn full_disk_refuses_only_the_selected_services() {
+    let mut cluster = Cluster::new();
+    cluster.marathon =
+        |run| if run.apps.len() > 1 { Err(DiskFull("full".to_owned())) } else { find_no_changes(run) };
+    let mut options = Options::default();
+    assert_eq!(cluster.plan(&services(2), &options).unwrap_err().to_string(), "full");
+
+    options.selection.named = vec!["s1".to_owned()];
+    let (plan, _) = cluster.plan(&services(2), &options).unwrap();
+    assert_eq!(plan.describe(), "+ app /shop/s1\n+ network shop\n");
+}
+
+#[test]
+fn stack_of_another_project_needs_adoption() {
+    let mut cluster = Cluster::running(&services(2));
+    cluster.facts.origin = view(&json!({"repository": "git/a", "directory": "/a", "services": ["a"]}));
+    cluster.facts.record.as_mut().unwrap().origin =
+        view(&json!({"repository": "git/b", "directory": "/b", "services": ["b"]}));
+
+    let error = cluster.plan(&services(2), &Options::default()).unwrap_err();
+    assert!(error.to_string().contains("belongs to another project"));
+    assert!(cluster.plan(&services(2), &Options { adopt: true, ..Options::default() }).is_ok());
+}
