@@ -15,6 +15,7 @@ use command_line::print::{self, TextTable, utc};
 use serde_json::json;
 
 use crate::token::api::TokenApi;
+use crate::unknown::warn_if_unknown;
 
 /// How long a command waits for the servers. The rotation continues without it.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -166,14 +167,15 @@ fn rotate(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 /// One line for each token that retiring the old key affects.
-/// Failed requests are ignored, so that they don't delay the retirement of a leaked key.
+/// A failed request only warns, so that it doesn't delay the retirement of a leaked key.
 fn affected_tokens(flags: &Flags, key: RotatedKey) -> Result<Vec<String>, CommandError> {
     let api = ClusterApi::connect(flags)?;
     block_on(Box::pin(async {
-        let keys: Vec<KeyInfo> = api.get(KEYS_PATH).await.unwrap_or_default();
+        let keys: Vec<KeyInfo> =
+            warn_if_unknown("the affected tokens", api.get(KEYS_PATH).await).unwrap_or_default();
         let rotated_at =
             keys.iter().find(|info| info.key == key).and_then(|info| Some(info.rotation.as_ref()?.since));
-        let tokens = TokenApi::of_masters(api.masters()).issued().await.unwrap_or_default();
+        let tokens = TokenApi::of_masters(api.masters()).issued_or_warn().await;
         let valid_tokens = tokens.iter().filter(|token| token.state.as_deref() != Some("retired-key"));
         let mut lines = Vec::new();
         for token in valid_tokens.filter(|token| token.created < rotated_at && !token.is_current) {

@@ -39,5 +39,6 @@ pub mod status;
 pub mod task;
 pub mod team;
 pub mod token;
+mod unknown;
 pub mod user;
 pub mod volume;

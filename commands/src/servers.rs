@@ -1,8 +1,9 @@
 //! `tepui servers …`: lists and removes the servers of a cluster.
 
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use authority::{ClusterView, HostInfo, ServerInfo};
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use client::Optional as _;
 use command_line::cluster_api::{ClusterApi, ClusterApiFlags};
 use command_line::flags::{FlagSet, Flags};
 use command_line::group::{self, Member};
@@ -86,15 +87,17 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             }
         };
 
-        // An older server keeps no images.
-        let missing: Vec<String> = api.get(MISSING_PATH).await.unwrap_or_default();
-        if let Some(image) = missing.first()
-            && !matches.get_flag("force")
-        {
-            bail!(
-                "{address} may have the last copy of {image}; start it until `tepui status` lists no missing images, \
-                 push them again, or give --force"
-            );
+        if !matches.get_flag("force") {
+            // An older server keeps no images.
+            let missing = api.get::<Vec<String>>(MISSING_PATH).await.if_supported();
+            let missing =
+                missing.context("failed to look for the last copies of images (--force skips that)")?;
+            if let Some(image) = missing.unwrap_or_default().first() {
+                bail!(
+                    "{address} may have the last copy of {image}; start it until `tepui status` lists no missing images, \
+                     push them again, or give --force"
+                );
+            }
         }
 
         let host: HostInfo = api.delete(&format!("/cluster/hosts/{address}?kind=server")).await?;

@@ -64,7 +64,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 
 async fn users(api: &TokenApi, tokens: &[Token]) -> anyhow::Result<Vec<UserRow>> {
     let record: AccessRecord = api.send(&HttpRequest::get("/access")).await?;
-    Ok(list_users(&record, tokens, &api.partly_hidden_names().await))
+    Ok(list_users(&record, tokens, &api.partly_hidden_names().await?))
 }
 
 /// Checks a name before all its tokens are revoked. A mistyped one must not look like a success.

@@ -5,7 +5,7 @@ pub mod candidates;
 use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command};
-use client::{AppList, JobList, TaskList};
+use client::{AppList, JobList, TaskList, decoration};
 use command_line::connection::{self, ChronosFlag, Connection, MarathonFlag};
 use command_line::flags::{FlagSet, Flags, all_values};
 use command_line::invocation::{CommandResult, Invocation, block_on, finish, usage};
@@ -87,26 +87,26 @@ async fn fetch_names(flags: &Flags, kind: Candidates) -> Option<Vec<String>> {
     let leader = async || connection.masters().ok()?.leader().await.ok();
     Some(match kind {
         Candidates::Tasks => {
-            let TaskList { tasks } = leader().await?.get("/tasks?limit=-1").await.ok()?;
+            let TaskList { tasks } = decoration(leader().await?.get("/tasks?limit=-1").await)?;
             tasks.into_iter().map(|task| task.id).collect()
         }
         Candidates::Apps => {
-            let AppList { apps } = connection.marathon().ok()?.get("/v2/apps").await.ok()?;
+            let AppList { apps } = decoration(connection.marathon().ok()?.get("/v2/apps").await)?;
             apps.into_iter().map(|app| app.id).collect()
         }
         Candidates::Jobs => {
-            let JobList { jobs } = connection.chronos().ok()?.get("/jobs/summary").await.ok()?;
+            let JobList { jobs } = decoration(connection.chronos().ok()?.get("/jobs/summary").await)?;
             jobs.into_iter().map(|job| job.name).collect()
         }
         Candidates::Networks => {
-            let Networks { networks, .. } = leader().await?.get("/networks").await.ok()?;
+            let Networks { networks, .. } = decoration(leader().await?.get("/networks").await)?;
             networks.into_iter().map(|network| network.name).collect()
         }
         Candidates::Stacks => {
-            leader().await?.stacks().await.ok()?.into_iter().map(|stack| stack.name).collect()
+            decoration(leader().await?.stacks().await)?.into_iter().map(|stack| stack.name).collect()
         }
         Candidates::Teams => {
-            let teams = commands::team::fetch_teams(&leader().await?).await.ok()?;
+            let teams = decoration(commands::team::fetch_teams(&leader().await?).await)?;
             teams.into_iter().map(|team| team.name).collect()
         }
         Candidates::Words(_) | Candidates::Files => return None,

@@ -106,7 +106,7 @@ fn apply(flags: &Flags, change: &Change, success_text: &str) -> CommandResult {
     let request = json_request(&format!("/access?force={force}"), &json!(change));
     let api = TokenApi::of_masters(Connection::new(flags).masters()?);
     with_master(flags, async |master| {
-        let tokens = Box::pin(api.issued()).await.unwrap_or_default();
+        let tokens = Box::pin(api.issued_or_warn()).await;
         let grants = exchange(&master, &request).await?;
         print::result(as_json, &grants, &visible(success_text))?;
         note_if_open(&view(&grants));

@@ -14,6 +14,7 @@ use serde_json::json;
 use super::progress::Progress;
 use super::remove::fetch_volumes;
 use super::{agent_argument, agent_of, call, check, find, print_state};
+use crate::unknown::warn_if_unknown;
 
 model::flags! {
     pub struct DrainFlags {
@@ -67,7 +68,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let query = if is_forced { "" } else { "?move_tasks=true" };
         check(&call(&master, "DRAIN_AGENT", query, &agent, fields).await?)?;
 
-        let volumes = Box::pin(fetch_volumes(&master, &marathon, &agent, true)).await.unwrap_or_default();
+        let volumes = Box::pin(fetch_volumes(&master, &marathon, &agent, true)).await;
+        let volumes = warn_if_unknown("the volumes that stay", volumes).unwrap_or_default();
         // The persistent volumes of other frameworks can't move.
         for volume in &volumes {
             // A named volume has a path, and a persistent one an id.

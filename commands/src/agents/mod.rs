@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::bail;
 use authority::HostInfo;
 use clap::{Arg, ArgMatches, Command};
-use client::{Master, escape, json_request, needs_credentials};
+use client::{Master, Optional as _, escape, json_request, needs_credentials};
 use command_line::cluster_api::ClusterApi;
 use command_line::flags::Flags;
 use command_line::group::{self, Member, members};
@@ -58,7 +58,7 @@ async fn fetch(master: &Master, query: &str) -> anyhow::Result<Vec<Agent>> {
 pub(super) async fn find(flags: &Flags, master: &Master, name: &str) -> anyhow::Result<Agent> {
     let found = choose(search(master, name).await?, name);
     if found.is_err()
-        && let Some(address) = Box::pin(address_of_host(flags, name)).await
+        && let Some(address) = Box::pin(address_of_host(flags, name)).await?
     {
         return choose(search(master, &address).await?, &address);
     }
@@ -66,14 +66,16 @@ pub(super) async fn find(flags: &Flags, master: &Master, name: &str) -> anyhow::
 }
 
 /// The address of the only joined host with this name.
-async fn address_of_host(flags: &Flags, name: &str) -> Option<String> {
+async fn address_of_host(flags: &Flags, name: &str) -> client::Result<Option<String>> {
     if flags.context.is_none() && flags.local_server.is_none() {
-        return None;
+        return Ok(None);
     }
-    let mut hosts: Vec<HostInfo> = ClusterApi::connect(flags).ok()?.get("/cluster/hosts").await.ok()?;
+    let Ok(cluster) = ClusterApi::connect(flags) else { return Ok(None) };
+
+    let mut hosts: Vec<HostInfo> = cluster.get("/cluster/hosts").await.if_available()?.unwrap_or_default();
     hosts.retain(|host| host.name.eq_ignore_ascii_case(name));
-    let [host] = &hosts[..] else { return None };
-    Some(host.address.to_string())
+    let [host] = &hosts[..] else { return Ok(None) };
+    Ok(Some(host.address.to_string()))
 }
 
 /// Fetches all agents that match a search text.

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::bail;
-use client::{Marathon, Master, Masters, escape};
+use client::{Marathon, Master, Masters, decoration, escape};
 use command_line::print::{self, visible};
 use model::overview::{Agent, AgentMoves, InstanceMove, Tasks};
 use model::time::format_duration;
 use tokio::time::Instant;
 
 use super::fetch;
+use crate::unknown::warn_if_unknown;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The tasks that a drain waits for are named after this time without other news.
@@ -57,7 +58,8 @@ impl Progress {
     pub async fn report_once(&mut self) -> anyhow::Result<String> {
         let state = self.state_of(self.agent().await?.as_ref())?;
         if state == "moving" {
-            let moves = self.moves().await.unwrap_or_default();
+            let moves =
+                warn_if_unknown("the instances that can't move", self.moves().await).unwrap_or_default();
             moves
                 .iter()
                 .filter(|instance| instance.state == "stuck")
@@ -162,7 +164,7 @@ impl Progress {
     /// Prints some of the tasks that the drain still waits for. Prints nothing if the request fails.
     async fn report_tasks(&mut self) {
         let path = format!("/overview/tasks?agent_id={}&limit={MAX_NAMED}", escape(&self.id));
-        let Ok(remaining) = self.master.get::<Tasks>(&path).await else { return };
+        let Some(remaining) = decoration(self.master.get::<Tasks>(&path).await) else { return };
         let names = remaining.tasks.iter().map(|task| {
             format!("{} of {}", task.name, task.framework.as_deref().unwrap_or(&task.framework_id))
         });

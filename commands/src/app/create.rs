@@ -61,7 +61,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             New::App { mut app, implied } => {
                 if let Some(implied) = implied {
                     let id = app.id.text();
-                    implied.defer_to_policy(&marathon, &mut app, &id).await;
+                    implied.defer_to_policy(&marathon, &mut app, &id).await?;
                 }
                 let answer =
                     marathon.send(Method::POST, &format!("/v2/apps{query}"), Some(&app.to_json())).await?;

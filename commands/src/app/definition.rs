@@ -101,8 +101,7 @@ impl Changes {
             volumes.partition(|text| text.contains(',') || !text.contains(':'));
         let named_paths = crate::volume::sources::named_paths(&mounts, async || {
             let marathon = command_line::connection::Connection::new(flags).marathon().ok()?;
-            let registration = marathon.registration(None).await.ok()?;
-            Some(registration.master)
+            crate::volume::sources::master_in(marathon.registration(None).await)
         })?;
 
         Ok(Changes {

@@ -42,7 +42,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
     run_async(async {
         let volumes =
-            if is_group { marathon.volumes_below(&id).await } else { marathon.details(&id).await.volumes };
+            if is_group { marathon.volumes_below(&id).await? } else { marathon.details(&id).await?.volumes };
         let names = volumes
             .iter()
             .map(|volume| visible(&format!("the volume {} on {}", volume.persistence_id, volume.host)));

@@ -34,7 +34,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let app = marathon.app(&id).await?;
         let history: VersionHistory =
             marathon.get(&format!("{}/versions?embed=changes", app_path(&id))).await?;
-        let row = marathon.details(&id).await.apps.pop().unwrap_or_default();
+        let row = marathon.details(&id).await?.apps.pop().unwrap_or_default();
 
         let mut table =
             TextTable::new(&["VERSION", "AUTHOR", "COMMIT", "RESULT", "CHANGE"]).with_whole_last_column();

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::{ArgMatches, Command};
-use client::{AppList, Details, WithJson};
+use client::{AppList, Details, Optional as _, WithJson};
 use command_line::connection::{Connection, MarathonClientFlags};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
@@ -11,6 +11,7 @@ use command_line::print::{self, TextTable, visible};
 use model::overview::{AppRow, UNKNOWN_STATE};
 
 use super::status;
+use crate::unknown::warn_if_unknown;
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 const MAX_COMMAND: usize = 60;
@@ -32,7 +33,8 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
         for offset in (0..answer.apps.len()).step_by(PAGE_ROWS) {
             // Only tepui's Marathon has this route.
             let path = format!("/overview/apps?state=attention&limit={PAGE_ROWS}&offset={offset}");
-            let page: Details = marathon.get(&path).await.unwrap_or_default();
+            let page = marathon.get::<Details>(&path).await.if_available();
+            let page = warn_if_unknown("the problems of the apps", page).flatten().unwrap_or_default();
             let is_last = page.apps.len() < PAGE_ROWS;
             troubled.extend(page.apps.into_iter().map(|row| (row.id.clone(), row)));
             if is_last {

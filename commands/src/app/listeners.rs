@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::{Marathon, escape};
+use client::{Marathon, decoration, escape};
 use model::overview::{ContainerNetwork, ExpectedPorts, NetworkTest};
 use sdk::explanation::Explanation;
 
@@ -16,7 +16,7 @@ const MAX_PORTS: usize = 100;
 /// The failed tests of an instance's ports. Empty if they can't be made, such as without the permission.
 pub async fn find_closed(marathon: &Marathon, expected: &ExpectedPorts) -> Vec<NetworkTest> {
     let tested = tokio::time::timeout(TIMEOUT, test(marathon, expected)).await;
-    let mut tests = tested.ok().and_then(Result::ok).unwrap_or_default().tests;
+    let mut tests = tested.ok().and_then(decoration).unwrap_or_default().tests;
     // Older agents ignore `ports`, and make all their tests.
     tests.retain(|test| test.kind == "port" && test.state == "failed");
     tests

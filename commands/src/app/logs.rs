@@ -8,7 +8,7 @@ use api::PathId;
 use api::stored_logs::LogQuery;
 use background::JoinSet;
 use clap::{ArgMatches, Command};
-use client::{App, Instance, InstanceList, Marathon, Master, Masters, Outage};
+use client::{App, Instance, InstanceList, Marathon, Master, Masters, Outage, decoration};
 use command_line::connection::{self, Connection, MarathonFlag};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
@@ -61,7 +61,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let master = registration.master.clone();
         let logs = TaskLogs::new(registration, options);
         let running: Vec<TaskLocation> = app.tasks.iter().flat_map(started).collect();
-        let ended = ended_to_show(marathon.details(&id).await.ended, &app, !running.is_empty());
+        let ended = ended_to_show(marathon.details(&id).await?.ended, &app, !running.is_empty());
         let mut past = ended.as_ref().map(locations).unwrap_or_default();
         // An unhealthy instance has failed before it has stopped.
         past.retain(|task| !running.contains(task));
@@ -95,7 +95,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 /// The app's last task whose output an agent has.
 async fn last_stored(master: &Master, id: &PathId) -> Option<TaskLocation> {
     let query = LogQuery { app: Some(id.to_string()), ..LogQuery::default() };
-    let found = stored::find(master, query, &LogOptions::default(), &|_| true).await.ok()?;
+    let found = decoration(stored::find(master, query, &LogOptions::default(), &|_| true).await)?;
     found.tasks.first().map(|last| location(&last.task.id, &last.agent.id, &last.agent.hostname))
 }
 
@@ -119,7 +119,7 @@ async fn search(
         }
         Some(app) if found.tasks.is_empty() && app.tasks.iter().flat_map(started).next().is_none() => {
             // An instance may have run outside of the period.
-            match ended_to_show(marathon.details(id).await.ended, &app, false) {
+            match ended_to_show(marathon.details(id).await?.ended, &app, false) {
                 Some(_) => Ok(()),
                 None => Err(no_instance(id)),
             }
@@ -139,7 +139,7 @@ fn location(task: &str, agent: &str, host: &str) -> TaskLocation {
     TaskLocation { task: task.to_owned(), executor, agent: agent.to_owned(), host: host.to_owned() }
 }
 
-fn locations(ended: &EndedInstance) -> Vec<TaskLocation> {
+pub(super) fn locations(ended: &EndedInstance) -> Vec<TaskLocation> {
     ended.tasks.iter().map(|task| location(task, &ended.agent_id, &ended.host)).collect()
 }
 
@@ -171,13 +171,13 @@ fn describe_end(ended: &EndedInstance, has_running: bool) -> String {
 }
 
 /// The tasks of an instance that have started: a pod's instance has several.
-fn started(instance: &Instance) -> impl Iterator<Item = TaskLocation> {
+pub(super) fn started(instance: &Instance) -> impl Iterator<Item = TaskLocation> {
     let has_started = !instance.started_at.is_empty();
     let started = instance.tasks().iter().filter(move |task| has_started || task.is_running());
     started.map(move |task| location(&task.id, &instance.slave_id, &instance.host))
 }
 
-fn last_failed(app: &App) -> Option<TaskLocation> {
+pub(super) fn last_failed(app: &App) -> Option<TaskLocation> {
     let failure = app.last_task_failure.as_ref().filter(|failure| !failure.is_pull())?;
     Some(location(&failure.task_id, &failure.slave_id, &failure.host))
 }

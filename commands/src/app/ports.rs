@@ -79,11 +79,16 @@ pub struct ImpliedNetwork {
 
 impl ImpliedNetwork {
     /// Removes the implied network if the app's workload policy sets a network, so that Marathon applies the policy's.
-    pub async fn defer_to_policy(self, marathon: &Marathon, definition: &mut AppDefinition, id: &str) {
-        // A failed lookup is ignored: the caller's next request to Marathon reports the error.
-        if marathon.has_policy_network(id).await {
+    pub async fn defer_to_policy(
+        self,
+        marathon: &Marathon,
+        definition: &mut AppDefinition,
+        id: &str,
+    ) -> client::Result<()> {
+        if marathon.has_policy_network(id).await? {
             definition.networks = self.named;
         }
+        Ok(())
     }
 }
 

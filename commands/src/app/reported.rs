@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use api::PathId;
+use client::decoration;
 use client::status::STATUS_PATH;
 use command_line::cluster_api::ClusterApi;
 use command_line::flags::Flags;
@@ -18,7 +19,7 @@ pub(super) async fn by_hosts(flags: &Flags, id: &PathId) -> Vec<String> {
     };
     let fetched =
         tokio::time::timeout(STATUS_TIMEOUT, Box::pin(cluster.get::<ProblemList>(STATUS_PATH))).await;
-    let Ok(Ok(ProblemList { problems })) = fetched else { return Vec::new() };
+    let Some(ProblemList { problems }) = fetched.ok().and_then(decoration) else { return Vec::new() };
     let app_problems = problems
         .iter()
         .filter(|problem| problem.path.as_deref() == Some(id.as_str()) && !problem.hosts.is_empty());

@@ -37,8 +37,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
 
         let versions = marathon.versions(&id).await?;
-        let addresses = marathon.addresses(id.as_str()).await;
-        let Details { mut apps, volumes, digests, .. } = marathon.details(&id).await;
+        let mut addresses = marathon.addresses(id.as_str()).await?;
+        if addresses.addresses.iter().any(|address| !address.url.is_empty())
+            && let Some(registration) = client::decoration(Box::pin(marathon.registration(None)).await)
+        {
+            super::reachability::prefer_https(&registration.master, &app, &mut addresses.addresses).await;
+        }
+
+        let Details { mut apps, volumes, digests, .. } = marathon.details(&id).await?;
         let problem = match marathon.problem().await {
             Some(problem) => problem,
             None => super::reported::by_hosts(flags, &id).await.join(". "),

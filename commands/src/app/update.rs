@@ -112,7 +112,7 @@ pub(super) fn execute(flags: &Flags, id: &PathId, update: Update, pull: bool, co
             let text = format!("{id}: deleted, because it was new");
             return Ok(print::result(options.json, &json!({ "apps": [] }), &text)?);
         }
-        if undoes_creation && !marathon.details(id).await.volumes.is_empty() {
+        if undoes_creation && !marathon.details(id).await?.volumes.is_empty() {
             print::note(format_args!(
                 "{id}: its persistent volumes are kept; `tepui app delete {id}` destroys them"
             ));
@@ -218,7 +218,7 @@ impl Update {
             Update::Fields { given: mut app, changes, replace } => {
                 let base = if replace { Box::default() } else { deployed };
                 if let Some(implied) = changes.apply(&mut app, &base)? {
-                    implied.defer_to_policy(marathon, &mut app, id.as_str()).await;
+                    implied.defer_to_policy(marathon, &mut app, id.as_str()).await?;
                 }
                 (app, replace)
             }
@@ -237,7 +237,7 @@ impl Update {
                 app.instances = deployed.instances;
                 let implied = changes.apply(&mut app, &AppDefinition::default())?;
                 if let Some(implied) = implied {
-                    implied.defer_to_policy(marathon, &mut app, id.as_str()).await;
+                    implied.defer_to_policy(marathon, &mut app, id.as_str()).await?;
                 }
                 (app, true)
             }
@@ -293,7 +293,7 @@ impl ChangeRequest {
             ChangeRequest::Put(app, query) => Ok(marathon.dry_run(&app_path(id), app, query).await?),
             ChangeRequest::PutPod(pod, query) => Ok(marathon.dry_run(&pod_path(id), pod, query).await?),
             ChangeRequest::Undo(_) => {
-                let volumes = marathon.details(id).await.volumes;
+                let volumes = marathon.details(id).await?.volumes;
                 let warning = if volumes.iter().any(|volume| volume.state != VolumeState::BeingCreated) {
                     format!("{id} would be suspended, because it is new and has persistent volumes")
                 } else {

@@ -29,7 +29,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     run_async(async {
         // Fails if the app doesn't exist.
         marathon.app(&id).await?;
-        let mut volumes = marathon.details(&id).await.volumes;
+        let mut volumes = marathon.details(&id).await?.volumes;
         volumes.retain(|volume| volume.instance == instance);
         let Some(first) = volumes.first() else {
             bail!(

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
-use client::{Master, json_request};
+use client::{Master, json_request, send_with_retry};
 use command_line::connection::Connection;
 use command_line::flags::Flags;
 use command_line::invocation::{CommandError, failed};
@@ -54,6 +54,11 @@ fn is_interruption(error: &anyhow::Error) -> bool {
         })
 }
 
+/// Whether the server has answered that it lacks something, or hides it from this user.
+fn is_denial(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<Refusal>().is_some_and(|refusal| matches!(refusal.status.as_u16(), 400..=405))
+}
+
 /// What a push has uploaded.
 #[derive(Default)]
 pub(crate) struct Sent {
@@ -78,7 +83,15 @@ impl Registry {
             return Ok(Some(Registry { http, address }));
         }
         let at_master = Registry { http: connection.http()?, address: master.address.clone() };
-        Ok(at_master.ping().await.is_ok().then_some(at_master))
+        match at_master.ping().await {
+            Ok(()) => Ok(Some(at_master)),
+            Err(error)
+                if is_denial(&error) || matches!(error.downcast_ref(), Some(HttpError::Connect { .. })) =>
+            {
+                Ok(None)
+            }
+            Err(error) => Err(failed(error.context("failed to ask the master whether it keeps images"))),
+        }
     }
 
     pub async fn require(flags: &Flags) -> Result<Registry, CommandError> {
@@ -94,7 +107,7 @@ impl Registry {
     async fn send(&self, request: &HttpRequest) -> anyhow::Result<HttpResponse> {
         let mut throttled = 0;
         let response = loop {
-            let response = Box::pin(self.http.send_request(&self.address, request)).await?;
+            let response = send_with_retry(&self.http, &self.address, request).await?;
             if response.status != StatusCode::TOO_MANY_REQUESTS || throttled == MAX_THROTTLED {
                 break response;
             }
@@ -122,8 +135,8 @@ impl Registry {
     /// Whether a blob or a whole image is stored. `item` is its path below the repository, such as `blobs/DIGEST`.
     pub async fn has(&self, repository: &Repository, item: String) -> anyhow::Result<bool> {
         match self.send(&request(Method::HEAD, format!("/v2/{repository}/{item}"))).await {
-            // A response to HEAD has no error message, so any refusal counts as "not stored". The upload then reports it.
-            Err(error) if error.is::<Refusal>() => Ok(false),
+            // A response to HEAD has no error message, so a denial counts as "not stored". The upload then reports it.
+            Err(error) if is_denial(&error) => Ok(false),
             other => other.map(|_| true),
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::definition::{Definition, JobDefinition};
-use client::Chronos;
+use client::{Chronos, Optional as _};
 use command_line::print;
 use serde_json::{Value, json};
 
@@ -72,7 +72,7 @@ pub(crate) async fn prepare(
 ) -> anyhow::Result<Vec<Value>> {
     let jobs = read(jobs);
     // A Chronos without dry runs would really create the jobs, so they aren't inspected there.
-    if chronos.require_dry_runs().await.is_err() {
+    if chronos.require_dry_runs().await.if_available()?.is_none() {
         return Ok(jobs.iter().map(JobDefinition::to_json).collect());
     }
     let verdicts = inspect(chronos, jobs, adds_defaults).await?;

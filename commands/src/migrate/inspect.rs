@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use api::admission::{Needs, Refusal};
 use api::definition::{Definition, JobDefinition};
-use client::{Agent, Chronos, Diff, Marathon, Master, Rejected, RoleQuotas};
+use client::{Agent, Chronos, Diff, Marathon, Master, Optional as _, Rejected, RoleQuotas};
 use command_line::print::{self, TextTable, visible};
 use futures_util::future::join_all;
 use model::image_pull::{PullRequest, may_hold_credentials};
@@ -208,7 +208,7 @@ impl<'a> Inspector<'a> {
             volumes.entry(record.path.clone()).or_default().insert(record.agent_id.clone());
         }
         // A user who may not see the quotas learns of them when an instance waits.
-        let quotas = master.get("/roles").await.unwrap_or_default();
+        let quotas = master.get("/roles").await.if_available()?.unwrap_or_default();
         Ok(Inspector { schedulers, master: Some(master), agents, quotas, volumes })
     }
 

@@ -144,7 +144,7 @@ async fn carry_out(api: &ClusterApi, switch: Switch, timeout: Duration) -> anyho
         match api.get(ENCRYPTION_PATH).await {
             Ok(current) => status = current,
             Err(error) if is_late => {
-                return Err(error.context("the switch continues; see `tepui network encryption`"));
+                return Err(error).context("the switch continues; see `tepui network encryption`");
             }
             // The switch survives a failover.
             Err(_) => {}

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::bail;
-use client::{Master, Permissions, escape};
+use client::{Master, Optional as _, Permissions, escape};
 use coordination::LeaderDetector;
 use model::named_volumes::named_source;
 use model::{Milli, Resource};
@@ -17,6 +17,7 @@ use wire::v1::{AgentId, NetworkInfo, TaskInfo};
 use super::options::RunOptions;
 use super::{container, publish};
 use crate::secret::uses;
+use crate::unknown::warn_if_unknown;
 
 /// Timeout of all requests for the policy. Without a response the task is sent as it is, and the master checks it.
 const POLICY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -161,7 +162,8 @@ async fn find_teams(options: &RunOptions, detector: &dyn LeaderDetector) -> Opti
 
 /// The user's roles and the policy at `path`; `None` if the request fails.
 async fn ask(master: &Master, path: &Path) -> Option<Permissions> {
-    master.get(&format!("/access/may?path={}", escape(path.as_str()))).await.ok()
+    let permissions = master.get(&format!("/access/may?path={}", escape(path.as_str()))).await;
+    warn_if_unknown("the defaults of your team", permissions.if_running())?
 }
 
 /// Gives the task the team's path, role and default network, and checks it against the team's policy.

@@ -5,6 +5,8 @@
 
 use std::time::Duration;
 
+use anyhow::{Context as _, ensure};
+use client::send_with_retry;
 use model::user::UNUSABLE_USER_LABEL;
 use sdk::http::{HttpClient, HttpRequest};
 use serde_json::Value;
@@ -26,14 +28,17 @@ pub(super) fn of_caller() -> Option<String> {
 }
 
 /// The default user of apps. Without a context Marathon's address is unknown, so its default is assumed.
-pub(super) async fn of_apps(http: &HttpClient) -> String {
-    let configured = async {
-        let request = HttpRequest { timeout: INFO_TIMEOUT, ..HttpRequest::get("/v2/info") };
-        let response = http.with_prefix("/marathon").send_request(http.gateway()?, &request).await.ok()?;
-        let info: Value = serde_json::from_slice(&response.body).ok()?;
-        info["marathon_config"]["mesos_user"].as_str().map(str::to_owned)
-    };
-    configured.await.unwrap_or_else(|| DEFAULT_APP_USER.to_owned())
+pub(super) async fn of_apps(http: &HttpClient) -> anyhow::Result<String> {
+    const UNKNOWN: &str = "Marathon's default user is unknown; give --user";
+    let Some(gateway) = http.gateway() else { return Ok(DEFAULT_APP_USER.to_owned()) };
+
+    let request = HttpRequest { timeout: INFO_TIMEOUT, ..HttpRequest::get("/v2/info") };
+    let response =
+        send_with_retry(&http.with_prefix("/marathon"), gateway, &request).await.context(UNKNOWN)?;
+    ensure!(matches!(response.status.as_u16(), 200 | 401..=404), "{UNKNOWN}: {}", response.status);
+
+    let info: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    Ok(info["marathon_config"]["mesos_user"].as_str().unwrap_or(DEFAULT_APP_USER).to_owned())
 }
 
 /// Whether the agent didn't start the command because of its user.

@@ -36,8 +36,7 @@ fn path_of(flags: &Flags, matches: &ArgMatches) -> Result<SecretPath, CommandErr
     if argument.contains('/') {
         return Ok(path);
     }
-    // A failed lookup is ignored: the command's own request then reports the error.
-    let homes = with_master(flags, async |master| Ok(master.default_paths().await.unwrap_or_default()))?;
+    let homes = with_master(flags, async |master| Ok(master.default_paths().await?))?;
     match homes.as_slice() {
         [] => Ok(path),
         [home] => format!("{home}{path}").parse::<SecretPath>().map_err(usage),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::bail;
 use api::InstanceId;
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use client::{Marathon, Master, app_path, call_request};
+use client::{Marathon, Master, Optional as _, app_path, call_request};
 use command_line::connection::{self, Connection, with_master};
 use command_line::flags::{FlagSet, Flags, all_values};
 use command_line::invocation::CommandResult;
@@ -18,6 +18,7 @@ use serde_json::json;
 use wire::v1::agent::{Call, call};
 
 use super::{RunningTask, find_launched, task_argument};
+use crate::unknown::warn_if_unknown;
 
 model::flags! {
     pub struct KillFlags {
@@ -105,17 +106,17 @@ async fn kill(
 /// Sends an empty update of an app with `forcePullImage`, so that Marathon resolves its tag and the replacement gets the
 /// current image; the kill alone looks like a crash. Best effort: `None` means that nothing could be checked or sent.
 async fn follow_moved_tag(marathon: &Marathon, task: &str) -> Option<()> {
+    const SUBJECT: &str = "newer images of its app";
     let id = InstanceId::of_task(task)?.app;
-    let app = tokio::time::timeout(LOOKUP_TIMEOUT, marathon.find_app(&id)).await.ok()?.ok()??;
+    let app = tokio::time::timeout(LOOKUP_TIMEOUT, marathon.find_app(&id)).await.ok()?;
+    let app = warn_if_unknown(SUBJECT, app.if_running()).flatten()??;
     let is_forced = app.json["container"]["docker"]["forcePullImage"] == true;
     if is_forced
         && !app.labels.contains_key(STACK_LABEL)
         && app.tasks.iter().any(|instance| instance.id == task)
     {
-        marathon
-            .send(Method::PATCH, &format!("{}?force=true", app_path(&id)), Some(&json!({})))
-            .await
-            .ok()?;
+        let path = format!("{}?force=true", app_path(&id));
+        warn_if_unknown(SUBJECT, marathon.send(Method::PATCH, &path, Some(&json!({}))).await)?;
     }
     Some(())
 }

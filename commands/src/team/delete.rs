@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use api::ErrorCode;
 use clap::{ArgMatches, Command};
-use client::{Master, SecretList};
+use client::{Master, Optional as _, SecretList};
 use command_line::connection::{self, ChronosFlag, MarathonFlag, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
@@ -18,6 +18,7 @@ use super::definitions::Schedulers;
 use super::{name_argument, name_of, submit, unknown_team};
 use crate::policy::fetch_grants;
 use crate::policy::workloads::{Workloads, named};
+use crate::unknown::warn_if_unknown;
 
 /// Timeout for agents to return the addresses of a network, which they keep for 10 seconds after its last container.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -89,7 +90,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
 /// Names what a deleted team leaves behind.
 async fn report_remains(master: &Master, workloads: &Workloads, path: &Path) {
-    let SecretList { secrets } = master.get("/secrets").await.unwrap_or_default();
+    let list = master.get::<SecretList>("/secrets").await.if_available();
+    let SecretList { secrets } = warn_if_unknown("the secrets that stay", list).flatten().unwrap_or_default();
     let team_secrets: Vec<String> = secrets
         .into_iter()
         .map(|row| row.path)

@@ -27,8 +27,16 @@ pub(super) fn parse(matches: &ArgMatches, team: &str) -> Result<Option<NewQuota>
     Ok(Some(NewQuota { path: format!("/{team}"), bytes }))
 }
 
+pub(super) async fn find_registry(flags: &Flags, master: &Master) -> anyhow::Result<Option<Registry>> {
+    match Box::pin(Registry::find(flags, master)).await {
+        Ok(registry) => Ok(registry),
+        Err(CommandError::Failed(error)) => Err(error),
+        Err(CommandError::Usage(why)) => bail!("{why}"),
+    }
+}
+
 pub(super) async fn set(flags: &Flags, master: &Master, quota: &NewQuota) -> anyhow::Result<()> {
-    let Ok(Some(registry)) = Registry::find(flags, master).await else {
+    let Some(registry) = find_registry(flags, master).await? else {
         bail!("--images needs a cluster of `tepui server`, since only that keeps images");
     };
     registry.set_quota(quota).await?;

@@ -1,6 +1,7 @@
 //! `tepui team show`: shows the settings and the use of a team.
 
 use clap::{ArgMatches, Command};
+use client::decoration;
 use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
@@ -9,7 +10,6 @@ use serde_json::json;
 
 use super::{fetch_team, fetch_uncounted, name_argument, name_of};
 use crate::cluster_images::describe_quota;
-use crate::cluster_images::registry::Registry;
 use crate::policy::{cell, rules};
 use crate::role;
 use crate::volume::named::Records;
@@ -28,11 +28,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (team, uncounted, images, backups) = with_master(flags, async |master| {
         let team = fetch_team(&master, name).await?;
         // Older servers and separate components keep no images.
-        let images = match Box::pin(Registry::find(flags, &master)).await {
-            Ok(Some(registry)) => registry.quota(&team.path.to_string()).await.ok().flatten(),
-            _ => None,
+        let images = match super::image_quota::find_registry(flags, &master).await? {
+            Some(registry) => decoration(registry.quota(&team.path.to_string()).await).flatten(),
+            None => None,
         };
-        let overview = Box::pin(Records::fetch(&master)).await.ok().and_then(|records| records.list.backups);
+        let overview =
+            decoration(Box::pin(Records::fetch(&master)).await).and_then(|records| records.list.backups);
         let uncounted = fetch_uncounted(&master).await?;
         Ok((team, uncounted, images, overview.and_then(|mut overview| overview.shares.remove(name))))
     })?;

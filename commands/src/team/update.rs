@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::{ArgMatches, Command};
+use client::decoration;
 use command_line::connection::{self, Connection, with_master};
 use command_line::flags::{FlagSet, Flags, repeatable};
 use command_line::invocation::{CommandResult, finish, usage};
@@ -75,7 +76,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let old_grants = fetch_grants(&master).await?;
         let users = old_grants.team_users(name);
         refuse_mistaken_removals(&settings.team, &users)?;
-        let administered = Box::pin(api.administered_paths()).await;
+        let administered = Box::pin(api.administered_paths()).await?;
         if !force {
             let caller: Value = Box::pin(api.send(&HttpRequest::get("/access/may"))).await?;
             // An admin of the whole cluster can undo any handover, so that check is skipped for them.
@@ -83,7 +84,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             super::typos::check(&old_grants, &settings.team, author)?;
         }
 
-        let tokens = Box::pin(api.issued()).await.unwrap_or_default();
+        let tokens = Box::pin(api.issued_or_warn()).await;
         if let Some(quota) = &images {
             let team = Box::pin(fetch_team(&master, name)).await?;
             Box::pin(image_quota::set(flags, &master, quota)).await?;
@@ -170,7 +171,7 @@ fn report_leavers(
 /// Warns if a new member's login is limited to another path, and so won't work at the team's `path`.
 async fn warn_of_limited_login(api: &TokenApi, user: &str, path: &Path) {
     let request = HttpRequest::get(format!("/access/may?action=view&path={path}&name={}", encode(user)));
-    if api.send::<Value>(&request).await.is_ok_and(|answer| answer["needs_new_login"] == true) {
+    if decoration(api.send::<Value>(&request).await).is_some_and(|answer| answer["needs_new_login"] == true) {
         print::note(visible(&format!(
             "warning: the login of {user} is limited to another path; for one that also works at {path}, a cluster \
              admin must run `tepui token create user --name={user}`"

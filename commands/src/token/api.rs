@@ -10,8 +10,8 @@ use authority::messages::{TOKEN_USES_PATH, TokenUse};
 use client::new_tokens::{CI_LIFETIME, administered_paths};
 pub use client::tokens::{ISSUED_TOKENS, JOIN_TOKENS, Token};
 use client::tokens::{TokenList, add_last_uses};
-use client::{Masters, json_request};
-use command_line::cluster_api::{ClusterApi, Forbidden};
+use client::{Error, Masters, Optional as _, json_request};
+use command_line::cluster_api::ClusterApi;
 use command_line::connection::{Connection, MasterClientFlags};
 use command_line::flags::Flags;
 use command_line::invocation::CommandError;
@@ -23,6 +23,8 @@ use security::access::{Path, Role};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+
+use crate::unknown::warn_if_unknown;
 
 /// Time in which a change of the master reaches the cluster service.
 const PROPAGATION_TIME: Duration = Duration::from_millis(300);
@@ -146,6 +148,8 @@ impl Ended {
     }
 }
 
+const AFFECTED: &str = "the affected tokens";
+
 pub struct TokenApi {
     /// None for separate daemons.
     pub cluster: Option<ClusterApi>,
@@ -171,34 +175,37 @@ impl TokenApi {
     }
 
     /// Sends a request to the master.
-    pub async fn send<T: DeserializeOwned>(&self, request: &HttpRequest) -> anyhow::Result<T> {
+    pub async fn send<T: DeserializeOwned>(&self, request: &HttpRequest) -> client::Result<T> {
         let response = self.masters.leader().await?.request(request).await?;
         let message = visible(&response.message());
-        match response.status {
+        let message = match response.status {
             StatusCode::OK => {
-                serde_json::from_slice(&response.body).context("invalid response from the master")
+                return serde_json::from_slice(&response.body)
+                    .map_err(|why| Error::unexpected(&request.path, why));
             }
             StatusCode::METHOD_NOT_ALLOWED => {
-                bail!("the leading master doesn't track tokens; upgrade all servers")
+                "the leading master doesn't track tokens; upgrade all servers".to_owned()
             }
             StatusCode::UNAUTHORIZED if self.cluster.is_none() => {
-                bail!("{message}; give --credential or --token_file")
+                format!("{message}; give --credential or --token_file")
             }
-            status if status.is_client_error() => bail!("{message}"),
-            status => bail!("{} at {}: {status} {message}", request.path, response.from),
-        }
+            status if status.is_client_error() => message,
+            status => format!("{} at {}: {status} {message}", request.path, response.from),
+        };
+        Err(Error::refused(&response, message))
     }
 
-    /// The paths of which the user is an admin, outermost first. Empty for root on a server, or if they are unknown.
-    pub async fn administered_paths(&self) -> Vec<Path> {
-        let answer: Value = self.send(&HttpRequest::get("/access/may")).await.unwrap_or_default();
+    /// The paths of which the user is an admin, outermost first. Empty for root on a server.
+    pub async fn administered_paths(&self) -> client::Result<Vec<Path>> {
+        let answer: Value =
+            self.send(&HttpRequest::get("/access/may")).await.if_available()?.unwrap_or_default();
         let roles = Vec::<(Role, Path)>::deserialize(&answer["roles"]).unwrap_or_default();
-        administered_paths(&roles)
+        Ok(administered_paths(&roles))
     }
 
     /// Fails for a user who administers only teams, and names the commands that need no admin of the cluster.
     pub async fn refuse_team_admin(&self) -> anyhow::Result<()> {
-        if self.administered_paths().await.first().is_some_and(|path| !path.is_root()) {
+        if self.administered_paths().await?.first().is_some_and(|path| !path.is_root()) {
             bail!(
                 "this needs the role admin for the whole cluster; as the admin of a team, use `tepui team update TEAM \
                  --remove=NAME` or `tepui token revoke ID`"
@@ -210,11 +217,12 @@ impl TokenApi {
     /// Sends a change of logins and CI tokens, such as `{"revoke": {"id": …}}`, to the master.
     pub async fn update(&self, update: Value) -> anyhow::Result<()> {
         let request = HttpRequest { method: Method::PATCH, ..json_request(ISSUED_TOKENS, &update) };
-        self.send::<Value>(&request).await.map(drop)
+        self.send::<Value>(&request).await?;
+        Ok(())
     }
 
     /// The logins and CI tokens that the user manages.
-    pub async fn issued(&self) -> anyhow::Result<Vec<Token>> {
+    pub async fn issued(&self) -> client::Result<Vec<Token>> {
         let mut list: TokenList = self.send(&HttpRequest::get(ISSUED_TOKENS)).await?;
         if let Some(cluster) = &self.cluster {
             list.mark_old_ca(cluster.view());
@@ -222,23 +230,33 @@ impl TokenApi {
         Ok(list.tokens)
     }
 
+    /// Like [`TokenApi::issued`], before a withdrawal of access, which a failed read must not delay.
+    pub async fn issued_or_warn(&self) -> Vec<Token> {
+        warn_if_unknown(AFFECTED, self.issued().await.if_available()).flatten().unwrap_or_default()
+    }
+
     /// The names whose tokens the user may not see completely.
-    pub async fn partly_hidden_names(&self) -> BTreeSet<String> {
-        self.send::<TokenList>(&HttpRequest::get(ISSUED_TOKENS)).await.unwrap_or_default().partial
+    pub async fn partly_hidden_names(&self) -> client::Result<BTreeSet<String>> {
+        Ok(self
+            .send::<TokenList>(&HttpRequest::get(ISSUED_TOKENS))
+            .await
+            .if_available()?
+            .unwrap_or_default()
+            .partial)
     }
 
     /// Adds the time and address of each token's last use. Separate daemons and older servers don't report these.
     pub async fn add_last_uses(&self, tokens: &mut [Token]) {
         let Some(cluster) = &self.cluster else { return };
-        let uses: BTreeMap<String, TokenUse> = cluster.get(TOKEN_USES_PATH).await.unwrap_or_default();
-        add_last_uses(tokens, &uses);
+        let uses = cluster.get::<BTreeMap<String, TokenUse>>(TOKEN_USES_PATH).await.if_available();
+        add_last_uses(tokens, &warn_if_unknown("the last uses", uses).flatten().unwrap_or_default());
     }
 
     /// None if the user manages no join tokens.
-    async fn join_tokens(&self) -> anyhow::Result<Option<Vec<Token>>> {
+    async fn join_tokens(&self) -> client::Result<Option<Vec<Token>>> {
         let Some(cluster) = &self.cluster else { return Ok(None) };
         match cluster.get(JOIN_TOKENS).await {
-            Err(error) if error.is::<Forbidden>() => Ok(None),
+            Err(Error::Refused { status: StatusCode::FORBIDDEN, .. }) => Ok(None),
             tokens => tokens.map(Some),
         }
     }
@@ -247,7 +265,8 @@ impl TokenApi {
     pub async fn list(&self) -> anyhow::Result<Vec<Token>> {
         match (self.join_tokens().await?, self.issued().await) {
             (Some(join_tokens), Err(error)) => {
-                print::note(format_args!("warning: failed to list logins and CI tokens: {error:#}"));
+                let why = model::error_chain(&error);
+                print::note(format_args!("warning: failed to list logins and CI tokens: {why}"));
                 Ok(join_tokens)
             }
             (join_tokens, issued) => Ok([join_tokens.unwrap_or_default(), issued?].concat()),
@@ -257,10 +276,14 @@ impl TokenApi {
     /// Compares an earlier list with the current one. Empty if the user has just lost access.
     pub async fn ended_since(&self, before: &[Token], leavers: &[&str]) -> Ended {
         tokio::time::sleep(PROPAGATION_TIME).await;
-        let (Ok(join_tokens), Ok(issued)) = (self.join_tokens().await, self.issued().await) else {
-            return Ended::default();
+        let current = match (self.join_tokens().await, self.issued().await) {
+            (Ok(join_tokens), Ok(issued)) => Ok([join_tokens.unwrap_or_default(), issued].concat()),
+            (Err(error), _) | (_, Err(error)) => Err(error),
         };
-        Ended::between(before, &[join_tokens.unwrap_or_default(), issued].concat(), leavers)
+        match warn_if_unknown(AFFECTED, current.if_available()).flatten() {
+            Some(current) => Ended::between(before, &current, leavers),
+            None => Ended::default(),
+        }
     }
 
     /// Prints how a change of grants or members has affected the tokens in an earlier list.
@@ -275,14 +298,17 @@ impl TokenApi {
     pub async fn revoke_join_token(&self, id: &str) -> anyhow::Result<Token> {
         let unknown = "no token that you manage has this id; `tepui token list` shows the ids";
         match self.cluster.as_ref().context(unknown)?.delete(&format!("{JOIN_TOKENS}/{id}")).await {
-            Err(error) if error.is::<Forbidden>() => bail!(unknown),
-            token => token,
+            Err(Error::Refused { status: StatusCode::FORBIDDEN, .. }) => bail!(unknown),
+            token => Ok(token?),
         }
     }
 
     /// Revokes a user's invitations. The master's cutoff misses those that were created while there was no master.
     pub async fn revoke_invitations(&self, name: &str) -> anyhow::Result<()> {
-        for token in self.join_tokens().await.ok().flatten().unwrap_or_default() {
+        // Users who have just revoked their own login can list nothing.
+        let tokens = self.join_tokens().await.if_available();
+        let tokens = tokens.context("the user's invitations may still be valid; see `tepui token list`")?;
+        for token in tokens.flatten().unwrap_or_default() {
             if token.is_of(name) {
                 self.revoke_join_token(&token.id).await?;
             }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use authority::{CreatedToken, JoinToken, NewToken, ServerAddress, TokenKind, User};
 use clap::{Arg, ArgMatches, Command};
+use client::decoration;
 use client::new_tokens::{ci_token, ci_token_request, demotion_warning, second_invitation_warning};
 use client::tokens::Token;
 use command_line::cluster_api::ClusterApi;
@@ -93,7 +94,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 create_flags.path.refuse("needs --role, too, unless the user has a role already")?;
             }
 
-            let tokens: Vec<Token> = Box::pin(api.get(JOIN_TOKENS)).await.unwrap_or_default();
+            let tokens: Vec<Token> = decoration(Box::pin(api.get(JOIN_TOKENS)).await).unwrap_or_default();
             if let Some(warning) = second_invitation_warning(&tokens, user) {
                 print::note(print::visible(&format!("warning: {warning}; see `tepui token list`")));
             }

@@ -1,20 +1,23 @@
 //! The name, role and path of an invitation or CI token: defaults for a team's admin, and warnings about likely mistakes.
 
 use authority::User;
+use client::Optional as _;
 use client::new_tokens::{holder_warning, namesake_warning};
 use command_line::print::{self, visible};
 use sdk::http::HttpRequest;
 use security::access::{AccessRecord, Role};
 
 use super::api::TokenApi;
+use crate::unknown::warn_if_unknown;
 
 /// Completes and checks a holder, and returns the grants. It changes nothing without a master; the
 /// server makes the decisions.
 pub(super) async fn review(api: &TokenApi, user: &mut User, has_path: bool) -> Option<AccessRecord> {
-    let record: Option<AccessRecord> = api.send(&HttpRequest::get("/access")).await.ok();
+    let record = api.send::<AccessRecord>(&HttpRequest::get("/access")).await;
+    let record = warn_if_unknown("the existing grants", record.if_available())?;
     let has_roles = record.as_ref().is_some_and(|record| record.roles_by_name().contains_key(&user.name));
     if !has_path
-        && let [team] = &api.administered_paths().await[..]
+        && let [team] = &warn_if_unknown("your teams", api.administered_paths().await)?[..]
         && !team.is_root()
     {
         user.path = team.clone();

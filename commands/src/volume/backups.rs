@@ -83,7 +83,7 @@ async fn fetch(session: &Session<'_>, target: &str, shows_all: bool) -> anyhow::
         return Ok(overview(&rows));
     }
 
-    let paths = paths_for(&session.master(), target).await;
+    let paths = paths_for(&session.master(), target).await?;
     let mut names =
         volumes.iter().map(|volume| &volume.volume).chain(rows.iter().map(|row| &row.status.volume.name));
     // The text names no volume, so it may be the path of an app or a stack.
@@ -348,7 +348,7 @@ pub(super) fn cancel_purge(flags: &Flags, target: &str) -> CommandResult {
 /// Reads all data of the repositories that have backups of the volumes at or below a path.
 async fn verify(session: &Session<'_>, target: &str) -> anyhow::Result<()> {
     session.require_current_master()?;
-    let paths = paths_for(&session.master(), target).await;
+    let paths = paths_for(&session.master(), target).await?;
     let volumes = session.backups.statuses.iter().map(|status| &status.volume);
     let volumes = volumes
         .filter(|volume| volume.name == target || is_below(&paths, &place(volume)) || target.is_empty());

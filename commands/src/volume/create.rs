@@ -42,7 +42,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
     let (path, agent) = with_master(flags, async |master| {
         let agent = agents::find(flags, &master, name).await?;
-        let paths = paths_for(&master, volume_of(matches)).await;
+        let paths = paths_for(&master, volume_of(matches)).await?;
         let [path] = &paths[..] else { bail!("you are in several teams; write {}", paths.join(" or ")) };
 
         let records = Records::fetch(&master).await?;

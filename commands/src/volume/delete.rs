@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, ensure};
 use clap::{ArgMatches, Command};
+use client::decoration;
 use command_line::connection::{self, Connection, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, finish};
@@ -45,7 +46,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let is_forced = flags.typed::<DeleteFlags>().force.get()?;
     let is_confirmed = flags.typed::<DeleteFlags>().yes.get()?;
 
-    let (volume, is_erased) = with_master(flags, async |master| {
+    let (volume, outcome) = with_master(flags, async |master| {
         let volumes = fetch_all(&master, &marathon).await?;
         let volume =
             find(flags, &master, &volumes, volume_of(matches), |volume| volume.state != VolumeState::Trashed)
@@ -91,6 +92,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             // Its only launch has failed before it created anything.
             Some(record) if record.state == Presence::Creating && volume.users.is_empty() => {
                 named::forget(&master, record).await?;
+                if let Err(error) = deleted {
+                    return Ok((volume.clone(), format!("only its record was removed ({error:#})")));
+                }
             }
             _ if volume.users.is_empty() => deleted?,
             _ => deleted.with_context(|| {
@@ -110,7 +114,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
         let agent = crate::agents::find(flags, &master, &volume.agent_id).await;
         if !is_erased
-            && let Ok(agent) = agent
+            && let Some(agent) = decoration(agent)
             && let Some(problem) = agent.problem
         {
             print::note(visible(&format!(
@@ -119,10 +123,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 volume.host
             )));
         }
-        Ok((volume.clone(), is_erased))
+        let outcome = if is_erased { "erased" } else { "moved to the trash" };
+        Ok((volume.clone(), outcome.to_owned()))
     })?;
 
-    let outcome = if is_erased { "erased" } else { "moved to the trash" };
     let text = format!("{} on {}: {outcome}", volume.volume, volume.host);
     finish(print::result(as_json, &json!({"deleted": volume}), &visible(&text)))
 }

@@ -34,7 +34,7 @@ pub(super) async fn fetch_apps(flags: &Flags, marathon: &Marathon) -> anyhow::Re
         || flags.local_server.is_some()
         || flags.typed::<MarathonFlag>().marathon.is_given();
     match marathon.get::<Definitions>("/v2/apps").await {
-        Err(_) if !is_expected => Ok(Vec::new()),
+        Err(error) if !is_expected && (error.is_absent() || error.is_forbidden()) => Ok(Vec::new()),
         listed => Ok(listed?.apps),
     }
 }

@@ -21,6 +21,7 @@ use super::restore::{Restore, parts};
 use super::session::{Session, random, transfer};
 use super::users::retry;
 use super::{Volume, change_trash, fetch_all, find, handover};
+use crate::unknown::warn_if_unknown;
 
 /// How many bytes of a reservation's UUID identify the directories.
 const HASH_BYTES: usize = 12;
@@ -238,7 +239,7 @@ impl Attachment<'_> {
         let instance = self.instance.or(earlier);
         // Checks now that the instance to replace is unambiguous: Marathon would refuse only after the copy.
         // A pod has no such count.
-        if let Ok(deployed) = session.marathon.app(app).await {
+        if let Some(deployed) = session.marathon.find_app(app).await? {
             handover::choose_displaced(&app_volumes, deployed.instances, "", instance)?;
         }
 
@@ -274,7 +275,8 @@ impl Attachment<'_> {
     /// Purges the copies, to free the space for another attempt. What remains in the trash expires.
     async fn discard(&self, copies: impl Iterator<Item = &Volume>) {
         for copy in copies {
-            let Ok(agent) = self.session.master().agent(&copy.agent_id).await else { return };
+            let agent = self.session.master().agent(&copy.agent_id).await;
+            let Some(agent) = warn_if_unknown("the copies left in the trash", agent) else { return };
             if let Err(error) = change_trash(&agent, &format!("action=purge&id={}", copy.id)).await {
                 tracing::debug!("{error:#}");
             }

@@ -231,7 +231,7 @@ fn warn_of_different_moments(volumes: &[Volume], chosen: &[&Choice]) {
 /// The names of the volumes at or below a path that are gone. For a persistent instance with backups,
 /// the list has only one of its volumes.
 async fn find_missing(session: &Session<'_>, target: &str) -> anyhow::Result<Vec<String>> {
-    let paths = paths_for(&session.master(), target).await;
+    let paths = paths_for(&session.master(), target).await?;
     let volumes = session.volumes().await?;
     let missing_volumes = volumes
         .iter()

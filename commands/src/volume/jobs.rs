@@ -41,7 +41,7 @@ impl Jobs {
         let mut jobs: Vec<Value> = Vec::new();
         if volumes.iter().any(|volume| volume.record.is_some()) {
             jobs = match Box::pin(chronos.get("/jobs")).await {
-                Err(_) if !is_expected => Vec::new(),
+                Err(error) if !is_expected && (error.is_absent() || error.is_forbidden()) => Vec::new(),
                 listed => listed?,
             };
         }

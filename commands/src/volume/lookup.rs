@@ -90,7 +90,7 @@ impl Session<'_> {
 
     /// The named volume that a name stands for.
     pub async fn named(&self, name: &str) -> anyhow::Result<VolumeRef> {
-        let paths = paths_for(&self.master(), name).await;
+        let paths = paths_for(&self.master(), name).await?;
         let [path] = &paths[..] else { bail!("you are in several teams; write {}", paths.join(" or ")) };
         Ok(VolumeRef::named(&path.parse::<VolumePath>()?))
     }
@@ -107,7 +107,10 @@ impl Session<'_> {
         };
         let gone = match self.backups.statuses.iter().find(|status| status.volume.name == target) {
             Some(status) => Some(status.volume.clone()),
-            None => self.named(target).await.ok(),
+            None => match self.named(target).await {
+                Err(failure) if failure.is::<client::Error>() => return Err(failure),
+                named => named.ok(),
+            },
         };
         // If copies of that name exist, the lookup failed because the name is ambiguous, so its error is returned.
         let gone = gone.filter(|gone| volumes.iter().all(|volume| volume.volume != gone.name));

@@ -413,14 +413,13 @@ fn is_live_named(volume: &Volume) -> bool {
 }
 
 /// The paths that a name may stand for. A plain name is in the user's team, as it is for the team's workloads.
-async fn paths_for(master: &Master, name: &str) -> Vec<String> {
-    let homes =
-        if name.contains('/') { Vec::new() } else { master.default_paths().await.unwrap_or_default() };
+async fn paths_for(master: &Master, name: &str) -> client::Result<Vec<String>> {
+    let homes = if name.contains('/') { Vec::new() } else { master.default_paths().await? };
     if homes.is_empty() || homes.iter().any(Path::is_root) {
-        return vec![format!("/{}", name.trim_start_matches('/'))];
+        return Ok(vec![format!("/{}", name.trim_start_matches('/'))]);
     }
     let paths: BTreeSet<String> = homes.iter().map(|home| format!("{}/{name}", home.top_level())).collect();
-    paths.into_iter().collect()
+    Ok(paths.into_iter().collect())
 }
 
 /// Whether `place` is one of `paths`, or lies below one.
@@ -458,11 +457,16 @@ async fn find<'a>(
     let is_exact_name = volumes.iter().any(|volume| volume.volume == target);
     let parts = if is_exact_name { None } else { target.rsplit_once('@') };
     let name = parts.map_or(target, |(name, _)| name);
-    let paths = paths_for(master, name).await;
+    let paths = paths_for(master, name).await?;
     let agent = match parts {
-        Some((_, host)) => {
-            crate::agents::find(flags, master, host).await.map_or_else(|_| host.to_owned(), |agent| agent.id)
-        }
+        Some((_, host)) => match crate::agents::find(flags, master, host).await {
+            Ok(agent) => agent.id,
+            Err(error) if error.downcast_ref::<client::Error>().is_some_and(|why| !why.is_unavailable()) => {
+                return Err(error);
+            }
+            // The agent may have left, or be hidden from this user.
+            Err(_) => host.to_owned(),
+        },
         None => String::new(),
     };
 

@@ -15,6 +15,7 @@ use wire::media;
 use wire::query::encode;
 
 use super::{MAX_PARALLEL, post};
+use crate::unknown::warn_if_unknown;
 
 /// How long a command waits for an agent's next report to the master.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -162,10 +163,12 @@ pub(super) async fn await_copies(master: &Master, path: &str) -> anyhow::Result<
     for agents in master.agents().await?.chunks(MAX_PARALLEL) {
         let requests =
             agents.iter().map(|agent| tokio::time::timeout(REPORT_TIMEOUT, ask_agent(master, agent)));
-        // The first two `flatten`s skip timeouts and errors.
-        let rows = join_all(requests).await.into_iter().flatten().flatten().flatten();
-        for row in rows.filter(|row| row.record.path == path) {
-            await_report(master, &row.record.agent_id, path, true).await?;
+        for (agent, answer) in agents.iter().zip(join_all(requests).await) {
+            let answer = answer.unwrap_or_else(|_| Err(anyhow::anyhow!("the agent doesn't answer")));
+            let rows = warn_if_unknown(&format!("new copies on {}", agent.hostname), answer);
+            if rows.iter().flatten().any(|row| row.record.path == path) {
+                await_report(master, &agent.id, path, true).await?;
+            }
         }
     }
     Ok(())

@@ -80,7 +80,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         unneeded.clone_from(&session.backups.unneeded);
         let Some(path) = path else { return Ok(schedules) };
 
-        let paths = paths_for(&session.master(), path).await;
+        let paths = paths_for(&session.master(), path).await?;
         ensure!(
             !paths.contains(&format!("/{path}/{path}")),
             "write /{path} for the whole team, or /{path}/{path} for its volume or stack of that name"

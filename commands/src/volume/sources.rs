@@ -3,20 +3,27 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use client::{AgentFlags, Master};
+use client::{AgentFlags, Master, Optional as _, Registration};
 use command_line::invocation::{CommandError, block_on, usage};
 use command_line::print::{self, visible};
 use model::named_volumes::is_volume_id;
 use model::volumes::VolumeList;
-use sdk::http::HttpRequest;
 use wire::query::encode;
 
 use super::named::Records;
+use crate::unknown::warn_if_unknown;
 
 /// Without an answer, the sources are host paths.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 /// An agent that doesn't answer counts as allowing no host paths.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(3);
+
+const SUBJECT: &str = "the named volumes that --volume may mean";
+
+/// A scheduler's master, for [`named_paths`].
+pub(crate) fn master_in(registration: client::Result<Registration>) -> Option<Master> {
+    Some(warn_if_unknown(SUBJECT, registration.if_running())??.master)
+}
 
 /// The absolute sources among values of `--volume` that are the paths of named volumes. A path that the volume's agent
 /// allows as a bind mount stays one.
@@ -37,7 +44,7 @@ pub(crate) fn named_paths(
         for source in sources {
             if is_volume_id(source) {
                 // The ID of an existing volume is refused: taken as a name, it would create a new, empty volume.
-                let records = Records::fetch(&master).await.unwrap_or_default();
+                let records = warn_if_unknown(SUBJECT, Records::fetch(&master).await).unwrap_or_default();
                 if let Some(record) = records.all().find(|record| {
                     record.id == source || super::named::id_of(&record.agent_id, &record.path) == source
                 }) {
@@ -54,21 +61,23 @@ pub(crate) fn named_paths(
     });
 
     block_on(async {
-        tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.unwrap_or_else(|_| Ok(BTreeSet::new()))
+        warn_if_unknown(SUBJECT, tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await)
+            .unwrap_or_else(|| Ok(BTreeSet::new()))
     })
 }
 
 /// Whether an absolute source means a named volume instead of a host path, with a note about the choice. `None` if no
 /// volume is known at that path.
 async fn is_named(master: &Master, source: &str) -> Option<bool> {
-    let reply = master.request(&HttpRequest::get(format!("/volumes?path={}", encode(source)))).await.ok()?;
-    let list: VolumeList = serde_json::from_slice(&reply.body).ok()?;
+    let list = master.get::<VolumeList>(&format!("/volumes?path={}", encode(source))).await;
+    let list = warn_if_unknown(SUBJECT, list.if_running())??;
     let agent = &list.volumes.first()?.record.agent_id;
-    let flags = async { master.agent(agent).await.ok()?.get::<AgentFlags>("/flags").await.ok() };
+    let flags = async { master.agent(agent).await?.get::<AgentFlags>("/flags").await };
     let flags = if list.down.contains(agent) {
         None
     } else {
-        tokio::time::timeout(AGENT_TIMEOUT, flags).await.ok().flatten()
+        let answer = tokio::time::timeout(AGENT_TIMEOUT, flags).await.ok();
+        answer.and_then(|flags| warn_if_unknown("the host paths of its agent", flags.if_available())?)
     };
     let allowed = flags.map(|answer| answer.flags.host_path_volume_dirs).unwrap_or_default();
     let is_on_host = allowed

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use api::PathId;
 use api::definition::Definition;
+use client::Optional as _;
 use command_line::print::{self, visible};
 use model::overview::VolumeState;
 use model::volumes::operations::{OldCopy, Part, Plan, Source};
@@ -97,7 +98,7 @@ impl<'a> Switch<'a> {
         let master = self.session.master();
         if self.old.iter().any(|copy| copy.record.is_none()) {
             // A user who may not see the quotas learns of them from Marathon.
-            room::check_quota(&master.get("/roles").await.unwrap_or_default(), &self.old)?;
+            room::check_quota(&master.get("/roles").await.if_available()?.unwrap_or_default(), &self.old)?;
         }
 
         let moved: Vec<&Volume> = self.old.iter().filter(|copy| copy.agent_id != self.to.id).collect();

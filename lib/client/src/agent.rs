@@ -17,6 +17,7 @@ use wire::v1::agent::Call;
 
 use super::{Response, escape, parse};
 use crate::error::{Error, Result};
+use crate::reads::send_with_retry;
 
 /// Timeout for the master to find out whether it reaches an agent. The master waits 10 s for the agent itself.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -60,7 +61,8 @@ impl AgentClient {
     /// Sends a request and reads the whole response. If the master doesn't forward it, tries the agent directly.
     pub async fn send(&self, request: &HttpRequest) -> Result<HttpResponse> {
         let Some(master) = self.master() else { return Ok(self.http.forward(&self.address, request).await?) };
-        let answer = self.http.send_request(&master, &with_prefix(&self.path_at_master(), request)).await;
+        let answer =
+            send_with_retry(&self.http, &master, &with_prefix(&self.path_at_master(), request)).await;
         // The master has forwarded the request, so this is the agent's own response, whatever its status.
         if answer.as_ref().is_ok_and(|reply| !is_from_master(reply)) {
             return Ok(answer?);
@@ -111,7 +113,7 @@ impl AgentClient {
         let Some(master) = self.master() else { return direct_route(None) };
         let path = self.path_at_master();
         let health = HttpRequest { timeout: ROUTE_TIMEOUT, ..HttpRequest::get(format!("{path}/health")) };
-        match self.http.send_request(&master, &health).await {
+        match send_with_retry(&self.http, &master, &health).await {
             Ok(reply) if reply.headers.contains_key(FROM_AGENT) => {
                 Route { http: self.http.clone(), to: reply.from, path, refusal: None }
             }

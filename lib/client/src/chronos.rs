@@ -45,7 +45,10 @@ impl Chronos {
 
     /// Fails unless this is tepui's Chronos, which alone has `/info`.
     pub async fn require_dry_runs(&self) -> Result<()> {
-        self.get::<Info>("/info").await.map(drop).map_err(|why| Error::NoDryRuns(why.into()))
+        match self.get::<Info>("/info").await {
+            Err(why) if why.is_unsupported() => Err(Error::NoDryRuns(why.into())),
+            info => info.map(drop),
+        }
     }
 
     pub async fn history(&self, job: &JobName) -> Result<WithJson<History>> {

@@ -2,6 +2,7 @@
 //! own credentials and address.
 
 use std::error::Error as _;
+use std::fmt;
 use std::time::Duration;
 
 use api::ErrorBody;
@@ -16,6 +17,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::watch;
 
+use crate::reads::{is_forbidden, is_unsupported, send_with_retry};
 use crate::scheduler::warning_text;
 use crate::sso::SignInClient;
 
@@ -61,6 +63,11 @@ impl RequestError {
         }
     }
 
+    /// Whether the request is unsupported or forbidden.
+    pub fn is_unavailable(&self) -> bool {
+        is_unsupported(self.status()) || is_forbidden(self.status())
+    }
+
     /// Message for users.
     pub fn text(&self) -> String {
         match self {
@@ -77,6 +84,12 @@ impl RequestError {
             RequestError::Refused(_, why) => why.clone(),
             RequestError::InvalidResponse(why) => format!("Its response is invalid: {why}."),
         }
+    }
+}
+
+impl fmt::Display for RequestError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text())
     }
 }
 
@@ -132,8 +145,9 @@ impl Server {
         // Only Marathon knows this header.
         let (name, value) = PODS_AS_APPS;
         request.headers.push((HeaderName::from_static(name), HeaderValue::from_static(value)));
-        let response =
-            self.client.send_request(&self.address()?, &request).await.map_err(RequestError::Unreachable)?;
+        let response = send_with_retry(&self.client, &self.address()?, &request)
+            .await
+            .map_err(RequestError::Unreachable)?;
         match response.status {
             status if status.is_success() => Ok(response),
             StatusCode::UNAUTHORIZED => Err(RequestError::Unauthorized),

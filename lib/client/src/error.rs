@@ -7,6 +7,8 @@ use coordination::HostPort;
 use http::StatusCode;
 use http_client::{HttpError, HttpResponse};
 
+use crate::reads;
+
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
@@ -23,6 +25,8 @@ pub enum Error {
     NoServer { server: &'static str, attempts: Vec<(HostPort, Cause)> },
     #[error("{server} at {address} does not answer: {}", model::error_chain(&**error))]
     NoResponse { server: &'static str, address: HostPort, error: Box<HttpError> },
+    #[error("the server doesn't answer; check that `tepui server` is running")]
+    NoClusterService(#[source] Box<HttpError>),
     /// Another kind of server listens at the address.
     #[error("{0}")]
     WrongServer(String),
@@ -77,16 +81,40 @@ pub fn no_server(server: &str, attempts: &[(impl fmt::Display, impl fmt::Display
 }
 
 impl Error {
-    pub(crate) fn refused(response: &HttpResponse, message: String) -> Error {
+    pub fn refused(response: &HttpResponse, message: String) -> Error {
         Error::Refused { status: response.status, code: error_code(response), message }
     }
 
-    pub(crate) fn unexpected(what: impl fmt::Display, source: impl Into<Cause>) -> Error {
+    pub fn unexpected(what: impl fmt::Display, source: impl Into<Cause>) -> Error {
         Error::Unexpected { what: what.to_string(), source: source.into() }
     }
 
     pub fn code(&self) -> Option<ErrorCode> {
         if let Error::Refused { code, .. } = self { *code } else { None }
+    }
+
+    /// Whether the server has no such route or object.
+    pub fn is_unsupported(&self) -> bool {
+        match self {
+            Error::Refused { status, .. } => reads::is_unsupported(*status),
+            Error::OldMaster { .. } | Error::NoDryRuns(_) => true,
+            _ => false,
+        }
+    }
+
+    pub fn is_forbidden(&self) -> bool {
+        matches!(self, Error::Refused { status, .. } if reads::is_forbidden(*status))
+    }
+
+    /// Whether the request is unsupported or forbidden.
+    pub fn is_unavailable(&self) -> bool {
+        self.is_unsupported() || self.is_forbidden()
+    }
+
+    /// Whether nothing listens at the address, or another program does.
+    pub fn is_absent(&self) -> bool {
+        self.is_unsupported()
+            || matches!(self, Error::NoServer { .. } | Error::WrongServer(_) | Error::Unexpected { .. })
     }
 
     /// Whether the connection to an agent failed, so that the same request may work later.

@@ -4,6 +4,8 @@ use coordination::HostPort;
 use http::StatusCode;
 use http_client::{HttpClient, HttpRequest};
 
+use crate::reads::decoration;
+
 /// A kind of server.
 struct Kind {
     /// Its name in messages. In lower case it is the flag with its address.
@@ -43,5 +45,5 @@ pub(super) async fn wrong_server(http: &HttpClient, address: &HostPort, expected
 }
 
 async fn status(http: &HttpClient, address: &HostPort, kind: &Kind) -> Option<StatusCode> {
-    Some(http.send_request(address, &HttpRequest::get(kind.path)).await.ok()?.status)
+    Some(decoration(http.send_request(address, &HttpRequest::get(kind.path)).await)?.status)
 }

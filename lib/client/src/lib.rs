@@ -11,6 +11,7 @@ mod chronos;
 pub mod context;
 pub mod delegated;
 mod error;
+mod host_paths;
 mod identify;
 mod marathon;
 pub mod masking;
@@ -19,6 +20,7 @@ mod mesos;
 pub mod new_tokens;
 mod placement;
 mod pulls;
+mod reads;
 mod sandbox;
 mod scheduler;
 pub mod secrets;
@@ -44,6 +46,7 @@ pub use self::marathon::{Details, Marathon, app_path, group_path, pod_path};
 pub use self::master::{Master, Masters};
 pub use self::mesos::*;
 pub use self::placement::describe_holds;
+pub use self::reads::{Optional, decoration, send_with_retry};
 pub use self::sandbox::{CHUNK, Sandbox};
 pub use self::scheduler::{
     Info as SchedulerInfo, Registration, Rejected, SchedulerClient, SchedulerLocator, VersionHistory,

@@ -15,6 +15,7 @@ use serde_json::Value;
 use super::scheduler::{Info, Rejected, SchedulerClient, is_rejection};
 use super::{Masters, Registration, Response, WithJson, escape, needs_credentials, parse, view};
 use crate::error::{Error, Result};
+use crate::reads::Optional as _;
 use crate::text::visible;
 
 /// Response header with the deployment of a change. For pods it is the only source.
@@ -89,31 +90,39 @@ impl Marathon {
         Ok(self.read::<SingleApp>(&response)?.app)
     }
 
-    /// The persistent volumes of all apps in a group. Empty after an error.
-    pub async fn volumes_below(&self, group: &PathId) -> Vec<VolumeRow> {
-        let volumes: Volumes = self.get("/v2/volumes").await.unwrap_or_default();
+    /// The persistent volumes of all apps in a group.
+    pub async fn volumes_below(&self, group: &PathId) -> Result<Vec<VolumeRow>> {
+        let volumes: Volumes = self.get("/v2/volumes").await.if_available()?.unwrap_or_default();
         let apps = volumes.apps.into_iter().filter(|app| group.contains(&PathId::new(&app.id)));
-        apps.flat_map(|app| app.volumes).collect()
+        Ok(apps.flat_map(|app| app.volumes).collect())
     }
 
     pub async fn versions(&self, id: &PathId) -> Result<Versions> {
         self.get(&format!("{}/versions?embed=changes", app_path(id))).await
     }
 
-    /// Empty after an error, and from a Marathon other than tepui's.
-    pub async fn details(&self, id: &PathId) -> Details {
-        self.get(&format!("/overview/apps?id={}", escape(id.as_str()))).await.unwrap_or_default()
+    /// Empty without the permission, and from a Marathon other than tepui's.
+    pub async fn details(&self, id: &PathId) -> Result<Details> {
+        Ok(self
+            .get(&format!("/overview/apps?id={}", escape(id.as_str())))
+            .await
+            .if_available()?
+            .unwrap_or_default())
     }
 
-    /// Empty after an error, and from a Marathon other than tepui's.
-    pub async fn addresses(&self, app: &str) -> AddressList {
-        self.get(&format!("/overview/addresses?id={}", escape(app))).await.unwrap_or_default()
+    /// Empty without the permission, and from a Marathon other than tepui's.
+    pub async fn addresses(&self, app: &str) -> Result<AddressList> {
+        Ok(self
+            .get(&format!("/overview/addresses?id={}", escape(app)))
+            .await
+            .if_available()?
+            .unwrap_or_default())
     }
 
-    /// Whether the workload policy of an app lists networks. False after an error.
-    pub async fn has_policy_network(&self, app: &str) -> bool {
+    /// Whether the workload policy of an app lists networks.
+    pub async fn has_policy_network(&self, app: &str) -> Result<bool> {
         let info = self.get::<Info>(&format!("/v2/info?policyOf={}", escape(app))).await;
-        info.is_ok_and(|info| !info.policy.networks.is_empty())
+        Ok(info.if_available()?.is_some_and(|info| !info.policy.networks.is_empty()))
     }
 
     /// Marathon's registration as a framework. `masters` overrides those that Marathon reports.

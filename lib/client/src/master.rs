@@ -2,6 +2,7 @@
 
 use coordination::{HostPort, MasterLocator};
 use http::{Method, StatusCode};
+use http_client::client::ClientError;
 use http_client::operator::OperatorClient;
 use http_client::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use model::listeners::{self, Listeners};
@@ -17,6 +18,7 @@ use super::mesos::{Agent, AgentList, Framework, FrameworkList, Task, TaskList};
 use super::{AgentClient, LEADER_TIMEOUT, Response, WithJson, escape, json_request, parse};
 use crate::delegated::Server;
 use crate::error::{Error, Result};
+use crate::reads::{Optional as _, Retries, is_temporary, send_with_retry};
 use crate::text::visible;
 
 const NETWORKS: &str = "overlay networks";
@@ -49,7 +51,7 @@ impl Master {
     /// Sends a request to the gateway through which the master is reached; `None` without one.
     pub async fn ask_gateway(&self, request: &HttpRequest) -> Result<Option<HttpResponse>> {
         let Some(gateway) = self.http.gateway() else { return Ok(None) };
-        Ok(Some(self.http.with_prefix("").send_request(gateway, request).await?))
+        Ok(Some(send_with_retry(&self.http.with_prefix(""), gateway, request).await?))
     }
 
     /// This master as the console addresses one, for code that both share.
@@ -60,7 +62,7 @@ impl Master {
     /// Sends a request and returns the response, whatever its status.
     pub async fn request(&self, request: &HttpRequest) -> Result<HttpResponse> {
         let master = &self.address;
-        let reply = self.http.send_request(master, request).await.map_err(|error| match error {
+        let reply = send_with_retry(&self.http, master, request).await.map_err(|error| match error {
             HttpError::Connect { source, .. } => {
                 Error::NoServer { server: "master", attempts: vec![(master.clone(), source)] }
             }
@@ -106,7 +108,9 @@ impl Master {
 
     /// The paths at which the caller's plain names resolve: usually that of their team, or `/`.
     pub async fn default_paths(&self) -> Result<Vec<security::access::Path>> {
-        Ok(self.get::<crate::Permissions>("/access/may").await?.default_paths.unwrap_or_default())
+        let permissions: crate::Permissions =
+            self.get("/access/may").await.if_available()?.unwrap_or_default();
+        Ok(permissions.default_paths.unwrap_or_default())
     }
 
     /// The records of the stacks that the caller may see, without deleted ones.
@@ -117,13 +121,8 @@ impl Master {
 
     /// The record with this name, or all for an empty one. `None` from a master that keeps no records.
     pub async fn find_stacks(&self, name: &str) -> Result<Option<Vec<StackRecord>>> {
-        let reply =
-            match self.send(&HttpRequest::get(format!("/stacks?name={}", escape(name))), "stacks").await {
-                Err(Error::OldMaster { .. } | Error::Refused { status: StatusCode::NOT_FOUND, .. }) => {
-                    return Ok(None);
-                }
-                reply => reply?,
-            };
+        let request = HttpRequest::get(format!("/stacks?name={}", escape(name)));
+        let Some(reply) = self.send(&request, "stacks").await.if_supported()? else { return Ok(None) };
         let list: StackList = parse(&reply.body).map_err(|why| Error::unexpected("/stacks", why))?;
         Ok(Some(list.stacks))
     }
@@ -140,10 +139,9 @@ impl Master {
     }
 
     async fn get_releases<T: Response>(&self, query: &str) -> Result<Option<T>> {
-        match self.send(&HttpRequest::get(format!("{RELEASES}?{query}")), "releases").await {
-            Err(Error::OldMaster { .. } | Error::Refused { status: StatusCode::NOT_FOUND, .. }) => Ok(None),
-            reply => parse(&reply?.body).map(Some).map_err(|why| Error::unexpected(RELEASES, why)),
-        }
+        let request = HttpRequest::get(format!("{RELEASES}?{query}"));
+        let Some(reply) = self.send(&request, "releases").await.if_supported()? else { return Ok(None) };
+        parse(&reply.body).map(Some).map_err(|why| Error::unexpected(RELEASES, why))
     }
 
     pub async fn networks<T: Response>(&self) -> Result<T> {
@@ -165,8 +163,21 @@ impl Master {
     }
 
     pub async fn state(&self) -> Result<GetState> {
-        let response = OperatorClient::new(self.http.clone()).call(&self.address, Type::GetState).await;
-        Ok(response.map_err(|why| Error::OperatorCall(why.into()))?.get_state.unwrap_or_default())
+        let operator = OperatorClient::new(self.http.clone());
+        let mut retries = Retries::start();
+        loop {
+            let error = match operator.call(&self.address, Type::GetState).await {
+                Ok(response) => return Ok(response.get_state.unwrap_or_default()),
+                Err(error) => error,
+            };
+            let may_recover = match &error {
+                ClientError::Refused { status, .. } => is_temporary(*status),
+                other => matches!(other, ClientError::Http(HttpError::Broken { .. })),
+            };
+            if !(may_recover && retries.pause().await) {
+                return Err(Error::OperatorCall(error.into()));
+            }
+        }
     }
 
     /// All tasks, oldest first.
@@ -210,7 +221,7 @@ impl Master {
     /// The ports on which a running task listens. `None` if master or agent is too old, or can't tell.
     pub async fn listeners(&self, agent_id: &str, task_id: &str) -> Result<Option<Listeners>> {
         let path = listeners::path(agent_id, task_id);
-        let reply = self.http.send_request(&self.address, &HttpRequest::get(path.as_str())).await?;
+        let reply = send_with_retry(&self.http, &self.address, &HttpRequest::get(path.as_str())).await?;
         if listeners::is_unavailable(reply.status.as_u16(), &reply.body) {
             return Ok(None);
         }

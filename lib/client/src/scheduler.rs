@@ -16,6 +16,7 @@ use super::identify::wrong_server;
 use super::{LEADER_TIMEOUT, MASTER_PREFIX, Master, Masters, json_request};
 use crate::delegated::Server;
 use crate::error::{Error, Result, error_code};
+use crate::reads::{decoration, send_with_retry};
 use crate::text::visible;
 
 api::responses! {
@@ -146,7 +147,7 @@ impl SchedulerClient {
 
         let mut connect_errors = Vec::new();
         for address in self.addresses().await? {
-            match self.http.send_request(&address, &request).await {
+            match send_with_retry(&self.http, &address, &request).await {
                 Ok(response) => {
                     let is_first_response = self.last_address().is_none();
                     if is_first_response
@@ -212,7 +213,7 @@ impl SchedulerClient {
     /// The problem that stops the scheduler from working, as it reports it. None if there is no problem, or if its
     /// version doesn't report problems.
     pub async fn problem(&self) -> Option<String> {
-        let response = self.send(Method::GET, "/v2/info?embed=problem", None).await.ok()?;
+        let response = decoration(self.send(Method::GET, "/v2/info?embed=problem", None).await)?;
         let Info { problem, .. } = parse(&response.body).ok()?;
         (!problem.is_empty()).then(|| format!("{}: {}", self.name, visible(&problem)))
     }

@@ -19,6 +19,7 @@ use security::access::PATH_LABEL;
 use wire::query::encode;
 
 use crate::delegated::{RequestError, Server};
+use crate::reads::decoration;
 use crate::text::visible;
 use crate::{Agent, AgentList, Task, TaskList, WithJson};
 
@@ -120,7 +121,7 @@ pub async fn find(
         master.get::<WithJson<AgentList>>("/slaves").await?.typed;
 
     // Each search would wait for the timeout of a host that has lost power, until the master gives it up.
-    let down = master.get::<VolumeList>("/volumes").await.unwrap_or_default().down;
+    let down = decoration(master.get::<VolumeList>("/volumes").await).unwrap_or_default().down;
     let (silent, responsive): (Vec<Agent>, Vec<Agent>) =
         slaves.into_iter().partition(|agent| down.contains(&agent.id));
     let absent = silent.into_iter().chain(recovered_slaves).chain(lost_slaves);

@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use authority::install::{self, Pin, SCRIPT_PATH};
 use authority::messages::CA_PATH;
 use authority::rotation::RotatedKey;
 use authority::{ClusterView, HostKind, Layout, Membership};
-use client::{MASTER_PREFIX, Masters};
+use client::{Error, MASTER_PREFIX, Masters, decoration, send_with_retry};
 use coordination::{HostPort, MasterLocator};
-use http::{Method, StatusCode};
+use http::Method;
 use http_client::{HttpClient, HttpRequest, HttpResponse};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -30,11 +30,6 @@ model::flags! {
         json: JsonFlag,
     }
 }
-
-/// The cluster's message for a request that the caller may not make.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct Forbidden(String);
 
 const REMEDY: &str = "log in with `tepui login --join=TOKEN`, or run this as root on a server";
 
@@ -132,54 +127,47 @@ impl ClusterApi {
     /// out, or doesn't answer.
     pub async fn install_command(&self, servers: &[HostPort]) -> Option<String> {
         // This request only checks that the server has the script.
-        self.send(HttpRequest::get(SCRIPT_PATH)).await.ok()?;
+        decoration(self.send(HttpRequest::get(SCRIPT_PATH)).await)?;
         // During a rotation the cluster has two CAs, so the fingerprint selects one.
         let path = match self.view.keys.rotation(RotatedKey::Ca) {
             Some(_) => format!("{CA_PATH}?fingerprint={}", self.fingerprint),
             None => CA_PATH.to_owned(),
         };
-        let ca = self.send(HttpRequest::get(path.clone())).await.ok()?;
+        let ca = decoration(self.send(HttpRequest::get(path.clone())).await)?;
         Some(install::command(servers, &Pin { path: &path, pem: &ca.body }))
     }
 
     /// Sends a request. If the cluster refuses it, the error is the cluster's message.
-    pub async fn send(&self, request: HttpRequest) -> anyhow::Result<HttpResponse> {
-        let response = self.http.send_request(&self.address, &request).await;
-        let response = response.context("the server doesn't answer; check that `tepui server` is running")?;
+    pub async fn send(&self, request: HttpRequest) -> client::Result<HttpResponse> {
+        let response = send_with_retry(&self.http, &self.address, &request).await;
+        let response = response.map_err(|error| Error::NoClusterService(error.into()))?;
         if response.status.is_success() {
             return Ok(response);
         }
         let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
-        match body["message"].as_str() {
-            Some(message) if response.status == StatusCode::FORBIDDEN => {
-                Err(Forbidden(visible(message)).into())
+        let message = match body["message"].as_str() {
+            Some(message) => message.to_owned(),
+            None => {
+                format!("{} at {}: {} {}", request.path, response.from, response.status, response.message())
             }
-            Some(message) => bail!("{}", visible(message)),
-            None => bail!(
-                "{} at {}: {} {}",
-                request.path,
-                response.from,
-                response.status,
-                visible(&response.message())
-            ),
-        }
+        };
+        Err(Error::refused(&response, visible(&message)))
     }
 
-    async fn json<T: DeserializeOwned>(&self, request: HttpRequest) -> anyhow::Result<T> {
+    async fn json<T: DeserializeOwned>(&self, request: HttpRequest) -> client::Result<T> {
         let response = self.send(request).await?;
-        serde_json::from_slice(&response.body)
-            .with_context(|| format!("invalid response from {}", response.from))
+        serde_json::from_slice(&response.body).map_err(|why| Error::unexpected(&response.from, why))
     }
 
-    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> client::Result<T> {
         self.json(HttpRequest::get(path)).await
     }
 
     pub async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> anyhow::Result<T> {
-        self.json(HttpRequest::post(path, wire::media::JSON, serde_json::to_vec(body)?.into())).await
+        Ok(self.json(HttpRequest::post(path, wire::media::JSON, serde_json::to_vec(body)?.into())).await?)
     }
 
-    pub async fn delete<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+    pub async fn delete<T: DeserializeOwned>(&self, path: &str) -> client::Result<T> {
         self.json(HttpRequest { method: Method::DELETE, ..HttpRequest::get(path) }).await
     }
 }

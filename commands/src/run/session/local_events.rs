@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{anyhow, ensure};
-use client::{AgentList, Master, RoleQuotas};
+use client::{AgentList, Master, RoleQuotas, decoration};
 use command_line::print;
 use model::volumes::Obstacle;
 use sdk::launch;
@@ -99,7 +99,9 @@ impl Run {
         let Phase::WaitingForOffer(since) = self.phase else { return Ok(None) };
         let Some(master) = self.detector.leader().borrow().clone() else { return Ok(None) };
         let master = Master::new(&self.options.http, master.address);
-        let Ok(AgentList { slaves: mut agents, recovered_slaves, .. }) = master.get("/slaves").await else {
+        let Some(AgentList { slaves: mut agents, recovered_slaves, .. }) =
+            decoration(master.get("/slaves").await)
+        else {
             return Ok(None);
         };
 
@@ -126,7 +128,7 @@ impl Run {
                 why + &only
             }
         });
-        let roles: RoleQuotas = master.get("/roles").await.unwrap_or_default();
+        let roles: RoleQuotas = decoration(master.get("/roles").await).unwrap_or_default();
         let quota = offers::explain_quota(&roles, &self.options.task.base.resources, &self.options.role);
 
         match why {
@@ -151,8 +153,9 @@ impl Run {
                 let cause = match offers::explain_absence(&agents, requested).or(withheld) {
                     Some(cause) => cause,
                     None => {
-                        let holders =
-                            offers::describe_holders(&master.frameworks().await.unwrap_or_default());
+                        let holders = offers::describe_holders(
+                            &decoration(master.frameworks().await).unwrap_or_default(),
+                        );
                         format!(
                             "every agent that is large enough is in use{holders}{}",
                             client::describe_holds(&agents)

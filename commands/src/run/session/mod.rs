@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
-use client::Master;
+use client::{Master, decoration};
 use command_line::invocation::{CommandError, failed};
 use command_line::print;
 use command_line::signals::Signals;
@@ -54,7 +54,7 @@ pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
     {
         name
     } else {
-        user::of_apps(&options.http).await
+        user::of_apps(&options.http).await.map_err(failed)?
     };
 
     let mut run = Run::start(options.clone(), detector.clone(), first_user);
@@ -290,7 +290,8 @@ impl Run {
     async fn note_namesakes(&self) {
         let Some(master) = self.detector.leader().borrow().clone() else { return };
         let master = Master::new(&self.options.http, master.address);
-        let Ok(Ok(tasks)) = tokio::time::timeout(EXIT_TIMEOUT, master.tasks()).await else { return };
+        let tasks = tokio::time::timeout(EXIT_TIMEOUT, master.tasks()).await;
+        let Some(tasks) = tasks.ok().and_then(decoration) else { return };
         let (name, id) = (&self.options.task.base.name, &self.options.task.base.id);
         let others = detached::namesakes(&tasks, name, id);
         if !others.is_empty() {

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use background::AbortHandle;
-use client::AgentClient;
+use client::{AgentClient, decoration};
 use command_line::print::{self, bytes};
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::Instant;
@@ -51,7 +51,7 @@ async fn watch(agent: AgentClient, task: String, bar: Arc<OnceLock<ProgressBar>>
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         // The task may start even if the agent doesn't report the progress.
-        let Ok(answer) = agent.pending_operations().await else { continue };
+        let Some(answer) = decoration(agent.pending_operations().await) else { continue };
         let Some(pull) = answer.pull_of(&task) else { continue };
         if stderr().is_terminal() {
             let bar = bar.get_or_init(|| bar_for(&pull.image));

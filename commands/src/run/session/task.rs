@@ -204,7 +204,7 @@ impl Run {
 
             if self.may_change_user && self.killing.is_none() && user::is_refused(&status) {
                 self.next_user =
-                    Some(user::of_apps(&self.options.http).await).filter(|user| *user != self.user);
+                    Some(user::of_apps(&self.options.http).await?).filter(|user| *user != self.user);
             }
             return Ok(Some(self.ended(&status)));
         }

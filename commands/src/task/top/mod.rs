@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use background::JoinSet;
 use clap::{ArgMatches, Command};
-use client::{ExecutorUsage, Master};
+use client::{ExecutorUsage, Master, decoration};
 use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::CommandResult;
@@ -126,7 +126,8 @@ async fn take_snapshot(master: &Master) -> anyhow::Result<Snapshot> {
         if requests.len() >= MAX_REQUESTS {
             statistics.extend(next(&mut requests).await);
         }
-        requests.spawn(async move { timeout(AGENT_TIMEOUT, agent.get(STATISTICS_PATH)).await.ok()?.ok() });
+        requests
+            .spawn(async move { decoration(timeout(AGENT_TIMEOUT, agent.get(STATISTICS_PATH)).await.ok()?) });
     }
     while !requests.is_empty() {
         statistics.extend(next(&mut requests).await);

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use self::messages::{
     DEVICE_PATH, DeviceCode, PROVIDER_PATH, Pending, Proof, ProviderName, SignedIn, TOKEN_PATH,
 };
+use crate::reads::decoration;
 
 /// How long a sign-in page waits for the name of the provider.
 const NAME_TIMEOUT: Duration = Duration::from_secs(2);
@@ -60,7 +61,7 @@ impl SignInClient {
     /// The host name of the provider; none if the master has none, or doesn't answer.
     pub async fn provider(&self) -> Option<String> {
         let request = HttpRequest { timeout: NAME_TIMEOUT, ..HttpRequest::get(PROVIDER_PATH) };
-        let response = self.client.send_request(&self.master, &request).await.ok()?;
+        let response = decoration(self.client.send_request(&self.master, &request).await)?;
         read(&response).ok().map(|name: ProviderName| name.provider)
     }
 
