@@ -1,5 +1,6 @@
 //! Reads the filter chains of other programs, and predicts what they do with a new connection.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use rustix::io::Errno;
@@ -102,11 +103,17 @@ impl Chain {
                 |to| _ = to.text(NFTA_RULE_TABLE, &self.table).text(NFTA_RULE_CHAIN, &name),
                 |message| Some(body_of(message)?.to_vec()),
             )?;
-            // If a set was deleted meanwhile, so was the rule that uses it; treat the set as empty.
-            let read_set =
-                |set: &str| RawElement::read_all(filter, self.family, &self.table, set).unwrap_or_default();
+            // A set that was deleted meanwhile reads as empty. After an error, its rule would seem to match nothing.
+            let failure = Cell::new(None);
+            let read_set = |set: &str| {
+                let elements = RawElement::read_all(filter, self.family, &self.table, set);
+                elements.inspect_err(|errno| failure.set(Some(*errno))).unwrap_or_default()
+            };
             let rules: Vec<Rule> =
                 messages.iter().map(|message| Rule::decode(self.family, message, &read_set)).collect();
+            if let Some(errno) = failure.get() {
+                return Err(errno);
+            }
 
             for rule in rules.iter().flat_map(Rule::branches) {
                 if let Some(Action::Jump(target)) = &rule.action {

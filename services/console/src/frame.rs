@@ -159,6 +159,16 @@ impl Frame {
     pub fn add_missing(&mut self, message: &str, why: &RequestError) {
         self.notes.push(format!("{message}. {}", why.text()));
     }
+
+    /// A part of the page that an older server may lack, or hide from this user. A failed read gets a note.
+    pub fn optional_part<T: Default>(&mut self, subject: &str, read: Result<T, RequestError>) -> T {
+        if let Err(why) = &read
+            && !why.is_unavailable()
+        {
+            self.add_missing(&format!("{subject} are unknown"), why);
+        }
+        read.unwrap_or_default()
+    }
 }
 
 /// Renders a page.

@@ -10,6 +10,7 @@ use axum::{Extension, Router};
 use client::status::{STATUS_PATH, Status, is_serving};
 use cluster::{ClusterView, Handle};
 use coordination::HostPort;
+use http::StatusCode;
 use http::header::CONTENT_TYPE;
 use model::overview::Agent;
 use model::problems::{Problem, Severity};
@@ -127,13 +128,15 @@ async fn metrics(
 }
 
 /// Lists the scrape targets of all servers and agents, for Prometheus' HTTP service discovery.
-async fn discover(Extension(handle): Extension<Handle>) -> Json<Vec<Value>> {
+async fn discover(Extension(handle): Extension<Handle>) -> Result<Json<Vec<Value>>, ErrorResponse> {
+    // Prometheus keeps its targets after an error. A shorter list would drop the agents, and their alerts with them.
+    let unknown = || ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, "No master lists the agents");
+    let master = probe::leading_master(&handle).ok_or_else(unknown)?;
+    let agents = probe::fetch_agents(handle.client(), &master).await.ok_or_else(unknown)?;
+
     let mut targets = server_targets(&handle.view().borrow());
-    if let Some(master) = probe::leading_master(&handle) {
-        let agents = probe::fetch_agents(handle.client(), &master).await.unwrap_or_default();
-        targets.extend(agents.iter().map(|agent| agent_target(agent, &master)));
-    }
-    Json(targets)
+    targets.extend(agents.iter().map(|agent| agent_target(agent, &master)));
+    Ok(Json(targets))
 }
 
 pub(super) fn server_targets(view: &ClusterView) -> Vec<Value> {

@@ -80,14 +80,15 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
         (Err(why), _) | (_, Err(why)) => return error_page(&request, NavItem::Agents, "agent", &why),
     };
 
-    let frame = Frame::load(&request, NavItem::Agents, &agent.hostname, format!("GET {agent_path}")).await;
-    // Older masters and agents have no such lists.
-    let volumes = volumes.unwrap_or_default().volumes;
-    let reserved = reserved.unwrap_or_default();
+    let mut frame =
+        Frame::load(&request, NavItem::Agents, &agent.hostname, format!("GET {agent_path}")).await;
+    let volumes = frame.optional_part("Its named volumes", volumes).volumes;
+    let reserved = frame.optional_part("Its reservations", reserved);
+    let problems = frame.optional_part("Its problems", problems).problems;
     let mut agent_page =
         AgentPage { reserved, volumes, ..AgentPage::new(frame, agent, &tasks, containers, time::now()) };
 
-    for problem in problems.unwrap_or_default().problems {
+    for problem in problems {
         // The page's status already says why the agent itself is down or not ready.
         if problem.agent_id.as_ref() == Some(&id) && problem.subject.noun != "agent" && !problem.is_advice() {
             let text = Prose::of_problem(&problem, &agent_page.frame.roles);

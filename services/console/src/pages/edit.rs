@@ -10,6 +10,7 @@ use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
 use bytes::Bytes;
+use client::Optional as _;
 use client::delegated::{RequestError, warning_of};
 use client::masking::Passwords;
 use http::{Method, StatusCode};
@@ -191,7 +192,7 @@ impl Target {
                 // Chronos: creating a job replaces one with the same name.
                 if self.name.is_none()
                     && !entered_name.is_empty()
-                    && chronos.get::<Value>(&job::api_path(entered_name)).await.is_ok()
+                    && is_job_found(chronos.get(&job::api_path(entered_name)).await)?
                 {
                     return refused(format!("Name: there is a job {entered_name} already."));
                 }
@@ -386,8 +387,11 @@ async fn send(request: &PageRequest, mut target: Target, body: &[u8]) -> Respons
         }
     };
 
-    if json.is_none() && definition["networks"] != base["networks"] {
-        use_team_network(request, &mut definition).await;
+    if json.is_none()
+        && definition["networks"] != base["networks"]
+        && let Err(why) = use_team_network(request, &mut definition).await
+    {
+        return target.show(request, &base, as_typed(), Some(Refusal::new(subject, &why))).await;
     }
 
     if action == "form" && is_pod(&definition) {
@@ -420,20 +424,29 @@ async fn send(request: &PageRequest, mut target: Target, body: &[u8]) -> Respons
     target.show(request, &merged, target.tab(&merged, json.is_some()), Some(refusal)).await
 }
 
+fn is_job_found(lookup: Result<Value, RequestError>) -> Result<bool, RequestError> {
+    match lookup {
+        // Chronos: the status for an unknown job is 400.
+        Err(RequestError::Refused(StatusCode::BAD_REQUEST, _)) => Ok(false),
+        lookup => Ok(lookup.if_available()?.is_some()),
+    }
+}
+
 /// Replaces the host or bridge network that the form implies with the network of the app's workload policy.
-async fn use_team_network(request: &PageRequest, definition: &mut Value) {
+async fn use_team_network(request: &PageRequest, definition: &mut Value) -> Result<(), RequestError> {
     let mut app = AppDefinition::from_json(definition);
     if !app.networks.names().is_empty() {
-        return;
+        return Ok(());
     }
-    let Ok(marathon) = request.marathon() else { return };
+    let Ok(marathon) = request.marathon() else { return Ok(()) };
+
     let path = format!("/v2/info?policyOf={}", encode(app.id.as_str()));
-    // A failed request is ignored here, since saving the app reports the error.
-    let info: Value = marathon.get(&path).await.unwrap_or_default();
+    let info: Value = marathon.get(&path).await.if_available()?.unwrap_or_default();
     if let Some(name) = info["policy"]["networks"][0].as_str() {
         app.set_networks(vec![Network::overlay(name)]);
         *definition = app.to_json();
     }
+    Ok(())
 }
 
 fn read_json(text: &str) -> Result<Value, String> {

@@ -2,6 +2,7 @@
 
 use axum::response::Response;
 use bytes::Bytes;
+use client::Optional as _;
 use client::delegated::RequestError;
 use client::secrets::{set_request, without_line_end};
 use model::secrets::SecretPath;
@@ -61,7 +62,7 @@ async fn store(request: &PageRequest, values: &Query) -> Result<SecretPath, Requ
     }
     let path: SecretPath = path.parse().map_err(invalid)?;
     if path.folder() == "/"
-        && let Ok(record) = request.master().get::<AccessRecord>("/access").await
+        && let Some(record) = request.master().get::<AccessRecord>("/access").await.if_available()?
         && record.team_paths().iter().any(|team| team.as_str() == path.as_str())
     {
         return Err(invalid(format!(

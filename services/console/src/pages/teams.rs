@@ -3,6 +3,7 @@
 use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
+use client::Optional as _;
 use client::delegated::RequestError;
 use client::teams::{TEAMS_PATH, Team, TeamStorage, list_teams};
 use http::StatusCode;
@@ -39,7 +40,7 @@ async fn fetch(request: &PageRequest) -> Result<Vec<Team>, RequestError> {
     }
     let networks: Networks = master.get("/networks").await?;
     // Older masters don't report the teams' storage.
-    let storage: TeamStorage = master.get(TEAMS_PATH).await.unwrap_or_default();
+    let storage: TeamStorage = master.get(TEAMS_PATH).await.if_available()?.unwrap_or_default();
     Ok(list_teams(&grants, &roles, &networks, &storage))
 }
 

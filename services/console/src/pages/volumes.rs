@@ -61,16 +61,18 @@ pub async fn show(request: PageRequest) -> Response {
         }
     };
 
+    let mut frame = Frame::load(&request, NavItem::Volumes, "Volumes", "GET /volumes".to_owned()).await;
     // The page also works without Marathon.
-    let marathon_volumes =
-        async { request.marathon()?.get::<Volumes>("/v2/volumes").await }.await.unwrap_or_default();
+    let mut marathon_volumes = Volumes::default();
+    if let Ok(marathon) = request.marathon() {
+        marathon_volumes = frame.optional_part("The apps of volumes", marathon.get("/v2/volumes").await);
+    }
 
     let mut rows = rows_of(&list, &reserved, &marathon_volumes, time::now());
     let is_partial = !is_complete || rows.len() > MAX_ROWS;
     rows.truncate(MAX_ROWS);
     let target = list.backups.and_then(|backups| backups.target).unwrap_or_default();
 
-    let frame = Frame::load(&request, NavItem::Volumes, "Volumes", "GET /volumes".to_owned()).await;
     page(
         StatusCode::OK,
         &VolumesPage { frame, target, rows, is_partial, has_trash: !list.with_trash.is_empty() },
