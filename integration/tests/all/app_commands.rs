@@ -21,7 +21,7 @@ pub struct Dev {
     /// Addresses of the master, Marathon and Chronos.
     pub master: String,
     pub marathon: String,
-    chronos: String,
+    pub chronos: String,
     pub env: TestEnv,
     scope: Scope,
     _ports: testkit::PortBlock,

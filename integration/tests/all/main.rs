@@ -28,6 +28,7 @@ mod endpoints_page;
 mod ensemble;
 mod error_codes;
 mod executors;
+mod failed_requests;
 mod failures;
 mod faults;
 mod faulty_updates;
