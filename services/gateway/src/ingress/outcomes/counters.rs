@@ -10,6 +10,7 @@ use locking::lock;
 use model::Timestamp;
 
 use super::Cause;
+use super::app_errors::Errors;
 
 /// Inclusive upper bounds of the latency buckets. A last bucket has all slower requests.
 pub(crate) const LATENCY_BOUNDS: [Duration; 12] = [
@@ -82,6 +83,10 @@ pub(in crate::ingress) struct AppCounters {
     successes: AtomicU64,
     /// The client of the last success.
     served_client: AtomicU64,
+    /// The client of the last success with a status below 500.
+    satisfied_client: AtomicU64,
+    /// The other successes, since the last [`AppCounters::take_app_errors`].
+    app_errors: Mutex<Errors>,
     /// Whether the app has begun a response since the last [`AppCounters::take_has_answered`].
     has_answered: AtomicBool,
     failures: Mutex<AppFailures>,
@@ -120,13 +125,27 @@ impl AppCounters {
         self.has_answered.swap(false, Ordering::Relaxed)
     }
 
-    pub(super) fn add_success(&self, client: ClientKey) {
+    pub(super) fn add_success(&self, client: ClientKey, status: u16) {
+        if status >= 500 {
+            lock(&self.app_errors).add(Errors { count: 1, client: Some(client) });
+        } else {
+            self.satisfied_client.store(client.0, Ordering::Relaxed);
+        }
+
         self.served_client.store(client.0, Ordering::Relaxed);
         self.successes.fetch_add(1, Ordering::Release);
     }
 
     pub(super) fn served_client(&self) -> ClientKey {
         ClientKey(self.served_client.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn satisfied_client(&self) -> ClientKey {
+        ClientKey(self.satisfied_client.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn take_app_errors(&self) -> Errors {
+        std::mem::take(&mut *lock(&self.app_errors))
     }
 
     pub(super) fn take_successes(&self) -> u64 {

@@ -7,6 +7,7 @@
 //! logs failures and reports the apps that `failing` finds.
 
 mod access_log;
+mod app_errors;
 mod cause;
 mod counters;
 mod failing;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use model::limits::Usage;
 use serving::problems::{Problem, ProblemKind, Subject};
 
+use super::app_errors::{ErrorTracker, Responses};
 use super::failing::{Burst, Sample, Tracker};
 use super::{AppCounters, Cause, MAX_APPS, Outcomes, app_name};
 use crate::ingress::instances::Instance;
@@ -28,6 +29,7 @@ pub(in crate::ingress) struct Monitor {
 #[derive(Debug, Default)]
 struct AppState {
     tracker: Tracker,
+    errors: ErrorTracker,
     /// The number of failures that the log has covered.
     logged_failures: u64,
     logged_at: Option<Instant>,
@@ -68,9 +70,20 @@ impl Monitor {
                 is_unreachable: app.instances.iter().any(|instance| is_unreachable(instance.address)),
             };
 
+            let errors = counters.take_app_errors();
+            let responses = Responses {
+                at: now,
+                errors,
+                others: sample.successes.saturating_sub(errors.count),
+                satisfied_client: counters.satisfied_client(),
+            };
+            let has_mostly_errors = state.errors.observe(responses, &sample.instances);
             if let Some(cause) = state.tracker.observe(now, sample) {
                 problems.push(failing_requests(app.workload, cause));
+            } else if has_mostly_errors {
+                problems.push(answers_with_errors(app.workload));
             }
+
             if lines < MAX_LINES && state.log_failures(now, &name, &counters) {
                 lines += 1;
             }
@@ -165,4 +178,14 @@ fn failing_requests(workload: &Workload, cause: Cause) -> Problem {
     };
     let cause = format!("its requests keep failing at the ingress: {}", cause.description());
     workload.problem(ProblemKind::RequestsFailing, cause, &remedy)
+}
+
+fn answers_with_errors(workload: &Workload) -> Problem {
+    let remedy = match &workload.path {
+        Some(path) => {
+            format!("check `tepui app logs {path}` and its dependencies; after an update, roll it back")
+        }
+        None => "check its output and its dependencies".to_owned(),
+    };
+    workload.problem(ProblemKind::RequestsFailing, "it answers most requests with 5xx", &remedy)
 }

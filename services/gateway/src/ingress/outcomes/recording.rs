@@ -189,7 +189,7 @@ impl Drop for Recording {
             && let Some(route) = &self.route
         {
             route.counters.add_request(status);
-            route.counters.add_success(self.client);
+            route.counters.add_success(self.client, status);
         }
         if let Some(line) = self.line.as_deref_mut() {
             let entry = &mut line.entry;

@@ -155,6 +155,24 @@ async fn failing_requests_are_a_problem_of_the_team() {
 }
 
 #[tokio::test]
+async fn an_apps_own_errors_are_a_problem() {
+    let mut cluster = Cluster::start();
+    start_app(&mut cluster).await;
+    let table = cluster.ingress.metrics.routes.borrow().clone();
+    let mut monitor = Monitor::new(cluster.ingress.metrics.outcomes.clone());
+    cluster.ingress.parts = background::JoinSet::new();
+    for _ in 0..10 {
+        assert!(monitor.check(Instant::now(), &table, &|_| false).is_empty());
+        post(&cluster, "shop.example", "/error").await;
+    }
+
+    let problems = monitor.check(Instant::now(), &table, &|_| false);
+    let [problem] = problems.as_slice() else { panic!("{problems:?}") };
+    assert_eq!(problem.kind, ProblemKind::RequestsFailing);
+    assert!(problem.cause.ends_with("5xx"), "{problem}");
+}
+
+#[tokio::test]
 async fn access_log_has_a_line_for_each_request() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("access.log");
