@@ -19,6 +19,9 @@ pub struct RouteCheck {
 pub struct CheckedRoute {
     /// `shop.example/api` or `port 10000`.
     pub name: String,
+    /// The route is also for HTTPS, and has a valid certificate other than one of the cluster's CA.
+    #[serde(default)]
+    pub has_certificate: bool,
     #[serde(flatten)]
     pub state: RouteState,
 }

@@ -171,6 +171,7 @@ struct Tls {
     server: ServerTls,
     challenges: Challenges,
     console: Arc<dyn ResolvesServerCert>,
+    store: CertificateStore,
 }
 
 impl Ingress {
@@ -190,6 +191,7 @@ impl Ingress {
         let mut parts = JoinSet::new();
         let tls = https.is_some().then(|| start_tls(&settings, relay, &routes, &mut parts)).transpose()?;
         let console_certificates = tls.as_ref().map(|tls| tls.console.clone());
+        let certificates = tls.as_ref().map(|tls| tls.store.clone());
 
         let mut builder = TableBuilder::new(settings.group.clone());
         let outcomes = builder.outcomes.clone();
@@ -244,6 +246,7 @@ impl Ingress {
             group: settings.group,
             ip: settings.ip,
             addresses,
+            certificates,
             allowed_ports: settings.tcp_ports,
             open_ports: tcp.open_ports(),
         };
@@ -376,12 +379,12 @@ fn start_tls(
         }
         let http = settings.http_port.map(|_| ChallengeType::Http01);
         let kinds = http.into_iter().chain([ChallengeType::TlsAlpn01]).collect();
-        parts.spawn(acme.run(store, routes.clone(), names, kinds));
+        parts.spawn(acme.run(store.clone(), routes.clone(), names, kinds));
     } else if let Some(cluster) = settings.cluster_store.clone() {
         parts.spawn(cluster.report_missing_flag());
     }
 
-    Ok(Tls { server, challenges, console })
+    Ok(Tls { server, challenges, console, store })
 }
 
 /// Rebuilds the routing table after each change in the cluster.

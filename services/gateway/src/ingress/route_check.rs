@@ -11,6 +11,7 @@ use routing::labels::{self, Exposures, RouteAddress, TcpExposure};
 use routing::route_check::{CheckedRoute, RouteCheck, RouteState};
 use tokio::sync::watch;
 
+use super::certificates::CertificateStore;
 use super::problems::{MAX_PROBES, probe};
 use super::routes::{Route, RoutingTable};
 
@@ -21,6 +22,7 @@ pub(crate) struct RouteChecker {
     pub(super) ip: IpAddr,
     /// For HTTP and HTTPS.
     pub(super) addresses: [Option<SocketAddr>; 2],
+    pub(super) certificates: Option<CertificateStore>,
     pub(super) allowed_ports: Ranges,
     pub(super) open_ports: watch::Receiver<BTreeSet<u16>>,
 }
@@ -60,6 +62,7 @@ impl RouteChecker {
         for port in &requested.tcp {
             routes.push(CheckedRoute {
                 name: format!("port {}", port.listen),
+                has_certificate: false,
                 state: self.check_port(&app, port),
             });
         }
@@ -70,12 +73,19 @@ impl RouteChecker {
     fn check_hosts(&self, app: &ProbedApp<'_>, requested: &Exposures) -> Vec<CheckedRoute> {
         let served = app.exposures.by_address();
         let mut states = BTreeMap::new();
+        let mut certified = BTreeSet::new();
         for (address, exposure) in requested.by_address() {
             if exposure.options.closed_by.is_some() {
                 continue;
             }
             let RouteAddress { host, path, is_encrypted } = &address;
             let name = format!("{host}{}", path.text().trim_end_matches('/'));
+            if *is_encrypted
+                && self.certificates.as_ref().is_some_and(|store| store.covers(&host.to_string()))
+            {
+                certified.insert(name.clone());
+            }
+
             let state = states.entry(name).or_insert(RouteState::NoListener);
             let has_listener = self.addresses[usize::from(*is_encrypted)].is_some();
             if !served.contains_key(&address) {
@@ -84,7 +94,10 @@ impl RouteChecker {
                 *state = app.state_of(app.table.at(&address));
             }
         }
-        states.into_iter().map(|(name, state)| CheckedRoute { name, state }).collect()
+        states
+            .into_iter()
+            .map(|(name, state)| CheckedRoute { has_certificate: certified.contains(&name), name, state })
+            .collect()
     }
 
     fn check_port(&self, app: &ProbedApp<'_>, exposure: &TcpExposure) -> RouteState {

@@ -120,6 +120,11 @@ impl CertificateStore {
         self.0.now()
     }
 
+    /// Whether a lower-case host name has a valid certificate.
+    pub(super) fn covers(&self, name: &str) -> bool {
+        self.now().of_name(name).is_some_and(|certificate| certificate.is_valid(now()))
+    }
+
     /// Reads changed files; never returns.
     pub(super) async fn watch_files(self) {
         self.0.watch_files().await;
