@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use api::PathId;
-use client::{Accepted, App, Deployment, Marathon, Outage, Queue};
+use client::{Accepted, App, Deployment, Marathon, Master, Outage, Queue, decoration};
 use command_line::flags::Flags;
 use command_line::invocation::CommandError;
 use command_line::print::{self, visible};
@@ -15,7 +15,11 @@ use tokio::time::Instant;
 use super::pulls::Pulls;
 use super::reachability::{PORT_WAIT, Reachability};
 use super::stuck::StuckApps;
-use super::{offers, status};
+use super::{failed_output, offers, status};
+use crate::stack::logic::requests::Trigger;
+use crate::stack::logic::verdict::{Demand, Evidence, Verdict, judge};
+use crate::stack::read::evidence::{may_serve_routes, watch_requests};
+use crate::stack::warn;
 
 model::flags! {
     /// Flags of the commands that start a deployment.
@@ -128,8 +132,8 @@ impl Change {
         options: ChangeOptions,
         apps: &[PathId],
     ) -> anyhow::Result<()> {
-        let (mut problems, mut app_definitions, mut has_waited) = (Vec::new(), Vec::new(), false);
-        let deadline = Instant::now() + PORT_WAIT;
+        let mut found = Vec::new();
+        let mut has_waited = false;
         for id in apps {
             let mut app = marathon.find_app(id).await?;
             if !has_waited && app.as_deref().is_some_and(status::runs_unchecked) {
@@ -137,38 +141,75 @@ impl Change {
                 tokio::time::sleep(UNCHECKED_APP_DELAY).await;
                 app = marathon.find_app(id).await?;
             }
+            found.push(app);
+        }
 
-            match status::outcome(app.as_deref(), &self.version) {
-                Ok(_) if options.json => {}
-                Ok(outcome) => {
+        let mut master = None;
+        if found.iter().flatten().any(|app| may_serve_routes(app)) {
+            match Box::pin(marathon.registration(None)).await {
+                Ok(registration) => master = Some(registration.master),
+                Err(error) => warn(format_args!("the state of the routes is unknown: {error}")),
+            }
+        }
+
+        let deadline = Instant::now() + PORT_WAIT;
+        let mut problems = Vec::new();
+        for (id, app) in apps.iter().zip(&found) {
+            match (status::outcome(app.as_deref(), &self.version), app) {
+                (Ok(outcome), Some(app)) if !options.json => {
                     print::line(&format!("{id}: {}", visible(&outcome)))?;
-                    if app.as_ref().is_some_and(|app| app.instances > 0) {
-                        let routes = Box::pin(Reachability::of_routes(marathon, id.as_str(), deadline)).await;
-                        for address in routes.addresses() {
-                            print::line(&format!("{id}: {}", visible(&address)))?;
-                        }
-                    }
+                    Box::pin(print_addresses(marathon, master.as_ref(), app, deadline)).await?;
                 }
-                Err(why) => {
+                (Ok(_), _) => {}
+                (Err(why), _) => {
                     problems.push(format!("{id}: {why}"));
-                    let is_unexplained = app.as_ref().is_some_and(|app| {
-                        app.tasks_running < app.instances && app.failure_since(&self.version).is_none()
-                    });
-                    if is_unexplained && let Some(explained) = marathon.details(id).await.explanation {
-                        problems.push(format!("{id}: {}; see `tepui app explain {id}`", explained.headline));
+                    if let Some(app) = app {
+                        problems.extend(Box::pin(self.explain_failure(marathon, id, app)).await);
                     }
                 }
             }
-            app_definitions.extend(app.map(|app| app.json));
+        }
+
+        if let Some(master) = &master
+            && problems.is_empty()
+        {
+            let running: Vec<&App> = found.iter().flatten().map(|app| &app.typed).collect();
+            Box::pin(self.check_requests(master, &running)).await;
         }
 
         if options.json {
-            print::json(&json!({ "apps": app_definitions }))?;
+            let definitions: Vec<_> = found.iter().flatten().map(|app| &app.json).collect();
+            print::json(&json!({ "apps": definitions }))?;
         }
         if !problems.is_empty() {
             bail!("{}", problems.join("\n"));
         }
         Ok(())
+    }
+
+    /// Prints the output of a failed instance. Returns Marathon's explanation if instances are missing without a failure.
+    async fn explain_failure(&self, marathon: &Marathon, id: &PathId, app: &App) -> Option<String> {
+        failed_output::print_failed(marathon, app, &self.version).await;
+        if app.tasks_running >= app.instances || app.failure_since(&self.version).is_some() {
+            return None;
+        }
+
+        let explained = decoration(marathon.details(id).await)?.explanation?;
+        Some(format!("{id}: {}; see `tepui app explain {id}`", explained.headline))
+    }
+
+    /// Warns if most requests fail at an app whose instances the change has replaced.
+    async fn check_requests(&self, master: &Master, apps: &[&App]) {
+        let replaced = apps.iter().filter(|app| app.is_current(&self.version));
+        let watched: Vec<_> = replaced.map(|&app| (app, Trigger::Requests)).collect();
+
+        for ((app, _), requests) in watched.iter().zip(watch_requests(master, &watched).await) {
+            let mut evidence = Evidence::from_totals(app);
+            evidence.requests = requests;
+            if let Verdict::Failed(why) | Verdict::Unknown(why) = judge(app, Demand::Started, &evidence) {
+                warn(format_args!("{}: {why}", app.id));
+            }
+        }
     }
 
     /// Polls and prints progress until the deployment is over. Fails early if an app is stuck.
@@ -190,7 +231,7 @@ impl Change {
                     tokio::time::sleep(POLL_INTERVAL).await;
                     // After an error or the deployment's end, stop idling: the outer loop handles both.
                     let deployments: Vec<Deployment> =
-                        marathon.get("/v2/deployments").await.unwrap_or_default();
+                        decoration(marathon.get("/v2/deployments").await).unwrap_or_default();
                     if deployments.iter().all(|deployment| deployment.id != self.deployment) {
                         break;
                     }
@@ -229,7 +270,11 @@ impl Change {
                 continue;
             }
 
-            let awaited_pull = if app.old_count() > 0 { marathon.details(&id).await.pull } else { None };
+            let awaited_pull = if app.old_count() > 0 {
+                decoration(marathon.details(&id).await).and_then(|details| details.pull)
+            } else {
+                None
+            };
             let pull = match &awaited_pull {
                 Some(summary) => Some(summary.clone().rounded().to_string()),
                 None => pulls.of(marathon, &app).await,
@@ -267,6 +312,30 @@ impl Change {
     }
 }
 
+/// Prints where an app is reached, after waiting until `deadline` for the ports of its routes.
+async fn print_addresses(
+    marathon: &Marathon,
+    master: Option<&Master>,
+    app: &App,
+    deadline: Instant,
+) -> std::io::Result<()> {
+    if app.instances == 0 {
+        return Ok(());
+    }
+
+    let found = if let Some(master) = master {
+        let mut routes = Reachability::of_routes(marathon, master, &app.id, deadline).await;
+        routes.prefer_https(master, app).await;
+        routes
+    } else {
+        Reachability::fetch(marathon, &app.id).await
+    };
+    for address in found.addresses() {
+        print::line(&format!("{}: {}", app.id, visible(&address)))?;
+    }
+    Ok(())
+}
+
 /// Prints why the missing instances of these apps have not been launched.
 async fn print_wait_reasons(
     marathon: &Marathon,
@@ -279,7 +348,7 @@ async fn print_wait_reasons(
         let queued = offers::queued(&queue, &id).map(|entry| &entry.typed);
         // Offers don't show that an instance waits for its quota, or for the agent with its volumes.
         let details = if queued.is_some() && notes.began.elapsed() > OFFER_DELAY {
-            marathon.details(&id).await
+            decoration(marathon.details(&id).await).unwrap_or_default()
         } else {
             Default::default()
         };

@@ -1,30 +1,98 @@
-//! Fetches the last line that a failed instance wrote to standard error, which usually names the cause.
+//! Prints the last lines of a task that has failed, which usually name the cause.
+//!
+//! They are never part of an error message: that goes into the stack's record, whose readers may have no access to logs.
 
 use std::time::Duration;
 
-use client::{Failure, Marathon, Registration, Sandbox};
+use api::PathId;
+use client::{App, Marathon, Registration, Sandbox, decoration};
+use command_line::print::{self, visible};
+use tokio::time::timeout;
 
-use super::pods::executor_of;
+use super::logs::{last_failed, locations, started};
+use crate::scheduler::logs::TaskLocation;
 
-/// Timeout for the agent; then the line is left out.
-const AGENT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longer lines lose their beginning.
-const MAX_LINE: u64 = 300;
+/// Timeout for the agent; then the lines are left out.
+const AGENT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The limits for each of stdout and stderr.
+const MAX_LINES: usize = 20;
+const MAX_BYTES: u64 = 32 << 10;
+const MAX_WIDTH: usize = 500;
 
-/// The last line of standard error, from the sandbox of the instance that failed last.
-pub async fn last_line(marathon: &Marathon, failure: &Failure) -> Option<String> {
-    let read = tokio::time::timeout(AGENT_TIMEOUT, read(marathon, failure));
-    let printed = read.await.ok()?.ok()?;
-    let line = printed.lines().rev().map(str::trim).find(|line| !line.is_empty())?;
-    Some(line.to_owned())
+/// Prints the output of the instance that has failed after the time `since`, doesn't get ready, or has exited.
+pub async fn print_failed(marathon: &Marathon, app: &App, since: &str) {
+    let unready = app
+        .new_instances()
+        .find(|task| task.is_healthy() == Some(false) || app.progress.awaiting_ports.contains(&task.id));
+    let tasks = if app.failure_since(since).is_some() {
+        last_failed(app).into_iter().collect()
+    } else if let Some(instance) = unready {
+        started(instance).collect()
+    } else if app.progress.finished > 0 {
+        let details = decoration(marathon.details(&PathId::new(&app.id)).await).unwrap_or_default();
+        details.ended.first().map(locations).unwrap_or_default()
+    } else {
+        return;
+    };
+
+    print_tasks(marathon, app, tasks).await;
 }
 
-/// Reads the last `MAX_LINE` bytes of the failed task's `stderr` file.
-async fn read(marathon: &Marathon, failure: &Failure) -> anyhow::Result<String> {
-    let Registration { master, framework } = marathon.registration(None).await?;
-    let agent = master.agent(&failure.slave_id).await?;
-    let sandbox = Sandbox::of_task(agent, &framework, &executor_of(&failure.task_id), &failure.task_id);
-    let size = sandbox.size("stderr").await?.unwrap_or_default();
-    let end = sandbox.read("stderr", size.saturating_sub(MAX_LINE)).await?;
-    Ok(String::from_utf8_lossy(&end.data).into_owned())
+/// Prints the output of one instance of an app that runs, but fails its requests.
+pub async fn print_running(marathon: &Marathon, app: &App) {
+    if let Some(instance) = app.new_instances().find(|task| task.is_running()) {
+        print_tasks(marathon, app, started(instance).collect()).await;
+    }
+}
+
+async fn print_tasks(marathon: &Marathon, app: &App, tasks: Vec<TaskLocation>) {
+    let Some(registration) = decoration(marathon.registration(None).await) else { return };
+    for task in tasks {
+        print_task(&registration, &app.id, &task).await;
+    }
+}
+
+/// Prints the output of a task of the workload `name`; nothing if the user may not read it.
+pub async fn print_task(registration: &Registration, name: &str, task: &TaskLocation) {
+    let printed = timeout(AGENT_TIMEOUT, Box::pin(print_files(registration, name, task))).await;
+    let _ = decoration(printed).and_then(decoration);
+}
+
+async fn print_files(registration: &Registration, name: &str, task: &TaskLocation) -> client::Result<()> {
+    let agent = registration.master.agent(&task.agent).await?;
+    let sandbox = Sandbox::of_task(agent, &registration.framework, &task.executor, &task.task);
+
+    for file in ["stdout", "stderr"] {
+        let offset = sandbox.size(file).await?.unwrap_or_default().saturating_sub(MAX_BYTES);
+        let mut end = sandbox.read(file, offset).await?;
+        if end.removed > 0 {
+            end = sandbox.read(file, offset + end.removed).await?;
+        }
+
+        let lines = last_lines(&String::from_utf8_lossy(&end.data));
+        if !lines.is_empty() {
+            print::note(format_args!("{name}: the end of its {file}:\n    {}", lines.join("\n    ")));
+        }
+    }
+    Ok(())
+}
+
+fn last_lines(text: &str) -> Vec<String> {
+    let lines: Vec<&str> = text.trim_end().lines().collect();
+    let last = &lines[lines.len().saturating_sub(MAX_LINES)..];
+    last.iter().map(|line| print::cut(&visible(&line.replace('\t', "    ")), MAX_WIDTH)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn output_is_bounded_and_cannot_control_the_terminal() {
+        let numbers: Vec<String> = (1..=50).map(|number| number.to_string()).collect();
+        assert_eq!(last_lines(&(numbers.join("\n") + "\n\n")), numbers[30..]);
+        assert_eq!(last_lines("\tat main\x1b[2J\r\n"), ["    at main\\u{1b}[2J"]);
+        assert!(last_lines(&"x".repeat(9000))[0].chars().count() <= MAX_WIDTH);
+        assert!(last_lines("\n").is_empty());
+    }
 }

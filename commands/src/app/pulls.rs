@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::{App, Marathon, Registration};
+use client::{App, Marathon, Registration, decoration};
 use command_line::print::bytes;
 use model::image_pull::unpinned;
 use tokio::sync::OnceCell;
@@ -29,7 +29,7 @@ impl Pulls {
             let Registration { master, .. } = self.0.get_or_try_init(|| marathon.registration(None)).await?;
             master.pending_operations(&instance.slave_id).await
         };
-        let pending = tokio::time::timeout(REQUEST_TIMEOUT, fetch).await.ok()?.ok()?;
+        let pending = decoration(tokio::time::timeout(REQUEST_TIMEOUT, fetch).await).and_then(decoration)?;
         let pull = instance.tasks().iter().find_map(|task| pending.pull_of(&task.id))?;
         // Rounded down to tens, so that there are at most ten messages.
         let percent = pull.done.saturating_mul(10) / pull.total * 10;

@@ -3,10 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use client::{Address, AddressList, InstancePort, Marathon, Master};
+use client::{
+    Address, AddressList, App, InstancePort, Marathon, Master, Optional as _, decoration, json_request,
+};
 use futures_util::future::join_all;
 use model::error_chain;
 use model::listeners::Listeners;
+use routing::route_check::{CheckedRoute, ROUTE_CHECK_PATH, RouteCheck};
+use serde_json::json;
 use tokio::time::Instant;
 
 use super::expose::{describe, is_wildcard};
@@ -19,8 +23,11 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// The addresses of an app, with what its agents have said about their ports.
+#[derive(Default)]
 pub struct Reachability {
     list: AddressList,
+    /// Why the list couldn't be read.
+    error: Option<String>,
     /// By task id. A task is missing if its agent is too old to tell.
     listeners: BTreeMap<String, Result<Listeners, String>>,
 }
@@ -33,21 +40,34 @@ impl Reachability {
         app: &str,
         deadline: Instant,
     ) -> Reachability {
-        let mut found = Reachability { list: marathon.addresses(app).await, listeners: BTreeMap::new() };
+        let mut found = Reachability::fetch(marathon, app).await;
         found.await_ports(master, deadline).await;
         found
     }
 
     /// The same for the routes alone.
-    pub async fn of_routes(marathon: &Marathon, app: &str, deadline: Instant) -> Reachability {
-        let list = AddressList { published: Vec::new(), ..marathon.addresses(app).await };
-        let mut found = Reachability { list, listeners: BTreeMap::new() };
-        if !found.ports().is_empty()
-            && let Ok(registration) = Box::pin(marathon.registration(None)).await
-        {
-            found.await_ports(&registration.master, deadline).await;
-        }
+    pub async fn of_routes(
+        marathon: &Marathon,
+        master: &Master,
+        app: &str,
+        deadline: Instant,
+    ) -> Reachability {
+        let mut found = Reachability::fetch(marathon, app).await;
+        found.list.published.clear();
+        found.await_ports(master, deadline).await;
         found
+    }
+
+    /// The addresses, without a check of their ports.
+    pub async fn fetch(marathon: &Marathon, app: &str) -> Reachability {
+        match marathon.addresses(app).await.if_available() {
+            Ok(list) => Reachability { list: list.unwrap_or_default(), ..Reachability::default() },
+            Err(error) => Reachability { error: Some(error_chain(&error)), ..Reachability::default() },
+        }
+    }
+
+    pub async fn prefer_https(&mut self, master: &Master, app: &App) {
+        prefer_https(master, app, &mut self.list.addresses).await;
     }
 
     /// Where clients reach the app, in sentences. Empty if Marathon knows no address, or isn't tepui's Marathon.
@@ -59,14 +79,25 @@ impl Reachability {
             .collect()
     }
 
-    /// The routes whose port is closed, each with the cause.
-    pub fn closed_routes(&self) -> Vec<String> {
-        let routes = self.list.addresses.iter().filter(|address| is_routed(address));
-        let describe_closed = |address: &Address| {
-            let why = address.ports.iter().find_map(|port| self.why_closed(port))?;
-            Some(format!("{} may not answer ({why})", address.address))
-        };
-        routes.filter_map(describe_closed).collect()
+    /// The routes whose port is closed, each with the cause. Fails if none is known to be, and a read has failed.
+    pub fn closed_routes(&self) -> Result<Vec<String>, String> {
+        let mut closed = Vec::new();
+        let mut error = self.error.clone();
+        for address in self.list.addresses.iter().filter(|address| is_routed(address)) {
+            for port in &address.ports {
+                let Some(why) = self.why_closed(port) else { continue };
+                if self.listeners[&port.task_id].is_ok() {
+                    closed.push(format!("{} may not answer ({why})", address.address));
+                    break;
+                }
+                error = Some(why);
+            }
+        }
+
+        match error {
+            Some(why) if closed.is_empty() => Err(why),
+            _ => Ok(closed),
+        }
     }
 
     /// Adds the remark about the published ports to the line that lists them.
@@ -143,6 +174,33 @@ impl Reachability {
     }
 }
 
+/// Changes the URLs for which the ingress has a certificate to HTTPS. Marathon knows only the labels.
+pub(super) async fn prefer_https(master: &Master, app: &App, addresses: &mut [Address]) {
+    if !addresses.iter().any(|address| address.url.starts_with("http://")) {
+        return;
+    }
+
+    let routes = decoration(Box::pin(check_routes(master, app)).await).unwrap_or_default();
+    for address in addresses {
+        // A URL with a port leads to the HTTP listener of `tepui dev`.
+        if let Some(rest) = address.url.strip_prefix("http://")
+            && routes.iter().any(|route| route.has_certificate && route.name == rest.trim_end_matches('/'))
+        {
+            address.url = format!("https://{rest}");
+        }
+    }
+}
+
+async fn check_routes(master: &Master, app: &App) -> anyhow::Result<Vec<CheckedRoute>> {
+    let labels = app.labels.iter().filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())));
+    let check = RouteCheck { app: app.id.clone(), labels: labels.collect() };
+    let request = json_request(ROUTE_CHECK_PATH, &json!(check));
+    match tokio::time::timeout(REQUEST_TIMEOUT, master.ask_gateway(&request)).await?? {
+        Some(response) => Ok(serde_json::from_slice(&response.body)?),
+        None => Ok(Vec::new()),
+    }
+}
+
 /// The id of a port's task, and the answer of its agent.
 async fn fetch_listeners(
     master: &Master,
@@ -172,7 +230,6 @@ fn with_remark(line: String, remark: Option<String>) -> String {
 #[cfg(test)]
 mod tests {
     use client::view;
-    use serde_json::json;
 
     use super::*;
 
@@ -192,14 +249,20 @@ mod tests {
         ] {
             let found = Reachability {
                 list: view(&json!({"addresses": addresses, "published": ports, "is_starting": is_starting})),
+                error: None,
                 listeners: answer.into_iter().map(|answer| ("t".to_owned(), answer)).collect(),
             };
             let expected =
                 [format!("http://a/ through the gateway{remark}"), "web:80 within the cluster".to_owned()];
             assert_eq!(found.addresses(), expected);
-            let closed =
-                if remark.contains("port 80") { format!("a may not answer{remark}") } else { String::new() };
-            assert_eq!(found.closed_routes().concat(), closed);
+            let closed = if remark.contains("not open") {
+                Ok(vec![format!("a may not answer{remark}")])
+            } else if remark.contains("checked") {
+                Err("port 80 could not be checked: why".to_owned())
+            } else {
+                Ok(Vec::new())
+            };
+            assert_eq!(found.closed_routes(), closed);
             assert_eq!(found.with_port_remark("at a:80".to_owned()), format!("at a:80{remark}"));
         }
     }

@@ -6,6 +6,8 @@ use client::{App, Instance, ResourceSummary, view};
 use model::overview::{AppRow, FieldChange, UNKNOWN_STATE};
 use serde_json::{Value, json};
 
+use crate::stack::logic::verdict::{Demand, Evidence, Verdict, judge};
+
 /// Maximum number of addresses that are shown at the end of a change.
 const MAX_ADDRESSES: usize = 5;
 
@@ -154,17 +156,25 @@ pub fn changed_values(change: &FieldChange) -> [String; 2] {
     let field = &change.field;
     // Secrets are masked, because the output may end up in the log of a build server.
     let is_hidden = is_secret_change(change);
-    // Digests are shortened to 12 hex digits.
     let show = |value: &Value| match value {
         Value::Null => "(none)".to_owned(),
         value if is_hidden || has_credentials(value) => MASK.to_owned(),
-        Value::String(text) if field.starts_with("digest of ") => {
-            text.chars().take("sha256:".len() + 12).collect()
-        }
+        Value::String(text) if field.starts_with("digest of ") => shorten_digests(text),
         Value::String(text) => text.clone(),
         other => other.to_string(),
     };
     [show(&change.old), show(&change.new)]
+}
+
+/// Cuts each digest in a text to 12 hex digits, as Docker shows ids.
+pub fn shorten_digests(text: &str) -> String {
+    const PREFIX: &str = "sha256:";
+    let mut parts: Vec<String> = text.split(PREFIX).map(str::to_owned).collect();
+    for part in parts.iter_mut().skip(1) {
+        let digits = part.bytes().take_while(u8::is_ascii_hexdigit).count();
+        part.replace_range(digits.min(12)..digits, "");
+    }
+    parts.join(PREFIX)
 }
 
 /// Describes the state of an app after a change that was made at `version`. Returns an error if the app isn't as the
@@ -183,18 +193,19 @@ pub fn outcome(app: Option<&App>, version: &str) -> Result<String, String> {
         return Err(format!("the change was rolled back{}", why.unwrap_or_default()));
     }
 
-    let App { instances: desired, tasks_running: running, .. } = *app;
-    if app.progress.failed > 0 {
-        return Err(format!("it has failed, and isn't restarted: {}", app.progress.exit_message));
+    match judge(app, Demand::Started, &Evidence::from_totals(app)) {
+        Verdict::Working => {}
+        Verdict::Failed(why) | Verdict::Unknown(why) => return Err(why),
+        Verdict::Pending(shortfall) => {
+            let explain = |failure| format!(": {failure}; `tepui app logs {}` shows what it printed", app.id);
+            let why = app.failure_since(version).map(explain).unwrap_or_default();
+            return Err(format!("the change has ended, but {shortfall}{why}"));
+        }
     }
-    let desired = desired.saturating_sub(app.progress.finished);
+
+    let desired = app.instances.saturating_sub(app.progress.finished);
     if desired == 0 && app.progress.finished > 0 {
         return Ok("finished".to_owned());
-    }
-    if running < desired {
-        let explain = |failure| format!(": {failure}; `tepui app logs {}` shows what it printed", app.id);
-        let why = app.failure_since(version).map(explain).unwrap_or_default();
-        return Err(format!("the change has ended, but only {running} of {desired} instances run{why}"));
     }
     if desired == 0 {
         return Ok("suspended, no instance runs".to_owned());
@@ -267,6 +278,12 @@ mod tests {
         );
         assert!(outcome(Some(&view(&app)), "2026-01-01").unwrap_err().contains("changed again"));
         assert!(outcome(None, "").unwrap_err().contains("deleted"));
+    }
+
+    #[test]
+    fn digests_are_shortened_wherever_they_appear() {
+        let text = format!("a@sha256:{} -> a@sha256:{}, sha256:é", "1".repeat(64), "f".repeat(64));
+        assert_eq!(shorten_digests(&text), "a@sha256:111111111111 -> a@sha256:ffffffffffff, sha256:é");
     }
 
     #[test]

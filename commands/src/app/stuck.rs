@@ -7,12 +7,12 @@ use anyhow::bail;
 use api::PathId;
 use api::labels::DEPLOYMENT_FAILURES_LABEL;
 use api::labels::DEPLOYMENT_TIMEOUT_LABEL;
-use client::{App, Failure, Marathon, app_path};
+use client::{App, Failure, Marathon, app_path, decoration};
 use command_line::print::visible;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::failed_output::last_line;
+use super::failed_output::print_failed;
 use super::status;
 
 /// Number of failed launches without progress that makes a change count as stuck.
@@ -101,7 +101,8 @@ impl StuckApps {
             let at_most_half_serve = 2 * serving as u64 <= app.instances;
             let limit = if progress.is_slow(now) { 1 } else { MAX_FAILURES };
             if at_most_half_serve && progress.failures.len() >= limit {
-                let why = describe_failure(marathon, id, failure).await;
+                Box::pin(print_failed(marathon, app, version)).await;
+                let why = describe_failure(id, failure);
                 bail!("{}{}", visible(&why), self.describe_rollback(id, old_count));
             }
         }
@@ -109,9 +110,10 @@ impl StuckApps {
         // A new app may wait for agents that have yet to register.
         if old_count > 0 && app.lacks_instances() && self.last_dry_run.elapsed() > DRY_RUN_INTERVAL {
             self.last_dry_run = Instant::now();
-            // A dry run without changes asks whether the present definition fits. Errors are left to the caller's polling.
-            let dry_run =
-                marathon.dry_run(&app_path(id), &json!({}), "").await.ok().flatten().unwrap_or_default();
+            // A dry run without changes asks whether the present definition fits. After an error, the wait goes on.
+            let dry_run = decoration(marathon.dry_run(&app_path(id), &json!({}), "").await)
+                .flatten()
+                .unwrap_or_default();
             if let Some(why) = &dry_run.obstacle {
                 bail!(
                     "{id}: the change can't be finished: {}{}",
@@ -136,18 +138,15 @@ impl StuckApps {
     }
 }
 
-/// Describes why the new instances of an app fail, with the last line that one has printed.
-async fn describe_failure(marathon: &Marathon, id: &PathId, failure: &Failure) -> String {
+/// Describes why the new instances of an app fail.
+fn describe_failure(id: &PathId, failure: &Failure) -> String {
     if failure.is_pull() {
         return format!("{id}: no agent can pull its image; on {}: {}", failure.host, failure.message);
     }
-    // The output of an instance that was killed for its health check doesn't explain the failure.
-    let has_exited_by_itself = failure.state != "TASK_KILLED";
-    let line = if has_exited_by_itself { last_line(marathon, failure).await } else { None };
-    let printed = line.map(|line| format!(" ({line})")).unwrap_or_default();
+
     let task = &failure.task_id;
     format!(
-        "{id}: its new instances fail: {failure}{printed}; `tepui task logs {task}` shows what the last one printed"
+        "{id}: its new instances fail: {failure}; `tepui task logs {task}` shows what the last one printed"
     )
 }
 

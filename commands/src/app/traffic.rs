@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::PathId;
-use client::delegated::RequestError;
-use client::{App, Marathon, escape};
-use http::StatusCode;
+use client::{App, Marathon, Optional as _, decoration, escape};
 use model::traffic::{AppTraffic, Failure, TRAFFIC_PATH, format_latency};
 
 /// Timeout for finding and asking the leading master.
@@ -15,14 +13,11 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// The app's requests; none if the master doesn't answer. An older master knows of no requests.
 pub(super) async fn fetch(marathon: &Marathon, id: &PathId) -> Option<AppTraffic> {
     let request = async {
-        let master = marathon.registration(None).await.ok()?.master;
+        let master = marathon.registration(None).await?.master;
         let path = format!("{TRAFFIC_PATH}?path={}", escape(id.as_str()));
-        match master.as_server().get::<AppTraffic>(&path).await {
-            Err(RequestError::Refused(StatusCode::NOT_FOUND, _)) => Some(AppTraffic::default()),
-            answer => answer.ok(),
-        }
+        master.get::<AppTraffic>(&path).await.if_supported().map(Option::unwrap_or_default)
     };
-    tokio::time::timeout(TIMEOUT, Box::pin(request)).await.ok().flatten()
+    decoration(tokio::time::timeout(TIMEOUT, Box::pin(request)).await).and_then(decoration)
 }
 
 fn has_routes(app: &App) -> bool {

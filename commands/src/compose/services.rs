@@ -8,8 +8,8 @@ use anyhow::ensure;
 use api::definition::{AppDefinition, Definition};
 use api::labels::STARTED_LABEL;
 use api::{JobName, PathId};
-use client::stack_apps::{StackApps, change_pod, scale_change, start_change, stop_change};
-use client::{Accepted, App, Marathon, Permissions, WithJson, app_path, escape, pod_path};
+use client::stack_apps::{StackApps, change_pod, scale_change, schedule_change, start_change, stop_change};
+use client::{Accepted, App, Marathon, Optional as _, Permissions, WithJson, app_path, escape, pod_path};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::CommandResult;
 use command_line::print::{self, visible};
@@ -23,9 +23,11 @@ use tokio::time::{Instant, timeout_at};
 use super::project::Scope;
 use super::start_order::{StartOrder, Step};
 use crate::job::run::run_once;
+use crate::stack::logic::target::{Target, Wait};
+use crate::stack::read::feed::Feed;
 use crate::stack::rollout::edited_files;
 use crate::stack::rollout::record::Lease;
-use crate::stack::rollout::watch::{self, Feed, Target, Wait};
+use crate::stack::rollout::watch;
 use crate::stack::{Clients, RestartRelease, ServerFlags, require_responsive};
 
 model::flags! {
@@ -67,7 +69,7 @@ pub(super) fn job_name(job: &Value) -> &str {
 /// The jobs of all stacks.
 pub(super) async fn all_jobs(clients: &Clients) -> anyhow::Result<Vec<Value>> {
     let mut jobs = match clients.chronos.get::<Vec<Value>>("/jobs").await {
-        Err(_) if clients.is_chronos_optional => Vec::new(),
+        jobs if clients.is_chronos_optional => jobs.if_running()?.unwrap_or_default(),
         jobs => jobs?,
     };
     jobs.retain(|job| job["labels"][LABEL].is_string());
@@ -165,7 +167,7 @@ pub(super) async fn change(
     let work = async {
         lease.acquire(force_unlock).await?;
         // The command that held the lease may have created the stack.
-        scope.check_origin(&clients.master).await?;
+        scope.fetch_own_record(&clients.master).await?;
 
         let definitions = match kind {
             Change::Restart(files) if scope.has_files() => {
@@ -185,7 +187,7 @@ pub(super) async fn change(
             Change::Kill(signal) => super::kill::stop(clients, scope, &services, signal).await?,
             Change::Start => {
                 start(clients, scope, &services, None).await?;
-                let tasks = clients.master.tasks().await.unwrap_or_default();
+                let tasks = client::decoration(clients.master.tasks().await).unwrap_or_default();
                 scope.warn_about_outdated_files(&clients.master, &tasks).await;
             }
             Change::Restart(_) => start(clients, scope, &services, Some(&edited)).await?,
@@ -229,15 +231,32 @@ async fn check_access(clients: &Clients, stack: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Kills the runs of jobs, then stops the apps in reverse dependency order, waiting for each tier.
+/// Stops or starts the scheduled services.
+async fn change_schedules(clients: &Clients, services: &Services, stops: bool) -> anyhow::Result<()> {
+    for change in services.jobs.iter().filter_map(|job| schedule_change(job, stops)) {
+        clients.chronos.send(Method::POST, "/iso8601", Some(&change)).await?;
+        let state = if stops { "stopped" } else { "runs on its schedule again" };
+        print::note(format_args!("{}: {state}", visible(job_name(&change))));
+    }
+    Ok(())
+}
+
+/// Stops the schedules, so that no new run starts, and then kills the runs of all jobs.
+pub(super) async fn stop_jobs(clients: &Clients, services: &Services) -> anyhow::Result<()> {
+    change_schedules(clients, services, true).await?;
+    for job in &services.jobs {
+        clients.chronos.send(Method::DELETE, &format!("/task/kill/{}", escape(job_name(job))), None).await?;
+    }
+    Ok(())
+}
+
+/// Stops the jobs, then stops the apps in reverse dependency order, waiting for each tier.
 async fn stop(clients: &Clients, scope: &Scope, services: &Services) -> anyhow::Result<()> {
     // Having nothing to stop is not an error, as in Docker Compose.
     if services.names(scope).is_empty() {
         print::note(format_args!("{}: nothing to stop", scope.stack));
     }
-    for job in &services.jobs {
-        clients.chronos.send(Method::DELETE, &format!("/task/kill/{}", escape(job_name(job))), None).await?;
-    }
+    stop_jobs(clients, services).await?;
     for tier in tiers(&services.apps).into_iter().rev() {
         let mut stopping = Vec::new();
         for app in tier {
@@ -402,6 +421,8 @@ async fn check_outcome(
     for app in &apps {
         let text = visible(&format!("{0}: it has exited again; see `tepui app logs {0}`", app.id));
         if is_crashed(app) {
+            Box::pin(crate::app::failed_output::print_failed(&clients.marathon, app, &versions[&app.id]))
+                .await;
             errors.push(text);
         } else if (app.progress.has_exited && app.lacks_instances()) || app.progress.state == "crashing" {
             print::note(text);
@@ -413,7 +434,7 @@ async fn check_outcome(
 }
 
 /// Starts the services that are stopped or have finished. For a restart, `edited` holds the changes by app id, and
-/// the instances of running services are replaced too. A job runs again only if it is named.
+/// the instances of running services are replaced too. A one-shot job runs again only if it is named.
 async fn start(
     clients: &Clients,
     scope: &Scope,
@@ -430,7 +451,7 @@ async fn start(
         visible(missing.unwrap_or(&scope.stack))
     );
     for app in services.apps.iter().filter(|app| restarts && app.instances > 0) {
-        Box::pin(crate::stack::logic::capacity::check_restart(clients, app)).await?;
+        Box::pin(crate::stack::read::capacity::check_restart(clients, app)).await?;
     }
 
     let mut launches = BTreeMap::new();
@@ -451,11 +472,16 @@ async fn start(
     Box::pin(require_responsive(&clients.master, &apps, &starting)).await?;
 
     let versions = Box::pin(launch_in_order(marathon, scope, services, order, launches)).await?;
+    change_schedules(clients, services, false).await?;
     Box::pin(check_outcome(clients, scope, services, &versions)).await?;
     if !scope.selected.is_empty() {
         for job in &services.jobs {
             let name = JobName::new(job_name(job)).map_err(anyhow::Error::msg)?;
-            run_once(&clients.chronos, &name, true).await?;
+            if Definition::of_job(job).is_scheduled_service() {
+                print::note(format_args!("{name}: to run it now, use `tepui job run {name}`"));
+            } else {
+                run_once(&clients.chronos, &name, true).await?;
+            }
         }
     }
     Ok(())

@@ -1,11 +1,11 @@
 //! `tepui job run`: runs a job now and waits for it to finish.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, bail, ensure};
 use api::JobName;
 use clap::{Arg, ArgMatches, Command};
-use client::{Chronos, History, JobRun, WithJson, escape};
+use client::{Chronos, History, JobRun, JobTask, WithJson, decoration, escape};
 use command_line::connection::{self, ChronosFlag, Connection};
 use command_line::flags::{FlagSet, Flags, all_values};
 use command_line::invocation::{CommandResult, run_async};
@@ -16,6 +16,11 @@ use serde_json::json;
 use super::history::{outcome, wait_reason};
 use super::service::OneShotService;
 use super::{job_argument, job_of};
+use crate::app::failed_output;
+use crate::scheduler::logs::TaskLocation;
+
+/// A run normally gets an offer within this time, so a shorter wait isn't mentioned.
+const USUAL_WAIT: Duration = Duration::from_secs(3);
 
 model::flags! {
     pub struct RunFlags {
@@ -135,7 +140,17 @@ pub async fn run_once(chronos: &Chronos, job: &JobName, joins_active: bool) -> a
     if !has_joined_run && history.waiting.is_none() {
         chronos.send(Method::PUT, &format!("/job/{}", escape(job.as_str())), None).await?;
     }
-    report(job, &wait_for_end(chronos, job, &last_requested(&history)).await?, false)
+
+    let run = wait_for_end(chronos, job, &last_requested(&history)).await?;
+    if run.outcome != "succeeded"
+        && let Some(JobTask { id, agent, host }) = run.task.clone()
+        && let Some(registration) = decoration(Box::pin(chronos.registration(None)).await)
+    {
+        // Mesos: a command task's executor has the task's id.
+        let task = TaskLocation { executor: id.clone(), task: id, agent, host };
+        failed_output::print_task(&registration, job.as_str(), &task).await;
+    }
+    report(job, &run, false)
 }
 
 /// Runs that users requested, newest first.
@@ -162,9 +177,12 @@ async fn wait_for_end(
         }
     };
 
+    let began = Instant::now();
     let find_finished = |history: &History| {
         let Some(run) = requested(history).rfind(|run| run.due.as_str() > previous_due) else {
-            note_change(wait_reason(history).unwrap_or_else(|| "is queued".to_owned()));
+            if began.elapsed() > USUAL_WAIT {
+                note_change(wait_reason(history).unwrap_or_else(|| "is queued".to_owned()));
+            }
             return None;
         };
         match run.outcome.as_str() {

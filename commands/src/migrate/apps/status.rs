@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::super::exported::{Exported, VolumeSet};
 use super::steps::{Record, State};
+use crate::stack::logic::verdict::{Demand, Evidence, Verdict, judge};
 
 /// Marathon 1.4 shows a stopped resident task as TASK_STAGING, so only its count of staged tasks tells.
 const LIVE_STATES: [&str; 4] = ["TASK_STARTING", "TASK_RUNNING", "TASK_KILLING", "TASK_UNREACHABLE"];
@@ -65,13 +66,15 @@ impl Status {
 
 /// The state and last failure of an app that should have `count` instances.
 fn of_app(app: &App, counts: &AppCounts, count: u32, deployments: &[Deployment]) -> (State, Option<Failure>) {
-    let is_deploying = app.deployments.iter().any(|listed| !is_working_elsewhere(listed, app, deployments));
+    let mut judged = App { instances: count.into(), ..app.clone() };
+    judged.deployments.retain(|listed| !is_working_elsewhere(listed, app, deployments));
+
+    let is_deploying = !judged.deployments.is_empty();
     let has_task = app.tasks.iter().any(|task| LIVE_STATES.contains(&task.state.as_str()));
-    let working = if app.health_checks.is_empty() { app.tasks_running } else { app.tasks_healthy };
     let state = State {
         count,
         may_run: is_deploying || has_task || app.tasks_running + counts.tasks_staged > 0,
-        is_ready: !is_deploying && working >= u64::from(count),
+        is_ready: judge(&judged, Demand::Settled, &Evidence::from_totals(app)) == Verdict::Working,
     };
     let failure = app.last_task_failure.as_ref();
     (state, failure.map(|failure| Failure { text: failure.to_string(), time: failure.timestamp.clone() }))

@@ -48,7 +48,7 @@ pub(super) async fn check(
         }
     }
 
-    for CheckedRoute { name, state } in routes {
+    for CheckedRoute { name, state, .. } in routes {
         match state {
             RouteState::Answering | RouteState::Silent { .. } => {}
             // The two shared the route on the old cluster too.
@@ -88,9 +88,14 @@ pub(super) async fn find_silent(
     if tasks.is_empty() {
         return Ok(None);
     }
-    let Some(routes) = ask_ingress(&clusters.masters.leader().await?, definition, &tasks).await? else {
-        let reachability = Reachability::of_routes(&clusters.marathon, definition.id(), Instant::now()).await;
-        return Ok(reachability.closed_routes().pop());
+    let master = clusters.masters.leader().await?;
+    let Some(routes) = ask_ingress(&master, definition, &tasks).await? else {
+        let reachability =
+            Reachability::of_routes(&clusters.marathon, &master, definition.id(), Instant::now()).await;
+        return Ok(match reachability.closed_routes() {
+            Ok(mut closed) => closed.pop(),
+            Err(why) => Some(format!("the state of its routes is unknown: {why}")),
+        });
     };
     Ok(routes.into_iter().find_map(|route| match route.state {
         RouteState::Silent { cause } => Some(format!("{} doesn't answer: {cause}", route.name)),

@@ -14,7 +14,8 @@ use command_line::print::visible;
 use compose::stack::{Object, Stack};
 use tokio::time::Instant;
 
-use super::watch::Feed;
+use crate::app::failed_output;
+use crate::stack::read::feed::Feed;
 
 /// How long new replicas that share a host are watched. Servers open their ports early.
 const WATCH_TIME: Duration = Duration::from_secs(5);
@@ -66,6 +67,7 @@ pub(crate) async fn watch_replicas(
                 app.last_task_failure.as_ref().map(|failure| failure.timestamp.clone()).unwrap_or_default()
             });
             if let Some(failure) = find_clash(&app, since) {
+                Box::pin(failed_output::print_failed(marathon, &app, since)).await;
                 bail!(visible(&format!(
                     "{0}: a replica has exited beside another one on {1}. With network_mode: host they can't listen on \
                      the same port; reduce the replicas, or publish the port instead. See `tepui app logs {0}`",

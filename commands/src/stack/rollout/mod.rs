@@ -2,14 +2,23 @@
 
 pub(crate) mod build;
 pub(crate) mod builder;
+mod checks;
 pub(crate) mod edited_files;
 pub(crate) mod host_network;
+pub(crate) mod kept_images;
+mod notes;
+pub(crate) mod outdated_secrets;
 pub(crate) mod pack;
+pub(crate) mod prebuilt;
+mod project_files;
 pub(crate) mod record;
 pub(crate) mod release;
+pub(crate) mod restart;
 pub(crate) mod secrets;
+mod settings;
 pub(crate) mod teardown;
 pub(crate) mod watch;
+pub(crate) mod widening;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,28 +27,23 @@ use api::JobName;
 use api::PathId;
 use api::definition::Definition;
 use api::labels::{DEPLOYMENT_FAILURES_LABEL, STARTED_LABEL};
-use client::{App, Chronos, History, Marathon, escape, pod_path};
+use client::{Chronos, History, Marathon, escape, pod_path};
 use command_line::print::{self, visible};
 use compose::stack::{Kind, Object};
 use futures_util::future::join_all;
 use http::Method;
 use serde_json::json;
-use tokio::time::Instant;
 
-use self::watch::{Feed, Target, Wait};
+use self::checks::Checks;
 use super::Clients;
 use super::logic::plan::{self, Action, Plan};
-use super::logic::requests::{self, Trigger};
 use super::logic::snapshot::Key;
 use super::logic::succession::Predecessor;
-use crate::app::reachability::{PORT_WAIT, Reachability};
-use crate::app::status;
+use super::logic::target::{Target, Wait};
+use super::read::feed::Feed;
 use crate::git::with_commit;
 use crate::job::run::run_once;
 use crate::volume;
-
-/// Apps whose requests are watched at the same time, which keeps the polls below the master's rate limit.
-const MAX_WATCHED: usize = 40;
 
 /// Takes the claim of default routes, and creates the networks, volumes and secrets.
 pub(crate) async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::Result<()> {
@@ -71,7 +75,10 @@ pub(crate) async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::
         volume::named::create(master, &placed.agent_id, &placed.path).await?;
     }
 
-    Box::pin(secrets::store(master, &plan.stack, |_| true)).await
+    if plan.has_changes() {
+        Box::pin(secrets::store(master, &plan.stack, |_| true)).await?;
+    }
+    Ok(())
 }
 
 /// The result of a rollout that has succeeded.
@@ -79,13 +86,29 @@ pub(crate) async fn create_resources(clients: &Clients, plan: &Plan) -> anyhow::
 pub(crate) struct Outcome {
     /// Whether anything was started.
     pub has_started: bool,
-    /// Whether the command has waited until the apps work, and found that their routes do.
+    /// Whether the command has waited until the apps work, and found that their routes and requests do.
     pub is_working: bool,
 }
 
 /// Deploys the plan phase by phase, and waits for its apps. With `reruns`, services that have finished with success run
 /// again.
 pub(crate) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool) -> anyhow::Result<Outcome> {
+    Box::pin(run_guarding(clients, plan, wait, reruns, BTreeSet::new())).await
+}
+
+/// Like [`run`] with [`Wait::Works`], but it also fails if an app begins to answer most requests with 5xx.
+pub(crate) async fn run_strictly(clients: &Clients, plan: &Plan, reruns: bool) -> anyhow::Result<Outcome> {
+    let guarded = Box::pin(checks::find_guarded(clients, plan)).await?;
+    Box::pin(run_guarding(clients, plan, Wait::Works, reruns, guarded)).await
+}
+
+async fn run_guarding(
+    clients: &Clients,
+    plan: &Plan,
+    wait: Wait,
+    reruns: bool,
+    guarded: BTreeSet<String>,
+) -> anyhow::Result<Outcome> {
     let may_roll_back = |(object, action): &(&Object, &Action)| {
         matches!(action, Action::Update(_))
             && action.replaces()
@@ -104,12 +127,16 @@ pub(crate) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     create_resources(clients, plan).await?;
 
     Box::pin(teardown::delete_workloads(clients, name, &plan.former_kinds)).await?;
+    // A scheduled service must not run rejected code: it is reverted before the apps, and updated only after them.
+    if plan.is_rollback {
+        send_scheduled(&clients.chronos, plan).await?;
+    }
     for app in &plan.blockers {
         Box::pin(teardown::stop(marathon, app))
             .await
             .with_context(|| format!("failed to stop {}", app.key))?;
     }
-    Box::pin(super::logic::separation::widening::run(marathon, plan)).await;
+    Box::pin(super::rollout::widening::run(marathon, plan)).await;
 
     let mut predecessors: Vec<&Predecessor> = plan.predecessors.iter().collect();
     let early = early_starters(plan);
@@ -121,16 +148,20 @@ pub(crate) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
         (id.clone(), target.ignoring_health(!awaited.contains(id)))
     };
 
+    let mut feed = Feed::new(marathon, name);
     for &phase in &phases {
         let due: Vec<&Predecessor> = predecessors.extract_if(.., |old| old.phase <= phase).collect();
         Box::pin(stop_predecessors(marathon, name, &due)).await?;
-        let phase_started = Box::pin(deploy(marathon, plan, phase, reruns)).await?;
+        let phase_started = Box::pin(deploy(&mut feed, plan, phase, reruns)).await?;
 
-        let has_jobs = selected(plan).any(|(object, _)| object.kind == Kind::Job && object.phase == phase);
+        let has_jobs = selected(plan).any(|(object, _)| object.ends_phase(phase));
         if has_jobs {
             let targets = phase_started.iter().map(|(id, sent)| target(id, sent.clone())).collect();
             Box::pin(watch::apps(marathon, name, targets, wait.max(Wait::Healthy))).await?;
             run_jobs(clients, plan, phase, reruns).await?;
+        }
+        if plan.has_changes() || (has_jobs && reruns) {
+            feed.reset();
         }
         started.extend(phase_started);
     }
@@ -138,37 +169,25 @@ pub(crate) async fn run(clients: &Clients, plan: &Plan, wait: Wait, reruns: bool
     // Unchanged apps count only now, since a later phase may have repaired them.
     let apps = selected(plan).filter(|(object, _)| matches!(object.kind, Kind::App | Kind::Pod));
     let targets = apps.map(|(app, _)| target(&app.id, started.get(&app.id).cloned().flatten())).collect();
-    let mut apps = Box::pin(watch::apps(marathon, name, targets, wait)).await?;
+    let mut apps = Box::pin(watch::follow(feed, targets, wait)).await?;
     apps.retain(|app| selected(plan).any(|(object, _)| object.id == app.id));
-    Box::pin(super::read::agents::require_responsive(&clients.master, &apps, &[])).await?;
+    let is_known_responsive = started.is_empty() && plan.silent_agents.as_ref().is_some_and(Vec::is_empty);
+    if !is_known_responsive {
+        Box::pin(super::read::agents::require_responsive(&clients.master, &apps, &[])).await?;
+    }
     Box::pin(host_network::watch_replicas(marathon, &plan.stack, &apps, &started, &early)).await?;
 
-    let deadline = if wait == Wait::Works { Instant::now() + PORT_WAIT } else { Instant::now() };
-    let mut is_working = wait == Wait::Works;
-    for app in &apps {
-        let id = &app.id;
-        if started.contains_key(id) {
-            is_working &= Box::pin(report(clients, app, deadline)).await;
-            report_default_routes(plan, app);
-        } else if app.instances == 0 {
-            print::note(format_args!("{id}: stays scaled to 0"));
-        }
-        if !app.deployments.is_empty() && revocable.contains(&id) {
-            print::note(format_args!(
-                "{id}: is still watched, and rolled back if it fails; --wait waits for the result"
-            ));
-        }
+    let checks = Checks { clients, plan, started: &started, guarded };
+    let is_working = Box::pin(checks.run(&apps, wait)).await?;
+    for app in apps.iter().filter(|app| !app.deployments.is_empty() && revocable.contains(&&app.id)) {
+        print::note(format_args!(
+            "{}: is still watched, and rolled back if it fails; --wait waits for the result",
+            app.id
+        ));
     }
 
-    for app in apps.iter().filter(|app| !started.contains_key(&app.id)) {
-        // "Up to date" must not hide a site that is down.
-        for route in Box::pin(closed_routes(clients, app)).await {
-            super::warn(format_args!("{}: {route}", app.id));
-            is_working = false;
-        }
-    }
-    if wait == Wait::Works {
-        is_working &= Box::pin(check_requests(clients, plan, &apps)).await?;
+    if !plan.is_rollback {
+        send_scheduled(&clients.chronos, plan).await?;
     }
 
     let has_rerun_jobs = reruns && selected(plan).any(|(object, _)| object.one_shot);
@@ -195,95 +214,6 @@ fn selected(plan: &Plan) -> impl Iterator<Item = (&Object, &Action)> {
     plan.steps().filter(|(object, _)| !plan.skipped.contains(&object.id))
 }
 
-/// Prints the state and the addresses of an app, after waiting until `deadline` for its ports to open. A closed pipe
-/// doesn't stop the command. Returns whether the ports of its routes are open.
-async fn report(clients: &Clients, app: &App, deadline: Instant) -> bool {
-    // An empty version skips the check for a later change.
-    let outcome = status::outcome(Some(app), "").unwrap_or_else(|why| why);
-    let has_no_ports = app.container.port_mappings.get().is_some_and(Vec::is_empty);
-    let mut are_routes_open = true;
-    let lines = if app.tasks_running > 0 && (app.pod.is_some() || !has_no_ports) {
-        let found = Reachability::of_service(&clients.marathon, &clients.master, &app.id, deadline).await;
-        are_routes_open = found.closed_routes().is_empty();
-        [vec![found.with_port_remark(outcome)], found.addresses()].concat()
-    } else {
-        vec![outcome]
-    };
-    for line in lines {
-        let _ = print::line(&format!("{}: {}", app.id, visible(&line)));
-    }
-    are_routes_open
-}
-
-/// Prints which ports of the ingress reach an app, if any do.
-fn report_default_routes(plan: &Plan, app: &App) {
-    if let Some(ports) = plan.default_routes.get(&app.id)
-        && let Some(object) = plan.stack.objects.iter().find(|object| object.id == app.id)
-    {
-        let _ = print::line(&format!(
-            "{}: {}",
-            app.id,
-            super::logic::default_route::summary(&object.definition, ports)
-        ));
-    }
-}
-
-/// Fails if most requests of a replaced app fail at the ingress. Other apps get a warning, and the result is false.
-async fn check_requests(clients: &Clients, plan: &Plan, apps: &[App]) -> anyhow::Result<bool> {
-    let is_replaced = |app: &App| {
-        selected(plan).any(|(object, action)| {
-            object.id == app.id && matches!(action, Action::Update(_)) && action.replaces()
-        })
-    };
-    let routed: Vec<&App> = apps.iter().filter(|app| may_serve_routes(app)).collect();
-
-    let mut errors = Vec::new();
-    let mut is_working = true;
-    for batch in routed.chunks(MAX_WATCHED) {
-        let mut checks = Vec::new();
-        for &app in batch {
-            let trigger = if is_replaced(app) { Trigger::Requests } else { Trigger::Failures };
-            checks.push(Box::pin(requests::find_failure(&clients.master, &app.id, trigger)));
-        }
-
-        for (&app, failure) in batch.iter().zip(join_all(checks).await) {
-            let Some(why) = failure else { continue };
-            let line = format!("{}: {}", app.id, visible(&why));
-            if is_replaced(app) {
-                errors.push(line);
-            } else {
-                super::warn(format_args!("{line}"));
-                is_working = false;
-            }
-        }
-    }
-
-    if !errors.is_empty() {
-        bail!("{}", errors.join("\n"));
-    }
-    Ok(is_working)
-}
-
-/// Whether most requests of an app fail at the ingress. It waits only if some have failed lately.
-pub(crate) async fn has_failing_requests(clients: &Clients, app: &App) -> bool {
-    may_serve_routes(app)
-        && requests::find_failure(&clients.master, &app.id, Trigger::Failures).await.is_some()
-}
-
-fn may_serve_routes(app: &App) -> bool {
-    let labels = app.labels.keys().map(|key| (key.clone(), String::new())).collect();
-    app.tasks_running > 0 && (app.pod.is_some() || routing::labels::has_any(&labels))
-}
-
-/// The routes of an app whose port is closed at this moment, each with the cause.
-pub(crate) async fn closed_routes(clients: &Clients, app: &App) -> Vec<String> {
-    if !may_serve_routes(app) {
-        return Vec::new();
-    }
-    let found = Reachability::of_service(&clients.marathon, &clients.master, &app.id, Instant::now()).await;
-    found.closed_routes()
-}
-
 fn failed_to_send(object: &Object) -> String {
     format!("{}: failed to apply {}", object.location, Key::of(object))
 }
@@ -291,11 +221,12 @@ fn failed_to_send(object: &Object) -> String {
 /// Sends the changed apps and pods of a phase, and gives failed ones another try. Returns those that are starting, with
 /// the version of their change.
 async fn deploy(
-    marathon: &Marathon,
+    feed: &mut Feed<'_>,
     plan: &Plan,
     phase: usize,
     reruns: bool,
 ) -> anyhow::Result<BTreeMap<String, Option<String>>> {
+    let marathon = feed.marathon;
     let phase_steps = || selected(plan).filter(move |(object, _)| object.phase == phase);
     let changed =
         |kind| phase_steps().filter(move |(object, action)| object.kind == kind && action.is_change());
@@ -305,11 +236,8 @@ async fn deploy(
 
     let unchanged_ids: BTreeSet<&String> =
         phase_steps().filter(|(_, action)| !action.is_change()).map(|(object, _)| &object.id).collect();
-    let live = if unchanged_ids.is_empty() {
-        Vec::new()
-    } else {
-        Feed::new(marathon, &plan.stack.name).next().await?.apps
-    };
+    let live = if unchanged_ids.is_empty() { &[] } else { feed.peek().await? };
+    let mut has_relaunched = false;
     for app in live.iter().filter(|app| unchanged_ids.contains(&app.id)) {
         let progress = &app.progress;
         let is_rerun = (reruns || progress.is_server) && progress.finished > 0;
@@ -317,23 +245,16 @@ async fn deploy(
         // The files match the cluster again, and the request clears the warning about the rollback.
         let is_reverted = progress.rolled_back.is_some() && progress.finished == 0;
 
-        // Resetting the app's launch delay makes Marathon launch it again.
         if is_restarted || is_reverted || progress.state == "delayed" {
-            match marathon
-                .0
-                .send(Method::DELETE, &format!("/v2/queue{}/delay", escape(&app.id)), None)
-                .await?
-                .status
-                .as_u16()
-            {
-                // With 404 it has been launched meanwhile.
-                204 | 404 => {}
-                status => bail!("failed to start {} again: HTTP {status}", app.id),
-            }
+            relaunch(marathon, &app.id).await?;
+            has_relaunched = true;
         }
         if is_restarted || !app.deployments.is_empty() {
             started.insert(app.id.clone(), None);
         }
+    }
+    if has_relaunched {
+        feed.reset();
     }
 
     // Pods go first, since apps can depend on them.
@@ -364,6 +285,16 @@ async fn deploy(
     Ok(started)
 }
 
+/// Resets an app's launch delay, which makes Marathon launch it again.
+async fn relaunch(marathon: &Marathon, id: &str) -> anyhow::Result<()> {
+    let response = marathon.0.send(Method::DELETE, &format!("/v2/queue{}/delay", escape(id)), None).await?;
+    match response.status.as_u16() {
+        // With 404 it has been launched meanwhile.
+        204 | 404 => Ok(()),
+        status => bail!("failed to start {id} again: HTTP {status}"),
+    }
+}
+
 /// The apps with a dependency that restarts and whose health they don't await. Marathon starts them as soon as that
 /// runs, and as under Compose they may exit until it accepts connections.
 fn early_starters(plan: &Plan) -> Vec<PathId> {
@@ -383,6 +314,17 @@ fn early_starters(plan: &Plan) -> Vec<PathId> {
     plan.stack.objects.iter().filter(is_early).map(|app| PathId::new(&app.id)).collect()
 }
 
+/// Sends the changed scheduled services. A run in progress finishes with its old definition.
+async fn send_scheduled(chronos: &Chronos, plan: &Plan) -> anyhow::Result<()> {
+    for (job, action) in selected(plan) {
+        if job.definition.is_scheduled_service() && action.is_change() {
+            let body = job.definition.to_json();
+            chronos.send(Method::POST, "/iso8601", Some(&body)).await.with_context(|| failed_to_send(job))?;
+        }
+    }
+    Ok(())
+}
+
 /// Sends the changed jobs of a phase, and runs its one-shot jobs in parallel.
 async fn run_jobs(clients: &Clients, plan: &Plan, phase: usize, reruns: bool) -> anyhow::Result<()> {
     let chronos = &clients.chronos;
@@ -391,7 +333,7 @@ async fn run_jobs(clients: &Clients, plan: &Plan, phase: usize, reruns: bool) ->
         plan.job_order.iter().map(|index| (&plan.stack.objects[*index], &plan.actions[*index]))
     {
         let is_left_alone = matches!(action, Action::Keep) && !reruns;
-        if job.phase != phase || plan.skipped.contains(&job.id) || is_left_alone {
+        if !job.ends_phase(phase) || plan.skipped.contains(&job.id) || is_left_alone {
             continue;
         }
 

@@ -75,6 +75,10 @@ fn check_rollbacks(site: &Site) {
     user.run("tepui compose -p news stop web");
     assert_contains(&user.run("tepui rollback -p news"), &["/news/web: stays stopped", "to release 1"]);
     assert_eq!(user.run("tepui exec news/worker sh -c 'echo $EDITION'"), "1");
+    assert_contains(&user.run("tepui compose -p news history"), &["2 (rolled back)"]);
+    assert_contains(&user.run("tepui rollback -p news --dry_run"), &["release 2, which undoes"]);
+    let misnamed = user.run("cd news && EDITION=1 COMPOSE_PROJECT_NAME=other tepui compose ps 2>&1");
+    assert_contains(&misnamed, &["deployed as news, not as other"]);
     fails("tepui rollback -p news 9", &["has no release 9"]);
     fails("tepui rollback -p nwes", &["there is no stack nwes"]);
 
@@ -128,8 +132,10 @@ fn applies_take_turns_refuse_early_and_succeed_only_if_the_stack_works() {
     fails("tepui delete -f other/shop", "belongs to another project");
     user.run("tepui exec shop/web ls /survivor");
 
-    fails("COMMAND=false tepui apply -f shop", "rolled back");
-    assert_contains(&site.api(&server, "/mesos/stacks").send().text, &["rolled back"]);
+    fails("COMMAND='cat /first /second' tepui apply -f shop", "can't open '/first'");
+    // The record's readers may have no access to logs.
+    let records = site.api(&server, "/mesos/stacks").send().text;
+    assert!(records.contains("rolled back") && !records.contains("can't open"), "{records}");
     assert_contains(&user.run("tepui compose -p shop ps"), &["update rolled back"]);
     assert_contains(&user.run("tepui compose ls"), &["rolled back"]);
     user.run("tepui diff -f shop && cp -r shop copy");
