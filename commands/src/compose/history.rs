@@ -13,7 +13,7 @@ use serde_json::json;
 
 use super::project::Scope;
 use super::{format_argument, is_json, with_clients};
-use crate::stack::rollback;
+use crate::stack::logic::release::choice;
 
 pub(super) use super::ps::FLAGS;
 
@@ -58,7 +58,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
             json!({
                 "Time": time(result), "Author": result.user, "Commit": result.commit, "Success": result.is_success,
                 "Result": result.message, "Release": release.map(|release| release.number),
-                "Good": release.map(|release| release.is_good),
+                "Good": release.map(|release| release.is_trusted()),
+                "RolledBack": release.map(|release| release.is_rolled_back),
             })
         });
         return finish(print::json(&objects.collect()));
@@ -66,7 +67,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
 
     let mut table = TextTable::new(&["TIME", "AUTHOR", "COMMIT", "RESULT", "RELEASE"]);
     for result in &results {
-        let release = stored(result).map(rollback::label).unwrap_or_default();
+        let release = stored(result).map(choice::label).unwrap_or_default();
         table.row([
             time(result),
             result.user.clone(),

@@ -1,8 +1,9 @@
-//! `tepui rollback`: returns a stack to an earlier [release](super::rollout::release), also after a failed `apply --rollback`.
+//! `tepui rollback`: returns a stack to an earlier [release](super::logic::release), also after a failed `apply --rollback`.
 //!
 //! The release takes the place of the files, and passes through the steps of [`apply`](super::apply) with `--prune`. Its
 //! number is stored in the stack's settings, so the same command resumes a rollback that has not succeeded.
 
+use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -19,24 +20,21 @@ use model::releases::ReleaseSummary;
 use model::stacks::{StackChange, StackRecord, StackSettings};
 
 use super::arguments::{self, args};
+use super::logic::options::Options;
 use super::logic::plan::{self, Plan};
-use super::logic::prepare::{self, Options};
+use super::logic::release::baseline::Baseline;
+use super::logic::release::{Current, Restored, choice, lost};
 use super::logic::snapshot::Snapshot;
-use super::read::files::{self, Source};
-use super::read::origin;
-use super::rollout::Outcome;
+use super::logic::source::Source;
+use super::logic::target::Wait;
+use super::read::release::{fetch_record, require_artifacts};
+use super::read::{files, origin, siblings};
 use super::rollout::record::Lease;
-use super::rollout::release::{self, Current, Restored, lost};
-use super::rollout::teardown;
-use super::rollout::watch::Wait;
-use super::{Clients, RESUME_HINT, ServerFlags, rollout, with_timeout};
+use super::rollout::{self, Outcome, release, teardown};
+use super::{Clients, RESUME_HINT, ServerFlags, planning, with_timeout};
 
 /// For the advice after a failed apply, whose cause may be an outage of the servers.
 const ADVICE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Follows the message that a rollback has stayed on the running release.
-const FURTHER_BACK: &str =
-    "to go further back, repeat the command or give a number from `tepui compose history`";
 
 model::flags! {
     pub struct RollbackFlags {
@@ -102,11 +100,14 @@ pub(crate) fn execute(flags: &Flags, matches: &ArgMatches, project: &compose::Op
         let work = async {
             with_timeout(timeout, lease.acquire(force_unlock)).await?;
             let rollback = Box::pin(Rollback::choose(&clients, &lease, name, requested)).await?;
-            let message = with_timeout(timeout, Box::pin(rollback.run(&clients, &lease))).await?;
-            let _ = print::line(&format!("{name}: {message}"));
-            if rollback.stays {
-                let _ = print::line(&format!("{name}: {FURTHER_BACK}"));
+            if requested.is_none() && rollback.undoes && std::io::stdin().is_terminal() {
+                let number = rollback.restored.summary.number;
+                print::note(format_args!("{name}: {}", rollback.alternative));
+                teardown::ask(&format!("Undo the last rollback, and deploy release {number} again?")).await?;
             }
+
+            let message = with_timeout(timeout, Box::pin(rollback.run(&clients, &lease))).await?;
+            let _ = print::line(&format!("{name}: {message}\n{name}: {}", rollback.further_back));
             Ok(StackChange::Finish { is_success: true, message })
         };
         lease.guard(Box::pin(work)).await.map_err(failed)
@@ -124,8 +125,10 @@ async fn find_stack(clients: &Clients, project: &compose::Options) -> Result<Str
     let error = match files::read(project.clone(), &[]) {
         Ok(source) => {
             let name = source.name();
-            let record = release::fetch_record(clients, &name).await.map_err(failed)?.unwrap_or_default();
-            if let Some(other) = origin::find_other(&record.origin, &origin::of(&source)) {
+            let record = fetch_record(clients, &name).await.map_err(failed)?.unwrap_or_default();
+            let local = origin::of(&source);
+            Box::pin(siblings::note(&clients.master, &name, &record, &local)).await;
+            if let Some(other) = origin::find_other(&record.origin, &local) {
                 return Err(failed(anyhow!(
                     "the stack {name} belongs to another project, {}; if you mean that one, give -p {name}",
                     visible(other)
@@ -164,43 +167,10 @@ fn project_directory(project: &compose::Options) -> PathBuf {
     directory
 }
 
-/// The release that the user has named, or else that of an unfinished rollback. `None` leaves the choice open.
-fn named_target(record: &StackRecord, requested: Option<u64>) -> anyhow::Result<Option<&ReleaseSummary>> {
-    let name = &record.name;
-    if record.releases.is_empty() {
-        bail!(
-            "no release of {name} is recorded yet; each successful `tepui apply` records one. For now, apply the earlier \
-             files, or return single apps with `tepui app rollback APP`"
-        );
-    }
-    // Its networks, counts and anonymous volumes are gone, and a new start may need its migrations.
-    let Some(last) = &record.last_result else {
-        bail!("{name} is down; start it with `tepui apply` or `tepui compose up`, and then roll it back");
-    };
-    let resumed = if last.is_success { None } else { record.settings.rollback_target };
-    let Some(number) = requested.or(resumed) else { return Ok(None) };
-    let release = record.releases.iter().find(|release| release.number == number);
-    let missing = || format!("{name} has no release {number}; name one of these: {}", list(&record.releases));
-    release.map(Some).with_context(missing)
-}
-
-/// The number of a release, with a mark unless it is good.
-pub(crate) fn label(release: &ReleaseSummary) -> String {
-    let mark = if release.is_good { "" } else { " (unconfirmed)" };
-    format!("{}{mark}", release.number)
-}
-
-/// The labels of releases, by ascending number.
-fn list(releases: &[ReleaseSummary]) -> String {
-    let mut sorted: Vec<&ReleaseSummary> = releases.iter().collect();
-    sorted.sort_by_key(|release| release.number);
-    sorted.into_iter().map(label).collect::<Vec<_>>().join(", ")
-}
-
 /// The record of a stack that exists. A lease creates an empty one for any name, and older versions kept none.
 async fn find_record(clients: &Clients, name: &str) -> anyhow::Result<StackRecord> {
     let empty = || StackRecord { name: name.to_owned(), ..StackRecord::default() };
-    let record = release::fetch_record(clients, name).await?.unwrap_or_else(empty);
+    let record = fetch_record(clients, name).await?.unwrap_or_else(empty);
     if record.history().next().is_none() {
         let snapshot = Box::pin(Snapshot::fetch(clients)).await?;
         if snapshot.owned_by(name).next().is_none() {
@@ -210,18 +180,9 @@ async fn find_record(clients: &Clients, name: &str) -> anyhow::Result<StackRecor
     Ok(record)
 }
 
-/// The newest good release, if it may still run: the last command failed before it recorded a release, or the newest
-/// release is unconfirmed and `failure_action` may have reverted it.
-fn release_before_attempt(record: &StackRecord) -> Option<&ReleaseSummary> {
-    let last = record.last_result.as_ref()?;
-    let good = record.releases.iter().find(|release| release.is_good)?;
-    let has_failed = !last.is_success && last.release.is_none();
-    (has_failed || !record.releases.first()?.is_good).then_some(good)
-}
-
-/// The [release before the last attempt](release_before_attempt), if it still runs.
+/// The [release before the last attempt](choice::release_before_attempt), if it still runs.
 async fn surviving_release(clients: &Clients, current: &mut Current) -> anyhow::Result<Option<Restored>> {
-    let Some(summary) = release_before_attempt(&current.record).cloned() else { return Ok(None) };
+    let Some(summary) = choice::release_before_attempt(&current.record).cloned() else { return Ok(None) };
     let restored = Box::pin(current.restore(clients, &summary)).await?;
     let is_running = Box::pin(current.runs(clients, &restored)).await?;
     Ok(is_running.then_some(restored))
@@ -230,33 +191,30 @@ async fn surviving_release(clients: &Clients, current: &mut Current) -> anyhow::
 /// The newest good release that differs from what runs.
 async fn default_target(clients: &Clients, current: &mut Current) -> anyhow::Result<Restored> {
     let name = current.record.name.clone();
-    let mut unconfirmed = Vec::new();
+    let mut skipped = Vec::new();
     for summary in current.record.releases.clone() {
         let restored = Box::pin(current.restore(clients, &summary)).await?;
         if Box::pin(current.runs(clients, &restored)).await? {
             continue;
         }
 
-        if summary.is_good {
-            if !unconfirmed.is_empty() {
-                print::note(format_args!(
-                    "{name}: skipping releases that were never seen to work: {}",
-                    list(&unconfirmed)
-                ));
+        if choice::is_default(&current.record, &summary) {
+            if !skipped.is_empty() {
+                print::note(format_args!("{name}: skipping these releases: {}", choice::list(&skipped)));
             }
             return Ok(restored);
         }
-        unconfirmed.push(summary);
+        skipped.push(summary);
     }
 
-    if unconfirmed.is_empty() {
+    if skipped.is_empty() {
         bail!(
             "no release of {name} that differs from what runs is recorded yet; apply the earlier files instead"
         );
     }
     bail!(
-        "the other releases of {name} were never seen to work: {}; to return to one of them, give its number",
-        list(&unconfirmed)
+        "the other releases of {name} were rolled back or never seen to work: {}; to return to one of them, give its number",
+        choice::list(&skipped)
     )
 }
 
@@ -266,6 +224,12 @@ struct Rollback {
     plan: Plan,
     /// Whether the release has survived a failed apply, so that the rollback only checks that it works.
     stays: bool,
+    /// Whether it returns to the release that the last command has rolled back.
+    undoes: bool,
+    /// Says how to reach the release before this one.
+    further_back: String,
+    /// Says how to reach the release before the one that runs.
+    alternative: String,
 }
 
 impl Rollback {
@@ -277,7 +241,7 @@ impl Rollback {
         requested: Option<u64>,
     ) -> anyhow::Result<Rollback> {
         let record = Box::pin(find_record(clients, name)).await?;
-        let named = named_target(&record, requested)?.cloned();
+        let named = choice::named_target(&record, requested)?.cloned();
         let mut current = Box::pin(Current::fetch(clients, record)).await?;
         let refused = |error: anyhow::Error| anyhow!("{error:#}\ntepui: {name}: nothing was changed");
 
@@ -305,15 +269,36 @@ impl Rollback {
         restored: Restored,
         current: &Current,
     ) -> anyhow::Result<Rollback> {
-        // From here on, the images and file copies that the checks find are not evicted.
-        lease.update(StackChange::HoldRelease(restored.summary.number)).await?;
+        let record = &current.record;
+        let number = restored.summary.number;
+        let is_stored = choice::is_stored(record, number);
+        if is_stored {
+            // From here on, the images and file copies that the checks find are not evicted.
+            lease.update(StackChange::HoldRelease(number)).await?;
+        }
+
         lost::check_volumes(&restored, current)?;
         let source = Source::Release(Box::new(restored.clone()));
         let options = Options { prune: true, ..Options::default() };
-        let mut plan = Box::pin(prepare::plan(clients, &source, &options)).await?;
-        Box::pin(lost::check_plan(clients, &restored, &plan)).await?;
+        let (mut plan, _) = Box::pin(planning::plan(clients, &source, &options)).await?;
+        Box::pin(require_artifacts(clients, &restored, &plan)).await?;
         restored.adapt(&mut plan);
-        Ok(Rollback { restored, plan, stays: false })
+        if !is_stored {
+            // No later command could resume the return to a baseline.
+            plan.settings.rollback_target = None;
+        }
+
+        Ok(Rollback {
+            restored,
+            plan,
+            stays: false,
+            undoes: choice::just_left(record) == Some(number),
+            further_back: choice::further_back(record, number),
+            alternative: choice::further_back(
+                record,
+                record.releases.first().map_or(number, |newest| newest.number),
+            ),
+        })
     }
 
     /// The release, a line for each change, and what stays as it is.
@@ -331,9 +316,11 @@ impl Rollback {
                 self.plan.describe()
             );
         }
+
+        let undo = if self.undoes { ", which undoes the last rollback" } else { "" };
         let notes: String = self.restored.notes.iter().map(|note| visible(note) + "\n").collect();
         format!(
-            "{name}: returning to release {number}{commit}\n{}{notes}{name}: a rollback runs no migration, changes no data \
+            "{name}: returning to release {number}{commit}{undo}\n{}{notes}{name}: a rollback runs no migration, changes no data \
              and deletes no volume\n",
             self.plan.describe()
         )
@@ -341,7 +328,7 @@ impl Rollback {
 
     /// Performs the rollback, and returns the result for the stack's history.
     async fn run(&self, clients: &Clients, lease: &Lease<'_>) -> anyhow::Result<String> {
-        let Rollback { restored, plan, stays } = self;
+        let Rollback { restored, plan, stays, further_back, .. } = self;
         let number = restored.summary.number;
         // A closed pipe must not end the command with success before anything is changed.
         let _ = print::text(&self.describe());
@@ -360,7 +347,7 @@ impl Rollback {
             Err(error) if *stays => {
                 // With a release in this entry, the next rollback doesn't take it for a failed apply.
                 Box::pin(release::keep_restored(lease, restored, Outcome::default())).await;
-                bail!("release {number} still runs, but fails: {error:#}\ntepui: {FURTHER_BACK}");
+                bail!("release {number} still runs, but fails: {error:#}\ntepui: {further_back}");
             }
             result => result.with_context(|| format!("the rollback to release {number} has failed"))?,
         };
@@ -373,7 +360,7 @@ impl Rollback {
     }
 }
 
-/// The newest good release, as a failed apply finds it.
+/// The baseline, or else the newest good release, as a failed apply finds it.
 struct LastGood {
     restored: Restored,
     current: Current,
@@ -381,42 +368,53 @@ struct LastGood {
     is_running: bool,
 }
 
-async fn find_last_good(clients: &Clients, name: &str) -> anyhow::Result<Option<LastGood>> {
-    let record = release::fetch_record(clients, name).await?.unwrap_or_default();
-    let Some(summary) = record.releases.iter().find(|release| release.is_good).cloned() else {
-        return Ok(None);
-    };
+async fn find_last_good(
+    clients: &Clients,
+    name: &str,
+    baseline: Option<Baseline>,
+) -> anyhow::Result<Option<LastGood>> {
+    let record = fetch_record(clients, name).await?.unwrap_or_default();
+    let summary = baseline.as_ref().map(|baseline| &baseline.summary).or(choice::last_good(&record));
+    let Some(summary) = summary.cloned() else { return Ok(None) };
+
     let mut current = Box::pin(Current::fetch(clients, record)).await?;
-    let restored = Box::pin(current.restore(clients, &summary)).await?;
+    let restored = match baseline {
+        Some(baseline) => Restored::new(&summary, baseline.release, &mut current),
+        None => Box::pin(current.restore(clients, &summary)).await?,
+    };
     let is_running = Box::pin(current.runs(clients, &restored)).await?;
     Ok(Some(LastGood { restored, current, is_running }))
 }
 
 /// Adds to the error of an apply that the last good release still runs, or else the command that returns to it.
-pub(super) async fn advise(clients: &Clients, name: &str, cause: anyhow::Error) -> anyhow::Error {
-    match tokio::time::timeout(ADVICE_TIMEOUT, Box::pin(find_last_good(clients, name))).await {
-        Ok(Ok(Some(LastGood { restored, is_running: false, .. }))) => anyhow!(
-            "{cause:#}\ntepui: `tepui rollback -p {name}` returns the whole stack to release {}",
-            restored.summary.number
-        ),
-        Ok(Ok(Some(LastGood { restored, .. }))) => {
-            anyhow!("{cause:#}\ntepui: {name}: still runs release {}", restored.summary.number)
-        }
-        _ => cause,
+pub(crate) async fn advise(clients: &Clients, plan: &Plan, cause: anyhow::Error) -> anyhow::Error {
+    if !plan.has_changes() && !plan.is_resumed {
+        return cause;
+    }
+
+    let name = &plan.stack.name;
+    let found = with_timeout(Some(ADVICE_TIMEOUT), Box::pin(find_last_good(clients, name, None))).await;
+    let Some(last_good) = client::decoration(found).flatten() else { return cause };
+    let number = last_good.restored.summary.number;
+    if last_good.is_running {
+        anyhow!("{cause:#}\ntepui: {name}: still runs release {number}")
+    } else {
+        anyhow!("{cause:#}\ntepui: `tepui rollback -p {name}` returns the whole stack to release {number}")
     }
 }
 
 /// Returns to the last good release after a failed apply. The error has the cause and the result of the rollback.
-pub(super) async fn undo(
+pub(crate) async fn undo(
     clients: &Clients,
     lease: &Lease<'_>,
     failed_plan: &Plan,
+    baseline: Option<Baseline>,
     cause: anyhow::Error,
 ) -> anyhow::Error {
     let name = &failed_plan.stack.name;
     // A rollback leaves nothing to resume.
     let cause = format!("{cause:#}").replace(RESUME_HINT, "");
-    let result = Box::pin(return_to_last_good(clients, lease, failed_plan, &cause)).await;
+    let result = Box::pin(return_to_last_good(clients, lease, failed_plan, baseline, &cause)).await;
     anyhow!(
         "{cause}\ntepui: {name}: {}",
         result.unwrap_or_else(|error| format!("not rolled back: {error:#}"))
@@ -427,17 +425,21 @@ async fn return_to_last_good(
     clients: &Clients,
     lease: &Lease<'_>,
     failed_plan: &Plan,
+    baseline: Option<Baseline>,
     cause: &str,
 ) -> anyhow::Result<String> {
-    let last_good = Box::pin(find_last_good(clients, &failed_plan.stack.name)).await?;
+    let name = &failed_plan.stack.name;
+    let has_baseline = baseline.is_some();
+    let last_good = Box::pin(find_last_good(clients, name, baseline)).await?;
     let LastGood { restored, current, is_running } = last_good.context("no good release is recorded yet")?;
-    // Marathon may still be reverting a service, which the rollback then waits for.
-    if is_running && plan::running(&restored.stack, &current.snapshot).is_empty() {
+    // Marathon may still be reverting a service, which the rollback then waits for. It also records a baseline.
+    if is_running && !has_baseline && plan::running(&restored.stack, &current.snapshot).is_empty() {
         return Ok(format!(
             "still runs release {}, so there is nothing to roll back",
             restored.summary.number
         ));
     }
+
     let mut rollback = Box::pin(Rollback::plan(clients, lease, restored, &current)).await?;
     rollback.plan.passwords.add_all(&failed_plan.passwords);
     lease.record_failure(cause).await?;
@@ -445,59 +447,5 @@ async fn return_to_last_good(
     let is_success = result.is_ok();
     let message = result.unwrap_or_else(|error| format!("{error:#}"));
     lease.finish(is_success, &message).await;
-    Ok(message)
-}
-
-#[cfg(test)]
-mod tests {
-    use client::view;
-    use serde_json::{Value, json};
-
-    use super::*;
-
-    fn target(last_result: &Value, requested: Option<u64>) -> Result<Option<u64>, String> {
-        let record: StackRecord = view(&json!({
-            "name": "shop", "releases": [{"number": 3}, {"number": 1, "is_good": true}],
-            "settings": {"rollback_target": 1}, "last_result": last_result,
-        }));
-        let target = named_target(&record, requested).map_err(|error| error.to_string())?;
-        Ok(target.map(|release| release.number))
-    }
-
-    #[test]
-    fn only_an_unfinished_rollback_is_resumed() {
-        let killed = json!({"is_success": false, "message": "not finished"});
-        assert_eq!(target(&killed, None), Ok(Some(1)));
-        assert_eq!(target(&killed, Some(3)), Ok(Some(3)));
-        assert_eq!(target(&json!({"is_success": true}), None), Ok(None));
-    }
-
-    #[test]
-    fn a_stack_that_is_down_is_refused() {
-        assert!(target(&Value::Null, Some(1)).unwrap_err().starts_with("shop is down;"));
-    }
-
-    #[test]
-    fn a_rollback_may_stay_only_after_an_attempt_to_leave_the_good_release() {
-        let before = |last_result: Value, is_newest_good: bool| {
-            let releases = json!([{"number": 2, "is_good": is_newest_good}, {"number": 1, "is_good": true}]);
-            let record: StackRecord = view(&json!({"releases": releases, "last_result": last_result}));
-            release_before_attempt(&record).map(|release| release.number)
-        };
-        assert_eq!(before(json!({"is_success": false}), true), Some(2));
-        assert_eq!(before(json!({"is_success": true, "release": 2}), false), Some(1));
-        assert_eq!(before(json!({"is_success": true, "release": 2}), true), None);
-        // A rollback has stayed on the release, and found that it fails.
-        assert_eq!(before(json!({"is_success": false, "release": 2}), true), None);
-    }
-
-    #[test]
-    fn a_missing_release_is_refused_with_the_alternatives() {
-        assert_eq!(
-            target(&json!({"is_success": true}), Some(2)),
-            Err("shop has no release 2; name one of these: 1, 3 (unconfirmed)".to_owned())
-        );
-        let error = named_target(&StackRecord::default(), Some(1)).unwrap_err();
-        assert!(error.to_string().contains("is recorded yet"), "{error}");
-    }
+    Ok(format!("{message}\ntepui: {name}: {}", rollback.further_back))
 }

@@ -15,11 +15,21 @@ pub struct ReleaseSummary {
     pub digest: String,
     /// Whether the stack was seen to work on it. `compose up -d` returns before that is known.
     pub is_good: bool,
+    /// Whether a rollback has left it, and it wasn't deployed since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_rolled_back: bool,
     /// When it last became the newest, in seconds since the epoch.
     pub time: f64,
     /// The git commit of its files.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub commit: String,
+}
+
+impl ReleaseSummary {
+    /// Whether a rollback returns to it without being given its number.
+    pub fn is_trusted(&self) -> bool {
+        self.is_good && !self.is_rolled_back
+    }
 }
 
 /// The body of [`StackChange::KeepRelease`](crate::stacks::StackChange::KeepRelease).

@@ -16,9 +16,10 @@ use futures_util::future::join_all;
 use http::Method;
 use tokio::time::Instant;
 
-use super::watch::{self, Feed};
+use super::watch;
 use crate::stack::logic::removal::{Removal, Stop};
 use crate::stack::logic::snapshot::Key;
+use crate::stack::read::feed::Feed;
 use crate::stack::{Clients, MAX_PARALLEL};
 use crate::volume;
 
@@ -40,7 +41,12 @@ pub(crate) async fn confirm(removal: &Removal, is_confirmed: bool) -> anyhow::Re
         io::stdin().is_terminal(),
         "{volumes} would be destroyed; give --yes to confirm. Nothing was changed"
     );
-    print::note(format_args!("Destroy {volumes}? [y/N]"));
+    ask(&format!("Destroy {volumes}?")).await
+}
+
+/// Fails unless the user agrees at the terminal.
+pub(crate) async fn ask(question: &str) -> anyhow::Result<()> {
+    print::note(format_args!("{question} [y/N]"));
     // On a thread of its own, so that the lease is renewed and Ctrl-C works meanwhile.
     let (sender, receiver) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || sender.send(io::stdin().lines().next()));
@@ -90,10 +96,11 @@ pub(crate) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
     watch::stopped(marathon, name, removal.stopped.iter().map(|app| app.key.id.as_str()).collect()).await?;
 
     for key in removal.deleted.iter().filter(|key| key.kind == Kind::Network) {
-        if master.remove_network(&key.id).await.is_err() {
+        let first_attempt = master.remove_network(&key.id).await;
+        if first_attempt.is_err() {
             print::note(format_args!("{key}: waits until the agents have released its addresses"));
-            for client::Agent { hostname, problem, .. } in crate::stack::silent_agents(master).await.values()
-            {
+            let silent = client::decoration(crate::stack::silent_agents(master).await).unwrap_or_default();
+            for client::Agent { hostname, problem, .. } in silent.values() {
                 print::note(visible(&format!("{key}: may wait for {hostname} ({problem})")));
             }
             retry(async || Ok(master.remove_network(&key.id).await?))

@@ -150,11 +150,26 @@ pub(super) fn add_summary(record: &mut StackRecord, new: NewRelease, time: f64) 
 
     let mut summary = match record.releases.iter().position(|summary| summary.digest == new.digest) {
         Some(0) => record.releases.remove(0),
-        Some(index) => ReleaseSummary { time, ..record.releases.remove(index) },
+        Some(index) => {
+            let target = record.releases.remove(index);
+            // Undoing a rollback, even in part, says nothing against the release to which that had returned.
+            let is_undo =
+                if index == 1 { target.is_rolled_back } else { target.number > record.releases[0].number };
+            record.releases[0].is_rolled_back =
+                record.settings.rollback_target == Some(target.number) && !is_undo;
+            // A release that was rolled back must be seen to work again.
+            ReleaseSummary { time, is_good: target.is_trusted(), is_rolled_back: false, ..target }
+        }
         None => {
             let number = record.highest_release.unwrap_or_default().saturating_add(1);
             record.highest_release = Some(number);
-            ReleaseSummary { number, digest: new.digest, is_good: false, time, commit: result.commit.clone() }
+            ReleaseSummary {
+                number,
+                digest: new.digest,
+                time,
+                commit: result.commit.clone(),
+                ..ReleaseSummary::default()
+            }
         }
     };
     summary.is_good |= new.is_good;

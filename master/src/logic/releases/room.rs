@@ -50,7 +50,7 @@ fn ranks(record: &StackRecord) -> Vec<Rank> {
     }
     let held = record.lease.as_ref().and_then(|lease| lease.held_release);
     let fallback =
-        record.releases.iter().skip(1).find(|summary| summary.is_good).map(|summary| summary.number);
+        record.releases.iter().skip(1).find(|summary| summary.is_trusted()).map(|summary| summary.number);
     let mut ranks = Vec::new();
     for summary in &record.releases {
         ranks.push(if ranks.is_empty() || held == Some(summary.number) {

@@ -122,6 +122,30 @@ fn a_known_digest_keeps_its_number_and_becomes_the_newest() {
 }
 
 #[test]
+fn a_rollback_marks_the_release_that_it_leaves_until_that_is_deployed_again() {
+    let mut cluster = Cluster::elect(RegistryState::default());
+    for (digest, rollback_target, expected) in [
+        ("a", None, vec![]),
+        ("b", None, vec![]),
+        ("c", None, vec![]),
+        ("c", Some(3), vec![]),
+        ("b", Some(2), vec![3]),
+        ("c", Some(3), vec![]),
+        ("b", Some(2), vec![3]),
+        ("a", Some(1), vec![2, 3]),
+        ("c", Some(3), vec![2]),
+        ("b", None, vec![]),
+    ] {
+        let settings = StackSettings { rollback_target, ..StackSettings::default() };
+        let begin = StackChange::Begin { origin: Origin::default(), settings };
+        cluster
+            .send_all("shop", vec![StackChange::Acquire, begin, keep(digest, true, 0), StackChange::Release]);
+        let marked = cluster.registry.stacks["shop"].releases.iter().filter(|summary| summary.is_rolled_back);
+        assert_eq!(Vec::from_iter(marked.map(|summary| summary.number)), expected, "{digest}");
+    }
+}
+
+#[test]
 fn releases_outlast_a_deletion_as_long_as_the_record_and_numbers_are_not_reused() {
     let mut cluster = Cluster::elect(RegistryState::default());
     for stack in ["shop", "shop/blog"] {

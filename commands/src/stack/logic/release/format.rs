@@ -1,4 +1,4 @@
-//! The stored content of a release. No I/O.
+//! The stored content of a release.
 //!
 //! Apps and pods are stored as Marathon shows them after the apply, not as the files define them. So a release has the
 //! digests that Marathon has resolved, and also describes the services that the apply has skipped or not pruned.
@@ -21,8 +21,8 @@ use serde_json::{Value, json};
 use crate::stack::logic::native::typed;
 use crate::stack::logic::plan::Plan;
 use crate::stack::logic::restarts::COUNTER_LABELS;
+use crate::stack::logic::secrets::hash;
 use crate::stack::logic::snapshot::{Deployed, Key, Snapshot};
-use crate::stack::rollout::secrets::hash;
 
 const FORMAT: u64 = 1;
 
@@ -32,7 +32,7 @@ pub(super) const COUNT_LABELS: [&str; 3] = [INSTANCES_LABEL, STOPPED_LABEL, STOP
 /// What a stack ran after an apply.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Release {
+pub(crate) struct Release {
     pub format: u64,
     pub is_compose: bool,
     /// See [`model::stacks::Origin::services`].
@@ -58,7 +58,7 @@ enum StoredKind {
 
 /// An [`Object`], with what [`Stack`] knows about it.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
-pub(super) struct StoredObject {
+pub(crate) struct StoredObject {
     #[serde(with = "StoredKind")]
     pub kind: Kind,
     pub id: String,
@@ -70,7 +70,7 @@ pub(super) struct StoredObject {
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Traits {
+pub(crate) struct Traits {
     pub phase: usize,
     pub one_shot: bool,
     /// Whether it has persistent volumes.
@@ -86,7 +86,7 @@ pub(super) struct Traits {
 /// A [`PlacementSet`].
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct StoredSet {
+pub(crate) struct StoredSet {
     /// The ids of its workloads.
     pub members: Vec<String>,
     pub volumes: Vec<StoredVolume>,
@@ -99,7 +99,7 @@ pub(super) struct StoredSet {
 
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct StoredVolume {
+pub(crate) struct StoredVolume {
     pub path: String,
     pub external: bool,
 }
@@ -131,16 +131,16 @@ impl Release {
             .collect();
         let sets = stack.placement_sets.iter().filter_map(|set| capture_set(stack, set, &objects));
         let placement_sets = sets.collect();
-        let definitions: String = objects.iter().map(|object| object.definition.to_string()).collect();
+
+        let definitions: Value = objects.iter().map(|object| object.definition.clone()).collect();
+        let text = if stack.external_secrets.is_empty() { String::new() } else { definitions.to_string() };
         let secrets = stack.external_secrets.iter().map(|secret| secret.path.clone());
         Release {
             format: FORMAT,
             is_compose: plan.is_compose,
             services: plan.origin.services.clone(),
-            external_secrets: secrets.filter(|path| definitions.contains(&json!(path).to_string())).collect(),
-            passwords: plan
-                .passwords
-                .found_in(&objects.iter().map(|object| object.definition.clone()).collect::<Value>()),
+            external_secrets: secrets.filter(|path| text.contains(&json!(path).to_string())).collect(),
+            passwords: plan.passwords.found_in(&definitions),
             objects,
             placement_sets,
             needs_dns: stack.needs_dns,
@@ -158,8 +158,11 @@ impl Release {
     fn essence(&self, object: &StoredObject) -> Value {
         let mut definition = object.typed();
         let is_global = is_global(&definition);
+        let is_tied_to_host = self.is_tied_to_host(object, &definition);
+        let is_scheduled = definition.is_scheduled_service();
         match &mut definition {
             Definition::Network(_) => return Value::Null,
+            Definition::Job(job) if is_scheduled => job.disabled.clear(),
             // This is Chronos' copy of a job that is no longer in the files. Its schedule advances with each run.
             Definition::Job(job) if !self.services.contains(&object.id) => job.schedule.clear(),
             _ => {}
@@ -168,7 +171,7 @@ impl Release {
         definition.labels_mut().retain(|key, _| {
             !COUNTER_LABELS.contains(&key.as_str()) && !COUNT_LABELS.contains(&key.as_str())
         });
-        if self.is_tied_to_host(object) {
+        if is_tied_to_host {
             set_pin(&mut definition, None);
         }
         Value::Array(vec![definition.to_json(), is_global.into()])
@@ -179,8 +182,7 @@ impl Release {
     }
 
     /// Whether a workload has data on its host, or relies on it. The host pin of any other is an ordinary constraint.
-    pub fn is_tied_to_host(&self, object: &StoredObject) -> bool {
-        let definition = object.typed();
+    pub fn is_tied_to_host(&self, object: &StoredObject, definition: &Definition) -> bool {
         self.is_placed(object)
             || object.traits.is_resident
             || definition.writes_to_host()
@@ -246,7 +248,7 @@ fn capture_object(
     deployed: &Deployed,
     shown: &BTreeMap<String, Value>,
 ) -> Option<StoredObject> {
-    let index = stack.objects.iter().position(|object| Key::of(object) == *key);
+    let index = stack.objects.iter().position(|object| object.id == key.id && object.kind == key.kind);
     let planned = index.map(|index| &stack.objects[index]);
     if planned.is_none() && (is_retired(deployed) || is_one_shot(&deployed.definition)) {
         return None;
@@ -259,9 +261,9 @@ fn capture_object(
             without_assigned_ports(without_status(shown.get(&key.id)?.clone()), app.definition.to_json())
         }
         (Kind::App | Kind::Pod, _) => without_status(shown.get(&key.id)?.clone()),
-        // Chronos shows a schedule from its next run on.
-        (Kind::Job, Some(job)) => job.definition.to_json(),
-        (Kind::Job, None) => without_status(deployed.definition.to_json()),
+        // Chronos shows an interval from its next run on. A service has a cron line, and may have been skipped.
+        (Kind::Job, Some(job)) if !deployed.definition.is_scheduled_service() => job.definition.to_json(),
+        (Kind::Job, _) => without_status(deployed.definition.to_json()),
         (Kind::Network, _) => capture_network(deployed, planned)?,
     };
 
@@ -274,7 +276,10 @@ fn capture_object(
         uses_host: index.is_some_and(|index| stack.host_users.contains(&index)),
         awaited_health: index.and_then(|index| stack.awaited_health.get(&index)).cloned().unwrap_or_default(),
         fixed_host_ports: ports.map(|fixed| fixed.port).collect(),
-        images: images(key.kind, &definition),
+        images: match key.kind {
+            Kind::App => images(&deployed.definition, &definition),
+            kind => images(&typed(kind, &definition), &definition),
+        },
     };
     Some(StoredObject { kind: key.kind, id: key.id.clone(), definition, traits })
 }
@@ -285,7 +290,7 @@ pub(super) fn is_retired(deployed: &Deployed) -> bool {
 }
 
 /// A definition from a response, as the body of a request.
-fn without_status(mut definition: Value) -> Value {
+pub(super) fn without_status(mut definition: Value) -> Value {
     let Some(fields) = definition.as_object_mut() else { return definition };
     for key in APP_STATUS_KEYS.into_iter().chain(JOB_STATUS_KEYS).chain(["progress"]) {
         fields.remove(key);
@@ -332,11 +337,10 @@ fn capture_network(deployed: &Deployed, planned: Option<&Object>) -> Option<Valu
 }
 
 /// The images of a workload's containers and volumes.
-fn images(kind: Kind, json: &Value) -> BTreeSet<String> {
-    let definition = typed(kind, json);
+fn images(definition: &Definition, json: &Value) -> BTreeSet<String> {
     let mut names = vec![definition.image()];
     names.extend(definition.volumes().iter().map(|volume| volume.image.as_str()));
-    if let Definition::Pod(pod) = &definition {
+    if let Definition::Pod(pod) = definition {
         let images = pod.containers.items().iter().filter_map(|container| container.image.get());
         names.extend(images.map(|image| image.id.as_str()));
     }
@@ -349,7 +353,11 @@ fn capture_set(stack: &Stack, set: &PlacementSet, objects: &[StoredObject]) -> O
     let mut members = Vec::new();
     let mut mounted = BTreeSet::new();
     for planned in set.members.iter().map(|index| &stack.objects[*index]) {
-        let Some(stored) = objects.iter().find(|stored| stored.key() == Key::of(planned)) else { continue };
+        let Some(stored) =
+            objects.iter().find(|stored| stored.id == planned.id && stored.kind == planned.kind)
+        else {
+            continue;
+        };
         let volumes = BTreeSet::from_iter(stored.typed().named_volumes());
         if !stored.traits.one_shot && volumes == BTreeSet::from_iter(planned.definition.named_volumes()) {
             members.push(stored.id.clone());

@@ -1,5 +1,5 @@
 //! Turns a release into a stack to apply. It keeps what has changed for reasons other than a deploy: the numbers of
-//! instances, the hosts of data, addresses, and substitute ports. No I/O.
+//! instances, the hosts of data, addresses, and substitute ports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,6 +21,7 @@ use crate::stack::logic::plan::{self, Action, Plan};
 use crate::stack::logic::restarts::COUNTER_LABELS;
 use crate::stack::logic::snapshot::{Deployed, Key, Snapshot};
 use crate::stack::logic::{addresses, ports, separation};
+use crate::volume::named::Records;
 
 /// The present state of a stack.
 #[derive(Debug, Default)]
@@ -31,11 +32,21 @@ pub(crate) struct Current {
     pub volume_hosts: BTreeMap<String, Vec<String>>,
 }
 
+impl Current {
+    pub fn new(record: StackRecord, snapshot: Snapshot, volumes: &Records) -> Current {
+        let mut volume_hosts = BTreeMap::<String, Vec<String>>::new();
+        for volume in volumes.all().filter(|volume| !volume.is_lost()) {
+            volume_hosts.entry(volume.path.clone()).or_default().push(volume.host.clone());
+        }
+        Current { record, snapshot, volume_hosts }
+    }
+}
+
 /// A release, adapted to the present state of its stack.
 #[derive(Clone, Debug)]
 pub(crate) struct Restored {
     pub summary: ReleaseSummary,
-    pub(super) release: Release,
+    pub release: Release,
     /// Without one-shot jobs.
     pub stack: Stack,
     /// The deployed one-shot jobs, which are neither changed nor removed.
@@ -48,7 +59,7 @@ pub(crate) struct Restored {
 }
 
 impl Restored {
-    pub(super) fn new(summary: &ReleaseSummary, release: Release, current: &mut Current) -> Restored {
+    pub fn new(summary: &ReleaseSummary, release: Release, current: &mut Current) -> Restored {
         let location = Location::file(&format!("release {}", summary.number));
         let stored: Vec<&StoredObject> =
             release.objects.iter().filter(|object| !object.traits.one_shot).collect();
@@ -70,9 +81,12 @@ impl Restored {
         let is_stopped = is_stack_stopped(current);
         for (object, stored) in stack.objects.iter_mut().zip(stored) {
             let deployed = current.snapshot.find(object);
-            if release.is_tied_to_host(stored) {
+            if release.is_tied_to_host(stored, &stored.typed()) {
                 let host = choose_host(&object.definition, deployed, release.is_placed(stored), current);
                 set_pin(&mut object.definition, host.as_deref());
+            }
+            if object.definition.is_scheduled_service() {
+                notes.extend(keep_schedule_state(object, deployed.map_or(is_stopped, Deployed::is_stopped)));
             }
             if let Some(deployed) = deployed {
                 let is_pruned = !is_stopped
@@ -113,7 +127,7 @@ impl Restored {
     }
 
     /// Whether the cluster has all of its objects, and no other workload that a rollback would remove.
-    pub(super) fn has_same_objects(&self, snapshot: &Snapshot) -> bool {
+    pub fn has_same_objects(&self, snapshot: &Snapshot) -> bool {
         let leftovers = plan::leftovers(&self.stack, snapshot, &self.spared);
         self.stack.objects.iter().all(|object| snapshot.find(object).is_some())
             && leftovers.iter().all(|key| key.kind == Kind::Network || is_retired(&snapshot.objects[key]))
@@ -128,6 +142,11 @@ impl Restored {
             add_object(&mut plan.stack, job, &Location::default());
             plan.actions.push(Action::Keep);
         }
+        if self.is_compose() {
+            // One-shot jobs are spared, so these have a schedule, and would go on running rejected code.
+            plan.former_kinds.extend(plan.removal.deleted.extract_if(.., |key| key.kind == Kind::Job));
+        }
+        plan.is_rollback = true;
         plan.guesses_passwords = self.is_compose();
         plan.settings.rollback_target = Some(self.summary.number);
     }
@@ -153,7 +172,7 @@ fn add_object(stack: &mut Stack, stored: &StoredObject, location: &Location) {
 }
 
 /// Whether the files with these [services](Origin::services) define an app or a pod.
-fn is_listed(stack: &str, services: &BTreeSet<String>, id: &str) -> bool {
+pub(super) fn is_listed(stack: &str, services: &BTreeSet<String>, id: &str) -> bool {
     let origin = Origin { services: services.clone(), ..Origin::default() };
     services.contains(id)
         || StackRecord { name: stack.to_owned(), origin, ..StackRecord::default() }.has_app(id)
@@ -166,6 +185,13 @@ fn is_stack_stopped(Current { record, snapshot, .. }: &Current) -> bool {
     };
     let services: Vec<&Key> = snapshot.owned_by(&record.name).filter(is_service).collect();
     !services.is_empty() && services.into_iter().all(|key| snapshot.objects[key].is_stopped())
+}
+
+/// Leaves a scheduled service stopped or started, whatever it was in the release. Returns a note for the user.
+fn keep_schedule_state(object: &mut Object, is_stopped: bool) -> Option<String> {
+    let Definition::Job(job) = &mut object.definition else { return None };
+    job.disabled = is_stopped.into();
+    is_stopped.then(|| format!("{}: stays stopped", object.id))
 }
 
 /// Scales a definition to 0, as `tepui compose stop` does.

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use client::{App, view};
+use client::view;
 use compose::stack::{Kind, Stack};
 use model::overview::FieldChange;
 use model::releases::ReleaseSummary;
 use serde_json::{Value, json};
 
 use super::format::Release;
-use super::{Current, Restored, is_app_working, lost};
+use super::{Current, Restored, baseline, lost};
 use crate::stack::fixtures::{snapshot, stack};
 use crate::stack::logic::placement::PlacedVolume;
 use crate::stack::logic::plan::{Action, Plan};
@@ -144,6 +144,24 @@ fn a_rollback_neither_raises_nor_lowers_the_restart_counter() {
 }
 
 #[test]
+fn a_schedule_is_part_of_a_release_but_its_stop_is_not() {
+    let report = |schedule: &str, disabled: bool| {
+        let labels = json!({"tepui.stack": "shop", "tepui.stack.scheduled": "true"});
+        json!([{"name": "report", "schedule": schedule, "disabled": disabled, "labels": labels}])
+    };
+    let digest = |deployed: Value| capture_after(stack(report("@daily", false)), &deployed).digest();
+    assert_eq!(digest(report("@daily", false)), digest(report("@daily", true)));
+    assert_ne!(digest(report("@daily", false)), digest(report("@hourly", false)));
+
+    for is_stopped in [false, true] {
+        let restored =
+            restore(capture(&report("@daily", !is_stopped)), &mut current(report("@hourly", is_stopped)));
+        let job = &restored.stack.objects[0].definition;
+        assert_eq!((job.job().unwrap().schedule.as_str(), job.is_stopped()), ("@daily", is_stopped));
+    }
+}
+
+#[test]
 fn nothing_starts_in_a_stopped_stack() {
     let release = capture(&json!([{"id": "/shop/gone", "instances": 2}]));
     let labels = json!({"tepui.stack": "shop", "tepui.stack.stopped": "1"});
@@ -234,17 +252,27 @@ fn only_changed_images_of_outside_registries_are_looked_up() {
 }
 
 #[test]
-fn only_a_settled_and_healthy_app_confirms_a_release() {
-    let works = |field: &str, value: Value| {
-        let mut app = json!({"instances": 1, "tasks": [{"state": "TASK_RUNNING"}]});
-        app[field] = value;
-        is_app_working(&view::<App>(&app))
+fn a_baseline_follows_only_an_apply_that_the_cluster_may_have_finished() {
+    let plan = Plan { stack: stack(json!([{"name": "cron", "command": "new"}])), ..Plan::default() };
+    let plan = Plan { actions: vec![Action::Update(Vec::new())], ..plan };
+    let template = |last_result: Value, other: &Value| {
+        let mut current = current(json!([{"name": "cron", "command": "old"}, other]));
+        current.record.last_result = Some(view(&last_result));
+        baseline::template(&plan, &current)
     };
-    assert!(works("id", json!("/web")));
-    assert!(!works("instances", json!(2)));
-    assert!(!works("deployments", json!([{"id": "d"}])));
-    assert!(!works("healthChecks", json!([{}])));
-    assert!(!works("progress", json!({"failed": 1})));
+
+    let web = json!({"id": "/shop/web"});
+    let found = template(json!({"is_success": false}), &web).unwrap();
+    assert_eq!(found.stack.objects[0].definition.to_json()["command"], "old");
+    assert!(template(json!({"is_success": true}), &web).is_none());
+
+    let labels = json!({"tepui.stack": "shop", "tepui.stack.stopped": "1"});
+    for broken in [
+        json!({"id": "/shop/web", "instances": 0, "labels": labels}),
+        json!({"name": "migrate", "schedule": ONCE, "errorsSinceLastSuccess": 1}),
+    ] {
+        assert!(template(json!({"is_success": false}), &broken).is_none(), "{broken}");
+    }
 }
 
 /// Stored data: never change this sample.

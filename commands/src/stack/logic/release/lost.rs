@@ -3,21 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::Count;
-use client::{AgentList, Master, SecretList};
 use compose::stack::Kind;
 use compose::{Location, Problem};
-use model::cluster_images::{Repository, split};
-use model::image_pull::{PullRequest, Resolution};
+use model::cluster_images::split;
+use model::image_pull::PullRequest;
 use model::replicas::for_replica;
 use model::secrets::copies::without_digest;
 
 use super::format::count_when_started;
 use super::restore::{Current, Restored};
+use crate::stack::invalid;
 use crate::stack::logic::plan::{Action, Plan};
 use crate::stack::logic::pull_secret;
 use crate::stack::logic::snapshot::Key;
-use crate::stack::read::image_lookup::{insist, resolve_all};
-use crate::stack::{Clients, invalid};
 
 const REDEPLOY: &str = "deploy that release's sources again with `tepui apply`";
 
@@ -70,11 +68,14 @@ pub(crate) fn check_volumes(restored: &Restored, current: &Current) -> anyhow::R
     refuse(restored, reasons)
 }
 
-/// Fails if a plan would create a volume, or deploy an image or a file copy that is gone.
-pub(crate) async fn check_plan(clients: &Clients, restored: &Restored, plan: &Plan) -> anyhow::Result<()> {
-    let mut reasons: BTreeSet<String> =
-        plan.volumes.iter().map(|volume| describe_volume(&volume.path)).collect();
+/// Images and file copies.
+pub(crate) struct Artifacts {
+    pub images: BTreeSet<String>,
+    pub copies: BTreeSet<String>,
+}
 
+/// What the workloads need that a plan replaces.
+pub(crate) fn needed(restored: &Restored, plan: &Plan) -> Artifacts {
     let replaced: BTreeSet<Key> =
         plan.steps().filter(|(_, action)| action.replaces()).map(|(object, _)| Key::of(object)).collect();
     let mut images = BTreeSet::<String>::new();
@@ -85,28 +86,31 @@ pub(crate) async fn check_plan(clients: &Clients, restored: &Restored, plan: &Pl
     }
 
     copies.retain(|path| without_digest(path).is_some());
-    if !copies.is_empty() {
-        let stored = clients.master.get::<SecretList>("/secrets").await?.secrets;
-        copies.retain(|path| !stored.iter().any(|secret| secret.path == *path && secret.problem.is_none()));
-    }
-    reasons.extend(copies.iter().map(|path| format!("its file {path} was pruned or deleted; {REDEPLOY}")));
+    Artifacts { images, copies }
+}
 
-    for image in images {
-        if Box::pin(is_missing(clients, &image)).await {
-            reasons.insert(format!(
-                "its image {image} is not on the servers: either it was pruned or deleted, or a restore has not brought \
-                 back its layers; {REDEPLOY}"
-            ));
-        }
-    }
-    if plan.is_compose {
-        reasons.extend(Box::pin(find_unavailable(&clients.master, &outside_lookups(plan))).await?);
+/// Fails if a plan would create a volume, or needs what is `gone` from the servers or `unavailable` elsewhere.
+pub(crate) fn check_plan(
+    restored: &Restored,
+    plan: &Plan,
+    gone: &Artifacts,
+    unavailable: Vec<String>,
+) -> anyhow::Result<()> {
+    let mut reasons = BTreeSet::from_iter(unavailable);
+    reasons.extend(plan.volumes.iter().map(|volume| describe_volume(&volume.path)));
+    reasons
+        .extend(gone.copies.iter().map(|path| format!("its file {path} was pruned or deleted; {REDEPLOY}")));
+    for image in &gone.images {
+        reasons.insert(format!(
+            "its image {image} is not on the servers: either it was pruned or deleted, or a restore has not brought \
+             back its layers; {REDEPLOY}"
+        ));
     }
     refuse(restored, reasons)
 }
 
 /// A lookup for each image that a service changes to, unless it is in the servers' registry.
-pub(super) fn outside_lookups(plan: &Plan) -> Vec<PullRequest> {
+pub(crate) fn outside_lookups(plan: &Plan) -> Vec<PullRequest> {
     let mut requests = BTreeMap::new();
     for (object, action) in plan.steps() {
         let definition = &object.definition;
@@ -134,31 +138,4 @@ pub(super) fn outside_lookups(plan: &Plan) -> Vec<PullRequest> {
         requests.insert(image, request);
     }
     requests.into_values().collect()
-}
-
-/// Describes the images that neither their registry nor an agent has.
-async fn find_unavailable(master: &Master, requests: &[PullRequest]) -> anyhow::Result<Vec<String>> {
-    let has_failed = |found: &Resolution| found.image.is_none() && !found.message.is_empty();
-    let mut reasons = Vec::new();
-    for (request, found) in requests.iter().zip(resolve_all(master, requests).await) {
-        if !has_failed(&found) {
-            continue;
-        }
-        let agents = master.get::<AgentList>("/slaves").await?.slaves;
-        let ids: Vec<String> =
-            agents.into_iter().filter(|agent| agent.active).map(|agent| agent.id).collect();
-        let found = Box::pin(insist(master, request, &ids, found)).await;
-        if has_failed(&found) {
-            reasons.push(format!("its image {} is not available: {}", request.image, found.message));
-        }
-    }
-    Ok(reasons)
-}
-
-/// Whether the servers' registry says that it lacks one of its images. An outage must not prevent a rollback.
-async fn is_missing(clients: &Clients, image: &str) -> bool {
-    let Some(registry) = &clients.registry else { return false };
-    let Some((repository, target)) = split(image) else { return false };
-    let Ok(repository) = repository.parse::<Repository>() else { return false };
-    matches!(registry.has(&repository, format!("manifests/{target}")).await, Ok(false))
 }

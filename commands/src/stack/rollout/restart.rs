@@ -7,11 +7,13 @@ use api::definition::Definition;
 use model::history::DIRTY_SUFFIX;
 use model::stacks::{Origin, StackChange, StackSettings};
 
-use super::{Current, confirm, fetch_record, keep};
+use super::Outcome;
+use super::record::Lease;
+use super::release::{confirm, keep};
+use crate::stack::logic::edited_files::graft;
 use crate::stack::logic::plan::Plan;
-use crate::stack::rollout::Outcome;
-use crate::stack::rollout::edited_files::graft;
-use crate::stack::rollout::record::Lease;
+use crate::stack::logic::release::Current;
+use crate::stack::read::release::fetch_record;
 use crate::stack::{Clients, warn};
 
 /// The release that a restart is about to deploy.
@@ -45,11 +47,11 @@ impl RestartRelease {
         name: &str,
         edited: &BTreeMap<String, Definition>,
     ) -> anyhow::Result<Option<RestartRelease>> {
-        Box::pin(confirm(clients, lease, name)).await;
         let record = fetch_record(clients, name).await?.unwrap_or_default();
         let Some(newest) = record.releases.first().cloned() else { return Ok(None) };
         let has_succeeded = record.last_result.as_ref().is_some_and(|last| last.is_success);
         let mut current = Box::pin(Current::fetch(clients, record)).await?;
+        Box::pin(confirm(clients, lease, &mut current)).await;
         let restored = Box::pin(current.restore(clients, &newest)).await?;
         // A half-deployed stack must not become a release, and its failure must stay the last result.
         if !has_succeeded && !Box::pin(current.runs(clients, &restored)).await? {
@@ -86,7 +88,7 @@ impl RestartRelease {
             warn(format_args!("the edited files are not recorded as a release: {error}"));
             return StackChange::Release;
         }
-        Box::pin(keep(clients, lease, &self.plan, Outcome::default())).await;
+        Box::pin(keep(clients, lease, &self.plan, Outcome::default(), None)).await;
         StackChange::Finish { is_success: true, message: "restarted with edited files".to_owned() }
     }
 }
