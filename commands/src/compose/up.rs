@@ -97,6 +97,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         no_recreate: matches.get_flag("no_recreate"),
         prune: matches.get_flag("remove_orphans"),
         rerun: true,
+        uses_prebuilt: true,
         wait: if matches.get_flag("wait") { Wait::Works } else { Wait::Running },
         timeout: timeout.map(|seconds| Duration::from_secs((*seconds).into())),
     };
@@ -129,7 +130,8 @@ async fn attach(clients: &Clients, logs: &StackLogs, decisive: Option<&Scope>) -
     let mut signals = Signals::new()?;
     print::note("tepui: attached; Ctrl-C stops the services, Ctrl-\\ leaves them running");
     let result = async || {
-        let rows = ps::rows(clients, decisive.unwrap_or(&logs.scope)).await.ok()?;
+        // After a failure, the next poll asks again.
+        let rows = client::decoration(ps::rows(clients, decisive.unwrap_or(&logs.scope)).await)?;
         if decisive.is_none() {
             return rows.iter().all(|row| row.state == "exited").then_some(0);
         }

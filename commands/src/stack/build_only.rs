@@ -3,18 +3,18 @@
 use std::process::ExitCode;
 
 use command_line::flags::Flags;
-use command_line::invocation::{CommandResult, block_on, failed, usage};
+use command_line::invocation::{CommandError, CommandResult, block_on, failed, usage};
 use command_line::print::{self, visible};
 use command_line::signals::Signals;
 use compose::Project;
 use compose::build::BuildOptions;
 use compose::translate::{self, stack_name, translate_builds};
 
-use super::logic::prepare::Options;
+use super::logic::build::{Building, Work};
+use super::logic::options::Options;
 use super::logic::services::ServiceSelection;
 use super::read::{agents, files};
-use super::rollout::build::{Building, Work};
-use super::{Clients, Findings, invalid};
+use super::{Clients, Findings, invalid, warn};
 use crate::volume::named::Records;
 
 pub(crate) struct Request {
@@ -29,6 +29,8 @@ pub(crate) struct Request {
 pub(crate) fn execute(flags: &Flags, project: compose::Options, request: &Request) -> CommandResult {
     let mut building = Building::read(flags)?;
     building.is_wanted = Some(true);
+    building.keeps_results = true;
+
     let named = request.services.clone();
     let source = files::read(project, &named)?;
     let project = source.project().ok_or_else(|| usage("the files are not a Compose project"))?;
@@ -37,11 +39,21 @@ pub(crate) fn execute(flags: &Flags, project: compose::Options, request: &Reques
     // A dry run builds the images, but doesn't push them.
     let options = Options { building, selection, is_dry_run: !request.push, ..Options::default() };
     block_on(async {
-        let clients = Clients::connect(flags).await?;
+        let clients = match Clients::connect(flags).await {
+            Ok(clients) => Some(clients),
+            Err(CommandError::Failed(error)) if !request.push => {
+                warn(format_args!(
+                    "building for this machine, since the agents' platform is unknown: {error:#}"
+                ));
+                None
+            }
+            Err(error) => return Err(error),
+        };
+
         let mut signals = Signals::new().map_err(failed)?;
         // Dropping the work stops the builder and removes its files.
         tokio::select! {
-            built = Box::pin(build(&clients, project, options, &request.flags)) => {
+            built = Box::pin(build(clients.as_ref(), project, options, &request.flags)) => {
                 built.map(|()| ExitCode::SUCCESS).map_err(failed)
             }
             code = signals.next() => Ok(ExitCode::from(code)),
@@ -51,13 +63,15 @@ pub(crate) fn execute(flags: &Flags, project: compose::Options, request: &Reques
 
 /// Builds the selected services, and pushes them unless this is a dry run. `flags` are added to each build.
 async fn build(
-    clients: &Clients,
+    clients: Option<&Clients>,
     project: &Project,
     mut options: Options,
     flags: &[String],
 ) -> anyhow::Result<()> {
     let name = stack_name(&project.name);
-    if !options.is_dry_run {
+    if !options.is_dry_run
+        && let Some(clients) = clients
+    {
         let record = clients.master.find_stacks(&name).await?.unwrap_or_default().pop().unwrap_or_default();
         options = options.with_stored(record.settings);
     }
@@ -70,18 +84,21 @@ async fn build(
         build.inputs.flags.extend_from_slice(flags);
     }
 
-    let agents = agents::fetch(&clients.master, &Records::default()).await?;
+    let agents = match clients {
+        Some(clients) => agents::fetch(&clients.master, &Records::default()).await?,
+        None => Vec::new(),
+    };
     let mut findings = Findings { warnings: std::mem::take(&mut stack.warnings), ..Findings::default() };
     let work = Work::select(&stack, project, &options, &agents, &mut findings)?;
     findings.report(false)?;
 
-    let made = work.run(clients, project, &options).await?;
+    let made = work.run(clients.and_then(|clients| clients.registry.as_ref()), project, &options).await?;
     let built = stack.builds.iter().filter(|build| made.contains_key(&build.repository));
     let services = built.map(|build| build.service.as_str()).collect::<Vec<_>>().join(", ");
     let summary = if services.is_empty() {
         format!("{name}: nothing to build")
     } else {
-        format!("{name}: built {services}; deploy with `tepui compose up --build`")
+        format!("{name}: built {services}; deploy with `tepui compose up -d`")
     };
     print::note(visible(&summary));
     Ok(())

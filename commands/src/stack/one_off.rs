@@ -13,12 +13,14 @@ use compose::stack::{LABEL, Object};
 use compose::translate::ids;
 use model::stacks::StackChange;
 
-use super::logic::prepare::{Options, plan};
+use super::logic::options::Options;
 use super::logic::services::ServiceSelection;
+use super::logic::target::Wait;
+use super::planning::plan;
 use super::read::files;
 use super::rollout::record::Lease;
-use super::rollout::watch::Wait;
-use super::{Clients, rollout};
+use super::rollout::{self, prebuilt};
+use super::{Clients, warn};
 
 /// Marks the task of a one-off container.
 pub(crate) const ONE_OFF_LABEL: (&str, &str) = ("tepui.stack.one_off", "true");
@@ -39,13 +41,15 @@ pub(crate) fn prepare(
     no_deps: bool,
 ) -> Result<Result<Prepared, ExitCode>, CommandError> {
     let named = vec![service.to_owned()];
+    let is_name_implied = project.name.is_none();
     forbid_core_files();
     let source = files::read(project, &named)?;
     let project = source.project().ok_or_else(|| usage("the files are not a Compose project"))?;
     let node = project.services.get(service).cloned().unwrap_or_default();
 
     let selection = ServiceSelection { named, no_deps, no_recreate: true, ..ServiceSelection::default() };
-    let options = Options { selection, prune: false, is_one_off: true, ..Options::read(flags)? };
+    let mut options =
+        Options { selection, prune: false, is_one_off: true, is_name_implied, ..Options::read(flags)? };
     let name = &source.name();
     let service_ids = ids(name, service);
 
@@ -55,15 +59,27 @@ pub(crate) fn prepare(
         let lease = Lease::new(&clients.master, name).map_err(failed)?;
         let work = async {
             lease.acquire(false).await?;
-            let mut plan = Box::pin(plan(&clients, &source, &options)).await?;
+            options.building.prebuilt = Box::pin(prebuilt::undeployed(&clients, project, &options)).await?;
+            let (mut plan, facts) = Box::pin(plan(&clients, &source, &options)).await?;
             let object = plan.stack.objects.iter().find(|object| service_ids.contains(&object.id));
             let object = object.context("the service is not in the stack")?.clone();
             plan.skipped.insert(object.id.clone());
             plan.former_kinds.retain(|key| !service_ids.contains(&key.id));
 
+            let is_built = plan.stack.builds.iter().any(|build| build.users.contains(service));
+            let deployed = facts.snapshot.find(&object).map(|deployed| deployed.definition.image());
+            if is_built
+                && options.building.is_allowed()
+                && deployed.is_some_and(|image| image != object.definition.image())
+            {
+                warn(format_args!(
+                    "{service}: this build differs from what is deployed, and runs with the secrets and data of {name}; \
+                     --no_build runs the deployed image"
+                ));
+            }
+
             // The record keeps the result and the settings of the last `apply`, if there was one.
-            let records = clients.master.find_stacks(name).await?.unwrap_or_default();
-            let is_new = records.iter().all(|record| record.last_result.is_none());
+            let is_new = facts.record.is_none_or(|record| record.last_result.is_none());
             if is_new {
                 lease
                     .update(StackChange::Begin {
@@ -93,7 +109,7 @@ pub(super) async fn stop_all(master: &Master, stack: &str) -> anyhow::Result<()>
         {
             print::note(format_args!("{}: stopping this one-off container", visible(&task.id)));
             if let Err(error) = crate::task::stop::stop(master, &task.id).await {
-                super::warn(format_args!("{error:#}"));
+                warn(format_args!("{error:#}"));
             }
         }
     }

@@ -9,10 +9,12 @@ use crate::Location;
 pub const UNKNOWN_DIGEST: &str = "sha256:0000000000000000000000000000000000000000000000000000000000000000";
 
 /// What decides the names of these images.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct BuildOptions {
     /// Whether services that also have an `image` are built.
     pub builds_all: bool,
+    /// The services that run an earlier result of their `build`, although they have an `image`.
+    pub prebuilt: BTreeSet<String>,
     /// Whether services with both `build` and `image` return to their `image` if they run an earlier build.
     pub pulls: bool,
     /// The prefix of built images, in place of the servers' registry.

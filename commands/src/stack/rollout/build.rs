@@ -1,7 +1,7 @@
 //! Makes and pushes the images of a stack that has passed validation: its builds and its large directories. Nothing is
 //! pushed until all are made, and nothing is deployed until all are pushed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 
@@ -11,18 +11,17 @@ use command_line::flags::Flags;
 use command_line::invocation::CommandError;
 use command_line::print::{self, visible};
 use compose::build::{Build, LargeDirectory, UNKNOWN_DIGEST};
-use compose::stack::Stack;
 use compose::{Location, Project};
 use model::cluster_images::{self, Repository};
 use tempfile::TempDir;
 
-use super::builder::{Builder, BuiltImage, Request};
-use super::pack;
+use super::builder::{BuiltImage, Request, is_host_platform};
+use super::{pack, prebuilt};
 use crate::cluster_images::local::{LocalImage, scratch_parent};
 use crate::cluster_images::registry::Registry;
-use crate::stack::logic::prepare::Options;
-use crate::stack::read::agents::AgentState;
-use crate::stack::{Clients, Findings, warn};
+use crate::stack::logic::build::{Builder, Building, Work};
+use crate::stack::logic::options::Options;
+use crate::stack::warn;
 
 model::flags! {
     /// Flags for services with `build`.
@@ -43,19 +42,6 @@ model::flags! {
         /// none. The stack keeps it.
         build_registry: Option<String>,
     }
-}
-
-/// The values of [`BuildFlags`], and what has been made with them.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Building {
-    /// `--build` or `--no_build`.
-    pub is_wanted: Option<bool>,
-    builder: Option<Builder>,
-    arguments: Vec<String>,
-    /// The inner value is none for the servers' registry.
-    pub registry: Option<Option<String>>,
-    /// The new images by repository, once they are made.
-    pub made: Option<BTreeMap<String, String>>,
 }
 
 impl Building {
@@ -93,33 +79,9 @@ impl Building {
             builder: builder.text().map(parse_builder).transpose()?,
             arguments: arguments.map_err(|problem| builder_args.invalid_value("…", problem.message))?,
             registry: build_registry.text().map(parse_registry).transpose()?,
-            made: None,
+            ..Building::default()
         })
     }
-
-    /// Whether the command may still start a build.
-    pub fn is_allowed(&self) -> bool {
-        self.is_wanted != Some(false) && self.made.is_none()
-    }
-}
-
-/// Whether a service's image may not be in its registry yet.
-pub(crate) fn is_pending(stack: &Stack, options: &Options, service: &str) -> bool {
-    let is_unpushed = |build: &Build| {
-        options.is_dry_run
-            || options.building.made.as_ref().is_none_or(|made| !made.contains_key(&build.repository))
-    };
-    options.building.is_wanted != Some(false)
-        && stack.builds.iter().any(|build| build.users.contains(service) && is_unpushed(build))
-}
-
-/// The images that a command makes.
-#[derive(Default)]
-pub(crate) struct Work {
-    builds: Vec<Build>,
-    directories: Vec<LargeDirectory>,
-    /// The platforms of the agents.
-    platforms: BTreeSet<String>,
 }
 
 /// An image that waits for its push.
@@ -149,91 +111,15 @@ struct Packing {
 }
 
 impl Work {
-    /// Selects what the command's services need, and reports what stands in the way.
-    pub fn select(
-        stack: &Stack,
-        project: &Project,
-        options: &Options,
-        agents: &[AgentState],
-        findings: &mut Findings,
-    ) -> anyhow::Result<Work> {
-        let selected = options.selection.resolve(project)?;
-        let platforms = agents.iter().filter_map(|state| state.platform.clone());
-        let mut work =
-            Work { platforms: platforms.filter(|name| !name.is_empty()).collect(), ..Work::default() };
-        let directories =
-            stack.large_directories.iter().filter(|directory| selected.contains(directory.service.as_str()));
-        work.directories.extend(directories.cloned());
-
-        for build in stack
-            .builds
-            .iter()
-            .filter(|build| build.users.iter().any(|user| selected.contains(user.as_str())))
-        {
-            let problem = |text: &str| build.location.problem(format!("service {}: {text}", build.service));
-            let is_for_agents = build.inputs.platform.is_none();
-            let agents = Vec::from_iter(work.platforms.iter().cloned()).join(" and ");
-            // `Some(false)` is `--no_build`, and `None` means that neither it nor `--build` was given.
-            match options.building.is_wanted {
-                Some(false) => {}
-                build_flag if options.is_dry_run && options.settings.build_registry.is_some() => {
-                    let list = if build_flag.is_some() && options.is_diff {
-                        &mut findings.errors
-                    } else {
-                        &mut findings.notes
-                    };
-                    list.push(problem("its sources can't be compared: in an outside registry, only a push yields the digest"));
-                }
-                None if options.is_dry_run => {
-                    findings.notes.push(problem("its sources were not compared; --build does that"));
-                }
-                _ if is_for_agents && work.platforms.len() > 1 => {
-                    findings.errors.push(problem(&format!(
-                        "the agents are {agents}; set platform, and a placement constraint for agents of that platform"
-                    )));
-                }
-                _ if is_for_agents
-                    && !work.platforms.iter().all(|platform| build.is_allowed_on(platform)) =>
-                {
-                    findings.errors.push(problem(&format!(
-                        "build.platforms lacks the agents' platform, {agents}; add it"
-                    )));
-                }
-                _ => work.builds.push(build.clone()),
-            }
-        }
-
-        let outdated = agents.iter().find(|state| state.is_old || state.platform.as_deref() == Some(""));
-        if let Some(outdated) = outdated
-            && work.needs_servers()
-        {
-            findings.errors.push(Location::default().problem(format!(
-                "the agent {} can't pull images from the servers; finish the upgrade of the cluster first",
-                outdated.agent.hostname
-            )));
-        }
-        Ok(work)
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.builds.is_empty() && self.directories.is_empty()
-    }
-
-    /// Whether any image goes to the servers' registry.
-    fn needs_servers(&self) -> bool {
-        !self.directories.is_empty()
-            || self.builds.iter().any(|build| cluster_images::split(&build.repository).is_some())
-    }
-
     /// Builds and packs all images, and then pushes them. Returns the name of each image by its repository. A dry run
     /// pushes nothing.
     pub async fn run(
         &self,
-        clients: &Clients,
+        registry: Option<&Registry>,
         project: &Project,
         options: &Options,
     ) -> anyhow::Result<BTreeMap<String, String>> {
-        let registry = if options.is_dry_run { None } else { clients.registry.as_ref() };
+        let registry = if options.is_dry_run { None } else { registry };
         if self.needs_servers() && !options.is_dry_run {
             let advice =
                 "only a cluster of `tepui server` keeps built images; name a registry with --build_registry";
@@ -245,7 +131,7 @@ impl Work {
         if !self.builds.is_empty() {
             let builder = Builder::find(options.building.builder).await?;
             builder.remove_stale_tags().await;
-            for group in self.shared_builds() {
+            for group in self.shared_builds(&options.building) {
                 let services = Vec::from_iter(group.iter().map(|build| build.service.as_str())).join(", ");
                 let made = Box::pin(self.build(builder, &group, project, &options.building)).await;
                 images.extend(made.with_context(|| format!("failed to build {services}"))?);
@@ -269,18 +155,6 @@ impl Work {
         Ok(names)
     }
 
-    /// Groups the builds that have the same inputs, in the order of each group's first.
-    fn shared_builds(&self) -> Vec<Vec<&Build>> {
-        let mut groups: Vec<Vec<&Build>> = Vec::new();
-        for build in &self.builds {
-            match groups.iter_mut().find(|group| group[0].inputs == build.inputs) {
-                Some(group) => group.push(build),
-                None => groups.push(vec![build]),
-            }
-        }
-        groups
-    }
-
     /// Builds one image for a group. Each service keeps its own repository, so that it doesn't restart when another
     /// one is renamed or gets other inputs.
     async fn build<'a>(
@@ -290,8 +164,19 @@ impl Work {
         project: &Project,
         building: &Building,
     ) -> anyhow::Result<Vec<Made<'a>>> {
-        let Build { inputs, repository, platforms, .. } = group[0];
-        if let Some(name) = inputs.variables.iter().find(|name| !project.environment.contains_key(*name)) {
+        let Build { inputs, service, repository, platforms, .. } = group[0];
+        let default_platform = self.platforms.first().or(platforms.first());
+        let wanted = inputs.platform.as_ref().or(default_platform);
+        // Without a cluster, `compose build` may have built for another platform than the agents have.
+        let earlier = building.prebuilt.get(service).filter(|earlier| match (&earlier.platform, wanted) {
+            (Some(built), Some(wanted)) => built == wanted,
+            (None, Some(wanted)) => is_host_platform(wanted),
+            (_, None) => true,
+        });
+
+        if earlier.is_none()
+            && let Some(name) = inputs.variables.iter().find(|name| !project.environment.contains_key(*name))
+        {
             bail!("the variable {} of a build secret is not set", visible(name));
         }
         for build in group {
@@ -300,19 +185,31 @@ impl Work {
             }
         }
 
-        let default_platform = self.platforms.first().or(platforms.first());
+        let kept = group.iter().filter(|build| building.keeps_results && build.local_name.is_some());
+        let kept_tags: Vec<String> = kept.map(|build| prebuilt::tag(project, &build.service)).collect();
         let platform = inputs.platform.as_ref().or(default_platform.filter(|name| !builder.is_native(name)));
         let names = group.iter().flat_map(|build| [&build.repository].into_iter().chain(&build.local_name));
         let request = Request {
             inputs,
             project,
             platform: platform.map(String::as_str),
-            names: names.map(String::as_str).collect(),
+            names: names.chain(&kept_tags).map(String::as_str).collect(),
             arguments: &building.arguments,
         };
 
         let directories = group.iter().map(|_| scratch()).collect::<anyhow::Result<Vec<_>>>()?;
-        let image = builder.build(&request, directories[0].path()).await?;
+        let (image, origin) = if let Some(earlier) = earlier {
+            let image = earlier.builder.reuse(&prebuilt::tag(project, service)).await;
+            let image =
+                image.context("the result of `tepui compose build` is gone; --build builds it again")?;
+            (image, "uses the result of `tepui compose build`".to_owned())
+        } else {
+            (builder.build(&request, directories[0].path()).await?, format!("built with {}", builder.name()))
+        };
+        if !kept_tags.is_empty() {
+            prebuilt::remember(project, group, builder, wanted);
+        }
+
         let content = if cluster_images::split(repository).is_some() {
             let file = directories[0].path().join("image.tar");
             image.export(&file).await?;
@@ -326,7 +223,7 @@ impl Work {
         let made = group.iter().zip(directories).map(|(build, scratch)| Made {
             service: &build.service,
             repository: &build.repository,
-            origin: format!("built with {}", builder.name()),
+            origin: origin.clone(),
             content: content.clone(),
             scratch,
         });

@@ -18,6 +18,8 @@ use compose::build::BuildInputs;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 
+use crate::stack::logic::build::Builder;
+
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 const UNTAG_TIMEOUT: Duration = Duration::from_secs(10);
 /// Has the unique tags, which are `SECONDS-RANDOM`.
@@ -66,13 +68,6 @@ const REMEDIES: [(&str, &str); 4] = [
     ),
     ("http response to https client", "Declare that registry as insecure in the builder's own configuration"),
 ];
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Builder {
-    Docker,
-    Podman,
-    Buildah,
-}
 
 /// One run of a builder.
 pub(crate) struct Request<'a> {
@@ -150,11 +145,7 @@ impl Builder {
     pub fn is_native(self, platform: &str) -> bool {
         let is_remote =
             ["CONTAINER_HOST", "CONTAINER_CONNECTION"].iter().any(|name| std::env::var_os(name).is_some());
-        let is_host_platform = matches!(
-            (std::env::consts::ARCH, platform),
-            ("x86_64", "linux/amd64") | ("aarch64", "linux/arm64/v8")
-        );
-        self != Builder::Docker && is_host_platform && !is_remote
+        self != Builder::Docker && is_host_platform(platform) && !is_remote
     }
 
     /// Runs a command silently, and returns its output.
@@ -192,16 +183,21 @@ impl Builder {
         Ok(())
     }
 
+    /// Empty if the builder doesn't tell. It then builds with its defaults.
+    async fn version(self) -> String {
+        client::decoration(self.output(&mut self.command("--version")).await).unwrap_or_default()
+    }
+
     /// Whether this is Docker 19 or 20, which has BuildKit, but not as its default. Compose builds with BuildKit.
     async fn has_optional_buildkit(self) -> bool {
-        let version = self.output(&mut self.command("--version")).await.unwrap_or_default();
+        let version = self.version().await;
         ["Docker version 19.", "Docker version 20."].iter().any(|old| version.starts_with(old))
     }
 
     /// Whether this is buildah 1.24 or later, which accepts `--pull=missing`.
     /// Without that flag, buildah may look for a newer base image in each build.
     async fn has_pull_policies(self) -> bool {
-        let version = self.output(&mut self.command("--version")).await.unwrap_or_default();
+        let version = self.version().await;
         let minor = version
             .strip_prefix("buildah version 1.")
             .and_then(|rest| rest.split('.').next()?.parse::<u32>().ok());
@@ -212,7 +208,7 @@ impl Builder {
     pub async fn remove_stale_tags(self) {
         let mut list = self.command("images");
         list.arg("--format={{.Tag}}").arg(format!("--filter=reference={RESULT_REPOSITORY}"));
-        let Ok(tags) = self.output(&mut list).await else { return };
+        let Some(tags) = client::decoration(self.output(&mut list).await) else { return };
         let cutoff = jiff::Timestamp::now().as_second() - STALE_TAG_SECONDS;
         for tag in tags.split_whitespace() {
             let started = tag.split_once('-').and_then(|(seconds, _)| seconds.parse::<i64>().ok());
@@ -220,6 +216,13 @@ impl Builder {
                 let _ = self.output(self.command("rmi").arg(format!("{RESULT_REPOSITORY}:{tag}"))).await;
             }
         }
+    }
+
+    /// Takes the result of an earlier build, by its lasting name.
+    pub async fn reuse(self, name: &str) -> anyhow::Result<BuiltImage> {
+        let image = BuiltImage::new(self)?;
+        self.output(self.command("tag").arg(name).arg(&image.name)).await?;
+        Ok(image)
     }
 
     /// Builds an image. `scratch` is an empty directory with an absolute path.
@@ -367,6 +370,10 @@ impl Drop for BuiltImage {
         std::thread::spawn(move || exited.send(child.wait()));
         let _ = exit.recv_timeout(UNTAG_TIMEOUT);
     }
+}
+
+pub(super) fn is_host_platform(platform: &str) -> bool {
+    matches!((std::env::consts::ARCH, platform), ("x86_64", "linux/amd64") | ("aarch64", "linux/arm64/v8"))
 }
 
 /// The path of the Dockerfile in a local context.

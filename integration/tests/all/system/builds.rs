@@ -361,4 +361,16 @@ fn check_dev(host: &FreshHost) {
     apply(host);
     assert_eq!(host.run("tepui exec /shop/web cat /answer"), "one");
     assert_fails(host, "tepui image delete --cluster tepui.internal/shop/web", "the app /shop/web uses");
+
+    // `run` and `up` take what `build` has made, and not a later edit.
+    let named = COMPOSE.replace("mem_limit", "image: tepui.internal/shop/named, mem_limit");
+    fs::write(host.path("shop/compose.yaml"), named).or_fail("compose.yaml");
+    let compose = |verb: &str| host.run(&format!("cd shop && {BUILDAH} tepui compose {verb} 2>&1"));
+    host.run("echo second >shop/answer");
+    compose("build");
+    host.run("echo third >shop/answer");
+    assert_contains(&compose("run -T web cat /answer"), &["differs from what is deployed", "second"]);
+    assert_contains(&compose("up --wait"), &["uses the result of `tepui compose build`"]);
+    assert_eq!(host.run("tepui exec /shop/web cat /answer"), "second");
+    assert_contains(&compose("up -d"), &["it keeps its last build"]);
 }

@@ -36,6 +36,7 @@ fn is_built(context: &Context<'_>, name: &str, node: &Node) -> bool {
     node.get("build").is_some()
         && (named_image(node).is_none()
             || options.builds_all
+            || options.prebuilt.contains(name)
             || node.text("pull_policy") == Some("build")
             || pull_failure(context, node).is_some()
             || options.made.contains_key(&repository(context, name)))
