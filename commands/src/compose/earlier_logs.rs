@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use api::{InstanceId, Version};
-use client::{Marathon, Master, Task, VersionHistory, app_path};
+use client::{Marathon, Master, Task, VersionHistory, app_path, decoration};
 use futures_util::future::join_all;
 use model::overview::VersionChanges;
 use model::replicas::RESTARTS_LABEL;
@@ -22,7 +22,7 @@ pub(super) async fn find(
     scope: &Scope,
 ) -> anyhow::Result<BTreeSet<String>> {
     let mut tasks = master.tasks().await?;
-    let silent = silent_agents(master).await;
+    let silent = decoration(silent_agents(master).await).unwrap_or_default();
     tasks.retain(|task| task.is_terminal() && !silent.contains_key(&task.slave_id));
     let services: Vec<Vec<&Task>> = scope.tasks(&tasks).into_values().collect();
     let mut task_ids = BTreeSet::new();
@@ -37,7 +37,7 @@ pub(super) async fn find(
 async fn of_service(marathon: &Marathon, tasks: &[&Task]) -> Option<Vec<String>> {
     let app = InstanceId::of_task(&tasks.last()?.id)?.app;
     let history: VersionHistory =
-        marathon.get(&format!("{}/versions?embed=changes", app_path(&app))).await.ok()?;
+        decoration(marathon.get(&format!("{}/versions?embed=changes", app_path(&app))).await)?;
     // In seconds since the epoch, like the timestamps of task statuses.
     let since = last_recreation(&history.changes)?.parse::<Version>().ok()?.millis() as f64 / 1000.0;
     let is_later = |task: &&&Task| task.statuses.iter().all(|status| status.timestamp >= Some(since));

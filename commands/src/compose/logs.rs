@@ -109,7 +109,9 @@ async fn check_scope(
     }
 
     // Logs stay readable while a scheduler is down.
-    let Some(known) = Box::pin(known_services(flags, master, scope, &tasks)).await else { return Ok(()) };
+    let Some(known) = client::decoration(Box::pin(known_services(flags, master, scope, &tasks)).await) else {
+        return Ok(());
+    };
     if known.is_empty() {
         // As in Docker Compose, a project that isn't up is not an error.
         print::note(format_args!(
@@ -129,21 +131,22 @@ fn started_services(scope: &Scope, tasks: &[Task], stored: &[TaskOnAgent]) -> BT
     scope.tasks(tasks).into_keys().chain(stored_names).collect()
 }
 
-/// The names of all services that the stack has, or has logs of from any time. `None` if they can't be listed.
+/// The names of all services that the stack has, or has logs of from any time.
 async fn known_services(
     flags: &Flags,
     master: &Master,
     scope: &Scope,
     tasks: &[Task],
-) -> Option<BTreeSet<String>> {
+) -> anyhow::Result<BTreeSet<String>> {
     let mut whole_stack = scope.clone();
     whole_stack.selected.clear();
-    let clients = Box::pin(Clients::connect(flags)).await.ok()?;
-    let mut names = Box::pin(Services::fetch(&clients, &whole_stack)).await.ok()?.names(&whole_stack);
+    let clients =
+        Box::pin(Clients::connect(flags)).await.map_err(|_| anyhow::anyhow!("no scheduler answers"))?;
+    let mut names = Box::pin(Services::fetch(&clients, &whole_stack)).await?.names(&whole_stack);
     let query = LogQuery { stack: Some(scope.stack.clone()), ..LogQuery::default() };
-    let found = stored::find(master, query, &LogOptions::default(), &|_| true).await.ok()?;
+    let found = stored::find(master, query, &LogOptions::default(), &|_| true).await?;
     names.extend(started_services(&whole_stack, tasks, &found.tasks));
-    Some(names)
+    Ok(names)
 }
 
 #[derive(Default)]

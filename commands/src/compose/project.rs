@@ -6,19 +6,19 @@ use std::sync::Arc;
 use anyhow::{anyhow, bail};
 use api::{InstanceId, PathId};
 use clap::ArgMatches;
-use client::{Error, Master, Task, has_label};
+use client::{Master, Optional as _, Task, has_label};
 use command_line::flags::all_values;
 use command_line::invocation::{CommandError, failed};
 use command_line::print::visible;
 use compose::stack::LABEL;
 use compose::translate::{ids, stack_name};
 use compose::{Node, Options};
-use model::stacks::Origin;
+use model::stacks::{Origin, StackRecord};
 use security::access::PATH_LABEL;
 use serde_json::{Value, json};
 
 use super::invalid;
-use crate::stack::read::{origin, outdated_files};
+use crate::stack::read::{origin, outdated_files, siblings};
 use crate::task::names::JOB_PREFIX;
 
 /// A stack, and the services of it that a command is about.
@@ -123,25 +123,30 @@ impl Scope {
         self.origin.is_some()
     }
 
-    /// Fails if the stack was applied from another project of the same name.
+    /// Fails if the stack was applied from another project of the same name. If it isn't deployed, names those that are.
     pub async fn check_origin(&self, master: &Master) -> anyhow::Result<()> {
-        let Some(local_origin) = &self.origin else { return Ok(()) };
+        if let Some(local_origin) = &self.origin {
+            let record = self.fetch_own_record(master).await?;
+            Box::pin(siblings::note(master, &self.stack, &record, local_origin)).await;
+        }
+        Ok(())
+    }
+
+    /// Fails if the record is that of another project. It is empty without files.
+    pub(super) async fn fetch_own_record(&self, master: &Master) -> anyhow::Result<StackRecord> {
+        let Some(local_origin) = &self.origin else { return Ok(StackRecord::default()) };
         let name = &self.stack;
-        let records = match Box::pin(master.find_stacks(name)).await {
-            // Without access to the record, the permissions for each object decide.
-            Err(Error::Refused { status, .. }) if matches!(status.as_u16(), 401 | 403) => None,
-            records => records?,
-        };
-        if let Some(other_origin) =
-            records.iter().flatten().find_map(|record| origin::find_other(&record.origin, local_origin))
-        {
+        // Without access to the record, the permissions for each object decide.
+        let records = Box::pin(master.find_stacks(name)).await.if_available()?;
+        let record = records.flatten().unwrap_or_default().pop().unwrap_or_default();
+        if let Some(other_origin) = origin::find_other(&record.origin, local_origin) {
             bail!(
                 "the stack {name} belongs to another project, {}; if you mean that one, use `tepui compose -p {name}` \
                  without -f",
                 visible(other_origin)
             );
         }
-        Ok(())
+        Ok(record)
     }
 
     /// The name of the service with this app id or job name.

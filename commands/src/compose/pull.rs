@@ -18,8 +18,9 @@ use super::services::Services;
 use super::{invalid, pull_agents, services_argument, switch, with_clients};
 use crate::image_pull;
 use crate::stack::Clients;
-use crate::stack::logic::kept_images;
+use crate::stack::logic::snapshot::Snapshot;
 use crate::stack::read::image_lookup::resolve_all;
+use crate::stack::read::images::running;
 use crate::stack::rollout::record;
 
 pub(super) use super::ps::FLAGS;
@@ -69,14 +70,14 @@ async fn pull(
     let deployed = Services::fetch(clients, scope).await?;
     let stack_record = clients.master.find_stacks(&scope.stack).await?.and_then(|mut records| records.pop());
     let secret = stack_record.as_ref().and_then(|record| record.settings.pull_secret.as_ref());
-    let eligible = Box::pin(pull_agents::by_service(&clients.master, project, scope, &deployed)).await;
+    let eligible = Box::pin(pull_agents::by_service(&clients.master, project, scope, &deployed)).await?;
     let images = services_by_image(project, scope, matches.get_flag("ignore_buildable"));
     let lookups = image_lookups(images, scope, &deployed, &eligible, secret);
 
-    let apps = kept_images::fetch_apps(clients, &scope.stack).await?;
+    let snapshot = Box::pin(Snapshot::fetch(clients)).await?;
     let mut pinned_images =
         stack_record.as_ref().map(|record| record.settings.images.clone()).unwrap_or_default();
-    pinned_images.extend(kept_images::running(&clients.master, &scope.stack, &apps, secret).await);
+    pinned_images.extend(running(clients, &scope.stack, &snapshot, secret).await?);
 
     let mut pulled = BTreeSet::new();
     let mut failures = 0;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::{Definition, Volume};
-use client::{Agent, Master};
+use client::{Agent, Master, Optional as _};
 use compose::Project;
 use compose::translate::{self, ids};
 
@@ -17,9 +17,10 @@ pub(super) async fn by_service(
     project: &Project,
     scope: &Scope,
     deployed: &Services,
-) -> BTreeMap<String, BTreeSet<String>> {
-    let agents = master.agents().await.unwrap_or_default();
-    let records = Records::fetch(master).await.ok();
+) -> anyhow::Result<BTreeMap<String, BTreeSet<String>>> {
+    let agents = master.agents().await.if_available()?.unwrap_or_default();
+    // Without the volumes, more agents pull an image than need it.
+    let records = client::decoration(Records::fetch(master).await);
     let copies = records.iter().flat_map(Records::all).filter(|record| !record.is_lost());
     let mut holders = Holders::new();
     for record in copies {
@@ -38,7 +39,7 @@ pub(super) async fn by_service(
             result.insert(name.clone(), eligible(definition, &agents, &holders));
         }
     }
-    result
+    Ok(result)
 }
 
 /// The ids of the agents that have a volume, by its path.

@@ -1,28 +1,26 @@
 //! `tepui delete`: removes a stack, and keeps its data unless told otherwise.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::bail;
 use clap::{ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, Invocation, block_on, failed};
 use command_line::logging::Level;
-use command_line::print::{self, visible};
-use compose::stack::Kind;
+use command_line::print;
 use model::stacks::StackChange;
 
 use super::arguments::{self, args};
-use super::logic::placement::PlacedVolume;
-use super::logic::prepare::{self, Defined, Options};
-use super::logic::removal::{Removal, Selection};
-use super::logic::snapshot::{Key, Snapshot};
-use super::logic::{earlier_rules, volume_owners};
-use super::read::files::{self, Source};
-use super::read::{agents, origin};
+pub use super::logic::deletion::Request;
+use super::logic::deletion::{self, Deletion};
+use super::logic::facts::Facts;
+use super::logic::release::Current;
+use super::logic::source::Source;
+use super::read::{self, agents, files, siblings};
 use super::rollout::record::Lease;
-use super::rollout::{release, secrets, teardown};
-use super::{Clients, RunFlags, ServerFlags, invalid, warn, with_timeout};
+use super::rollout::{kept_images, release, secrets, teardown};
+use super::{Clients, RunFlags, ServerFlags, warn, with_timeout};
+use crate::volume::named::Records;
 
 /// How long the check of the running release may delay a deletion. It waits for agents that don't answer.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
@@ -45,19 +43,6 @@ pub fn describe(command: Command) -> Command {
             "With -p and no -f, no file is read and the whole stack of that name is removed. For a single object, use \
              `tepui app delete APP`, `tepui job delete JOB` or `tepui stop TASK`.\n\nExample: tepui delete -f shop/",
         )
-}
-
-/// What `tepui compose down` adds to the flags.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Request<'a> {
-    /// Only these services; empty for all.
-    pub services: &'a [String],
-    pub volumes: bool,
-    /// With `volumes`, keep the volumes that stand for directories of the project.
-    pub keeps_directories: bool,
-    pub yes: bool,
-    /// Also remove what is no longer in the files.
-    pub orphans: bool,
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
@@ -83,7 +68,16 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
         let lease = Lease::new(&clients.master, name).map_err(failed)?;
         let work = async {
             with_timeout(timeout, lease.acquire(force_unlock)).await?;
-            let (removal, last_change, hosts) = Box::pin(plan(&clients, &source, request)).await?;
+            let mut facts = Box::pin(read_facts(&clients, &source, request.volumes)).await?;
+            let decision =
+                read::decide(&clients, &source, &mut facts, |facts| deletion::plan(facts, &source, request));
+            let Deletion { removal, last_change, hosts, warnings } = Box::pin(decision).await?;
+            warnings.into_iter().for_each(warn);
+
+            let mut current = Current::new(facts.record.unwrap_or_default(), facts.snapshot, &facts.records);
+            if removal.is_empty() {
+                Box::pin(siblings::note(&clients.master, name, &current.record, &facts.origin)).await;
+            }
             // The name of a native stack needn't be one of the user's paths.
             if removal.is_empty() && (source.project().is_some() || name.contains('/')) {
                 super::read::access::require_role(&clients.master, name).await?;
@@ -95,9 +89,11 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
             let is_deleted = matches!(last_change, StackChange::Delete(_));
             // Users who deploy with `down` and `up -d` would otherwise never have a good release.
             if !request.volumes {
-                let confirmation = Box::pin(release::confirm(&clients, &lease, name));
+                let confirmation = Box::pin(release::confirm(&clients, &lease, &mut current));
                 if tokio::time::timeout(CONFIRM_TIMEOUT, confirmation).await.is_err() {
-                    warn(format_args!("failed to check in time whether the last release works"));
+                    warn(format_args!(
+                        "it is unknown whether the last release works: the check took too long"
+                    ));
                 }
             }
 
@@ -105,17 +101,16 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
                 keep_hosts(&lease, name, hosts).await?;
                 if source.project().is_none() && request.volumes && request.services.is_empty() {
                     lease.update(StackChange::KeepImages(BTreeMap::new())).await?;
-                } else if let Err(error) =
-                    Box::pin(super::logic::kept_images::remember(&clients, &lease, name)).await
-                {
+                } else if let Err(error) = Box::pin(kept_images::remember(&clients, &lease, name)).await {
                     warn(format_args!("the next `apply` resolves the tags of {name} again: {error:#}"));
                 }
                 if is_deleted {
                     Box::pin(super::one_off::stop_all(&clients.master, name)).await?;
                 }
                 teardown::run(&clients, name, &removal).await?;
-                if is_deleted && request.volumes {
-                    Box::pin(release::drop_all(&clients, &lease, name)).await?;
+                // An older master has no releases, and would refuse the request.
+                if is_deleted && request.volumes && !current.record.releases.is_empty() {
+                    lease.update(StackChange::DropReleases).await?;
                 }
                 if is_deleted {
                     secrets::prune_deleted(&clients, name).await
@@ -156,113 +151,13 @@ async fn keep_hosts(lease: &Lease<'_>, name: &str, hosts: BTreeMap<String, Strin
     }
 }
 
-/// Selects the objects of the files, or all of the stack if it was only named. Also returns what happens to its record,
-/// and the hosts for it to keep.
-async fn plan(
-    clients: &Clients,
-    source: &Source,
-    request: Request<'_>,
-) -> anyhow::Result<(Removal, StackChange, BTreeMap<String, String>)> {
-    let destroys = request.volumes;
-    let records = crate::volume::named::Records::fetch(&clients.master).await?;
-    let volumes = records.all().map(|record| record.path.clone()).collect();
-    let snapshot = &Snapshot { volumes, ..Snapshot::fetch(clients).await? };
-    let record =
-        clients.master.find_stacks(&source.name()).await?.unwrap_or_default().pop().unwrap_or_default();
-    let options = Options::default().with_stored(record.settings);
-    let Defined { mut stack, disabled, findings, .. } =
-        prepare::define(clients, snapshot, source, &options, &[]).await?;
-
-    // A stack that was only named with `-p` has no files, and so no objects.
-    let is_selected_by_name = stack.objects.is_empty();
-    let is_whole = request.services.is_empty();
-    let selected: BTreeSet<String> =
-        request.services.iter().flat_map(|name| compose::translate::ids(&stack.name, name)).collect();
-    // The volumes of other services stay, even if those aren't deployed.
-    stack.objects.retain(|object| is_whole || selected.contains(&object.id));
-    let stack = &stack;
-
-    // Errors must stop the command: invalid definitions are left out, and a stack without objects selects everything.
-    if !findings.errors.is_empty() {
-        return Err(invalid(findings.errors));
+/// Asks the agents only if volumes may go, so that a silent one doesn't delay a plain `down`.
+async fn read_facts(clients: &Clients, source: &Source, destroys: bool) -> anyhow::Result<Facts> {
+    let mut facts = Box::pin(read::facts(clients, source, false)).await?;
+    facts.records = Records::fetch(&clients.master).await?;
+    facts.snapshot.volumes = facts.records.all().map(|record| record.path.clone()).collect();
+    if destroys || facts.records.all().any(|record| model::replicas::replica_of(&record.path).is_some()) {
+        facts.agents = agents::fetch(&clients.master, &facts.records).await?;
     }
-    if !is_selected_by_name
-        && let Some(other_origin) = origin::find_other(&record.origin, &origin::of(source))
-    {
-        let name = &stack.name;
-        bail!(
-            "the stack {name} belongs to another project, {}; `tepui delete -p {name}` deletes it anyway",
-            visible(other_origin)
-        );
-    }
-    snapshot.check_jobs(stack, true)?;
-
-    let mut defined: BTreeSet<Key> = stack.objects.iter().map(Key::of).collect();
-    // A service may have been deployed as a job and be an app now, or the reverse.
-    for deployed in source
-        .project()
-        .into_iter()
-        .flat_map(|project| earlier_rules::deployed(project, snapshot).into_values())
-    {
-        defined.insert(Key::new(if deployed.job().is_some() { Kind::Job } else { Kind::App }, deployed.id()));
-    }
-
-    let is_selected = |key: &Key| {
-        if is_whole {
-            is_selected_by_name || request.orphans || defined.contains(key)
-        } else {
-            selected.contains(&key.id)
-        }
-    };
-    let (keys, kept_keys): (Vec<Key>, Vec<Key>) =
-        snapshot.owned_by(&stack.name).cloned().partition(is_selected);
-
-    for key in kept_keys.iter().filter(|key| is_whole && !snapshot.objects[*key].is_stopped()) {
-        let why = if disabled.contains(key) { "its profile isn't active" } else { "it isn't in the files" };
-        warn(format_args!("{key} stays, because {why}; `tepui delete -p {}` removes all", stack.name));
-    }
-    for key in
-        defined.iter().filter(|key| is_whole && snapshot.objects.contains_key(*key) && !keys.contains(key))
-    {
-        warn(format_args!("{key} stays, because it doesn't belong to the stack {}", stack.name));
-    }
-
-    let has_replica_volumes = records.all().any(|record| model::replicas::replica_of(&record.path).is_some());
-    let agents = if destroys || has_replica_volumes {
-        agents::fetch(&clients.master, &records).await?
-    } else {
-        Vec::new()
-    };
-    let selection = Selection { keys, stack, is_stack_kept: false, destroys };
-    let mut removal = Removal::plan(&selection, snapshot, &agents);
-    removal.note_unreachable(records.all());
-
-    // The record knows the volumes that no definition names any more.
-    let mut volumes = options.settings.volumes;
-    let staying = snapshot.objects.iter().filter(|(key, _)| !selection.keys.contains(key));
-    let mounted: BTreeSet<String> =
-        staying.flat_map(|(_, deployed)| deployed.definition.named_volumes()).collect();
-    let directory = format!("/{}/", stack.name);
-    let destroys_all_volumes = destroys && is_selected_by_name && is_whole;
-    for path in
-        volumes.difference(&mounted).filter(|path| destroys_all_volumes && path.starts_with(&directory))
-    {
-        removal.add_volume(
-            path,
-            agents.iter().filter(|state| state.has_volume(path)).map(|state| PlacedVolume::new(path, state)),
-        );
-    }
-
-    volume_owners::spare_foreign(&clients.master, &mut removal, stack, snapshot, &records).await?;
-    if request.keeps_directories {
-        removal.keep_project_directories();
-    }
-
-    volumes.retain(|path| {
-        records.all().any(|record| record.path == *path)
-            && removal.volumes.iter().all(|volume| volume.path != *path)
-    });
-    let record_change =
-        if kept_keys.is_empty() { StackChange::Delete(volumes) } else { StackChange::Release };
-    Ok((removal, record_change, super::logic::hosts::of_deployed(&stack.name, snapshot)))
+    Ok(facts)
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use api::definition::Definition;
-use client::{Master, Task};
+use client::{Master, Task, decoration};
 use compose::build::{BuildOptions, LargeDirectory, packed_repository};
 use compose::stack::Stack;
 use compose::translate::{self, MountFacts, ids, stack_name};
@@ -17,8 +17,9 @@ use model::named_volumes::SUBPATH_OPTION;
 use model::project_files::{SINGLE_FILE, SOURCE_PREFIX};
 use model::secrets::copies::without_digest;
 
-use crate::stack::rollout::{pack, secrets};
-use crate::stack::warn;
+use super::secrets;
+use crate::stack::rollout::pack;
+use crate::stack::{warn, with_timeout};
 
 /// Maximum number of files that a warning names.
 const MAX_NAMED: usize = 3;
@@ -151,10 +152,8 @@ fn has_project_files(task: &Task) -> bool {
 
 /// What the stack's record tells about the places of its mounts; nothing if it can't be read.
 async fn fetch_mount_facts(master: &Master, stack: &str) -> MountFacts {
-    let Ok(Ok(Some(mut records))) = tokio::time::timeout(REQUEST_TIMEOUT, master.find_stacks(stack)).await
-    else {
-        return MountFacts::default();
-    };
+    let request = with_timeout(Some(REQUEST_TIMEOUT), async { Ok(master.find_stacks(stack).await?) });
+    let mut records = decoration(request.await).flatten().unwrap_or_default();
     let settings = records.pop().unwrap_or_default().settings;
     MountFacts { recorded: settings.mounts, volumes: settings.volumes, ..MountFacts::default() }
 }
@@ -171,7 +170,9 @@ pub(crate) async fn warn_about(master: &Master, project: &Project, mut tasks: BT
     let options = translate::Options { build, mounts, ..translate::Options::default() };
     let mut stack = translate::draft(project, &options);
     // Without digests, as for a user who may not change secrets, only large directories are compared.
-    if let Ok(Ok(digests)) = tokio::time::timeout(REQUEST_TIMEOUT, secrets::digests(master, &stack)).await {
+    if let Some(digests) =
+        decoration(with_timeout(Some(REQUEST_TIMEOUT), secrets::digests(master, &stack)).await)
+    {
         for (entry, digest) in digests.iter().enumerate() {
             stack.name_secret(entry, digest);
         }
