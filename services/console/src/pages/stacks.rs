@@ -128,6 +128,19 @@ impl StackPage {
         prose::command(&format!("tepui rollback -p {}{number}", shell_word(&self.frame.title)))
     }
 
+    /// A command of the CLI for this stack.
+    fn command(&self, verb: &str) -> Prose {
+        prose::command(&format!("tepui {verb} -p {}", shell_word(&self.frame.title)))
+    }
+
+    /// Names the release, since a rollback without a number may undo the last one.
+    fn rollback_to_last_good(&self) -> Prose {
+        let has_rejected = self.details.releases.get(1).is_some_and(|release| release.is_rolled_back);
+        let runs_newest = self.details.history.first().is_some_and(|result| result.is_success);
+        let good = self.details.releases.iter().skip(1).find(|release| release.is_trusted());
+        self.rollback(if has_rejected && runs_newest { good.map(|release| release.number) } else { None })
+    }
+
     /// The named volumes, each with the apps that mount it.
     fn volumes(&self) -> BTreeMap<&str, Vec<&str>> {
         let mut volumes = BTreeMap::<&str, Vec<&str>>::new();

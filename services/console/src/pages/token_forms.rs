@@ -128,7 +128,8 @@ impl Purpose {
             [team] if !team.is_root() => team.to_string(),
             _ => String::new(),
         };
-        form.show(request, &Query::parse(&format!("role=edit&path={}", encode(&path))), None).await
+        let role = if self == Purpose::Invitation { "view" } else { "edit" };
+        form.show(request, &Query::parse(&format!("role={role}&path={}", encode(&path))), None).await
     }
 
     async fn submit(self, request: &PageRequest, body: &[u8]) -> Response {
