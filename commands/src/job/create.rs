@@ -6,7 +6,7 @@ use api::JobName;
 use api::definition::{JobDefinition, JobSecret};
 use api::fields::JOB;
 use clap::{ArgMatches, Command};
-use client::{Chronos, Diff, Job, parse, view};
+use client::{Chronos, Diff, Job, Optional as _, decoration, parse, view};
 use command_line::connection::{self, ChronosFlag, Connection};
 use command_line::flags::{FlagSet, Flags, all_values, repeatable};
 use command_line::invocation::{CommandError, CommandResult, block_on, failed, usage};
@@ -25,6 +25,7 @@ use crate::scheduler::definition::{
 };
 use crate::scheduler::mounts::Mount;
 use crate::secret::uses;
+use crate::unknown::warn_if_unknown;
 
 model::flags! {
     pub struct CreateFlags {
@@ -47,6 +48,8 @@ model::flags! {
         /// Number of retries of a failed run. Default: 2.
         retries: Option<u32>,
         image: ImageFlag,
+        /// Ask the registry before each run, even if the agent has the image.
+        pull: bool,
         command: CommandFlag,
         /// CPUs to request.
         cpus: Option<String>,
@@ -67,8 +70,7 @@ const VOLUME_HELP: &str =
     "Named volume of the agent, such as data:/data, or a bind mount, /host/path:/data; repeatable.";
 
 pub(super) fn describe(command: Command) -> Command {
-    let file =
-        "Definition in Chronos' JSON; `-` is standard input. Flags override the fields of a single job.";
+    let file = "Definition in Chronos' format, as JSON or YAML; `-` is standard input. Flags override the fields of a single job.";
     program_arguments(command.arg(file_argument(file)), "Environment variable of its tasks; repeatable.")
         .mut_arg("mem", |mem| mem.short('m'))
         .arg(repeatable("volume", "SOURCE:PATH[:ro]", VOLUME_HELP).short('v'))
@@ -159,9 +161,13 @@ async fn create(chronos: &Chronos, job: &Value, as_json: bool) -> anyhow::Result
 /// Says what a POST of `job` to `path` changes in the existing job of its name; `None` if there is none.
 async fn describe_replacement(chronos: &Chronos, name: &str, path: &str, job: &Value) -> Option<String> {
     // The history shows that the job exists and that this is tepui's Chronos. Another one would ignore `dryRun`.
-    chronos.history(&JobName::new(name).ok()?).await.ok()?;
+    match chronos.history(&JobName::new(name).ok()?).await {
+        Err(error) if error.code() == Some(api::ErrorCode::JobNotFound) => return None,
+        history => warn_if_unknown("the jobs that this may replace", history.if_running())??,
+    };
+
     let dry_run = chronos.send(Method::POST, &format!("{path}?dryRun=true"), Some(job)).await;
-    let changes = dry_run.ok().and_then(|response| parse::<Diff>(&response.body).ok()?.changes);
+    let changes = decoration(dry_run).and_then(|response| parse::<Diff>(&response.body).ok()?.changes);
     let headline = format!("{}: replaced the existing job", visible(name));
     Some(match changes.as_deref() {
         None => headline,
@@ -174,8 +180,9 @@ async fn describe_replacement(chronos: &Chronos, name: &str, path: &str, job: &V
 
 /// The job to create, or a list of jobs.
 fn read(flags: &Flags, matches: &ArgMatches) -> Result<Value, CommandError> {
-    let definition = read_file(matches)?;
-    if let Some(definition) = &definition {
+    let mut definition = read_file(matches)?;
+    if let Some(definition) = &mut definition {
+        remove_kind(definition);
         refuse_unknown(definition, &JOB)?;
     }
 
@@ -186,12 +193,14 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Value, CommandError> {
     let mounts = all_values(matches, "volume");
     let named_paths = crate::volume::sources::named_paths(&mounts, async || {
         let chronos = Connection::new(flags).chronos().ok()?;
-        let registration = chronos.registration(None).await.ok()?;
-        Some(registration.master)
+        crate::volume::sources::master_in(chronos.registration(None).await)
     })?;
     let mounts = Mount::parse_all(&mounts, &named_paths)?;
 
-    let has_flags = changes != JobDefinition::default() || networks.is_some() || !mounts.is_empty();
+    let has_flags = changes != JobDefinition::default()
+        || networks.is_some()
+        || !mounts.is_empty()
+        || create_flags.pull.is_given();
     let mut job = match definition {
         None => JobDefinition::default(),
         Some(job @ Value::Object(_)) => JobDefinition::from_json(&job),
@@ -203,6 +212,9 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Value, CommandError> {
         Some(other) => return Ok(other),
     };
     job.overwrite(&changes);
+    if create_flags.pull.is_given() {
+        job.container.edit().force_pull_image = create_flags.pull.get()?.into();
+    }
 
     let is_docker = job
         .container
@@ -220,9 +232,18 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Value, CommandError> {
     Ok(job.to_json())
 }
 
+/// Removes `kind: job`, which a file for `tepui apply` may have.
+fn remove_kind(definition: &mut Value) {
+    match definition {
+        Value::Array(jobs) => jobs.iter_mut().for_each(remove_kind),
+        Value::Object(fields) => fields.retain(|key, value| key != "kind" || value.as_str() != Some("job")),
+        _ => {}
+    }
+}
+
 /// Fails if a job that is made only of flags lacks a program, a name or a trigger.
 fn check_required_flags(job: &JobDefinition) -> Result<(), CommandError> {
-    if !job.command.is_set() && !job.container.is_set() {
+    if !job.command.is_set() && job.image().is_empty() {
         return Err(usage(
             "nothing to run: give FILE, --image=IMAGE, --command=LINE or `-- program arguments`",
         ));

@@ -39,7 +39,7 @@ pub fn variables(matches: &ArgMatches) -> Result<Vec<(String, String)>, CommandE
     Ok(pairs)
 }
 
-/// Reads the JSON in the FILE argument, if it is given. `-` is standard input.
+/// Reads the JSON or YAML in the FILE argument, if it is given. `-` is standard input.
 pub fn read_file(matches: &ArgMatches) -> Result<Option<Value>, CommandError> {
     let Some(name) = matches.get_one::<String>("file") else { return Ok(None) };
     let bytes = read_up_to(name, MAX_BYTES);
@@ -50,8 +50,27 @@ pub fn read_file(matches: &ArgMatches) -> Result<Option<Value>, CommandError> {
             MAX_BYTES >> 20
         )));
     }
-    let value = read_body(&bytes).map_err(anyhow::Error::msg);
-    Ok(Some(value.with_context(|| format!("{name}: not a definition in JSON")).map_err(failed)?))
+    parse_definition(name, &bytes).map(Some).map_err(failed)
+}
+
+/// Parses JSON or YAML. Several YAML documents give a list.
+fn parse_definition(name: &str, bytes: &[u8]) -> anyhow::Result<Value> {
+    let json = read_body(bytes).with_context(|| format!("{name}: not a definition in JSON"));
+    // YAML would give some mistakes in JSON another meaning, such as a missing value.
+    let mut symbols = bytes.iter().filter(|byte| byte.is_ascii_graphic());
+    let is_like_json = matches!(symbols.next(), None | Some(b'{' | b'['))
+        && !symbols.find(|byte| **byte != b'{').is_some_and(u8::is_ascii_alphabetic);
+    if json.is_ok() || is_like_json {
+        return json;
+    }
+
+    let documents = compose::parse(name, bytes).map_err(|problems| anyhow!("{problems}"))?;
+    let mut values: Vec<Value> = documents.iter().map(compose::Node::to_json).collect();
+    match values[..] {
+        [Value::Object(_) | Value::Array(_)] => Ok(values.remove(0)),
+        [_, _, ..] => Ok(Value::Array(values)),
+        _ => json,
+    }
 }
 
 /// The git commit of the FILE argument; empty without one.
@@ -102,6 +121,19 @@ fn megabytes(text: &str) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn definitions_are_json_or_yaml() {
+        let parse = |text: &str| parse_definition("job", text.as_bytes()).ok();
+        let job = serde_json::json!({"name": "a"});
+        for text in [r#"{"name": "a"}"#, "# Nightly\nname: a", "{name: a}", "\u{feff}---\r\nname: a\r\n"] {
+            assert_eq!(parse(text).as_ref(), Some(&job), "{text}");
+        }
+        assert_eq!(parse("name: a\n---\nname: a"), Some(serde_json::json!([job, job])));
+        for text in ["", "# Nothing", "words", r#"{"name": }"#, "name: [a"] {
+            assert_eq!(parse(text), None, "{text}");
+        }
+    }
 
     #[test]
     fn memory_may_have_a_unit() {
