@@ -23,6 +23,7 @@ pub(super) fn command() -> Command {
 pub(super) fn run(matches: &ArgMatches, options: &Options) -> CommandResult {
     let project = compose::load(options).map_err(invalid).map_err(failed)?;
     warn(&project.warnings);
+    warn(&project.notes);
     if matches.get_flag("quiet") {
         return Ok(ExitCode::SUCCESS);
     }

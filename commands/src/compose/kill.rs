@@ -5,17 +5,16 @@ use std::process::ExitCode;
 use anyhow::ensure;
 use clap::{Arg, ArgMatches, Command};
 use client::stack_apps::stop_change;
-use client::{Master, Task, escape};
+use client::{Master, Task};
 use command_line::flags::Flags;
 use command_line::invocation::CommandResult;
 use command_line::print::{self, visible};
 use compose::Options;
 use futures_util::future::join_all;
-use http::Method;
 
 use super::project::Scope;
 use super::replica::replicas;
-use super::services::{self, Change, Services, job_name};
+use super::services::{self, Change, Services};
 use super::{services_argument, with_clients};
 use crate::stack::rollout::watch;
 use crate::stack::{Clients, MAX_PARALLEL};
@@ -67,9 +66,7 @@ pub(super) async fn stop(
             stopping.push(app.id.as_str());
         }
     }
-    for job in &services.jobs {
-        clients.chronos.send(Method::DELETE, &format!("/task/kill/{}", escape(job_name(job))), None).await?;
-    }
+    services::stop_jobs(clients, services).await?;
     check_delivery(failures)?;
     watch::stopped(&clients.marathon, &scope.stack, stopping).await
 }

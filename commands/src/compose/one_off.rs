@@ -43,6 +43,13 @@ pub(super) fn as_job(service: &Object) -> JobDefinition {
             volumes.push(volume);
         }
     }
+    let mut variables = Vec::new();
+    for (name, value) in app.env.get().cloned().unwrap_or_default() {
+        match value["secret"].as_str() {
+            Some(secret) => secrets.push(JobSecret { variable: name.into(), ..job_secret(&app, secret) }),
+            None => variables.push((name, value)),
+        }
+    }
     if let Some(config) = docker.pull_config.get() {
         secrets.push(job_secret(&app, config.secret.as_str()));
     }
@@ -69,7 +76,7 @@ pub(super) fn as_job(service: &Object) -> JobDefinition {
         secrets: secrets.into(),
         ..JobDefinition::default()
     };
-    job.set_env(app.env.get().cloned().unwrap_or_default());
+    job.set_env(variables);
     if let Some(seconds) = app.kill_grace_period.get() {
         set_parameter(&mut job, "stop-timeout", &seconds.to_string());
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal as _;
 
 use api::JobName;
+use api::definition::Definition;
 use api::labels::HEALTH_RETRIES_LABEL;
 use clap::{ArgMatches, Command};
 use client::stack_apps::{ports_of, replica_name, replicas, stop_change, stopped_count};
@@ -188,6 +189,21 @@ fn job_row(base: Row, history: &History) -> Row {
     }
 }
 
+/// Adapts a [`job_row`] to a scheduled service, which hasn't exited as long as it has a next run.
+fn scheduled_row(row: Row, history: &History, is_stopped: bool) -> Row {
+    let is_due = history.waiting.is_some();
+    if row.state == "running" || (is_due && !is_stopped) {
+        return row;
+    }
+    if is_stopped {
+        return Row { state: "exited", status: "Stopped".to_owned(), ..row };
+    }
+
+    let last = history.runs.first().map(|run| format!(", last run {}", run.outcome)).unwrap_or_default();
+    let status = format!("Scheduled for {}{last}", history.next);
+    Row { id: String::new(), state: "created", status, last_exit: None, ..row }
+}
+
 pub(super) async fn rows(clients: &Clients, scope: &Scope) -> anyhow::Result<Vec<Row>> {
     let Services { apps, jobs } = Services::fetch(clients, scope).await?;
     let all_tasks = Box::pin(clients.master.tasks()).await?;
@@ -201,7 +217,13 @@ pub(super) async fn rows(clients: &Clients, scope: &Scope) -> anyhow::Result<Vec
     for job in &jobs {
         let name = JobName::new(job_name(job)).map_err(anyhow::Error::msg)?;
         let history = clients.chronos.history(&name).await?;
-        rows.push(job_row(Row::new(scope, name.as_str(), job["container"]["image"].as_str()), &history));
+        let job = Definition::of_job(job);
+        let row = job_row(Row::new(scope, name.as_str(), Some(job.image())), &history);
+        rows.push(if job.is_scheduled_service() {
+            scheduled_row(row, &history, job.is_stopped())
+        } else {
+            row
+        });
     }
     rows.sort_by(|a, b| a.service.cmp(&b.service));
     Ok(rows)
@@ -248,7 +270,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
 
 /// Marks the instances on agents that don't respond. Their scheduler learns of that only after the master's timeout.
 async fn mark_unreachable(clients: &Clients, rows: &mut [Row]) {
-    let silent = silent_agents(&clients.master).await;
+    let silent =
+        crate::unknown::warn_if_unknown("the states of the agents", silent_agents(&clients.master).await)
+            .unwrap_or_default();
     for row in rows {
         if let Some(agent) = silent.get(&row.agent) {
             row.state = "dead";
@@ -282,6 +306,19 @@ mod tests {
     use client::stack_apps::STOPPED_LABEL;
 
     use super::*;
+
+    #[test]
+    fn a_scheduled_service_is_listed_between_its_runs() {
+        for (outcome, is_stopped, expected) in [
+            ("failed", false, ["created", "Scheduled for noon, last run failed"]),
+            ("running", false, ["running", "Up"]),
+            ("succeeded", true, ["exited", "Stopped"]),
+        ] {
+            let history: History = client::view(&json!({"next": "noon", "runs": [{"outcome": outcome}]}));
+            let row = scheduled_row(job_row(Row::default(), &history), &history, is_stopped);
+            assert_eq!([row.state, row.status.as_str()], expected);
+        }
+    }
 
     #[test]
     fn a_replica_that_is_down_keeps_its_name() {

@@ -90,6 +90,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     };
 
     let mut job = one_off::as_job(&object);
+    job.secrets.edit().retain(|secret| variables.iter().all(|(name, _)| secret.variable.get() != Some(name)));
     set_command(&mut job, node.list("command").len(), entrypoint, command);
     if node.get("hostname").is_none() {
         // The default host name is the service's name, which must resolve to the service, not to this container.

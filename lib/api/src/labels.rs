@@ -4,6 +4,8 @@
 pub const INSTANCES_LABEL: &str = "TEPUI_INSTANCES";
 /// Marks an app or pod that was scaled to 0 instead of being deleted. Its value is the number of instances before.
 pub const STOPPED_LABEL: &str = "tepui.stack.stopped";
+/// Marks the job of a Compose service with `x-tepui-schedule`.
+pub const SCHEDULED_LABEL: &str = "tepui.stack.scheduled";
 /// Marks an app or pod that a move, restore or import of a volume has stopped, and will start again.
 pub const STOPPED_FOR_VOLUME_LABEL: &str = "tepui.stopped-for-volume";
 /// Marathon's label with the framework that made a reservation.

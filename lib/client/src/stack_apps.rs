@@ -1,5 +1,6 @@
 //! The apps of a stack as the commands and the console see them: their names and ports, and how they stop and start.
 
+use api::definition::{Definition, JOB_STATUS_KEYS};
 pub use api::labels::STOPPED_LABEL;
 use api::labels::{INSTANCES_LABEL, STOPPED_FOR_VOLUME_LABEL};
 use api::published::{Published, of_mapping};
@@ -80,6 +81,20 @@ pub fn start_change(app: &App) -> Option<Value> {
     Some(scale_change(app, count.parse::<u32>().map_or_else(|_| json!(count), Value::from), None))
 }
 
+/// The body of the POST that stops or starts a scheduled service; none if it is in that state, or another kind of job.
+pub fn schedule_change(job: &Value, is_stopped: bool) -> Option<Value> {
+    let definition = Definition::of_job(job);
+    if !definition.is_scheduled_service() || definition.is_stopped() == is_stopped {
+        return None;
+    }
+
+    let mut fields = job.as_object()?.clone();
+    // Chronos would take these counters, although a run may have ended since they were read.
+    fields.retain(|key, _| !JOB_STATUS_KEYS.contains(&key.as_str()));
+    fields.insert("disabled".to_owned(), is_stopped.into());
+    Some(Value::Object(fields))
+}
+
 /// The body of the PUT that sets the number of instances, and the value of [`STOPPED_LABEL`].
 pub fn scale_change(app: &App, instances: Value, stopped: Option<String>) -> Value {
     let mut labels = app.labels.clone();
@@ -114,6 +129,16 @@ pub fn history(record: &StackRecord, apps: &[WithJson<App>]) -> Vec<StackResult>
 mod tests {
     use super::*;
     use crate::view;
+
+    #[test]
+    fn only_scheduled_services_are_disabled_by_a_stop() {
+        let labels = json!({api::labels::SCHEDULED_LABEL: "true"});
+        let stopped = schedule_change(&json!({"labels": labels, "successCount": 3}), true).unwrap();
+        assert_eq!(stopped, json!({"labels": labels, "disabled": true}));
+        assert_eq!(schedule_change(&stopped, true), None);
+        assert_eq!(schedule_change(&stopped, false).unwrap()["disabled"], false);
+        assert_eq!(schedule_change(&json!({"schedule": "@daily"}), true), None);
+    }
 
     #[test]
     fn a_stopped_app_starts_with_its_former_count() {

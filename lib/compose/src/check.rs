@@ -143,6 +143,7 @@ impl Checker<'_> {
                         checked.insert(key, child);
                     }
                 }
+                None if key.starts_with("x-tepui") => self.note_unknown_extension(&key, &child.at, rows),
                 None if key.starts_with("x-") => {}
                 None => {
                     let similar = most_similar(&key, &mut rows.iter().flat_map(|row| row.keys.split(' ')));
@@ -170,6 +171,14 @@ impl Checker<'_> {
         node.value = Value::Map(checked);
     }
 
+    /// Compose allows any `x-` key, for example to hold a YAML anchor, so one with our prefix is not an error either.
+    fn note_unknown_extension(&mut self, key: &str, at: &Location, rows: &[Row]) {
+        let known = rows.iter().find(|row| row.keys.starts_with("x-tepui"));
+        let advice = known.map(|row| format!("; tepui knows only {} here", row.keys)).unwrap_or_default();
+        let note = self.problem(at, &format!("the unknown key {} has no effect{advice}", quote(key)));
+        self.report.notes.insert(note);
+    }
+
     /// Checks one entry of a record.
     /// Compose: an empty string or a size of zero is the same as no value, and a null command restores the image's.
     fn field(&mut self, key: &str, node: &mut Node, shape: &Shape) {
@@ -177,7 +186,9 @@ impl Checker<'_> {
             return;
         }
         let is_command = matches!(key, "command" | "entrypoint");
-        let is_empty = node.as_str() == Some("") && !is_command && key != "content";
+        // Without its schedule, as after an unset variable, a nightly command would start at once.
+        let keeps_empty = is_command || matches!(key, "content" | "x-tepui-schedule");
+        let is_empty = node.as_str() == Some("") && !keeps_empty;
         let is_explicit_null = node.is_null() && (is_command || node.tag == Tag::Override);
         if is_empty || is_explicit_null {
             node.clear(Tag::Reset);

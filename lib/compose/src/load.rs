@@ -44,6 +44,7 @@ pub fn load(options: &Options) -> Result<Project, Problems> {
     let source = Source { options, report: Report::default(), variable_files: Vec::new() };
     let mut loader = Loader { source, chain: Vec::new(), includes: 0, inherited: Variables::new() };
     let mut project = loader.project().unwrap_or_default();
+    project.notes = loader.source.report.notes.iter().cloned().collect();
     project.warnings = loader.source.report.finish()?;
     Ok(project)
 }

@@ -99,6 +99,7 @@ pub(crate) fn quote(text: &str) -> String {
 pub(crate) struct Report {
     errors: BTreeSet<Problem>,
     warnings: BTreeSet<Problem>,
+    pub notes: BTreeSet<Problem>,
     /// Uses of variables that are not set. The message is the variable's name.
     unset: BTreeSet<Problem>,
     /// The limit that was exceeded. Loading stops there, so other errors may be its consequences.

@@ -37,6 +37,8 @@ pub struct Project {
     pub secret_files: BTreeSet<PathBuf>,
     /// What is valid but probably not meant.
     pub warnings: Vec<Problem>,
+    /// Remarks that are never errors.
+    pub notes: Vec<Problem>,
 }
 
 impl Project {

@@ -17,7 +17,7 @@ const HOSTS: Shape = Before(short::extra_hosts, &TEXTS);
 const ULIMITS: Shape = Named(&Before(short::ulimit, &Unchecked(&ULIMIT)));
 
 const UNUSED: &str = "Docker Compose doesn't use it either";
-const NOT_FOR_JOBS: &str = "a note for a one-shot job";
+const NOT_FOR_JOBS: &str = "a note for a job";
 const NO_SWAP: &str = "containers never swap";
 const NO_IPV6: &str = "networks have only IPv4";
 const NO_GPU_OPTIONS: &str = "the agent's CDI spec decides what comes with a GPU";
@@ -79,11 +79,12 @@ const SERVICE_KEYS: &[Row] = &[
     works("gpus", Unchecked(&List(&GPU_REQUEST))).remark("`all` gives one GPU, and a warning"),
     works("healthcheck", HEALTHCHECK).remark(NOT_FOR_JOBS),
     works("networks", Before(short::names, &Named(&ATTACHMENT))),
-    works("ports", Before(short_ports::expand, &List(&PORT))).remark("a warning for a one-shot job"),
-    works("secrets", List(&Before(short_mounts::secret, &FILE_MOUNT))),
+    works("ports", Before(short_ports::expand, &List(&PORT))).remark("a warning for a job"),
+    works("secrets", List(&Before(short_mounts::secret, &SECRET_MOUNT))),
     works("configs", List(&Before(short_mounts::config, &FILE_MOUNT))),
     works("ulimits", ULIMITS),
     works("volumes", List(&Before(short_mounts::volume, &After(&MOUNT, short_mounts::resolve)))),
+    extension("x-tepui-schedule", Before(short::schedule, &SCHEDULE)),
     note("attach", Flag).defaults("true").remark("`up` shows the output of all services"),
     warning("logging", LOGGING).remark("output is kept in the task's sandbox; see `tepui app logs`"),
     warning("memswap_limit", Size).remark(NO_SWAP),
@@ -116,6 +117,13 @@ const ENV_FILE: Shape =
 const DEVICE: Shape = Record(&[works("source", Required(&Text)), works("target permissions", Text)]);
 const FILE_MOUNT: Shape =
     Record(&[works("source", Required(&Text)), works("target uid gid", Text), works("mode", Mode)]);
+const SECRET_MOUNT: Shape = Record(&[
+    works("source", Required(&Text)),
+    works("target uid gid", Text),
+    works("mode", Mode),
+    extension("x-tepui-variable", OneOrList(&Text)).remark("an error unless the secret is external"),
+]);
+const SCHEDULE: Shape = Record(&[extension("cron time_zone", Text)]);
 const LOGGING: Shape = Record(&[covered("driver", Text).defaults("json-file"), covered("options", LABELS)]);
 
 const GPU_REQUEST: Shape = Record(&[

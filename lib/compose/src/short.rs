@@ -36,6 +36,11 @@ pub(crate) fn build(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem>
     Ok(())
 }
 
+pub(crate) fn schedule(_: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
+    wrap(node, "cron");
+    Ok(())
+}
+
 /// Makes a directory absolute. The builder fetches a URL itself.
 pub(crate) fn build_context(checker: &mut Checker<'_>, node: &mut Node) -> Result<(), Problem> {
     if let Some(path) = node.as_str().filter(|path| !path.contains("://") && !path.starts_with("git@")) {

@@ -97,6 +97,13 @@ pub struct Object {
     pub location: Location,
 }
 
+impl Object {
+    /// Whether it is a job that waits for the apps of this phase. Scheduled services are sent outside of the phases.
+    pub fn ends_phase(&self, phase: usize) -> bool {
+        self.kind == Kind::Job && self.phase == phase && !self.definition.is_scheduled_service()
+    }
+}
+
 /// Workloads that run on one agent, because they are connected by the volumes or host paths that they use, or one that
 /// relies on its host.
 #[derive(Clone, PartialEq, Debug, Default)]

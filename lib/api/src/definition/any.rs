@@ -11,7 +11,7 @@ use super::{
     AppDefinition, Container, External, Field, JobDefinition, JobSecret, Network, Parameter, PodDefinition,
     Port, Scalars, SecretSource, Volume,
 };
-use crate::labels::{INSTANCES_LABEL, STOPPED_LABEL};
+use crate::labels::{INSTANCES_LABEL, SCHEDULED_LABEL, STOPPED_LABEL};
 use crate::{Count, PathId};
 
 objects! {
@@ -134,8 +134,16 @@ impl Definition {
             .unwrap_or(Count::Number(1))
     }
 
-    /// Whether a command has scaled it to 0 instead of deleting it.
+    /// Whether it is the job of a Compose service with a schedule.
+    pub fn is_scheduled_service(&self) -> bool {
+        self.job().is_some() && self.label(SCHEDULED_LABEL).is_some()
+    }
+
+    /// Whether a command has scaled it to 0 instead of deleting it. A scheduled service is stopped by disabling its job.
     pub fn is_stopped(&self) -> bool {
+        if let Some(job) = self.job() {
+            return self.is_scheduled_service() && job.disabled.get() == Some(&true);
+        }
         self.label(STOPPED_LABEL).is_some() && self.count() == Count::Number(0)
     }
 
@@ -347,6 +355,23 @@ impl Definition {
                 });
                 secrets.splice(0..0, file_secrets);
             }
+            Definition::Pod(_) | Definition::Network(_) => {}
+        }
+    }
+
+    /// Gives an app or a job a variable with the value of the secret at the path `source`.
+    pub fn add_secret_variable(&mut self, variable: &str, source: &str) {
+        match self {
+            Definition::App(app) => {
+                let name = format!("variable-{variable}");
+                app.env.edit().insert(variable.to_owned(), serde_json::json!({"secret": name}));
+                app.secrets.edit().insert(name, SecretSource::new(source));
+            }
+            Definition::Job(job) => job.secrets.edit().push(JobSecret {
+                source: source.into(),
+                variable: variable.into(),
+                ..JobSecret::default()
+            }),
             Definition::Pod(_) | Definition::Network(_) => {}
         }
     }

@@ -22,7 +22,7 @@ What tepui does with each key of the Compose specification. [Compose](compose.md
 - **As on Docker** describes a key that you set. A default may differ: without `restart`, a service that fails is restarted.
 - A key with a **warning** or a **note** has no effect. `--strict` refuses warnings, and accepts notes.
 - A result covers the keys below that have no row. Empty values and Docker's defaults get no message.
-- `x-` keys are ignored, and unknown keys are errors. `*` stands for a name.
+- Unknown keys are errors. Unknown `x-` keys are ignored, with a note for `x-tepui-`. `*` stands for a name.
 
 | In | Keys | Result | Remark |
 |---|---|---|---|

@@ -20,7 +20,7 @@ use super::parameters::{self, Parameters};
 use super::ports::{Labels, Ports};
 use super::resources::Resources;
 use super::service::{Service, Services, scalar};
-use super::{anonymous, build, health, kept_root, keys, lifecycle, order, placement};
+use super::{anonymous, build, health, kept_root, keys, lifecycle, order, placement, schedule};
 use crate::Node;
 use crate::stack::LABEL;
 
@@ -108,6 +108,9 @@ impl<'a> Workload<'a> {
             Definition::App(Box::new(self.app(id)))
         };
         definition.set_secret_files(&self.mounts.files);
+        for (variable, source) in &self.mounts.variables {
+            definition.add_secret_variable(variable, source);
+        }
         definition
     }
 
@@ -220,12 +223,16 @@ impl<'a> Workload<'a> {
             ..JobDefinition::default()
         };
         job.set_env(self.environment());
+        schedule::add_to(&mut job, self.service, self.replicas);
         job
     }
 
+    /// The plain variables. A secret takes the place of one with the same name.
     fn environment(&self) -> impl Iterator<Item = (String, Value)> {
         let variables = self.service.node.map("environment").filter(|(_, value)| !value.is_null());
-        variables.map(|(name, value)| (name.to_owned(), json!(scalar(value))))
+        variables
+            .filter(|(name, _)| !self.mounts.variables.contains_key(*name))
+            .map(|(name, value)| (name.to_owned(), json!(scalar(value))))
     }
 
     /// The service's labels, followed by tepui's own, which win for the same key.

@@ -32,7 +32,7 @@ impl Replicas {
         if let Some(mode) = mode.filter(|mode| mode.as_str() == Some("global-job")) {
             service.refuse(mode, "a job can't run on every agent; use mode: global or replicated-job");
         } else if service.is_job && !replicas.is_single() {
-            service.warn(count.or(mode).unwrap_or(node), "a one-shot job runs only once, on one agent");
+            service.warn(count.or(mode).unwrap_or(node), "each run of a job has only one container");
         }
         replicas
     }

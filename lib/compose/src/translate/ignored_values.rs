@@ -92,8 +92,7 @@ fn check_host_paths(service: &Service<'_>) {
 /// Notes the keys that only apps have.
 fn check_job(service: &Service<'_>) {
     let node = service.node;
-    let note =
-        |value: &Node, key: &str| service.note(value, &format!("{key} has no effect for a one-shot job"));
+    let note = |value: &Node, key: &str| service.note(value, &format!("{key} has no effect for a job"));
     if let Some(check) = node.get("healthcheck")
         && !check.flag("disable")
         && texts(check, "test").next().is_none_or(|(form, _)| form != "NONE")

@@ -16,8 +16,8 @@ pub(super) fn check(service: &Service<'_>) {
     }
 
     let reporter = Reporter::new(context, "service", service.name);
-    // These two are checked only where they apply.
-    for (key, value) in node.entries().filter(|(key, _)| !matches!(*key, "build" | "networks")) {
+    // `build` and `networks` are checked only where they apply, and `logging` once for all services.
+    for (key, value) in node.entries().filter(|(key, _)| !matches!(*key, "build" | "networks" | "logging")) {
         reporter.check_entry(&SERVICE, "", key, value);
     }
 
@@ -40,6 +40,21 @@ pub(super) fn check(service: &Service<'_>) {
     }
 
     ignored_values::check_service(service);
+}
+
+/// Reports `logging` once, since projects tend to give the same settings to every service.
+pub(super) fn check_logging(context: &Context<'_>) {
+    let Some(row) = SERVICE.row("logging") else { return };
+    let services = context.project.services.iter();
+    let settings = services.filter_map(|(name, service)| Some((name, service.get("logging")?)));
+    let mut ignored = settings.filter(|(_, logging)| !row.is_default(logging));
+    let Some((name, logging)) = ignored.next() else { return };
+
+    let names = match ignored.count() {
+        0 => name.clone(),
+        others => format!("{name} and {others} more"),
+    };
+    Reporter::new(context, "service", &names).check_entry(&SERVICE, "", "logging", logging);
 }
 
 /// Checks the `build` of a service whose image is built.

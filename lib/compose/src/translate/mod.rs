@@ -1,4 +1,4 @@
-//! Translates a Compose project into apps, one-shot jobs and a network. `docs/workloads/compose.md` describes the mapping.
+//! Translates a Compose project into apps, jobs and a network. `docs/workloads/compose.md` describes the mapping.
 //!
 //! The result depends only on the project, the files that it mounts, and the [`Options`].
 
@@ -37,6 +37,7 @@ mod process;
 mod project_mounts;
 mod propagation;
 mod resources;
+mod schedule;
 mod secret_files;
 mod separation;
 mod service;
@@ -70,7 +71,7 @@ pub enum Earlier {
 pub type EarlierServices = std::collections::BTreeMap<String, Earlier>;
 
 /// The flags of `tepui apply` and the facts about the cluster that affect the translation.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub struct Options {
     /// The memory limit in MB of services that have none.
     pub default_memory_limit: Option<f64>,
@@ -157,6 +158,7 @@ fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
         .map(|(index, service)| Workload::read(service, index, &services, &mut storage))
         .collect();
     middlewares::share(&mut workloads);
+    keys::check_logging(context);
 
     for (index, workload) in workloads.iter().enumerate() {
         let service = workload.service;
@@ -171,7 +173,9 @@ fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
             definition: workload.definition(&id),
             id,
             phase: service.phase,
-            one_shot: service.is_job && workload.replicas.count() > 0,
+            one_shot: service.is_job
+                && !schedule::is_scheduled(service.node)
+                && workload.replicas.count() > 0,
             location: service.node.at.clone(),
         });
 
@@ -195,6 +199,7 @@ fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
     stack.volumes = named_volumes.map(|volume| (volume.path.clone(), volume.clone())).collect();
 
     stack.unlimited = resources::note(context, &workloads);
+    stack.notes.extend_from_slice(&context.project.notes);
     stack.notes.extend(context.notes.take());
     (stack.secrets, stack.external_secrets) = storage.into_secrets();
     stack

@@ -67,6 +67,8 @@ pub(super) struct Mounts {
     pub volumes: Vec<definition::Volume>,
     /// By path in the container.
     pub files: BTreeMap<String, SecretFile>,
+    /// The paths of stored secrets, by the variables that get their values.
+    pub variables: BTreeMap<String, String>,
     /// The owners of the `files` that keep their owner, and of writable directories.
     pub owners: Owners,
     /// Values of the Docker parameter `tmpfs`.
@@ -230,7 +232,7 @@ impl Builder<'_> {
                 }
                 self.add_tmpfs(node, target, &options.join(","));
             }
-            ("image", Some(image)) if !service.is_job => {
+            ("image", Some(image)) => {
                 let volume = definition::Volume::at(target, false);
                 self.mounts.volumes.push(definition::Volume { image: image.into(), ..volume });
             }

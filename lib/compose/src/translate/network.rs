@@ -128,7 +128,7 @@ pub(super) fn static_addresses(
         match name.filter(|name| network.names().iter().any(|joined| joined == name)) {
             _ if !service.has(Behaviour::StaticAddresses) => service.warn_until_update(node, "ipv4_address"),
             _ if service.is_job || replicas == Replicas::Global => {
-                service.warn(node, "ipv4_address has no effect for a one-shot job, or with mode: global");
+                service.warn(node, "ipv4_address has no effect for a job, or with mode: global");
             }
             None => service.warn(
                 node,

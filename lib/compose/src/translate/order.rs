@@ -1,4 +1,4 @@
-//! Decides which services are one-shot jobs, and divides the stack into phases.
+//! Decides which services are jobs, and divides the stack into phases.
 //!
 //! Marathon orders apps by their dependencies, but knows nothing about jobs. So each dependency on a job starts a phase.
 
@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::behaviours::{Behaviour, Behaviours};
 use super::service::{Context, Service, Services, app_segment, texts};
-use super::{health, ids};
+use super::{health, ids, schedule};
 use crate::Node;
 
 /// The project's services, each marked as an app or a job, with its phase, depth and aliases from `links`.
@@ -35,7 +35,8 @@ pub(super) fn services<'a>(context: &'a Context<'a>) -> Services<'a> {
             depth: 0,
             link_aliases: Vec::new(),
         };
-        service.is_job = must_complete.contains(name.as_str())
+        service.is_job = schedule::is_scheduled(node)
+            || must_complete.contains(name.as_str())
             || runs_once(&service, must_be_healthy.contains(name.as_str()));
         services.insert(name.as_str(), service);
     }
@@ -137,6 +138,10 @@ fn set_phases(services: &mut Services<'_>) {
 pub(super) fn dependencies(service: &Service<'_>, services: &Services<'_>) -> Vec<String> {
     let mut apps = Vec::new();
     for (name, dependency) in service.node.map("depends_on") {
+        if services.get(name).is_some_and(|target| schedule::is_scheduled(target.node)) {
+            service
+                .refuse(dependency, &format!("it can't depend on {name}, which runs only on its schedule"));
+        }
         let Some(target) = services.get(name).filter(|target| !target.is_job) else { continue };
         if dependency.text("condition") == Some("service_healthy") && health::is_missing(target) {
             let message = format!(

@@ -61,7 +61,7 @@ impl Ports {
         let mut ports = Ports::default();
         if let Some(list) = service.node.get("ports").filter(|list| !list.items().is_empty()) {
             if service.is_job {
-                service.warn(list, "ports has no effect for a one-shot job");
+                service.warn(list, "ports has no effect for a job");
             } else if matches!(network, Network::Host | Network::None) {
                 service.warn(list, "ports has no effect in this network_mode");
             } else if list.items().len() > MAX_PORTS {

@@ -109,7 +109,7 @@ fn gpus(service: &Service<'_>) -> i64 {
 /// The number of GPUs for one request. Refuses a job's request, and warns if the number is a guess.
 fn count_gpus(service: &Service<'_>, request: &Node) -> i64 {
     if service.is_job {
-        service.refuse(request, "a one-shot job can't have GPUs; use `tepui run --gpus`");
+        service.refuse(request, "a job can't have GPUs; use `tepui run --gpus`");
     }
     if let Some(count) = request.get("count").and_then(Node::as_i64)
         && count >= 0

@@ -4,15 +4,18 @@ use std::path::Path;
 
 use api::definition::SecretFile;
 use model::project_files::{Owner, SINGLE_FILE};
+use model::secrets::SecretPath;
 
 use super::behaviours::Behaviour;
 use super::files::{Content, FileError};
 use super::mounts::{Builder, Mount, is_name_char, relative_path};
 use super::project_mounts::Payload;
-use super::service::{quoted, scalar};
+use super::service::{quoted, scalar, texts};
 use crate::Node;
 use crate::stack::{Reference, SecretEntry};
 
+/// The key of an item of `secrets` that names the variables which get its value.
+const VARIABLE_KEY: &str = "x-tepui-variable";
 /// Maximum length of a file's name in that of its secret entry.
 const MAX_ENTRY_NAME: usize = 64;
 /// Maximum number of symlinks that a warning names.
@@ -67,13 +70,27 @@ impl Builder<'_> {
         let access = self.read_access(item);
 
         if definition.flag("external") {
-            let path = format!("/{}/{}", context.stack, definition.text("name").unwrap_or(key));
+            let name = definition.text("name").unwrap_or(key);
+            // The schedulers decide whether the service may use a secret outside of its stack.
+            let path =
+                if name.starts_with('/') { name.to_owned() } else { format!("/{}/{name}", context.stack) };
+            let path = match path.parse::<SecretPath>() {
+                Ok(path) => path.to_string(),
+                Err(why) => return context.refuse(definition, &format!("{key}: {why}")),
+            };
+
+            self.add_variables(item, &path);
             let reference = Reference { path: path.clone(), location: item.at.clone() };
             self.storage.external.entry(path.clone()).or_insert(reference);
             let mode = format!("{:04o}", access.mode.unwrap_or(0o444));
             self.mounts.owners.extend(access.owner.map(|owner| (target.to_owned(), owner)));
             self.mounts.files.insert(target.to_owned(), SecretFile { source: path, mode });
             return;
+        }
+
+        if let Some(variable) = item.get(VARIABLE_KEY) {
+            let advice = format!("store {key} with `tepui secret set`, and declare it with external: true");
+            self.service.refuse(variable, &format!("{VARIABLE_KEY} needs a stored secret; {advice}"));
         }
 
         if let Some(file) = definition.text("file").map(Path::new) {
@@ -92,6 +109,18 @@ impl Builder<'_> {
         };
         let content = self.reader.accept(target, text.as_bytes().to_vec(), false);
         self.add_files(item, key, content.map(|content| vec![content]), access);
+    }
+
+    /// Adds the variables that get the value of the stored secret at `path`.
+    fn add_variables(&mut self, item: &Node, path: &str) {
+        for (name, node) in texts(item, VARIABLE_KEY) {
+            if name.is_empty() || !name.chars().all(is_name_char) {
+                self.service
+                    .refuse(node, &format!("{VARIABLE_KEY} needs the name of a variable, such as API_KEY"));
+            } else if self.mounts.variables.insert(name.to_owned(), path.to_owned()).is_some() {
+                self.service.refuse(node, &format!("two secrets set the variable {}", quoted(name)));
+            }
+        }
     }
 
     /// Warns about the symlinks that the reader has left out since the last call.
@@ -161,4 +190,36 @@ fn entry_name(target: &str) -> String {
     let path = target.trim_end_matches(SINGLE_FILE).trim_end_matches('/');
     let name = path.rsplit('/').next().unwrap_or_default();
     name.chars().take(MAX_ENTRY_NAME).map(|c| if is_name_char(c) { c } else { '_' }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use crate::stack::Stack;
+    use crate::translate::tests::{stack, web};
+
+    fn with_secret(keys: &str, name: &str) -> Stack {
+        stack(&format!("{}secrets: {{key: {{external: true, name: {name}}}}}", web(keys)))
+    }
+
+    #[test]
+    fn only_a_relative_name_is_below_the_stack() {
+        for (name, path) in [("mail", "/shop/mail"), ("web/mail", "/shop/web/mail"), ("/mail", "/mail")] {
+            assert_eq!(with_secret("secrets: [key]", name).external_secrets[0].path, path);
+        }
+    }
+
+    #[test]
+    fn a_secret_replaces_the_plain_variable_in_apps_and_jobs() {
+        let keys = "environment: [KEY=test], secrets: [{source: key, x-tepui-variable: KEY}]";
+        let app = with_secret(keys, "mail").objects[0].definition.to_json();
+        assert_eq!(app["secrets"][app["env"]["KEY"]["secret"].as_str().unwrap()]["source"], "/shop/mail");
+
+        let job = with_secret(&format!("{keys}, x-tepui-schedule: '@daily'"), "mail").objects[0]
+            .definition
+            .to_json();
+        assert_eq!(job["secrets"][1], json!({"source": "/shop/mail", "variable": "KEY"}));
+        assert_eq!(job["environmentVariables"], json!([]));
+    }
 }

@@ -372,6 +372,12 @@ fn settings_without_effect_get_one_warning_with_their_line() {
 }
 
 #[test]
+fn logging_gets_one_warning_for_all_services() {
+    let warnings = stack("services: {a: &a {image: a, logging: {driver: syslog}}, b: *a, c: *a}").warnings;
+    assert!(warnings.len() == 1 && warnings[0].message.starts_with("service a and 2 more: logging"));
+}
+
+#[test]
 fn settings_that_cannot_work_get_one_error_with_their_line() {
     let large = "x".repeat(200 << 10);
     let shop = Shop::with(&[("large/a", &large), ("large/b", &large), ("large/c", &large), ("loop/a", "")]);

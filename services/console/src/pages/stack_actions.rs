@@ -1,11 +1,14 @@
-//! Actions of the buttons on a stack's page. Each is a request to Marathon for every app that it applies to.
+//! Actions of the buttons on a stack's page. Each is a request for every app or scheduled service that it applies to.
 
+use api::definition::Definition;
 use axum::extract::Path;
 use axum::response::Response;
 use bytes::Bytes;
 use client::delegated::RequestError;
-use client::stack_apps::{change_pod, start_change, stop_change};
+use client::stack_apps::{change_pod, schedule_change, start_change, stop_change};
 use http::Method;
+use model::overview::STACK_LABEL;
+use serde_json::Value;
 use wire::query::Query;
 
 use super::app::{api_path, pod_path};
@@ -40,6 +43,27 @@ async fn change_apps(request: &PageRequest, stack: &str, action: &str) -> Result
             change = change_pod(marathon.get(&path).await?, &change);
         }
         marathon.change(Method::PUT, &format!("{path}?force=true&awaitPorts=true"), Some(&change)).await?;
+    }
+
+    if matches!(action, "stop" | "start") {
+        change_schedules(request, stack, action == "stop").await?;
+    }
+    Ok(())
+}
+
+/// Stops or starts the scheduled services of a stack.
+async fn change_schedules(request: &PageRequest, stack: &str, stops: bool) -> Result<(), RequestError> {
+    // This fails only if no Chronos is configured.
+    let Ok(chronos) = request.chronos() else { return Ok(()) };
+    let jobs: Vec<Value> = chronos.get("/v1/scheduler/jobs").await?;
+
+    for job in jobs.iter().filter(|job| job["labels"][STACK_LABEL] == stack) {
+        let Some(change) = schedule_change(job, stops) else { continue };
+        chronos.change(Method::POST, "/v1/scheduler/iso8601", Some(&change)).await?;
+        if stops {
+            let path = format!("/v1/scheduler/task/kill/{}", client::escape(Definition::of_job(job).id()));
+            chronos.change(Method::DELETE, &path, None).await?;
+        }
     }
     Ok(())
 }
