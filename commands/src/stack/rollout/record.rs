@@ -6,12 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::anyhow;
-use client::{Error, Master, Outage, json_request};
+use client::{Error, Master, Outage};
 use command_line::print;
 use command_line::signals::Signals;
 use http::StatusCode;
 use model::stacks::{INTERRUPTED, LEASE_TIME, StackChange, StackRequest};
-use serde_json::json;
+use sdk::http::HttpRequest;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -45,7 +45,9 @@ impl<'a> Lease<'a> {
 
     async fn send(&self, change: StackChange) -> Result<(), Error> {
         let request = StackRequest { name: self.name.to_owned(), lease: self.id.clone(), change };
-        Box::pin(self.master.send(&json_request("/stacks", &json!(request)), "stacks")).await.map(drop)
+        let body = serde_json::to_vec(&request).expect("all keys are strings");
+        let request = HttpRequest::post("/stacks", "application/json", body.into());
+        Box::pin(self.master.send(&request, "stacks")).await.map(drop)
     }
 
     /// Waits for the lease, or with `seizes` takes it from its holder.

@@ -40,8 +40,13 @@ impl View {
 
 /// The fields that differ between two definitions, and the images whose digests differ.
 fn changes((old_spec, old_count): (&Spec, Count), (new_spec, new_count): (&Spec, Count)) -> Vec<FieldChange> {
-    let mut changes =
-        field_changes(&compared_fields(old_spec, old_count), &compared_fields(new_spec, new_count));
+    // Most apps in the dry run of a stack are unchanged, and their JSON is costly.
+    let mut changes = if old_spec == new_spec && old_count == new_count {
+        Vec::new()
+    } else {
+        field_changes(&compared_fields(old_spec, old_count), &compared_fields(new_spec, new_count))
+    };
+
     let old_digests = old_spec.digests();
     let new_digests = new_spec.digests();
     for name in new_spec.pins.images.keys() {
