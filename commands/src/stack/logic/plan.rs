@@ -44,6 +44,13 @@ impl Action {
         matches!(self, Action::Create | Action::Update(_))
     }
 
+    pub fn changes_image(&self) -> bool {
+        let Action::Update(changes) = self else { return false };
+        changes
+            .iter()
+            .any(|change| change.field.ends_with(".image") || change.field.starts_with("digest of "))
+    }
+
     /// Whether instances get a new definition, as opposed to being scaled.
     pub fn replaces(&self) -> bool {
         match self {

@@ -62,6 +62,7 @@ pub(crate) fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(P
     outdated_secrets::check_newer(facts, &plan, &mut findings)?;
     mount_points::check(&plan.stack, &mut findings);
     separate_jobs::note(&plan, &facts.snapshot, &mut findings);
+    separate_jobs::note_left_out(&plan, &facts.snapshot, &mut findings);
 
     plan.origin = facts.origin.clone();
     plan.remarks.extend(remark);

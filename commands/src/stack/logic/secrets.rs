@@ -29,7 +29,7 @@ pub(crate) fn resolve(facts: &Facts, stack: &mut Stack, findings: &mut Findings)
     let stored = facts.answers.secrets.as_ref().ok_or(Question::Secrets)?;
     let paths = usable_paths(stored);
     for missing in stack.external_secrets.iter().filter(|secret| !paths.contains(&secret.path)) {
-        check_unlisted(facts, stack, missing, findings)?;
+        check_unlisted(facts, missing, findings)?;
     }
 
     let digests = facts.answers.digests.get_or_ask(hashes(stack), Question::Digests)?;
@@ -65,18 +65,16 @@ pub(crate) fn entries(stored: &SecretList, stack: &str) -> BTreeSet<String> {
     paths.filter(|path| without_digest(path).is_some() && PathId::new(path).parent() == directory).collect()
 }
 
-/// Reports a secret that the master doesn't list. A stage's token may use its team's secrets without seeing them; then
-/// Marathon's dry run checks those of apps, but Chronos' doesn't.
-fn check_unlisted(facts: &Facts, stack: &Stack, secret: &Reference, findings: &mut Findings) -> Step<()> {
+/// Reports a secret that the master doesn't list. A stage's token may use its team's secrets without seeing them.
+fn check_unlisted(facts: &Facts, secret: &Reference, findings: &mut Findings) -> Step<()> {
     let Reference { path, location } = secret;
     let folder = PathId::new(path).parent().unwrap_or_else(PathId::root);
     let may_list = facts.answers.may_list_secrets.get_or_ask(folder.to_string(), Question::MayListSecrets)?;
-    let jobs = stack.objects.iter().filter_map(|object| object.definition.job());
 
     if *may_list {
         let message = format!("there is no secret {path}; create it with `tepui secret set {path}`");
         findings.errors.push(location.problem(message));
-    } else if jobs.flat_map(|job| job.secrets.items()).any(|used| used.source.as_str() == path) {
+    } else {
         let message = format!("whether {path} exists is unknown: you may not list the secrets in {folder}");
         findings.notes.push(location.problem(message));
     }

@@ -117,7 +117,10 @@ async fn run_guarding(
     let revocable: Vec<&String> = selected(plan).filter(may_roll_back).map(|(app, _)| &app.id).collect();
     // What is pruned afterwards is needed again if its successor fails, or if one of its clients is rolled back.
     let is_risky = !plan.predecessors.is_empty() || (!revocable.is_empty() && !plan.removal.is_empty());
-    let wait = if is_risky { Wait::Works } else { wait };
+    // A scheduled service gets new code only once the apps are known to work with it.
+    let updates_schedule =
+        selected(plan).any(|(job, action)| job.definition.is_scheduled_service() && action.changes_image());
+    let wait = if is_risky || updates_schedule { Wait::Works } else { wait };
 
     let marathon = &clients.marathon;
     let name = &plan.stack.name;
