@@ -154,13 +154,18 @@ pub async fn run_once(chronos: &Chronos, job: &JobName, joins_active: bool) -> a
 }
 
 /// Runs that users requested, newest first.
-fn requested(history: &History) -> impl DoubleEndedIterator<Item = &WithJson<JobRun>> {
+fn requested(history: &History) -> impl Iterator<Item = &WithJson<JobRun>> {
     history.runs.iter().filter(|run| run.requested)
 }
 
 /// Time of the last requested run; empty if there was none.
 fn last_requested(history: &History) -> String {
     requested(history).map(|run| run.due.as_str()).max().unwrap_or_default().to_owned()
+}
+
+/// The first requested run after `previous_due`. The history is ordered by the ends, and a later run may be missed earlier.
+fn next_requested<'a>(history: &'a History, previous_due: &str) -> Option<&'a WithJson<JobRun>> {
+    requested(history).filter(|run| run.due.as_str() > previous_due).min_by(|a, b| a.due.cmp(&b.due))
 }
 
 /// Waits for the first requested run that is due after `previous_due`, printing each change of its state.
@@ -179,7 +184,7 @@ async fn wait_for_end(
 
     let began = Instant::now();
     let find_finished = |history: &History| {
-        let Some(run) = requested(history).rfind(|run| run.due.as_str() > previous_due) else {
+        let Some(run) = next_requested(history, previous_due) else {
             if began.elapsed() > USUAL_WAIT {
                 note_change(wait_reason(history).unwrap_or_else(|| "is queued".to_owned()));
             }
@@ -216,5 +221,8 @@ mod tests {
         assert_eq!(last_requested(&History::default()), "");
         let dues: Vec<&str> = requested(&history).map(|run| run.due.as_str()).collect();
         assert_eq!(dues, ["2", "1"]);
+
+        let overtaken: History = view(&json!({"runs": [run("2", true), run("3", true), run("1", true)]}));
+        assert_eq!(next_requested(&overtaken, "1").unwrap().due, "2");
     }
 }

@@ -16,6 +16,7 @@ use compose::translate::ids;
 use http::Method;
 use serde_json::{Value, json};
 
+use crate::compose::project::local_service;
 use crate::logs::LogOptions;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -53,7 +54,10 @@ impl OneShotService {
         };
         apps.retain(|app| has_job_name(app, job));
         match &apps[..] {
-            [] => Err(refusal.into()),
+            [] => match local_service(job.as_str()) {
+                Some(service) => bail!("{refusal}. As a job, the service {job} is named {}", service.job),
+                None => Err(refusal.into()),
+            },
             [app] => Ok(OneShotService { marathon, id: PathId::new(&app.id) }),
             [first, other, ..] => bail!(
                 "{job} may be {} or {}; use `tepui app logs` or `tepui app restart`",

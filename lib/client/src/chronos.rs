@@ -55,12 +55,15 @@ impl Chronos {
         self.get(&format!("/job/history/{}", escape(job.as_str()))).await
     }
 
-    /// Polls the history of a job until `find` returns a value. Fails if requests keep failing, as for a deleted job.
+    /// Polls the history of a job until `find` returns a value. Fails if the job is deleted, or requests keep failing.
     pub async fn follow<T>(&self, job: &JobName, mut find: impl FnMut(&History) -> Option<T>) -> Result<T> {
         let mut outage = Outage::default();
         let began = tokio::time::Instant::now();
         loop {
-            let history = outage.tolerate(self.history(job).await)?;
+            let history = match self.history(job).await {
+                Err(error @ Error::Refused { code: Some(ErrorCode::JobNotFound), .. }) => return Err(error),
+                result => outage.tolerate(result)?,
+            };
             if let Some(value) = history.and_then(|history| find(&history)) {
                 return Ok(value);
             }
