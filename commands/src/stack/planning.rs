@@ -63,7 +63,11 @@ pub(crate) async fn plan(
     loop {
         let needs_agents = options.volumes || source.is_compose();
         let mut facts = Box::pin(read::facts(clients, source, needs_agents)).await?;
-        if options.is_name_implied && options.building.made.is_none() && source.is_compose() && let Some(record) = &facts.record {
+        if options.is_name_implied
+            && options.building.made.is_none()
+            && source.is_compose()
+            && let Some(record) = &facts.record
+        {
             Box::pin(read::siblings::note(&clients.master, &facts.name, record, &facts.origin)).await;
         }
 

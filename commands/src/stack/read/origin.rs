@@ -6,7 +6,7 @@ use std::process::Command;
 use model::stacks::Origin;
 pub(crate) use model::stacks::find_other;
 
-use super::files::Source;
+use crate::stack::logic::source::Source;
 
 /// Maximum number of services in a record.
 const MAX_SERVICES: usize = 200;
