@@ -5,6 +5,7 @@ use client::{Agent, Chronos};
 use command_line::connection::{ChronosFlag, Connection};
 use command_line::flags::Flags;
 use command_line::invocation::CommandError;
+use model::overview::VolumeState;
 use serde_json::Value;
 
 use super::users::{retry, workloads};
@@ -27,6 +28,36 @@ fn is_user(job: &Definition, volume: &Volume, all_volumes: &[Volume]) -> bool {
         || (!uses_other_copy && job.named_volumes().contains(&volume.volume))
 }
 
+/// Shows an unused volume as waiting if a job will mount it in its next scheduled run.
+pub(super) fn mark_waiting(volumes: &mut [Volume], jobs: &[Definition]) {
+    let is_scheduled = |job: &&Definition| {
+        job.job()
+            .is_some_and(|job| job.disabled.get() != Some(&true) && !job.schedule.as_str().starts_with("R0/"))
+    };
+    for job in jobs.iter().filter(is_scheduled) {
+        for path in job.named_volumes() {
+            let awaited = volumes.iter().position(|volume| {
+                volume.state == VolumeState::Unused && volume.volume == path && is_user(job, volume, volumes)
+            });
+            if let Some(index) = awaited {
+                volumes[index].state = VolumeState::Waiting;
+            }
+        }
+    }
+}
+
+pub(super) async fn fetch_jobs(flags: &Flags, chronos: &Chronos) -> anyhow::Result<Vec<Definition>> {
+    // An unreachable Chronos is an error only if the cluster is known to have one.
+    let is_expected = flags.context.is_some()
+        || flags.local_server.is_some()
+        || flags.typed::<ChronosFlag>().chronos.is_given();
+    let jobs: Vec<Value> = match Box::pin(chronos.get("/jobs")).await {
+        Err(error) if !is_expected && (error.is_absent() || error.is_forbidden()) => Vec::new(),
+        listed => listed?,
+    };
+    Ok(jobs.iter().map(Definition::of_job).collect())
+}
+
 impl Jobs {
     /// Finds the jobs that use any of `volumes`. `all_volumes` tells which jobs belong to another copy of one.
     pub async fn of(flags: &Flags, volumes: &[Volume], all_volumes: &[Volume]) -> anyhow::Result<Jobs> {
@@ -34,18 +65,8 @@ impl Jobs {
             CommandError::Usage(usage) => anyhow::anyhow!("{usage}"),
             CommandError::Failed(error) => error,
         })?;
-        // An unreachable Chronos is an error only if the cluster is known to have one.
-        let is_expected = flags.context.is_some()
-            || flags.local_server.is_some()
-            || flags.typed::<ChronosFlag>().chronos.is_given();
-        let mut jobs: Vec<Value> = Vec::new();
-        if volumes.iter().any(|volume| volume.record.is_some()) {
-            jobs = match Box::pin(chronos.get("/jobs")).await {
-                Err(error) if !is_expected && (error.is_absent() || error.is_forbidden()) => Vec::new(),
-                listed => listed?,
-            };
-        }
-        let mut jobs: Vec<Definition> = jobs.iter().map(Definition::of_job).collect();
+        let has_named = volumes.iter().any(|volume| volume.record.is_some());
+        let mut jobs = if has_named { fetch_jobs(flags, &chronos).await? } else { Vec::new() };
         jobs.retain(|job| volumes.iter().any(|volume| is_user(job, volume, all_volumes)));
         Ok(Jobs { chronos, names: jobs.iter().map(|job| job.id().to_owned()).collect() })
     }
@@ -81,5 +102,31 @@ impl Jobs {
         let mut jobs = self.fetch().await?;
         jobs.retain(|job| job.pinned_host().is_some_and(|pin| pin != host));
         Ok(jobs.iter().map(|job| job.id().to_owned()).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_volume_waits_for_the_next_run_of_its_job() {
+        for (name, schedule, disabled, expected) in [
+            ("out", "@daily", false, VolumeState::Waiting),
+            ("out", "@daily", true, VolumeState::Unused),
+            ("out", "R0//PT1H", false, VolumeState::Unused),
+            ("other", "@daily", false, VolumeState::Unused),
+        ] {
+            let job = json!({
+                "name": "report", "group": "/shop", "schedule": schedule, "disabled": disabled,
+                "container": {"volumes": [{"external": {"name": name}}]},
+            });
+            let mut volumes =
+                [Volume { volume: "/shop/out".to_owned(), state: VolumeState::Unused, ..Volume::default() }];
+            mark_waiting(&mut volumes, &[Definition::of_job(&job)]);
+            assert_eq!(volumes[0].state, expected, "{job}");
+        }
     }
 }

@@ -11,12 +11,13 @@ use command_line::print::{self, TextTable};
 use model::overview::VolumeState;
 use serde_json::json;
 
-use super::{Kind, Volume, dependents, fetch_all};
+use super::{Kind, Volume, dependents, fetch_all, jobs};
 
 model::flags! {
     pub struct ListFlags {
         master: connection::MasterFlag,
         marathon: MarathonFlag,
+        chronos: connection::ChronosFlag,
         json: connection::JsonFlag,
         /// Also show the disk usage of named volumes, the users, and the age of the last backup. Users in parentheses
         /// are not running.
@@ -33,6 +34,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let marathon = Connection::new(flags).marathon()?;
+    let chronos = Connection::new(flags).chronos()?;
     let as_json = flags.json()?;
     let is_wide = flags.typed::<ListFlags>().wide.get()?;
     let volumes = with_master(flags, async |master| {
@@ -42,6 +44,12 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
             match Box::pin(dependents::fetch_apps(flags, &marathon)).await {
                 Ok(apps) => dependents::mark_waiting(&mut listed, &apps),
                 Err(error) => print::note(format_args!("the apps of unused volumes are unknown: {error:#}")),
+            }
+        }
+        if listed.iter().any(|volume| volume.state == VolumeState::Unused && volume.kind == Kind::Named) {
+            match Box::pin(jobs::fetch_jobs(flags, &chronos)).await {
+                Ok(definitions) => jobs::mark_waiting(&mut listed, &definitions),
+                Err(error) => print::note(format_args!("the jobs of unused volumes are unknown: {error:#}")),
             }
         }
         anyhow::Ok(listed)

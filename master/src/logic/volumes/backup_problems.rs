@@ -1,5 +1,6 @@
 //! Lists the volumes that are not known to be restorable, and the changes that will reduce their protection.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use super::backups::unix_secs;
 use super::entries::BackupEntry;
 use super::is_up;
 use super::sources::BackupSource;
+use crate::logic::stacks::StackTable;
 use crate::logic::state::State;
 
 /// How long after an agent's removal the backups of its persistent volumes are pointed out.
@@ -38,9 +40,22 @@ pub(super) fn problems(state: &State) -> Vec<Problem> {
     if table.target().is_some() {
         problems.extend(sources.iter().filter_map(|source| problem_of(state, source)));
     }
+
+    let live = live_sources(&sources, &state.stacks);
+    problems.extend(live.filter_map(|source| lack_of_schedule(state, source)).take(MAX_UNPROTECTED));
     problems
-        .extend(sources.iter().filter_map(|source| lack_of_schedule(state, source)).take(MAX_UNPROTECTED));
-    problems
+}
+
+/// The volumes that are in use, or to which a workload of a deployed stack returns, as a job does for its next run.
+fn live_sources<'a>(
+    sources: &'a [BackupSource],
+    stacks: &'a StackTable,
+) -> impl Iterator<Item = &'a BackupSource> {
+    let deployed = stacks.values().filter(|stack| stack.last_result.is_some());
+    let paths: BTreeSet<&String> = deployed.flat_map(|stack| &stack.settings.volumes).collect();
+    sources.iter().filter(move |source| {
+        source.is_in_use || (!source.users.is_empty() && paths.contains(&source.member.volume.name))
+    })
 }
 
 fn time(secs: u64) -> Timestamp {
@@ -120,10 +135,10 @@ fn of_entry(state: &State, entry: &BackupEntry) -> Option<Problem> {
     Some(problem.owned_by(entry.owner()?))
 }
 
-/// Advises a schedule for a volume that is in use, unless it has one or is marked as needing no backups.
+/// Advises a schedule for a volume, unless it has one or is marked as needing no backups.
 fn lack_of_schedule(state: &State, source: &BackupSource) -> Option<Problem> {
     let Member { volume, schedule, .. } = &source.member;
-    if !source.is_in_use || schedule.is_some() || state.volumes.needs_no_backups(volume) {
+    if schedule.is_some() || state.volumes.needs_no_backups(volume) {
         return None;
     }
     // The path for the schedule: that of the volume's app, of a named volume itself, or else of its role.
@@ -192,4 +207,37 @@ fn problem_of(state: &State, source: &BackupSource) -> Option<Problem> {
     };
 
     Some(problem.owned_by(Path::of_role(&volume.role, None)).on_agent(&source.agent))
+}
+
+#[cfg(test)]
+mod tests {
+    use model::stacks::StackRecord;
+
+    use super::*;
+
+    #[test]
+    fn an_idle_volume_is_live_while_a_deployed_stack_returns_to_it() {
+        for (path, user, is_deployed, count) in [
+            ("/shop/out", Some("/shop/report"), true, 1),
+            ("/shop/out", Some("/shop/report"), false, 0),
+            ("/shop/out", None, true, 0),
+            ("/other", Some("/task"), true, 0),
+        ] {
+            let mut stack =
+                StackRecord { last_result: is_deployed.then(Default::default), ..StackRecord::default() };
+            stack.settings.volumes.insert("/shop/out".to_owned());
+            let mut stacks = StackTable::default();
+            stacks.insert("shop".to_owned(), stack);
+
+            let volume = VolumeRef { role: "shop".to_owned(), name: path.to_owned() };
+            let sources = [BackupSource {
+                agent: "a1".to_owned(),
+                member: Member { volume, ..Member::default() },
+                scheduled: 0,
+                is_in_use: false,
+                users: user.into_iter().map(str::to_owned).collect(),
+            }];
+            assert_eq!(live_sources(&sources, &stacks).count(), count, "{path} {user:?} {is_deployed}");
+        }
+    }
 }
