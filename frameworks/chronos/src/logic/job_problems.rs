@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::problems::{Problem, ProblemKind, Subject};
 
-use super::{JobName, JobState, Outcome, Time, View};
+use super::{JobName, JobState, Mismatch, Outcome, Time, View};
 
 /// A waiting job needs attention only after this time: offers arrive sooner, unless no agent has room.
 const ATTENTION_DELAY: Duration = Duration::from_secs(10);
@@ -33,7 +33,39 @@ impl JobState {
     }
 }
 
+/// Why the closest offer doesn't fit a job.
+fn mismatch_text(mismatch: Mismatch, job: &JobState) -> String {
+    let task = &job.spec.task;
+    // Offers never exceed a role's quota limit.
+    let quota = job.spec.role.as_ref().map(|role| format!(" within the quota of {role}")).unwrap_or_default();
+    match mismatch {
+        Mismatch::Constraint(place) => match task.constraints.get(place) {
+            Some(constraint) => {
+                format!("no agent with enough resources meets {}", constraint.items().join(" "))
+            }
+            None => "no agent with enough resources meets its constraints".to_owned(),
+        },
+        Mismatch::Volumes => "no agent with enough resources has its named volumes".to_owned(),
+        Mismatch::DiskFull => "the disks of the offered agents are full".to_owned(),
+        Mismatch::Maintenance => "agents with enough resources are in maintenance".to_owned(),
+        Mismatch::Cpus => format!("no agent has {} CPUs free{quota}", task.cpus),
+        Mismatch::Mem => format!("no agent has {} MB of memory free{quota}", task.mem),
+        Mismatch::Disk => format!("no agent has {} MB of disk free{quota}", task.disk),
+        Mismatch::Ports => "no agent has the required host ports free".to_owned(),
+    }
+}
+
 impl View {
+    /// Why a job's run waits for an offer, if that is known.
+    pub(crate) fn waiting_cause(&self, name: &JobName, job: &JobState) -> Option<String> {
+        let mismatch = self.waiting.get(name)?.mismatch;
+        let obstacle = match mismatch {
+            None | Some(Mismatch::Volumes) => self.volume_obstacle(name, &job.spec),
+            Some(_) => None,
+        };
+        obstacle.or_else(|| mismatch.map(|why| mismatch_text(why, job)))
+    }
+
     pub(super) fn job_problems(&self, now: Time) -> Vec<Problem> {
         self.jobs.iter().filter_map(|(name, job)| self.job_problem(now, name, job)).collect()
     }
@@ -46,11 +78,10 @@ impl View {
 
         if self.waiting.get(name).is_some_and(|waiting| now.since(waiting.since) > ATTENTION_DELAY) {
             let remedy = format!("see `tepui job show {name}`");
-            let volumes =
-                self.volume_obstacle(name, &job.spec).map(|why| format!(": {why}")).unwrap_or_default();
+            let cause = self.waiting_cause(name, job).map(|why| format!(": {why}")).unwrap_or_default();
             Some(problem(
                 ProblemKind::JobWaiting,
-                &format!("a run waits for an agent that fits{volumes}"),
+                &format!("a run waits for an agent that fits{cause}"),
                 remedy,
             ))
         } else if job.record.disabled {

@@ -78,6 +78,8 @@ fn history_shows_each_runs_outcome_and_wait_reason() {
     let history = chronos.view().history_json(&job("a"), &chronos.job("a"));
     let since = "2026-07-01T10:02:00.000Z";
     assert_eq!(history["waiting"], json!({"since": since, "why": "no agent has 0.1 CPUs free"}));
+    let problems = chronos.view().problems(Time::from_millis(chronos.now));
+    assert!(problems[0].cause.ends_with("no agent has 0.1 CPUs free"), "{problems:?}");
     assert_eq!(history["next"], "2026-07-01T10:03:00.000Z");
     let missed = json!({
         "due": since, "ended": "2026-07-01T10:03:00.000Z", "outcome": "missed",

@@ -3,7 +3,7 @@
 use model::overview::{JobHistory, JobRun, JobTask, JobWaiting};
 use serde_json::{Value, json};
 
-use crate::logic::{HistoryEntry, JobName, JobState, Mismatch, Outcome, Reason, Run, RunId, Task, View};
+use crate::logic::{HistoryEntry, JobName, JobState, Outcome, Reason, Run, RunId, Task, View};
 
 pub(super) fn job_task(task: &Task) -> JobTask {
     let Task { id, agent, host, launched } = task.clone();
@@ -55,11 +55,7 @@ impl View {
         let runs = job.record.runs.iter().rev().map(active_run).chain(job.outcomes().map(ended_run));
         let waiting = self.waiting.get(name).map(|waiting| JobWaiting {
             since: waiting.since.to_string(),
-            why: match waiting.mismatch {
-                None | Some(Mismatch::Volumes) => self.volume_obstacle(name, &job.spec),
-                Some(_) => None,
-            }
-            .or_else(|| waiting.mismatch.map(|why| mismatch_text(why, job))),
+            why: self.waiting_cause(name, job),
         });
         json!(JobHistory {
             name: name.to_string(),
@@ -67,27 +63,5 @@ impl View {
             waiting,
             runs: runs.collect(),
         })
-    }
-}
-
-/// Why the closest offer doesn't fit a job.
-fn mismatch_text(mismatch: Mismatch, job: &JobState) -> String {
-    let task = &job.spec.task;
-    // Offers never exceed a role's quota limit.
-    let quota = job.spec.role.as_ref().map(|role| format!(" within the quota of {role}")).unwrap_or_default();
-    match mismatch {
-        Mismatch::Constraint(place) => match task.constraints.get(place) {
-            Some(constraint) => {
-                format!("no agent with enough resources meets {}", constraint.items().join(" "))
-            }
-            None => "no agent with enough resources meets its constraints".to_owned(),
-        },
-        Mismatch::Volumes => "no agent with enough resources has its named volumes".to_owned(),
-        Mismatch::DiskFull => "the disks of the offered agents are full".to_owned(),
-        Mismatch::Maintenance => "agents with enough resources are in maintenance".to_owned(),
-        Mismatch::Cpus => format!("no agent has {} CPUs free{quota}", task.cpus),
-        Mismatch::Mem => format!("no agent has {} MB of memory free{quota}", task.mem),
-        Mismatch::Disk => format!("no agent has {} MB of disk free{quota}", task.disk),
-        Mismatch::Ports => "no agent has the required host ports free".to_owned(),
     }
 }
