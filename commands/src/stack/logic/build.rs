@@ -106,6 +106,9 @@ impl Work {
         if options.building.is_wanted.is_none() && !options.is_one_off {
             note_unbuilt(stack, project, &selected, findings);
         }
+        if options.building.is_wanted == Some(false) && !options.is_one_off {
+            note_mixed_builds(stack, findings);
+        }
 
         let platforms = agents.iter().filter_map(|state| state.platform.clone());
         let mut work =
@@ -218,11 +221,72 @@ fn note_unbuilt(stack: &Stack, project: &Project, selected: &BTreeSet<&str>, fin
     }
 }
 
+/// Names the services that share a build but keep different results of it, as after an interrupted deploy.
+fn note_mixed_builds(stack: &Stack, findings: &mut Findings) {
+    let images: BTreeMap<&String, &str> =
+        stack.objects.iter().map(|object| (&object.id, object.definition.image())).collect();
+    let digest = |service: &str| {
+        let image = ids(&stack.name, service).iter().find_map(|id| images.get(id).copied())?;
+        image.split_once('@').map(|(_, digest)| digest)
+    };
+
+    let work = Work { builds: stack.builds.clone(), ..Work::default() };
+    for group in work.shared_builds(&Building::default()) {
+        let users: BTreeSet<&str> = group.iter().flat_map(|build| &build.users).map(String::as_str).collect();
+        let digests: BTreeSet<&str> = users.iter().copied().filter_map(digest).collect();
+        if digests.len() > 1 {
+            findings.notes.push(Location::default().problem(format!(
+                "{}: they keep different builds of the same sources; deploy without --no_build to give them the same code",
+                Vec::from_iter(users).join(", ")
+            )));
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn different_results_of_one_build_are_named() {
+        for (context, digest, count) in [("/shop", 6, 1), ("/shop", 7, 0), ("/other", 6, 0)] {
+            let mut stack = crate::stack::fixtures::stack(json!([
+                {"id": "/shop/web", "container": {"docker": {"image": "web@sha256:7"}}},
+                {"name": "shop-report", "container": {"image": format!("report@sha256:{digest}")}},
+            ]));
+            for (service, context) in [("web", "/shop"), ("report", context)] {
+                let mut build = Build { users: [service.to_owned()].into(), ..Build::default() };
+                context.clone_into(&mut build.inputs.context);
+                stack.builds.push(build);
+            }
+
+            let mut findings = Findings::default();
+            note_mixed_builds(&stack, &mut findings);
+            assert_eq!(findings.notes.len(), count, "{context} {digest}");
+        }
+    }
+
+    #[test]
+    fn flags_decide_whether_an_earlier_build_is_deployed() {
+        let services =
+            compose::parse("services", b"[{}, {image: a}, {image: a, pull_policy: build}]").unwrap();
+        for (is_wanted, pull, is_one_off, expected) in [
+            (None, false, false, [false, true, false]),
+            (None, true, false, [false; 3]),
+            (Some(true), false, false, [false; 3]),
+            (Some(false), false, false, [true; 3]),
+            (Some(false), true, false, [true, false, true]),
+            (Some(false), false, true, [false; 3]),
+        ] {
+            let building = Building { is_wanted, ..Building::default() };
+            let options = Options { pull, building, is_one_off, ..Options::default() };
+            let taken: Vec<bool> =
+                services[0].items().iter().map(|node| takes_prebuilt(&options, node)).collect();
+            assert_eq!(taken, expected, "{is_wanted:?} {pull} {is_one_off}");
+        }
+    }
 
     #[test]
     fn a_later_deploy_from_elsewhere_supersedes_a_build() {

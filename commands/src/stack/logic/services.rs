@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::bail;
-use api::definition::Network;
+use api::definition::{Definition, Network};
 use command_line::print::visible;
 use compose::Project;
 use compose::stack::{Kind, Stack};
@@ -63,6 +63,12 @@ impl ServiceSelection {
             let object = &mut stack.objects[index];
             if let Some((count, app)) = self.scale.get(name).zip(object.definition.app_mut()) {
                 app.instances = api::Count::from(*count).into();
+            }
+            if self.scale.get(name) == Some(&0)
+                && object.definition.is_scheduled_service()
+                && let Definition::Job(job) = &mut object.definition
+            {
+                job.disabled = true.into();
             }
             for label in COUNTER_LABELS {
                 if let Some(count) =

@@ -182,6 +182,17 @@ fn dropped_service_is_removed_only_with_prune() {
 }
 
 #[test]
+fn scaling_to_zero_suspends_a_schedule() {
+    let yaml = "services: {report: {image: 'app:1', x-tepui-schedule: '@daily'}}";
+    for count in [0, 1] {
+        let mut options = Options::default();
+        options.selection.scale.insert("report".to_owned(), count);
+        let (plan, _) = Cluster::new().plan(yaml, &options).unwrap();
+        assert_eq!(plan.stack.objects[0].definition.is_stopped(), count == 0);
+    }
+}
+
+#[test]
 fn external_volume_must_exist() {
     let yaml = SHOP.replace("data: {}", "data: {external: true}");
     let (plan, findings) = Cluster::new().plan(&yaml, &Options::default()).unwrap();

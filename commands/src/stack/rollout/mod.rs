@@ -130,6 +130,10 @@ async fn run_guarding(
     create_resources(clients, plan).await?;
 
     Box::pin(teardown::delete_workloads(clients, name, &plan.former_kinds)).await?;
+    for app in plan.former_kinds.iter().filter(|key| key.kind == Kind::App) {
+        print::note(format_args!("{}: is removed; if this deploy fails, its job may not exist yet", app.id));
+    }
+
     // A scheduled service must not run rejected code: it is reverted before the apps, and updated only after them.
     if plan.is_rollback {
         send_scheduled(&clients.chronos, plan).await?;

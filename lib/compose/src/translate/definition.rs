@@ -59,6 +59,8 @@ impl<'a> Workload<'a> {
         let node = service.node;
         let deploy_labels = node.get("deploy").into_iter().flat_map(|deploy| deploy.map("labels"));
         let labels: Labels<'a> = node.map("labels").chain(deploy_labels).collect();
+        schedule::refuse_label(service, &labels);
+
         let network = Network::read(service);
         let replicas = Replicas::read(service);
         let mut workload = Workload {

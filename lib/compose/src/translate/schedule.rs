@@ -4,6 +4,7 @@ use api::definition::JobDefinition;
 use api::labels::SCHEDULED_LABEL;
 
 use super::deploy::Replicas;
+use super::ports::Labels;
 use super::service::Service;
 use crate::Node;
 
@@ -11,6 +12,13 @@ const KEY: &str = "x-tepui-schedule";
 
 pub(super) fn is_scheduled(service: &Node) -> bool {
     service.get(KEY).is_some()
+}
+
+/// Schedulers for Docker read labels, so users put the key there. The service would then start at once.
+pub(super) fn refuse_label(service: &Service<'_>, labels: &Labels<'_>) {
+    if let Some(label) = labels.get(KEY) {
+        service.refuse(label, &format!("{KEY} is a key of the service; move it out of labels"));
+    }
 }
 
 /// Gives a job the schedule of its service, unless that is scaled to 0.
@@ -66,6 +74,10 @@ mod tests {
         for schedule in ["''", "'${UNSET}'", "daily", "R1//PT1H", "{time_zone: UTC}"] {
             let message = error(&web(&format!("{KEY}: {schedule}"))).message;
             assert!(message.contains("needs a cron line"), "{schedule}: {message}");
+        }
+
+        for keys in ["labels: [x-tepui-schedule=@daily]", "deploy: {labels: {x-tepui-schedule: '@daily'}}"] {
+            assert!(error(&web(keys)).message.contains("out of labels"), "{keys}");
         }
 
         let yaml = "services: {a: {image: a, x-tepui-schedule: '@daily'}, b: {image: b, depends_on: [a]}}";
