@@ -46,7 +46,7 @@ use wire::v1;
 
 pub use config::{
     Config, ConfiguredResources, Devices, DiskQuota, Fetcher, HostVolumes, ImageCollection, Images, Logger,
-    Overhead, Privileges, Recover, refuse_unsupported,
+    Overhead, Privileges, Recover, configured_ports, refuse_unsupported,
 };
 pub use containerizer::{
     ContainerMetrics, Containerizer, EventSink, ImageCache, ImagePull, KillRequest, Pending,
@@ -54,6 +54,7 @@ pub use containerizer::{
 pub use flags::{Flags, IGNORED};
 pub use hostname::MesosNaming;
 pub use joined::{InputEnd, JoinError, Joined, JoinedProcess};
+pub use resources::TASK_PORTS;
 pub use service::mesos_work_dir::{OWN_STATE_DIR, has_registered};
 pub use service::removal::stop_containers;
 pub use service::transfers::other_data::run_restic;

@@ -12,6 +12,8 @@ use wire::v1;
 use crate::config::ConfiguredResources;
 
 const GB: u64 = 1 << 30;
+/// The first and last port that an agent offers by default.
+pub const TASK_PORTS: (u16, u16) = (31_000, 32_000);
 
 /// Adds detected amounts of cpus, mem, disk and ports where they are missing. Mesos: `cpus:0` is not missing.
 pub(crate) fn complete(configured: &ConfiguredResources, work_dir: &Path) -> Resources {
@@ -20,7 +22,7 @@ pub(crate) fn complete(configured: &ConfiguredResources, work_dir: &Path) -> Res
         ("cpus", std::thread::available_parallelism().map_or(1, usize::from).to_string()),
         ("mem", megabytes(serving::system::System::read().total_memory(), GB, GB).to_string()),
         ("disk", megabytes(disk(work_dir), 5 * GB, 10 * GB).to_string()),
-        ("ports", "[31000-32000]".to_owned()),
+        ("ports", format!("[{}-{}]", TASK_PORTS.0, TASK_PORTS.1)),
     ];
     let role = configured.role.clone().unwrap_or_else(Role::star);
     for (name, amount) in detected.iter().filter(|(name, _)| !configured.names.contains(*name)) {

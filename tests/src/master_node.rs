@@ -136,6 +136,7 @@ pub fn settings(instance: u64, epoch: u64) -> Settings {
         registry_max_agent_count: 102_400,
         backup_purge_delay: Duration::from_secs(3600),
         server_ports: None,
+        moved_ports: [].into(),
         cluster_id: None,
         is_rehearsal: false,
         virtual_addresses: Some(Subnet::around([11, 0, 0, 0].into(), 8)),

@@ -47,7 +47,7 @@ pub use fetcher::Fetcher;
 pub use host_access::HostAccess;
 pub use images::{ImageCollection, Images};
 pub use privileges::Privileges;
-pub use resources::ConfiguredResources;
+pub use resources::{ConfiguredResources, configured_ports};
 
 /// Mesos' authentication realm of read-only requests.
 pub(crate) const READONLY: &str = "mesos-agent-readonly";
@@ -134,7 +134,7 @@ pub struct Config {
     pub domain: Option<v1::DomainInfo>,
     /// Changes of resources and attributes that are allowed after a restart.
     pub reconfiguration: Reconfiguration,
-    /// Whether a key identifies the host, so that its name may change.
+    /// Whether a key identifies the host, so that its name and port may change.
     pub has_host_id: bool,
     /// Whether the agent belongs to a rehearsal of a restore.
     pub is_rehearsal: bool,

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::flags::BadFlag;
+use model::resources::Ranges;
 use model::{Resources, Role};
 use wire::v1;
 
@@ -16,6 +17,11 @@ pub struct ConfiguredResources {
     pub names: BTreeSet<String>,
     /// Role for which the agent reserves the resources that it detects, if any. Mesos: `--default_role`.
     pub role: Option<Role>,
+}
+
+/// The ports in `--resources`.
+pub fn configured_ports(flags: &Flags) -> Result<Ranges, BadFlag> {
+    Ok(resources(flags)?.resources.ports())
 }
 
 /// Reads `--resources`, as JSON or in Mesos' text format, and `--default_role`.

@@ -44,6 +44,9 @@ impl State {
         if self.settings.has_host_id || (may_rename && !has_running_containers) {
             expected.hostname.clone_from(&current.hostname);
         }
+        if self.settings.has_host_id {
+            expected.port = current.port;
+        }
 
         match self.settings.reconfiguration.allow(&expected, &current) {
             Ok(()) => {

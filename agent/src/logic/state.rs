@@ -52,7 +52,7 @@ pub struct Settings {
     pub incarnation: String,
     /// Allowed changes after a restart.
     pub reconfiguration: Reconfiguration,
-    /// Whether a key identifies the host, so that its name may change.
+    /// Whether a key identifies the host, so that its name and port may change.
     pub has_host_id: bool,
     /// First back-off of a registration; it doubles. Mesos: 1 s.
     pub registration_backoff: Duration,

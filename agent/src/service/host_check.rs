@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use super::port::Background;
 use super::{Paths, isolate};
+use crate::TASK_PORTS;
 use crate::config::Config;
 
 /// The result of the last check, in the runtime directory.
@@ -24,8 +25,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const MEMORY_LIMIT: u64 = 64 << 20;
 /// The test container exits by itself if the agent is killed.
 const MAX_LIFETIME: Duration = Duration::from_secs(60);
-/// Mesos: the default ports of an agent.
-const TASK_PORTS: (u16, u16) = (31_000, 32_000);
 
 /// The problems that the agent of a runtime directory has found; none until a check has finished after `since`.
 pub fn host_check_result(runtime_dir: &Path, since: SystemTime) -> Option<Vec<Problem>> {

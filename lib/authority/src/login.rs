@@ -40,7 +40,8 @@ pub async fn login(token: &JoinToken, ca_file: &Path) -> Result<Login, ClusterEr
     let mut servers = Servers::of_cluster(token.endpoints());
     let ca = servers.fetch_ca(&token.fingerprint).await;
     let remedy = format!(
-        "add --server=HOST[:PORT]; it must lead to the gateway, by default port {GATEWAY_PORT}. {PUBLIC_GATEWAY_HINT}"
+        "add --server=HOST[:PORT]; it must lead to the gateway, by default port {GATEWAY_PORT} plus any --port_offset. \
+         {PUBLIC_GATEWAY_HINT}"
     );
     let ca = ca.map_err(|error| error.suggest_address(&remedy))?;
     files::replace(ca_file, &ca, files::PUBLIC)?;

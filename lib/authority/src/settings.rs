@@ -1,18 +1,69 @@
 //! The settings that are stored with a cluster, and that its hosts learn from the view.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{CLUSTER_PORT, GATEWAY_PORT};
+
+const AGENT_PORT: u16 = 5051;
+const DNS_HTTP_PORT: u16 = 8123;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Settings {
     pub ports: Ports,
+    /// What is added to the default of each port of a server. `ports` already include it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub port_offset: u16,
     pub defaults: Defaults,
     /// Whether the production defaults include `--enforce_min_free_disk`. It is set when a cluster is created, so that an
     /// upgrade kills nothing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub stops_disk_writers: bool,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+impl Settings {
+    /// The offset that leads the highest default to the last port.
+    pub const MAX_PORT_OFFSET: u16 = u16::MAX - DNS_HTTP_PORT;
+
+    /// Moves the ports to another offset. Those that a flag of their own has moved stay.
+    #[must_use]
+    pub fn with_port_offset(mut self, port_offset: u16) -> Settings {
+        let mut defaults = Ports::default();
+        for (port, default) in self.ports.all_mut().into_iter().zip(defaults.all_mut()) {
+            if *port == default.saturating_add(self.port_offset) {
+                *port = default.saturating_add(port_offset);
+            }
+        }
+        Settings { port_offset, ..self }
+    }
+
+    /// The default of a server's `--agent_port`.
+    pub fn agent_port(self) -> u16 {
+        AGENT_PORT.saturating_add(self.port_offset)
+    }
+
+    /// The default of a server's `--dns_http_port`.
+    pub fn dns_http_port(self) -> u16 {
+        DNS_HTTP_PORT.saturating_add(self.port_offset)
+    }
+
+    /// The ports that restricted teams can't publish, besides the default ones. There are none without an offset:
+    /// earlier versions let teams have the ports of single flags, and those services must still start.
+    pub fn moved_ports(mut self) -> BTreeSet<u16> {
+        if self.port_offset == 0 {
+            return BTreeSet::new();
+        }
+
+        let mut ports = BTreeSet::from(self.ports.all_mut().map(|port| *port));
+        ports.extend([self.agent_port(), self.dns_http_port()]);
+        ports
+    }
 }
 
 /// The ports at which other hosts reach a server. They are the same on all servers.
@@ -28,6 +79,22 @@ pub struct Ports {
     pub zookeeper: u16,
     pub zookeeper_quorum: u16,
     pub zookeeper_election: u16,
+}
+
+impl Ports {
+    fn all_mut(&mut self) -> [&mut u16; 9] {
+        [
+            &mut self.cluster,
+            &mut self.master,
+            &mut self.marathon,
+            &mut self.chronos,
+            &mut self.gateway,
+            &mut self.dns,
+            &mut self.zookeeper,
+            &mut self.zookeeper_quorum,
+            &mut self.zookeeper_election,
+        ]
+    }
 }
 
 impl Default for Ports {

@@ -243,6 +243,7 @@ fn settings(flags: &Flags) -> Result<Settings, BadFlag> {
         virtual_addresses: virtual_addresses(flags)?,
         backup_purge_delay: flags.backup_purge_delay.get()?,
         server_ports: None,
+        moved_ports: [].into(),
         cluster_id: None,
         is_rehearsal: false,
         image_sharing: image_sharing(flags)?,

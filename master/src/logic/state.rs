@@ -88,6 +88,8 @@ pub struct Settings {
     /// The TCP ports of the servers. Only `tepui server` sets them, which also turns on the fencing of removed hosts
     /// and the waiting for volumes that have backups.
     pub server_ports: Option<std::collections::BTreeSet<u16>>,
+    /// The ports of servers with `--port_offset`, which restricted teams can't publish.
+    pub moved_ports: std::collections::BTreeSet<u16>,
     /// The id of the cluster. Only `tepui server` has one.
     pub cluster_id: Option<String>,
     /// Whether `tepui restore --rehearsal` has made the cluster, which then only reads its backup target.

@@ -223,6 +223,18 @@ fn agent_with_an_incompatible_configuration_does_not_start() {
     assert!(log.contains("its hostname changed from other to a1"), "{log}");
 }
 
+#[test]
+fn only_an_agent_with_a_host_id_may_change_its_port() {
+    for (has_host_id, expected) in [(true, "write agent A-S0"), (false, "exit clean=false")] {
+        let mut moved = settings();
+        moved.info.port = Some(25_051);
+        moved.has_host_id = has_host_id;
+
+        let log = World::with(moved, recovered(Vec::new(), &[])).take_log();
+        assert!(log.starts_with(expected), "{log}");
+    }
+}
+
 /// Mesos: `reconfiguration_policy`, and the effect of a reboot on it.
 #[test]
 fn added_resources_are_accepted_if_the_policy_allows() {

@@ -133,6 +133,8 @@ fn wishes(stack: &Stack, snapshot: &Snapshot) -> Vec<Wish> {
 #[derive(Default)]
 struct Usage {
     is_restricted: bool,
+    /// The servers' moved ports, if the stack may not have them.
+    forbidden: BTreeSet<u16>,
     servers: Servers,
     /// The ports of other apps, with their ids.
     others: Vec<(Published, String)>,
@@ -160,7 +162,7 @@ impl Usage {
 
     /// Why a wish can't have this port; `None` if no obstacle is known. `chosen` has the ports that other wishes claim.
     fn obstacle(&self, wish: &Wish, port: Published, chosen: &[(Published, String)]) -> Option<Obstacle> {
-        if self.is_restricted && is_reserved_port(port.port) {
+        if (self.is_restricted && is_reserved_port(port.port)) || self.forbidden.contains(&port.port) {
             return Some(Obstacle::reserved());
         }
         if let Some((_, id)) = self.others.iter().chain(chosen).find(|(other, _)| other.overlaps(port)) {
@@ -197,6 +199,8 @@ impl Usage {
         let mut chosen = Vec::new();
         let mut unconfirmed = Vec::new();
         for wish in wishes {
+            // If the servers have moved onto a deployed port, the master refuses the service's next start.
+            wish.is_deployed &= !self.forbidden.contains(&wish.ports[0].port);
             while !wish.is_deployed
                 && wish.tries <= MAX_SUBSTITUTES
                 && let Some(why) = wish.ports.iter().find_map(|port| self.obstacle(wish, *port, &chosen))
@@ -232,8 +236,9 @@ pub(crate) fn assign(
 
     let policy = facts.permissions()?.policy.as_ref();
     let is_restricted = policy.is_some_and(|policy| !policy.restrictions().allows(Rule::HostNetwork));
-    let servers = facts.servers.clone();
-    let mut usage = Usage { is_restricted, servers, ..Usage::of(stack, snapshot, options.prune) };
+    let servers = facts.servers.clone().with_agents(facts.agents.iter().map(|state| &state.agent));
+    let forbidden = if is_restricted { servers.settings.moved_ports() } else { BTreeSet::new() };
+    let mut usage = Usage { is_restricted, forbidden, servers, ..Usage::of(stack, snapshot, options.prune) };
 
     let services: BTreeMap<String, &str> = project
         .into_iter()
@@ -392,7 +397,8 @@ mod tests {
     fn assigned(ports: &[&str], deployed: Value, on_host: &[&str]) -> Definition {
         let mut stack = stack(json!([app("/web", ports)]));
         let snapshot = snapshot(deployed);
-        let mut usage = Usage { is_restricted: true, ..Usage::of(&stack, &snapshot, true) };
+        let mut usage =
+            Usage { is_restricted: true, forbidden: [28_000].into(), ..Usage::of(&stack, &snapshot, true) };
         usage.on_hosts.extend(on_host.iter().map(|port| (format!("{port}/tcp@/web"), Some("a1".to_owned()))));
         let mut wishes = wishes(&stack, &snapshot);
         usage.reclaim(&mut wishes, |_| false);
@@ -413,6 +419,14 @@ mod tests {
         assert_eq!(assigned(&ports, json!([first]), &["13000", "5000"]), first);
         let renamed = assigned(&ports, json!([first, app("/pruned", &["3000"])]), &["3000"]);
         assert_eq!(published::of_mappings(renamed.port_mappings())[1].port, 3000);
+    }
+
+    #[test]
+    fn restricted_service_leaves_a_moved_port_of_the_servers() {
+        for deployed in [json!([]), json!([app("/web", &["28000"])])] {
+            let web = assigned(&["28000"], deployed, &[]);
+            assert_eq!(published::of_mappings(web.port_mappings())[0].port, 38_000);
+        }
     }
 
     #[test]

@@ -92,17 +92,20 @@ fn taken_ports_can_be_moved_and_joined_hosts_learn_them() {
     assert!(server.run("tepui ps").contains("web"), "root on a server needs no login");
     server.run("tepui logs web");
 
-    // The cluster has stored its ports, and a running agent follows a change.
+    // The cluster has stored its ports, and a running agent follows a change. An offset moves the ports that no flag has
+    // set, here those of the host, and the server's agent keeps its id.
     stop(&server);
-    let host_ports = &line[line.find("--dns_http_port").or_fail("the host's own ports")..];
+    let ingress_ports = &line[line.find("--ingress_http_port").or_fail("the ports of the ingress")..];
     server.start(&format!(
-        "tepui server --agent --resources=cpus:0 --master_port=6050 --dns_port=6053 {host_ports}"
+        "tepui server --agent --resources=cpus:0 --port_offset=10000 --master_port=6050 --dns_port=6053 {ingress_ports}"
     ));
+    site.wait_for("tepui agents list", |output| output.stdout.contains(":15051"));
     site.wait_until_healthy(Size { servers: 1, agents: 2 });
     assert_name_resolves(&site);
 
     let _server = site.lose_and_restore(vec![server]);
     assert_eq!(get(&site, &format!("{ip}:28000"), "/mesos/flags")["flags"]["port"], "6050");
+    assert_eq!(get(&site, &format!("{ip}:28000"), "/cluster/view")["settings"]["port_offset"], 10_000);
     assert_name_resolves(&site);
 }
 
@@ -156,6 +159,7 @@ fn invalid_flags_are_refused_before_a_cluster_is_created() {
         ("--agent --container_network_ranges=x", "--container_network_ranges"),
         ("--defaults=best", "expected production or legacy"),
         ("--dns_port=0", "expected a port"),
+        ("--port_offset=23000", "tasks get the ports [31000-32000]"),
     ] {
         let error = server.try_run(&format!("tepui server {flags}")).expect(2).stderr;
         assert!(error.contains(expected), "{flags}: {error}");
@@ -176,19 +180,21 @@ mod system {
         let mut first = site.host(1);
         let printed = start_first_server(
             &mut first,
-            "tepui server --defaults=legacy --cluster_port=6055 --master_port=6050 --marathon_port=6080 \
+            "tepui server --defaults=legacy --port_offset=20000 --master_port=6050 \
              --zookeeper_port=6181 --zookeeper_quorum_port=6288 --zookeeper_election_port=6388",
         );
         site.user.run(&printed.login);
         let mut second = site.host(2);
         let error = second.try_run(&format!("{} --master_port=7050", printed.server)).expect(2).stderr;
         assert!(error.contains("the cluster uses 6050"), "{error}");
-        second.run("for port in 5055 5050 8080 2181 2888 3888; do busybox httpd -p $port; done");
+        second.run(
+            "for port in 53 4400 5055 5050 8000 8080 8123 2181 2888 3888; do busybox httpd -p $port; done",
+        );
         second.start(&printed.server);
         let _third = site.host_with(3, &format!("{} --defaults=production", printed.server));
         site.wait_until_healthy(Size { servers: 3, agents: 0 });
         eventually("the cluster has stored the defaults", || {
-            let view = get(&site, &format!("{}:8000", second.network.ip), "/cluster/view");
+            let view = get(&site, &format!("{}:28000", second.network.ip), "/cluster/view");
             (view["settings"]["defaults"] == "production").then_some(())
         });
     }

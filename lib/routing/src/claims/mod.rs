@@ -120,6 +120,11 @@ impl Claim {
         self.kind
     }
 
+    /// The number of a port.
+    pub fn number(&self) -> Option<u16> {
+        if self.kind == Kind::Port { self.name.parse().ok() } else { None }
+    }
+
     /// The address of a fixed VIP.
     pub fn address(&self) -> Option<IpAddr> {
         if self.kind == Kind::Vip { self.name.parse().ok() } else { None }

@@ -13,6 +13,7 @@ use crate::logic::call_error::CallError;
 use crate::logic::calls::OperatorCall;
 use crate::logic::effect::Effect;
 use crate::logic::permissions::require_control;
+use crate::logic::policies::check_published_port;
 use crate::logic::state::State;
 
 /// The body of the request.
@@ -85,6 +86,11 @@ fn check(state: &State, rights: &Rights, declaration: Declaration) -> Result<(),
     // The apps may conflict with each other, too.
     let mut trial = state.claims.table.clone();
     for (holder, rows) in rows_in(state, rights, declaration)? {
+        for port in rows.iter().filter_map(|row| row.name.number()) {
+            check_published_port(state, &holder.path, port)
+                .map_err(|why| CallError::Conflict(format!("{}: {why}", holder.path)))?;
+        }
+
         let acquired = rows.into_iter().try_for_each(|row| trial.acquire(row, vips));
         acquired.map_err(|refused| CallError::Conflict(format!("{}: {refused}", holder.path)))?;
     }

@@ -1,11 +1,13 @@
 //! Enforces workload policies when tasks are launched. The calls of all schedulers and protocols arrive here.
 
 use model::networks::wanted;
+use model::services::Publication;
 use model::{Resource, Resources, Role};
 use security::access::{PATH_LABEL, Path, Restrictions, Rule, Violation};
 use wire::v1;
 use wire::v1::container_info::docker_info::Network as DockerNetwork;
 
+use super::state::State;
 use super::tables::ExecutorKey;
 use super::team_limits::check_port_share;
 use super::validate::{LaunchContext, tasks_in};
@@ -110,6 +112,9 @@ fn check_task(workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String
         .check_memory(workload.executor, std::slice::from_ref(task))
         .map_err(|why| why.to_string())?;
     check_discovery(restrictions, workload, task).map_err(|why| why.to_string())?;
+    for (published, _) in Publication::of_task(task.discovery.as_ref()) {
+        check_published_port(state, &path, published.port).map_err(|why| why.to_string())?;
+    }
 
     if !agent.enforces_policies {
         return Err(format!(
@@ -118,6 +123,15 @@ fn check_task(workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String
         ));
     }
     Ok(())
+}
+
+/// Keeps the servers' moved ports from restricted teams. The policy itself knows only the default ones.
+pub(super) fn check_published_port(state: &State, path: &Path, port: u16) -> Result<(), Violation> {
+    match state.policy.grants.restrictions_at(path) {
+        Some(restrictions) if state.settings.moved_ports.contains(&port) => restrictions
+            .require(Rule::HostNetwork, format_args!("the container publishes the reserved port {port}")),
+        _ => Ok(()),
+    }
 }
 
 /// Requires that a launch leaves ports of its agent to other teams.

@@ -55,8 +55,9 @@ impl Master {
             roles: ["shop", "bank"].map(|role| (Role::new(role).unwrap(), config.clone())).into(),
             ..RegistryState::default()
         };
-        let state =
-            State::new(Settings { max_agent_ping_timeouts: 1000, ..fixture::settings() }, 1, Moment::ZERO);
+        let settings =
+            Settings { max_agent_ping_timeouts: 1000, moved_ports: [28_000].into(), ..fixture::settings() };
+        let state = State::new(settings, 1, Moment::ZERO);
         let mut master = Master { state, now: Moment::ZERO, refusals: Vec::new(), counter: 0 };
         master.step(Event::Elected(Box::new(contents)));
         let registration = Box::new(AgentRegistration {
@@ -482,4 +483,26 @@ fn only_offers_to_team_members_expire() {
         master.wait(3);
         assert_eq!((master.offers("f").len(), master.offers("f") == first), (1, stays));
     }
+}
+
+#[test]
+fn moved_ports_of_the_servers_are_refused_at_submission_and_at_launch() {
+    let mut master = with_framework("marathon", "shop");
+    let mut submit = |path: &str, claim: &str| {
+        let check = json!({"check": {"framework": "f", "apps": {path: [claim]}}});
+        master.operate("marathon", OperatorAction::Claims(serde_json::from_value(check).unwrap()))
+    };
+    assert_refused(&submit("/shop/web", "port:28000"), "reserved port 28000");
+    assert_eq!(submit("/shop/web", "port:28001"), "");
+    assert_eq!(submit("/bank/web", "port:28000"), "");
+
+    let mut launch = |port: &str| {
+        let labels = json!({"labels": [{"key": "tepui.publish", "value": port}]});
+        let ports = json!({"ports": [{"number": 80, "labels": labels}]});
+        master.launch(&["/shop/web"], |task| {
+            task["discovery"] = json!({"visibility": "FRAMEWORK", "ports": ports});
+        })
+    };
+    assert_refused(&launch("28000"), "reserved port 28000");
+    assert_eq!(launch("28001"), "");
 }

@@ -111,6 +111,10 @@ impl<'a> Components<'a> {
         G::from(&part.values(self.values, self.defaults))
     }
 
+    fn settings(&self) -> cluster::Settings {
+        self.handle.view().borrow().settings
+    }
+
     fn is_rehearsal(&self) -> bool {
         self.handle.view().borrow().is_rehearsal()
     }
@@ -161,6 +165,7 @@ impl<'a> Components<'a> {
             .server_ports
             .get_or_insert_default()
             .extend(api_ports.into_iter().chain(zookeeper_ports));
+        config.settings.moved_ports = self.settings().moved_ports();
 
         config.settings.cluster_id = Some(self.handle.view().borrow().id.clone());
         config.settings.is_rehearsal = self.is_rehearsal();
@@ -234,7 +239,7 @@ impl<'a> Components<'a> {
         let mut flags: dns::Flags = self.flags_of(&DNS);
         flags.listener.set(self.handle.address());
         flags.port.set(self.handle.ports().dns);
-        flags.http_port.set(self.flags.ports.dns_http_port.get()?);
+        flags.http_port.set(self.flags.ports.dns_http(self.settings())?);
         flags.state_file.set(self.handle.layout().gateway().join("dns.state").display());
         if self.handle.view().borrow().blocks_egress() {
             flags.external_on.set(false);
@@ -250,7 +255,7 @@ impl<'a> Components<'a> {
         let ports = self.handle.ports();
         let mut flags: gateway::Flags = self.flags_of(&GATEWAY);
         flags.ip.set(self.flags.gateway_address(self.handle.address(), ports.gateway)?.ip());
-        flags.dns.set(SocketAddr::from((Ipv4Addr::LOCALHOST, self.flags.ports.dns_http_port.get()?)));
+        flags.dns.set(SocketAddr::from((Ipv4Addr::LOCALHOST, self.flags.ports.dns_http(self.settings())?)));
         flags.tls.client.ssl_dir.set(layout.tls().display());
         flags.jwt_secret_key.set(layout.key(KeyFile::Jwt).display());
         if !flags.audit.audit_log.is_given() {
@@ -328,7 +333,7 @@ impl<'a> Components<'a> {
         let dir = membership.layout.agent();
         let target = if dir.is_symlink() { dir.canonicalize().ok() } else { None };
         flags.work_dir.set(target.unwrap_or(dir).display());
-        flags.port.set(self.flags.ports.agent_port.get()?);
+        flags.port.set(self.flags.ports.agent(self.settings())?);
         let master = self.handle.detector();
         let mut config = join::agent_config(&mut flags.values(), membership, self.handle.view(), &*master)?;
         config.is_in_server = true;

@@ -69,9 +69,8 @@ impl ServerFlags {
     /// The cluster's stored settings, with the changes in these flags.
     pub fn settings(&self, view: &ClusterView) -> Result<Settings, BadFlag> {
         Ok(Settings {
-            ports: self.ports.apply(view.settings.ports, view.is_standalone())?,
             defaults: self.given_defaults()?.unwrap_or(view.settings.defaults),
-            ..view.settings
+            ..self.ports.apply(view.settings, view.is_standalone())?
         })
     }
 }

@@ -81,8 +81,8 @@ impl Options {
     fn from_flags(flags: &ServerFlags, values: &FlagValues) -> Result<Options, CommandError> {
         // These calls only validate; their results are computed again later.
         flags.given_defaults()?;
-        flags.ports.apply(cluster::Ports::default(), true)?;
         components::validate(flags, values)?;
+        ports::validate(flags.ports.apply(Settings::default(), true)?, values)?;
         if flags.agent.get()? {
             runtime::Runtime::check_host().map_err(|why| failed(agent::AgentError::Host(why)))?;
         } else {
@@ -162,7 +162,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         let running = installer.as_ref().and_then(|installer| installer.running.as_ref());
         let mut held_ports = running.map(|running| ports::in_use(&membership, running)).unwrap_or_default();
         held_ports.extend(installer.iter().flat_map(Installer::listening_ports));
-        ports::check(&membership, settings.ports, &values.values, &held_ports)?;
+        ports::check(&membership, settings, &values.values, &held_ports)?;
 
         if let Some(installer) = &installer {
             let agent = flags
@@ -173,7 +173,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         }
 
         if settings != membership.view.settings && membership.view.is_standalone() {
-            change_settings(&mut membership, settings).await?;
+            let former = membership.view.settings;
+            cluster::change_settings(&mut membership, settings).await.map_err(failed)?;
+            warn_of_moved_ports(&membership, former);
         }
         Box::pin(serve(&values.values, settings.defaults, options, &membership)).await
     }));
@@ -213,7 +215,7 @@ async fn install(
 ) -> Result<(), CommandError> {
     let gateway = SocketAddr::new(membership.address, settings.ports.gateway);
     let stored = membership.view.settings;
-    let mut stored_flags = ports::changed(stored.ports, settings.ports);
+    let mut stored_flags = ports::changed(stored, settings);
     if stored.defaults != settings.defaults {
         let value = if stored.defaults == Defaults::Legacy { "legacy" } else { "production" };
         stored_flags.insert(ServerFlags::default().defaults.name(), value.to_owned());
@@ -226,6 +228,7 @@ async fn install(
     }
     // The service has stored the new settings by now.
     membership.view.settings = settings;
+    warn_of_moved_ports(membership, stored);
 
     if !should_print_tokens(membership) {
         print::note(TOKEN_HINT);
@@ -381,22 +384,21 @@ fn start_service(
     Service::start(config).map_err(failed)
 }
 
-/// Stores the new settings, and warns if a changed port cuts off existing agents or users.
-async fn change_settings(membership: &mut Membership, settings: Settings) -> Result<(), CommandError> {
-    let former_ports = membership.view.settings.ports;
-    cluster::change_settings(membership, settings).await.map_err(failed)?;
+/// Warns if a changed port cuts off existing agents or users.
+fn warn_of_moved_ports(membership: &Membership, former: Settings) {
+    let ports = membership.view.settings.ports;
     let has_run = membership.view.servers.iter().any(|server| server.has_started);
-    if has_run && former_ports.cluster != settings.ports.cluster {
+    if has_run && former.ports.cluster != ports.cluster {
         tracing::warn!(
-            "--cluster_port has changed; restart each agent with a new token from `tepui token create agent`"
+            "--cluster_port has changed; restart the agents of other hosts with a new token from `tepui token create agent`"
         );
     }
-    if has_run && former_ports.gateway != settings.ports.gateway {
+    if has_run && former.ports.gateway != ports.gateway {
         tracing::warn!(
-            "--gateway_port has changed; users must run `tepui context use NAME --server=HOST:PORT`"
+            "--gateway_port has changed; users must run `tepui context use NAME --server={}`",
+            SocketAddr::new(membership.address, ports.gateway)
         );
     }
-    Ok(())
 }
 
 /// Stores `--defaults` in the cluster. Retries, since the cluster may have no leader yet, or one that is not upgraded.
