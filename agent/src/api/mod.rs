@@ -265,11 +265,14 @@ impl Api {
                 if matches!(query.get("action"), Some("order" | "read" | "write")) {
                     return Box::pin(transfers::handle(self, request, &query, &caller)).await;
                 }
-                if query.get("action") == Some("locate") {
+                if matches!(query.get("action"), Some("locate" | "identify")) {
                     let body = self.bodies.read(request).await?;
                     return volumes::locate(self, &query, &caller, &body).await;
                 }
-                if matches!(query.get("action"), Some("compare" | "overwrite" | "list" | "inspect")) {
+                if matches!(
+                    query.get("action"),
+                    Some("compare" | "overwrite" | "list" | "inspect" | "writes")
+                ) {
                     let body = self.bodies.read(request).await?;
                     return volumes::compare(self, &query, &caller, &body).await;
                 }

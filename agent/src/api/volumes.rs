@@ -63,7 +63,8 @@ fn audit_volume(path: &VolumePath) {
 }
 
 /// `action=compare&volume=PATH` with a [`Listing`]. The response reveals volume data, so viewers are refused.
-/// `action=overwrite` resolves conflicts in the project's favour. `action=list` and `inspect` return the copied files.
+/// `action=overwrite` resolves conflicts in the project's favour. `action=list` and `inspect` return the copied files,
+/// and `writes` those that containers have written.
 pub(super) async fn compare(
     api: &Api,
     query: &Query,
@@ -95,6 +96,12 @@ pub(super) async fn compare(
         return Ok(with_type(StatusCode::OK, media::JSON, json!(copied).to_string().into()));
     }
 
+    if query.get("action") == Some("writes") {
+        let writes =
+            blocking(move || store.list_writes(&path, &listing)).await?.map_err(|error| refusal(&error))?;
+        return Ok(with_type(StatusCode::OK, media::JSON, json!(writes).to_string().into()));
+    }
+
     let find = if overwrites { NamedVolumes::allow_overwrite } else { NamedVolumes::find_conflicts };
     let conflicts =
         blocking(move || find(&store, &path, &listing)).await?.map_err(|error| refusal(&error))?;
@@ -102,7 +109,8 @@ pub(super) async fn compare(
 }
 
 /// `action=locate&stack=NAME` with a list of host paths. The response has the [`HostPath`] of each that the stack may mount.
-/// With `count=files`, a directory with only empty directories is empty.
+/// With `count=files`, a directory with only empty directories is empty. `action=identify&id=ID` leaves out all but the
+/// directory with that [id](::api::directory_id).
 pub(super) async fn locate(
     api: &Api,
     query: &Query,
@@ -124,8 +132,11 @@ pub(super) async fn locate(
     }
 
     let counts_only_files = query.get("count") == Some("files");
+    let wanted_id = query.get("id").map(str::to_owned);
     let describe = move |path: String| {
-        Some((path.clone(), host_paths::describe(path.as_ref(), &allowed_dirs, counts_only_files)?))
+        let found = host_paths::describe(path.as_ref(), &allowed_dirs, counts_only_files)?;
+        let is_wanted = wanted_id.is_none() || wanted_id == host_paths::identify(path.as_ref()).ok();
+        is_wanted.then_some((path, found))
     };
     let host_paths_by_name: BTreeMap<String, HostPath> =
         blocking(move || paths.into_iter().filter_map(describe).collect()).await?;
@@ -173,7 +184,7 @@ pub(super) async fn change(
         }
         _ => {
             return Err(bad_request(
-                "'action' must be create, delete, compare, overwrite, list, inspect or locate",
+                "'action' must be create, delete, compare, overwrite, list, inspect, writes or locate",
             ));
         }
     };

@@ -119,6 +119,22 @@ pub struct CopiedFiles {
     pub is_written: bool,
 }
 
+/// The response to an agent's `POST /api/volumes?action=writes`: what containers have done to a directory.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Writes {
+    /// The copied files that they have changed, with the hashes that were copied.
+    pub changed: BTreeMap<String, String>,
+    /// The same for those that they have deleted.
+    pub deleted: BTreeMap<String, String>,
+    /// The other files, except empty ones.
+    pub added: BTreeSet<String>,
+    /// Whether `added` may lack some.
+    pub is_partial: bool,
+    /// Those of the request's files that are binary in the volume.
+    pub binary: BTreeSet<String>,
+}
+
 /// The copied files that a project no longer has.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Dropped {

@@ -4,14 +4,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read as _};
 use std::os::unix::fs::fchown;
 use std::path::{Path, PathBuf};
 
 use model::named_volumes::VolumePath;
 use model::project_files::{
     CopiedDirectory, CopiedFiles, Dropped, LINK, Listing, MAX_LARGE_BYTES, MAX_LARGE_ENTRIES, Owners,
-    Verdict, judge,
+    Verdict, Writes, judge,
 };
 
 use super::project_records::{Copied, OwnAccess, Record, load, store};
@@ -25,6 +25,10 @@ use crate::service::volume_dirs::DESTROYED;
 
 /// Has the hashes of the files that win their next conflict, by their paths.
 const FORCED_FILE: &str = "forced";
+/// Maximum number of [`Writes::added`].
+const MAX_ADDED: usize = 10_000;
+/// A file is binary if it has a NUL among this many first bytes.
+const SAMPLE_BYTES: u64 = 64 << 10;
 
 type Forced = BTreeMap<String, String>;
 
@@ -88,6 +92,36 @@ impl Locked {
         let mut copied_paths = self.record.files.keys().filter(|path| !about.is_covered(path));
         self.tree.has_file(2 * MAX_LARGE_ENTRIES, is_foreign).unwrap_or(true)
             || copied_paths.any(|path| !self.is_as_copied(path).unwrap_or(false))
+    }
+
+    fn list_writes(&self, listing: &Listing) -> io::Result<Writes> {
+        let about = &listing.directory;
+        let mut writes = Writes::default();
+        for (path, copied) in self.record.files.iter().filter(|(path, _)| !about.is_covered(path)) {
+            let list = match current(&self.tree, path)? {
+                Found::File(hash) if hash == copied.hash => continue,
+                Found::Nothing => &mut writes.deleted,
+                Found::File(_) | Found::Other => &mut writes.changed,
+            };
+            list.insert(path.clone(), copied.hash.clone());
+        }
+
+        // Mounts leave empty files behind.
+        let is_empty = |path: &str| matches!(self.tree.read_with(path, 0, |_| Ok(())), Ok(Found::File(())));
+        let is_full = self.tree.has_file(2 * MAX_LARGE_ENTRIES, |path| {
+            if !about.is_covered(path) && !self.record.files.contains_key(path) && !is_empty(path) {
+                writes.added.insert(path.to_owned());
+            }
+            writes.added.len() == MAX_ADDED
+        });
+        writes.is_partial = is_full.unwrap_or(true);
+
+        for path in listing.files.keys() {
+            if matches!(self.tree.read_with(path, u64::MAX, is_binary)?, Found::File(true)) {
+                writes.binary.insert(path.clone());
+            }
+        }
+        Ok(writes)
     }
 
     /// The copied files by the record. The volume isn't inspected, so `is_written` is always false.
@@ -283,6 +317,12 @@ impl Locked {
     }
 }
 
+fn is_binary(file: io::Take<File>) -> io::Result<bool> {
+    let mut sample = Vec::new();
+    file.take(SAMPLE_BYTES).read_to_end(&mut sample)?;
+    Ok(sample.contains(&0))
+}
+
 /// Whether the volume has anything at `path`; `false` if it can't be read.
 fn has_entry(tree: &Tree, path: &str) -> bool {
     tree.read_with(path, u64::MAX, |_| Ok(())).is_ok_and(|found| !matches!(found, Found::Nothing))
@@ -343,6 +383,15 @@ impl NamedVolumes {
         self.with_project(path, |volume| {
             Ok(CopiedFiles { is_written: inspects && volume.is_written(about), ..volume.list() })
         })
+    }
+
+    /// What containers have done to a directory. All copied files are read.
+    pub(crate) fn list_writes(
+        &self,
+        path: &VolumePath,
+        listing: &Listing,
+    ) -> Result<Writes, NamedVolumeError> {
+        self.with_project(path, |volume| volume.list_writes(listing))
     }
 
     /// Records that the next launch with these files may overwrite the current conflicts, and returns the conflicts.

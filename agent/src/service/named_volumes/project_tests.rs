@@ -163,6 +163,26 @@ fn overwrite_waits_for_its_files_and_keeps_what_it_replaces() {
 }
 
 #[test]
+fn writes_of_containers_are_listed_by_kind() {
+    let volume = Fixture::new(false);
+    volume.copy("same=1 text=1 table=1 deleted=1");
+    for (path, text) in [("text", "2"), ("table", "2\0"), ("journal", "\0"), ("empty", ""), ("covered", "2")]
+    {
+        volume.write(path, text);
+    }
+    fs::remove_file(volume.data.join("deleted")).unwrap();
+    let mut conflicts = listing("text=3 table=3");
+    conflicts.directory.except.insert("covered".to_owned());
+
+    let writes = volume.volumes.list_writes(&volume.path, &conflicts).unwrap();
+    assert_eq!(writes.changed, listing("text=1 table=1").files);
+    assert_eq!(writes.deleted, listing("deleted=1").files);
+    assert_eq!(Vec::from_iter(writes.added), ["journal"]);
+    assert_eq!(Vec::from_iter(writes.binary), ["table"]);
+    assert!(!writes.is_partial);
+}
+
+#[test]
 fn symlinks_in_the_volume_are_not_followed() {
     let volume = Fixture::new(false);
     let outside = volume.work.path().join("outside");

@@ -199,7 +199,7 @@ impl Tree {
     }
 
     /// Whether the tree has a non-directory whose path `is_wanted`. Fails after `limit` entries; deep ones count several times.
-    pub fn has_file(&self, limit: usize, is_wanted: impl Fn(&str) -> bool) -> io::Result<bool> {
+    pub fn has_file(&self, limit: usize, mut is_wanted: impl FnMut(&str) -> bool) -> io::Result<bool> {
         let mut pending = vec![PathBuf::new()];
         let mut budget = limit;
         while let Some(parent) = pending.pop() {
@@ -211,7 +211,7 @@ impl Tree {
                 budget = budget.checked_sub(cost).ok_or(Errno::TOOBIG)?;
                 if entry.file_type()?.is_dir() {
                     pending.push(path);
-                } else if entry.file_name() != TEMPORARY && path.to_str().is_none_or(&is_wanted) {
+                } else if entry.file_name() != TEMPORARY && path.to_str().is_none_or(&mut is_wanted) {
                     return Ok(true);
                 }
             }

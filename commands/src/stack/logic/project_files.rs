@@ -13,6 +13,7 @@ use compose::{Location, Project};
 use model::project_files::{CopiedDirectory, Dropped, Listing, SINGLE_FILE, SOURCE_PREFIX};
 
 use super::facts::{Facts, Question, Step};
+use super::merge::Merge;
 use super::options::Options;
 use super::plan::Plan;
 use super::secrets;
@@ -122,6 +123,8 @@ pub(crate) struct FileChanges {
     /// The files that both sides have changed, with the project's hashes.
     pub conflicts: Listing,
     pub dropped: Dropped,
+    /// What `--overwrite_files` would leave, or why that is unknown. It is read only for conflicts, or with the flag.
+    pub merge: Result<Merge, String>,
     /// `--overwrite_files`.
     pub overwrites: bool,
 }
@@ -145,6 +148,7 @@ pub(crate) fn note_early_copies(
         };
         let differs = snapshot
             .find(object)
+            .filter(|deployed| volume_at(&deployed.definition, target).as_ref() == Some(volume))
             .is_some_and(|deployed| files(&deployed.definition) != files(&object.definition));
         if differs && snapshot.volumes.contains(volume) {
             findings.notes.push(object.location.problem(format!(
@@ -222,13 +226,27 @@ pub(crate) fn check(
     let mut all_changes = Vec::new();
     for (Comparison { directory, .. }, answer) in comparisons.iter().zip(answers) {
         let location = &stack.objects[directory.object].location;
+        let volume = &directory.volume;
+        let unknown = |why: &str| {
+            location.problem(format!("failed to compare the volume {volume} with the project: {why}"))
+        };
         match answer {
             Ok(changes) => {
-                if !overwrites {
-                    report_conflicts(changes, directory, location, options, findings);
+                let has_conflicts = !changes.conflicts.files.is_empty();
+                // Without the flag, a run would also mix them: it copies the files that have no conflict.
+                let needs_merge = has_conflicts && (overwrites || directory.is_run(options));
+                match &changes.merge {
+                    Ok(Merge { mixed, .. }) if !mixed.is_empty() => {
+                        findings.errors.push(location.problem(describe_mixture(facts, volume, mixed)));
+                    }
+                    Err(why) if needs_merge => findings.errors.push(unknown(why)),
+                    Err(why) if overwrites => findings.notes.push(unknown(why)),
+                    _ if overwrites => {}
+                    _ => report_conflicts(changes, directory, location, options, findings),
                 }
                 all_changes.push(changes.clone());
             }
+            Err(error) if overwrites => findings.errors.push(unknown(&format!("{error:#}"))),
             // The agent never overwrites a file that a container has changed, so nothing is at risk.
             Err(error) => findings.notes.push(location.problem(format!(
                 "the volume {} was not compared with the project, and keeps the files that containers have changed, \
@@ -238,6 +256,20 @@ pub(crate) fn check(
         }
     }
     Ok(all_changes)
+}
+
+/// Why a volume can't be merged with the project, and how to choose one of them.
+fn describe_mixture(facts: &Facts, volume: &str, mixed: &BTreeSet<String>) -> String {
+    let Facts { name, snapshot, .. } = facts;
+    let is_deployed = snapshot.owned_by(name).next().is_some();
+    let stop = if is_deployed { format!("tepui compose -p {name} stop && ") } else { String::new() };
+    format!(
+        "binary data has changed both in the project and in the volume {volume}: {}. Containers have written other \
+         files there too, and a mixture can corrupt a database. To replace the whole volume with the project's \
+         directory, run `{stop}tepui volume delete {volume} --yes`, which moves it to the trash, and then `up`. To \
+         keep the volume's data, replace the directory with the archive from `{stop}tepui volume export {volume} FILE`",
+        count(mixed)
+    )
 }
 
 /// Reports the files that have changed both in the project and in the volume.
@@ -291,6 +323,15 @@ impl FileChanges {
         if self.overwrites {
             lines.extend(self.conflicts.files.keys().map(replace));
             removed.append(&mut kept);
+            if let Ok(merge) = &self.merge
+                && !merge.kept.is_empty()
+            {
+                let files =
+                    if merge.kept.contains(SINGLE_FILE) { "the file".to_owned() } else { count(&merge.kept) };
+                lines.push(format!(
+                    "= volume {volume}: keeps {files} as changed or deleted by a container, since the project's version is not new"
+                ));
+            }
         }
         if !removed.is_empty() {
             lines.push(format!("~ volume {volume}: removes {}, to the trash", count(&removed)));

@@ -8,6 +8,7 @@ use http::StatusCode;
 use model::project_files::{CopiedFiles, Dropped, Listing};
 
 use crate::stack::logic::agents::AgentState;
+use crate::stack::logic::merge::Merge;
 use crate::stack::logic::project_files::{Comparison, Directory, FileChanges};
 use crate::stack::rollout::pack;
 
@@ -49,12 +50,20 @@ pub(super) async fn compare(
         }
     }
 
+    let mut merge = Ok(Merge::default());
+    if comparison.overwrites || !conflicts.files.is_empty() {
+        let project = files.into_iter().collect();
+        let writes = request(master, agent, "writes", volume, &conflicts).await;
+        merge = writes.map(|writes| Merge::new(&project, writes)).map_err(|error| format!("{error:#}"));
+    }
+
     Ok(FileChanges {
         object: directory.object,
         agent: agent.clone(),
         volume: volume.clone(),
         conflicts,
         dropped,
+        merge,
         overwrites: comparison.overwrites,
     })
 }
@@ -71,10 +80,7 @@ pub(crate) async fn request<T: client::Response>(
     let request = json_request(&path, &serde_json::to_value(listing)?);
     let reply = master.client_for(agent)?.send(&request).await?;
     let host = &agent.hostname;
-    anyhow::ensure!(
-        reply.status != StatusCode::BAD_REQUEST,
-        "the project's files are read-only until {host} is upgraded"
-    );
+    anyhow::ensure!(reply.status != StatusCode::BAD_REQUEST, "{host} is too old for that; upgrade it");
     anyhow::ensure!(reply.status.is_success(), "{host} responded with {}", reply.status);
     Ok(parse(&reply.body)?)
 }

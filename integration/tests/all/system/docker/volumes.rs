@@ -59,6 +59,18 @@ fn replica_volumes_and_changed_project_files_are_never_lost() {
     assert_eq!(user.try_run(read).expect(0).stdout, "mine\n");
     user.run("tepui compose up -d --overwrite_files app");
     assert_eq!(inside("cat /src/notes"), "3\n");
+
+    inside("head -c 9 /dev/zero >/src/table && echo mine >/src/notes");
+    assert_contains(
+        &user.run("tepui compose up -d --overwrite_files app"),
+        &["keeps 1 file (notes) as changed"],
+    );
+    let refused = user.try_run("echo 4 >src/table && tepui compose up -d --overwrite_files app").expect(1);
+    let advice =
+        refused.stderr.split('`').find(|part| part.contains("volume delete")).or_fail(&refused.stderr);
+    user.run(&format!("{advice} && tepui compose up -d app"));
+    assert_eq!(inside("cat /src/*"), "3\n4\n");
+
     let deleted = user.try_run("tepui delete && tepui delete -p acme/shop --volumes --yes").expect(0);
     assert_contains(&deleted.stdout, &["- volume /acme/shop/bind.src on "]);
 }
