@@ -3,10 +3,12 @@
 //! Some programs choose their data directory by that file, so it must neither appear nor vanish under existing data. A
 //! stack gets it only if it is new, and its record keeps the choice. A service's own label wins.
 
+use std::collections::BTreeSet;
+
 use api::labels::DOCKERENV_LABEL;
 use compose::stack::{Kind, Stack};
 use model::stacks::{DOCKERENV_KEY, StackRecord, StackSettings};
-use model::volumes::VolumeList;
+use model::volumes::{VolumeList, VolumeRecord};
 
 use super::agents::AgentState;
 use super::snapshot::{Key, Snapshot};
@@ -21,15 +23,29 @@ pub(crate) fn may_introduce(record: &StackRecord, volumes: &VolumeList, agents: 
         && agents.iter().all(|state| state.creates_dockerenv != Some(false))
 }
 
+/// The volumes whose data is taken to be Docker's: those that were imported for a project in place, and never mounted.
+pub(crate) fn imported<'a>(
+    settings: &StackSettings,
+    volumes: impl Iterator<Item = &'a VolumeRecord>,
+) -> BTreeSet<String> {
+    if super::in_place::stored(settings).is_none() {
+        return BTreeSet::new();
+    }
+
+    let unused = volumes.filter(|volume| volume.is_restored && volume.workloads.is_empty());
+    unused.map(|volume| volume.path.clone()).collect()
+}
+
 /// Labels the apps and jobs according to the choice in `settings`, which it makes first if there is none.
 pub(crate) fn apply(
     stack: &mut Stack,
     settings: &mut StackSettings,
     snapshot: &Snapshot,
+    imported: &BTreeSet<String>,
     may_introduce: bool,
 ) {
     let choice = settings.legacy.entry(DOCKERENV_KEY.to_owned());
-    let choice = choice.or_insert_with(|| choose(stack, snapshot, may_introduce).to_string());
+    let choice = choice.or_insert_with(|| choose(stack, snapshot, imported, may_introduce).to_string());
     if choice.as_str() != "true" {
         return;
     }
@@ -41,7 +57,7 @@ pub(crate) fn apply(
     }
 }
 
-fn choose(stack: &Stack, snapshot: &Snapshot, may_introduce: bool) -> bool {
+fn choose(stack: &Stack, snapshot: &Snapshot, imported: &BTreeSet<String>, may_introduce: bool) -> bool {
     // These include the workloads that the stack adopts.
     let keys = snapshot.owned_by(&stack.name).cloned().chain(stack.objects.iter().map(Key::of));
     let workloads = keys.filter(|key| key.kind != Kind::Network);
@@ -53,7 +69,7 @@ fn choose(stack: &Stack, snapshot: &Snapshot, may_introduce: bool) -> bool {
     let directory = format!("/{}", stack.name);
     let mounted: Vec<String> =
         stack.objects.iter().flat_map(|object| object.definition.named_volumes()).collect();
-    let has_volume = snapshot.volumes.iter().any(|path| {
+    let has_volume = snapshot.volumes.iter().filter(|path| !imported.contains(*path)).any(|path| {
         mounted.contains(path) || path.rsplit_once('/').is_some_and(|(parent, _)| parent == directory)
     });
     may_introduce && !has_volume
@@ -75,7 +91,7 @@ mod tests {
             {"name": "shop-setup", "schedule": "R0//P1D", "command": "true"},
             {"id": "/shop/deep/tool", "container": {"volumes": [volume]}},
         ]));
-        apply(&mut shop, settings, cluster, may_introduce);
+        apply(&mut shop, settings, cluster, &["/shop/imported".to_owned()].into(), may_introduce);
 
         let [app, job] = [0, 1].map(|index| shop.objects[index].definition.label(DOCKERENV_LABEL));
         assert_eq!(app, job);
@@ -93,6 +109,7 @@ mod tests {
             (Snapshot::default(), true, true),
             (Snapshot::default(), false, false),
             (with_volume("/shopping/data"), true, true),
+            (with_volume("/shop/imported"), true, true),
             (with_volume("/shop/unmounted"), true, false),
             (with_volume("/shop/deep/files"), true, false),
             (snapshot(json!([{"id": "/shop/renamed"}])), true, false),
@@ -111,7 +128,13 @@ mod tests {
     fn the_label_of_a_service_wins() {
         for (value, may_introduce) in [("false", true), ("true", false)] {
             let mut shop = stack(json!([{"id": "/shop/web", "labels": {DOCKERENV_LABEL: value}}]));
-            apply(&mut shop, &mut StackSettings::default(), &Snapshot::default(), may_introduce);
+            apply(
+                &mut shop,
+                &mut StackSettings::default(),
+                &Snapshot::default(),
+                &BTreeSet::new(),
+                may_introduce,
+            );
             assert_eq!(shop.objects[0].definition.label(DOCKERENV_LABEL), Some(value));
         }
     }

@@ -9,6 +9,7 @@ use command_line::print::visible;
 use compose::stack::{Kind, Object, Stack};
 use model::networks::REPLICA_ADDRESSES;
 use model::overview::FieldChange;
+use model::replicas::replica_of;
 use model::secrets::copies::without_digest;
 use model::stacks::{Origin, StackSettings};
 use model::volumes::VolumeRecord;
@@ -160,7 +161,14 @@ impl Plan {
             let key = Key::of(object);
             match action {
                 Action::Keep => {}
-                Action::Create => lines.push(format!("+ {key}")),
+                Action::Create => {
+                    lines.push(format!("+ {key}"));
+                    // An import needs these names, which may contain a hash.
+                    lines.extend(object.definition.volumes().iter().filter_map(|mount| {
+                        let name = mount.external_name().filter(|name| replica_of(name).is_some())?;
+                        Some(format!("    anonymous volume /{name} at {}", mount.container_path.as_str()))
+                    }));
+                }
                 Action::Rerun => lines.push(format!("~ {key}: runs, because it hasn't succeeded yet")),
                 Action::Update(changes) => {
                     lines.push(format!("~ {key}"));
