@@ -23,7 +23,8 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("Build the images of services on this machine, without deploying them")
         .after_help(
-            "The images are for the agents' platform. The next `up` in this directory deploys them, but builds services without `image` again.",
+            "The images are for the agents' platform. The next `up` in this directory deploys them. Unless you give it \
+             --no_build, it builds services without `image` again.",
         )
         .args([
             switch("no_cache", "Run all steps again"),
@@ -41,7 +42,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     let arguments = all_values(matches, "build_arg");
     if !arguments.is_empty() {
         print::note(
-            "tepui: warning: `up` builds services without `image` again, without --build_arg; to deploy a value, put it in build.args",
+            "tepui: warning: `up` builds services without `image` again, without --build_arg; `up --no_build` deploys this build",
         );
     }
     let switches = ["no_cache", "pull", "quiet"].into_iter().filter(|name| matches.get_flag(name));

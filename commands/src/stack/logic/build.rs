@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use compose::build::{Build, LargeDirectory};
 use compose::stack::Stack;
 use compose::translate::ids;
-use compose::{Location, Project};
+use compose::{Location, Node, Project};
 use model::cluster_images;
 use model::image_pull::digest_for;
 use model::stacks::StackRecord;
@@ -27,7 +27,7 @@ pub(crate) enum Builder {
     Buildah,
 }
 
-/// What `compose build` has made for a service that also has an `image`.
+/// What `compose build` has made for a service.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub(crate) struct Prebuilt {
     /// The service's image, context, Dockerfile and target. Other Compose files in the directory may have others.
@@ -72,6 +72,23 @@ impl Building {
     pub fn is_allowed(&self) -> bool {
         self.is_wanted != Some(false) && self.made.is_none()
     }
+
+    /// Whether a service keeps its deployed image, because of `--no_build`.
+    pub fn skips(&self, service: &str) -> bool {
+        self.is_wanted == Some(false) && !self.prebuilt.contains_key(service)
+    }
+}
+
+/// Whether a command takes the result of `compose build` for a service, if there is one.
+pub(crate) fn takes_prebuilt(options: &Options, service: &Node) -> bool {
+    let is_pullable = service.text("image").is_some() && service.text("pull_policy") != Some("build");
+    match options.building.is_wanted {
+        _ if is_pullable && options.pull => false,
+        Some(true) => false,
+        // Compose: `up --no-build` runs the last build. Its `run` has no such flag, and here that means the deployed code.
+        Some(false) => !options.is_one_off,
+        None => is_pullable,
+    }
 }
 
 /// Whether a service's image may not be in its registry yet.
@@ -80,8 +97,9 @@ pub(crate) fn is_pending(stack: &Stack, options: &Options, service: &str) -> boo
         options.is_dry_run
             || options.building.made.as_ref().is_none_or(|made| !made.contains_key(&build.repository))
     };
-    options.building.is_wanted != Some(false)
-        && stack.builds.iter().any(|build| build.users.contains(service) && is_unpushed(build))
+    stack.builds.iter().any(|build| {
+        build.users.contains(service) && !options.building.skips(&build.service) && is_unpushed(build)
+    })
 }
 
 /// The images that a command makes.
@@ -127,7 +145,7 @@ impl Work {
             let agents = Vec::from_iter(work.platforms.iter().cloned()).join(" and ");
             // `Some(false)` is `--no_build`, and `None` means that neither it nor `--build` was given.
             match options.building.is_wanted {
-                Some(false) => {}
+                _ if options.building.skips(&build.service) => {}
                 build_flag if options.is_dry_run && options.settings.build_registry.is_some() => {
                     let list = if build_flag.is_some() && options.is_diff {
                         &mut findings.errors
@@ -136,7 +154,7 @@ impl Work {
                     };
                     list.push(problem("its sources can't be compared: in an outside registry, only a push yields the digest"));
                 }
-                None if options.is_dry_run => {
+                None | Some(false) if options.is_dry_run => {
                     findings.notes.push(problem("its sources were not compared; --build does that"));
                 }
                 _ if is_for_agents && work.platforms.len() > 1 => {

@@ -27,7 +27,7 @@ model::flags! {
     /// Flags for services with `build`.
     pub struct BuildFlags {
         /// Compose: also build the services that have both `build` and `image`. --no_build builds nothing, and keeps
-        /// the deployed images.
+        /// the deployed images; `up` still deploys what `compose build` has made.
         build: bool,
         tools: BuilderFlags,
     }
@@ -174,6 +174,10 @@ impl Work {
             (_, None) => true,
         });
 
+        ensure!(
+            earlier.is_some() || building.is_allowed(),
+            "the result of `tepui compose build` is for another platform; run that again"
+        );
         if earlier.is_none()
             && let Some(name) = inputs.variables.iter().find(|name| !project.environment.contains_key(*name))
         {
@@ -185,8 +189,9 @@ impl Work {
             }
         }
 
-        let kept = group.iter().filter(|build| building.keeps_results && build.local_name.is_some());
-        let kept_tags: Vec<String> = kept.map(|build| prebuilt::tag(project, &build.service)).collect();
+        let kept = if building.keeps_results { group } else { &[] };
+        let kept_tags: Vec<String> =
+            kept.iter().map(|build| prebuilt::tag(project, &build.service)).collect();
         let platform = inputs.platform.as_ref().or(default_platform.filter(|name| !builder.is_native(name)));
         let names = group.iter().flat_map(|build| [&build.repository].into_iter().chain(&build.local_name));
         let request = Request {

@@ -10,7 +10,7 @@ use compose::Project;
 use compose::build::Build;
 use compose::translate::stack_name;
 
-use crate::stack::logic::build::{Builder, Prebuilt};
+use crate::stack::logic::build::{Builder, Prebuilt, takes_prebuilt};
 use crate::stack::logic::options::Options;
 use crate::stack::logic::secrets::hash;
 use crate::stack::read::release::fetch_record;
@@ -32,11 +32,11 @@ fn file(project: &Project) -> Option<PathBuf> {
     Some(std::env::home_dir()?.join(".cache/tepui/builds").join(hash(directory(project).as_bytes())))
 }
 
-/// `None` for a service that each deploy builds anyway.
+/// `None` for a service without `build`.
 fn recipe(project: &Project, service: &str) -> Option<Vec<String>> {
-    let node = project.services.get(service).filter(|node| node.text("pull_policy") != Some("build"))?;
+    let node = project.services.get(service)?;
     let build = node.get("build")?;
-    let mut recipe = vec![node.text("image")?.to_owned()];
+    let mut recipe = vec![node.text("image").unwrap_or_default().to_owned()];
     recipe.extend(
         ["context", "dockerfile", "target"].map(|key| build.text(key).unwrap_or_default().to_owned()),
     );
@@ -59,7 +59,7 @@ fn save(project: &Project, results: &Results) -> anyhow::Result<()> {
 pub(super) fn remember(project: &Project, builds: &[&Build], builder: Builder, platform: Option<&String>) {
     let time = jiff::Timestamp::now().as_second();
     let mut results = load(project);
-    for build in builds.iter().filter(|build| build.local_name.is_some()) {
+    for build in builds {
         if let Some(recipe) = recipe(project, &build.service) {
             let result =
                 Prebuilt { recipe, builder, platform: platform.cloned(), time, deployed: BTreeSet::new() };
@@ -79,15 +79,12 @@ pub(crate) async fn undeployed(
     project: &Project,
     options: &Options,
 ) -> anyhow::Result<Results> {
-    if options.building.is_wanted.is_some() || options.pull {
-        return Ok(Results::new());
-    }
-
     let stack = stack_name(&project.name);
     let selected = options.selection.resolve(project)?;
     let mut results = load(project);
     results.retain(|service, result| {
         selected.contains(service.as_str())
+            && project.services.get(service).is_some_and(|node| takes_prebuilt(options, node))
             && !result.deployed.contains(&stack)
             && recipe(project, service).as_ref() == Some(&result.recipe)
     });
@@ -108,7 +105,9 @@ pub(crate) fn mark_deployed(project: &Project, options: &Options) -> anyhow::Res
     }
 
     for service in options.selection.resolve(project)? {
-        if let Some(result) = results.get_mut(service) {
+        if let Some(result) = results.get_mut(service)
+            && !options.building.skips(service)
+        {
             result.deployed.insert(stack_name(&project.name));
         }
     }
