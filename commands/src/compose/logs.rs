@@ -154,7 +154,7 @@ pub(crate) struct StackLogs {
     pub scope: Scope,
     pub options: LogOptions,
     pub has_prefix: bool,
-    /// The ids of terminated tasks to print first.
+    /// The ids of terminated tasks that `print` prints first, and `follow` leaves out.
     pub earlier: BTreeSet<String>,
 }
 
@@ -264,6 +264,12 @@ impl StackLogs {
             )?;
         }
 
+        if sources.is_empty()
+            && let Some(why) = self.scope.describe_stand_in()
+        {
+            print::note(why);
+            return Ok(());
+        }
         if self.options.follows {
             return self.follow(master, async || None).await;
         }

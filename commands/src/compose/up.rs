@@ -17,7 +17,7 @@ use super::logs::{StackLogs, no_prefix_argument};
 use super::project::Scope;
 use super::{ps, redundant, services, services_argument, stop_timeout_argument, switch, with_clients};
 use crate::logs::LogOptions;
-use crate::stack::apply::{self, Request, Wait};
+use crate::stack::apply::{self, Decisive, Request, Wait};
 use crate::stack::{Clients, PlanFlags, ServerFlags};
 
 model::flags! {
@@ -98,6 +98,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         prune: matches.get_flag("remove_orphans"),
         rerun: true,
         uses_prebuilt: true,
+        decisive: match matches.get_one::<String>("exit_code_from") {
+            Some(service) => Decisive::Service(service.clone()),
+            None if matches.get_flag("abort_on_container_exit") => Decisive::All,
+            None => Decisive::Nobody,
+        },
         wait: if matches.get_flag("wait") { Wait::Works } else { Wait::Running },
         timeout: timeout.map(|seconds| Duration::from_secs((*seconds).into())),
     };
@@ -105,17 +110,23 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
         return apply::execute(flags, options.clone(), request);
     }
 
-    let logs = StackLogs {
+    let mut logs = StackLogs {
         scope: Scope::read(matches, options)?,
         options: LogOptions::following().merged(),
         has_prefix: !matches.get_flag("no_log_prefix"),
         ..StackLogs::default()
     };
-    // The services whose exit stops all the others.
-    let decisive = match matches.get_one::<String>("exit_code_from") {
-        Some(service) => Some(Scope::select(vec![service.clone()], options)?),
-        None => matches.get_flag("abort_on_container_exit").then(|| logs.scope.clone()),
+    let decisive = match &request.decisive {
+        Decisive::Service(service) => Some(Scope::select(vec![service.clone()], options)?),
+        Decisive::All => Some(logs.scope.clone()),
+        Decisive::Nobody => None,
     };
+
+    if decisive.is_some() {
+        // The output of an earlier failure would pass for that of this run.
+        let tasks = with_clients(flags, async |clients| Ok(clients.master.tasks().await?))?;
+        logs.earlier = tasks.iter().filter(|task| task.is_terminal()).map(|task| task.id.clone()).collect();
+    }
 
     let code = apply::execute(flags, options.clone(), request)?;
     if code != ExitCode::SUCCESS {

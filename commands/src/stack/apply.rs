@@ -44,6 +44,7 @@ use super::logic::facts::Facts;
 use super::logic::options::Options;
 use super::logic::plan::Plan;
 use super::logic::services::ServiceSelection;
+pub use super::logic::single_run::Decisive;
 pub use super::logic::target::Wait;
 use super::planning;
 use super::read::files;
@@ -89,6 +90,7 @@ pub struct Request {
     pub rerun: bool,
     /// Deploy what `compose build` has made.
     pub uses_prebuilt: bool,
+    pub decisive: Decisive,
     pub wait: Wait,
     pub timeout: Option<std::time::Duration>,
 }
@@ -105,6 +107,7 @@ pub fn execute(flags: &Flags, project: compose::Options, request: Request) -> Co
     let selection = ServiceSelection { named: services, no_deps, scale, recreate, no_recreate };
     let mut options = Options { volumes: run_flags.volumes.get()?, selection, ..Options::read(flags)? };
     options.prune |= prune;
+    options.decisive = request.decisive;
     if options.volumes && !options.prune {
         return Err(usage("--volumes destroys the data of what --prune removes; give both, or neither"));
     }

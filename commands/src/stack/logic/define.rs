@@ -88,6 +88,7 @@ pub(crate) fn define(
     let mut stack = stack.clone();
     images.pin(&mut stack);
     options.selection.complete(&mut stack, project, &facts.snapshot)?;
+    options.decisive.forbid_restarts(facts, project, &mut stack)?;
     removal::label_external_volumes(&mut stack);
 
     let mut findings = Findings::default();

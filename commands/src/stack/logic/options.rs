@@ -5,6 +5,7 @@ use model::stacks::StackSettings;
 
 use super::build::Building;
 use super::services::ServiceSelection;
+use super::single_run::Decisive;
 
 /// The values of [`crate::stack::PlanFlags`], and `--volumes`.
 #[derive(Clone, Debug, Default)]
@@ -14,6 +15,8 @@ pub(crate) struct Options {
     pub adopt: bool,
     pub force: bool,
     pub overwrite_files: bool,
+    /// `None` unless the flag is given. [`super::in_place::stored`] finds what applies in the `settings`.
+    pub in_place: Option<bool>,
     pub strict: bool,
     pub pull: bool,
     /// The plan is only printed.
@@ -26,6 +29,7 @@ pub(crate) struct Options {
     /// There is no `-p`, which the user may have forgotten.
     pub is_name_implied: bool,
     pub selection: ServiceSelection,
+    pub decisive: Decisive,
     /// The settings from the flags; while a plan is made, completed from the stack's record.
     pub settings: StackSettings,
     pub given: GivenSettings,
