@@ -116,15 +116,13 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("compose pause", "`tepui compose stop`"),
     ("compose publish", "`tepui compose build --push` pushes the images"),
     ("compose push", "`tepui compose build --push`"),
-    ("compose rm", "`tepui compose down SERVICE`"),
     ("compose scale", "`tepui compose up -d --scale SERVICE=NUMBER`"),
-    ("compose stats", "`tepui top`"),
     ("compose unpause", "`tepui compose start`"),
-    ("compose version", "`tepui --version`"),
     ("compose volumes", "`tepui volume list`"),
-    ("compose wait", "`tepui compose run SERVICE` waits for its command, and exits with its code"),
-    ("compose watch", "`tepui compose up -d --build` after each edit"),
+    ("compose watch", REBUILD),
 ];
+
+const REBUILD: &str = "`tepui compose up -d --build` after each edit";
 
 /// The tip for an argument that belongs to another command, or that lacks its flag.
 fn misplaced(command_path: &str, argument: &str) -> Option<&'static str> {
@@ -138,19 +136,15 @@ fn misplaced(command_path: &str, argument: &str) -> Option<&'static str> {
         ("compose up", "-V" | "--renew_anon_volumes") => {
             Some("`tepui compose down SERVICE` moves its anonymous volumes to the trash")
         }
-        ("compose run", "-p" | "-P" | "--publish" | "--service_ports") => {
-            Some("`tepui port-forward TASK PORT` reaches a one-off container")
-        }
+        ("compose up", "-w" | "--watch") => Some(REBUILD),
         ("compose cp", "-a" | "--archive") => {
             Some("`tepui compose exec SERVICE chown` sets the owner after a copy")
         }
         ("compose cp", "-L" | "--follow_link") => Some("links are copied as links; name the link's target"),
-        ("compose run", "-v" | "--volume") => {
-            Some("add the mount to the service in an override file, or pass the data on standard input")
-        }
-        (_, "-f" | "--file" | "-p" | "--project_name" | "--profile" | "--env_file")
-            if command_path.starts_with("compose ") =>
-        {
+        (
+            _,
+            "-f" | "--file" | "-p" | "--project_name" | "--project_directory" | "--profile" | "--env_file",
+        ) if command_path.starts_with("compose ") => {
             Some("flags that select the project go before the command, as in `tepui compose -f FILE up`")
         }
         _ if argument.starts_with('-') => None,
@@ -276,7 +270,7 @@ mod tests {
             ("users add ana", INVITATION),
             ("zzzzzz", ""),
             ("compose up -d -V", "`tepui compose down SERVICE` moves its anonymous volumes to the trash"),
-            ("compose -f a.yaml run -P web", "`tepui port-forward TASK PORT` reaches a one-off container"),
+            ("compose -f a.yaml up --watch", REBUILD),
             ("server --chronos.slak_url=x", "a similar flag exists: '--chronos.slack_url'"),
             ("apply shop", "give a file or directory with -f"),
         ] {

@@ -5,7 +5,9 @@ use std::process::ExitCode;
 use clap::{Arg, ArgMatches, Command};
 use command_line::invocation::{CommandResult, failed, finish};
 use command_line::print::{self, visible};
-use compose::Options;
+use compose::translate::{ids, stack_name};
+use compose::{Options, Project};
+use model::cluster_images::HOST;
 use serde_json::Value;
 
 use super::{args, invalid, switch, warn};
@@ -18,6 +20,8 @@ pub(super) fn command() -> Command {
         .arg(format.value_name("FORMAT").help("Output format"))
         .arg(switch("quiet", "Only validate").short('q'))
         .arg(switch("services", "Print only the names of the services"))
+        .arg(switch("volumes", "Print only the keys of the named volumes"))
+        .arg(switch("images", "Print only the image of each service"))
 }
 
 pub(super) fn run(matches: &ArgMatches, options: &Options) -> CommandResult {
@@ -30,12 +34,28 @@ pub(super) fn run(matches: &ArgMatches, options: &Options) -> CommandResult {
     if matches.get_flag("services") {
         return finish(project.services.keys().try_for_each(|name| print::line(&visible(name))));
     }
+    if matches.get_flag("volumes") {
+        return finish(project.volumes.keys().try_for_each(|key| print::line(&visible(key))));
+    }
+    if matches.get_flag("images") {
+        return finish(
+            project.services.keys().try_for_each(|name| print::line(&visible(&image(&project, name)))),
+        );
+    }
+
     if matches.get_one::<String>("format").is_some_and(|format| format == "json") {
         return finish(print::json(&project.to_json()));
     }
     let mut text = String::new();
     write_yaml(&project.to_json(), "", &mut text);
     finish(print::line(text.trim_start()))
+}
+
+/// A service's `image`, or else the name of its build on the servers.
+fn image(project: &Project, service: &str) -> String {
+    let [app, _] = ids(&stack_name(&project.name), service);
+    let named = project.services[service].text("image").filter(|image| !image.is_empty());
+    named.map_or_else(|| format!("{HOST}{app}"), str::to_owned)
 }
 
 /// Appends a value in block style to a line that ends with its key or dash.

@@ -3,6 +3,7 @@
 mod build;
 mod config;
 mod cp;
+mod delete;
 mod down;
 mod earlier_logs;
 mod exec;
@@ -23,11 +24,14 @@ mod run;
 mod services;
 mod start;
 mod start_order;
+mod stats;
 mod stop;
 mod top;
 mod up;
+mod version;
+mod wait;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use command_line::flags::{FlagSet, Flags};
@@ -55,8 +59,8 @@ macro_rules! verbs {
 }
 
 const VERBS: &[Verb] = verbs![
-    up, down, ps, logs, exec, run, restart, stop, start, kill, cp, top, port, pull, build, list, history,
-    rollback
+    up, down, ps, logs, exec, run, restart, stop, start, kill, delete, wait, cp, top, stats, port, pull,
+    build, list, history, rollback
 ];
 
 /// A flag without a value that only the command line sets.
@@ -101,20 +105,31 @@ fn is_json(matches: &ArgMatches) -> bool {
 pub fn describe(command: Command) -> Command {
     // Compose: `up -V` renews volumes, so it must not print the version and succeed.
     let named = |verb: &Verb| names::verb(verb.name).disable_version_flag(true);
+    let directory = Arg::new("project_directory").long("project_directory").value_name("PATH");
     command
         .about("Manage the project in this directory with the commands of Docker Compose")
         .args(args())
+        .arg(
+            directory.help(
+                "Base of relative paths, .env and the default name. Default: the first file's directory",
+            ),
+        )
         .args(["ansi", "progress"].map(|name| Arg::new(name).long(name).hide(true)))
         .subcommand_required(true)
         .arg_required_else_help(true)
         .subcommands(VERBS.iter().map(|verb| (verb.describe)(verb.flags.add_to(named(verb)))))
-        .subcommand(config::command())
+        .subcommands([config::command(), version::command()])
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let (name, verb_matches) = matches.subcommand().expect("clap asks for a subcommand");
+    if name == "version" {
+        return version::run(verb_matches);
+    }
+
     let mut options = options(matches)?;
-    // `config` is the only subcommand that isn't in `VERBS`.
+    options.project_directory = matches.get_one::<String>("project_directory").map(PathBuf::from);
+    // `config` is the only other subcommand that isn't in `VERBS`.
     let Some(verb) = VERBS.iter().find(|verb| verb.name == name) else {
         add_args(&mut options, verb_matches);
         return config::run(verb_matches, &options);

@@ -33,14 +33,14 @@ const DEFAULT_RETRIES: u64 = 3;
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Row {
     #[serde(rename = "ID")]
-    id: String,
+    pub id: String,
     name: String,
     project: String,
-    service: String,
+    pub service: String,
     image: String,
     pub state: &'static str,
     health: &'static str,
-    exit_code: i32,
+    pub exit_code: i32,
     /// The code of the last exit, even if the service has been restarted since.
     #[serde(skip)]
     pub last_exit: Option<i32>,
@@ -147,7 +147,7 @@ pub(super) fn app_rows(scope: &Scope, app: &WithJson<App>) -> Vec<Row> {
         rows.push(base.exited(&progress.exit_message, progress.failed > 0));
     } else if rows.is_empty() && stop_change(app).is_none() {
         let status = if stopped_count(app).is_some() { "Stopped" } else { "Scaled to 0" };
-        rows.push(Row { state: "exited", status: status.to_owned(), ..base });
+        rows.push(Row { state: "exited", status: status.to_owned(), last_exit: None, ..base });
     }
 
     if progress.rolled_back.is_some() {

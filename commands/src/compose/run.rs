@@ -2,23 +2,26 @@
 
 use std::process::ExitCode;
 
-use api::definition::JobDefinition;
+use anyhow::bail;
+use api::definition::{JobDefinition, Port};
+use api::published::{self, PUBLISH_LABEL, Publication};
 use clap::{Arg, ArgMatches, Command};
-use command_line::flags::{FlagSet, Flags, all_values};
+use client::Master;
+use command_line::flags::{FlagSet, Flags, all_values, repeatable};
 use command_line::invocation::{CommandError, CommandResult, block_on, failed, usage};
 use command_line::print;
 use compose::stack::LABEL;
 use compose::translate::ids;
-use compose::{Location, Options};
+use compose::{Location, OneOff, Options};
 use model::volumes::ONE_OFF_SUFFIX;
 use security::access::PATH_LABEL;
 
 use super::exec::{describe_process, service_and_command, streams};
 use super::one_off::{self, set_parameter};
 use super::up::with_pull_policy;
-use super::{redundant, switch};
+use super::{redundant, switch, with_clients};
 use crate::run::options::{RunOptions, environment};
-use crate::run::session;
+use crate::run::{publish, session};
 use crate::stack::one_off::{ONE_OFF_LABEL, Prepared, prepare};
 use crate::stack::{PlanFlags, ServerFlags};
 
@@ -36,7 +39,7 @@ pub(super) fn describe(command: Command) -> Command {
     describe_process(with_pull_policy(command))
         .about("Run a command once in a new container of a service, and exit with its code")
         .after_help(
-            "The container has the service's image, environment, mounts and network, but no ports, and is always \
+            "The container has the service's image, environment, mounts and network, by default no ports, and is always \
              removed. Dependencies that don't run are started first.\n\nExample: tepui compose run web ./manage.py migrate",
         )
         .mut_arg("prune", |prune| prune.hide(true))
@@ -45,6 +48,9 @@ pub(super) fn describe(command: Command) -> Command {
             switch("no_deps", "Don't start the service's dependencies"),
             entrypoint.help("Replaces the service's entrypoint"),
             Arg::new("name").long("name").value_name("NAME").help("Name of the task"),
+            repeatable("volume", "SOURCE:TARGET[:ro]", "One more mount, as in `volumes`; repeatable").short('v'),
+            repeatable("publish", "[HOST:]PORT", "Publish a port, as in `ports`; repeatable").short('p'),
+            switch("service_ports", "Publish the service's ports").short('P').conflicts_with("publish"),
         ])
         .args(redundant(["rm", "quiet_pull"]))
 }
@@ -76,14 +82,40 @@ fn set_command(
     }
 }
 
+/// Docker refuses a port that another container has. The master would let the tasks of a stack share its traffic.
+async fn require_free(master: &Master, mappings: &[Port]) -> anyhow::Result<()> {
+    let wanted = published::of_mappings(mappings);
+    for task in master.tasks().await?.iter().filter(|task| !task.is_terminal()) {
+        for port in &task.discovery.ports.ports {
+            let label = port.labels.labels.iter().find(|label| label.key == PUBLISH_LABEL);
+            if let Some(taken) = label.and_then(|label| Publication::parse(&label.value))
+                && wanted.iter().any(|other| other.publication().overlaps(taken))
+            {
+                bail!(
+                    "port {taken} is published by {}; stop that first, or choose another with -p",
+                    print::visible(&task.name)
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
 pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> CommandResult {
     let (service, command) = service_and_command(matches);
     let entrypoint = read_entrypoint(matches)?;
     let variables = environment(&all_values(matches, "env"))?;
 
+    let additions = OneOff {
+        service: service.clone(),
+        volumes: all_values(matches, "volume"),
+        ports: all_values(matches, "publish"),
+    };
+    let publishes = matches.get_flag("service_ports") || !additions.ports.is_empty();
+    let project = Options { one_off: Some(additions), ..options.clone() };
+
     // The standard output belongs to the command.
-    let prepared =
-        print::as_notes(|| prepare(flags, options.clone(), &service, matches.get_flag("no_deps")))?;
+    let prepared = print::as_notes(|| prepare(flags, project, &service, matches.get_flag("no_deps")))?;
     let Prepared { object, node } = match prepared {
         Ok(prepared) => prepared,
         Err(interrupted) => return Ok(interrupted),
@@ -112,7 +144,16 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     task.labels.push((PATH_LABEL.to_owned(), format!("{path}{ONE_OFF_SUFFIX}")));
     task.labels.push((ONE_OFF_LABEL.0.to_owned(), ONE_OFF_LABEL.1.to_owned()));
 
+    let mut ports = Vec::new();
+    if publishes {
+        let mappings = object.definition.port_mappings();
+        with_clients(flags, async |clients| require_free(&clients.master, mappings).await)?;
+        ports = publish::of_service(mappings);
+        task.base.resources.add(&publish::fixed(&ports));
+    }
+
     let options = RunOptions {
+        ports,
         secrets: one_off::secrets(&job),
         hostname: object.definition.pinned_host().map(str::to_owned),
         ..RunOptions::of_service(flags, task, streams(matches), matches.get_flag("detach"))?

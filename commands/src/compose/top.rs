@@ -26,7 +26,7 @@ pub(super) fn describe(command: Command) -> Command {
     command
         .about("List the processes of services")
         .after_help(
-            "The ids are those in the container, and STIME is in UTC. `tepui top` shows resource usage.",
+            "The ids are those in the container, and STIME is in UTC. `tepui compose stats` shows resource usage.",
         )
         .arg(services_argument())
 }

@@ -8,7 +8,7 @@ pub(crate) mod options;
 pub(crate) mod outcome;
 pub(crate) mod output;
 mod positionals;
-mod publish;
+pub(crate) mod publish;
 mod service;
 pub(crate) mod session;
 mod team;

@@ -1,12 +1,17 @@
 //! `--publish`: maps host ports to ports of the task's container.
 
+use std::collections::BTreeMap;
+
+use api::definition::Port;
+use api::published::{PUBLISH_LABEL, Publication};
+use model::endpoints::{FIREWALLED_PORTS_LABEL, INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL};
 use model::flags::{BadFlag, invalid_flag};
 use model::random::SeededRng;
 use model::resources::{Amount, Ranges};
 use model::{Resource, Resources};
 use sdk::launch::TaskDescription;
-use wire::v1::NetworkInfo;
 use wire::v1::network_info::PortMapping;
+use wire::v1::{self, NetworkInfo};
 
 /// Random host ports are chosen from this many ports with the highest numbers, because users pick low numbers
 /// themselves.
@@ -19,6 +24,29 @@ pub struct PublishedPort {
     host: Option<u16>,
     container: u16,
     protocol: &'static str,
+    exposure: Exposure,
+}
+
+/// Who reaches a host port.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Exposure {
+    Open,
+    /// The clients that the host's firewall accepts.
+    Firewalled,
+    /// Only the agents, which forward this port of a Compose service to it.
+    Behind(Publication),
+}
+
+impl Exposure {
+    /// The labels of the task that list such a port, as for an instance of Marathon.
+    fn labels(self) -> &'static [&'static str] {
+        match self {
+            Exposure::Open => &[],
+            Exposure::Firewalled => &[FIREWALLED_PORTS_LABEL],
+            Exposure::Behind(Publication { address: None, .. }) => &[INTERNAL_PORTS_LABEL],
+            Exposure::Behind(_) => &[INTERNAL_PORTS_LABEL, LOCAL_PORTS_LABEL],
+        }
+    }
 }
 
 impl PublishedPort {
@@ -42,12 +70,17 @@ impl PublishedPort {
         let port = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
         let is_any = ["", "0"].contains(&host);
         let host = if is_any { None } else { Some(port(host).ok_or_else(expected)?) };
-        Ok(PublishedPort { host, container: port(container).ok_or_else(expected)?, protocol })
+        Ok(PublishedPort {
+            host,
+            container: port(container).ok_or_else(expected)?,
+            protocol,
+            exposure: Exposure::Open,
+        })
     }
 
     /// Whether the host port is chosen at random, so that the user has to be informed.
     pub fn is_random(&self) -> bool {
-        self.host.is_none()
+        self.host.is_none() && !matches!(self.exposure, Exposure::Behind(_))
     }
 
     fn at(&self, host: u16) -> PortMapping {
@@ -57,6 +90,27 @@ impl PublishedPort {
             protocol: Some(self.protocol.to_owned()),
         }
     }
+}
+
+/// The `ports` of a Compose service, from the mappings of its app. Those that exist only for ingress are left out.
+pub fn of_service(mappings: &[Port]) -> Vec<PublishedPort> {
+    let mut ports = Vec::new();
+    for mapping in mappings {
+        let Some(&container) = mapping.container_port.get() else { continue };
+        let publication = mapping.label(PUBLISH_LABEL).and_then(Publication::parse);
+        let (host, exposure) = match (publication, mapping.host_port.get().copied()) {
+            (Some(publication), _) => (None, Exposure::Behind(publication)),
+            (None, Some(0)) => (None, Exposure::Firewalled),
+            (None, Some(host)) => (Some(host), Exposure::Open),
+            (None, None) => continue,
+        };
+
+        for name in mapping.protocol.as_str().split(',') {
+            let protocol = if name == "udp" { "udp" } else { "tcp" };
+            ports.push(PublishedPort { host, container, protocol, exposure });
+        }
+    }
+    ports
 }
 
 /// The `ports` resource with exactly these port numbers.
@@ -106,8 +160,8 @@ fn highest(ports: &Ranges) -> Vec<u16> {
     descending.filter_map(|port| u16::try_from(port).ok()).take(MAX_CANDIDATES).collect()
 }
 
-/// Maps the ports into the task's container, which gets a network of its own.
-pub fn apply(mappings: &[PortMapping], task: &mut TaskDescription) {
+/// Maps the ports into the task's container, which gets a network of its own. Each port has one of the `mappings`.
+pub fn apply(ports: &[PublishedPort], mappings: &[PortMapping], task: &mut TaskDescription) {
     if mappings.is_empty() {
         return;
     }
@@ -116,6 +170,23 @@ pub fn apply(mappings: &[PortMapping], task: &mut TaskDescription) {
         networks.push(NetworkInfo::default());
     }
     networks[0].port_mappings.extend(mappings.iter().cloned());
+
+    let mut lists = BTreeMap::<&str, Vec<String>>::new();
+    for (port, mapping) in ports.iter().zip(mappings) {
+        for &key in port.exposure.labels() {
+            lists.entry(key).or_default().push(mapping.host_port.to_string());
+        }
+        if let Exposure::Behind(publication) = port.exposure {
+            let label = v1::Label { key: PUBLISH_LABEL.to_owned(), value: Some(publication.to_string()) };
+            task.discovery.get_or_insert_default().ports.get_or_insert_default().ports.push(v1::Port {
+                number: mapping.host_port,
+                protocol: mapping.protocol.clone(),
+                labels: Some(v1::Labels { labels: vec![label] }),
+                ..v1::Port::default()
+            });
+        }
+    }
+    task.labels.extend(lists.into_iter().map(|(key, numbers)| (key.to_owned(), numbers.join(","))));
 }
 
 #[cfg(test)]
@@ -167,11 +238,32 @@ mod tests {
     }
 
     #[test]
+    fn ports_of_a_service_are_no_more_open_than_for_its_instances() {
+        let mappings: Vec<Port> = client::view(&serde_json::json!([
+            {"containerPort": 1, "labels": {PUBLISH_LABEL: "3000"}},
+            {"containerPort": 2, "labels": {PUBLISH_LABEL: "127.0.0.1:5432"}},
+            {"containerPort": 3, "hostPort": 0},
+            {"containerPort": 4},
+        ]));
+        let ports = of_service(&mappings);
+        let assigned: Vec<_> = ports.iter().map(|port| port.at(port.container)).collect();
+        let mut task = TaskDescription::default();
+        apply(&ports, &assigned, &mut task);
+
+        assert_eq!(ports.len(), 3);
+        assert_eq!(Publication::of_task(task.discovery.as_ref()).count(), 2);
+        let expected =
+            [(INTERNAL_PORTS_LABEL, "1,2"), (LOCAL_PORTS_LABEL, "2"), (FIREWALLED_PORTS_LABEL, "3")];
+        assert_eq!(task.labels, expected.map(|(key, list)| (key.to_owned(), list.to_owned())));
+    }
+
+    #[test]
     fn only_a_task_with_ports_gets_a_network() {
         let mut task = TaskDescription::default();
-        apply(&[], &mut task);
+        apply(&[], &[], &mut task);
         assert_eq!(task.container, None);
-        apply(&[PublishedPort::read("80").unwrap().at(31_000)], &mut task);
+        let port = PublishedPort::read("80").unwrap();
+        apply(&[port], &[port.at(31_000)], &mut task);
         let networks = task.container.unwrap().network_infos;
         assert_eq!((networks.len(), networks[0].port_mappings[0].host_port), (1, 31_000));
     }

@@ -196,7 +196,7 @@ fn join(options: &mut RunOptions, team: &Team) -> anyhow::Result<()> {
 /// The task as it would be launched, with placeholder ports and an empty agent id.
 fn example_task(options: &RunOptions) -> TaskInfo {
     let mut task = options.task.clone();
-    publish::apply(&vec![PortMapping::default(); options.ports.len()], &mut task);
+    publish::apply(&options.ports, &vec![PortMapping::default(); options.ports.len()], &mut task);
 
     let mut task = task.into_task_info(&AgentId::default(), &options.task.base.resources);
     for secret in &options.secrets {

@@ -14,6 +14,7 @@ use super::arguments::{self, args};
 pub use super::logic::deletion::Request;
 use super::logic::deletion::{self, Deletion};
 use super::logic::facts::Facts;
+use super::logic::in_place;
 use super::logic::release::Current;
 use super::logic::source::Source;
 use super::read::{self, agents, files, siblings};
@@ -73,6 +74,7 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
                 read::decide(&clients, &source, &mut facts, |facts| deletion::plan(facts, &source, request));
             let Deletion { removal, last_change, hosts, warnings } = Box::pin(decision).await?;
             warnings.into_iter().for_each(warn);
+            let images = deletion::plan_images(&facts, &source, request, &removal);
 
             let mut current = Current::new(facts.record.unwrap_or_default(), facts.snapshot, &facts.records);
             if removal.is_empty() {
@@ -108,9 +110,14 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
                     Box::pin(super::one_off::stop_all(&clients.master, name)).await?;
                 }
                 teardown::run(&clients, name, &removal).await?;
+                Box::pin(kept_images::remove(&clients, &lease, name, &images)).await?;
                 // An older master has no releases, and would refuse the request.
                 if is_deleted && request.volumes && !current.record.releases.is_empty() {
                     lease.update(StackChange::DropReleases).await?;
+                }
+                let is_in_place = in_place::stored(&current.record.settings).is_some();
+                if is_in_place && is_deleted && request.volumes && !request.keeps_directories {
+                    Box::pin(forget_directory(&clients, &lease, name)).await?;
                 }
                 if is_deleted {
                     secrets::prune_deleted(&clients, name).await
@@ -121,7 +128,7 @@ pub fn execute(flags: &Flags, project: compose::Options, mut request: Request<'_
             with_timeout(timeout, Box::pin(changes)).await?;
 
             let outcome = match last_change {
-                _ if removal.is_empty() => "nothing to delete",
+                _ if removal.is_empty() && images.builds.is_empty() => "nothing to delete",
                 StackChange::Release if request.services.is_empty() => "deleted in part",
                 _ => "deleted",
             };
@@ -149,6 +156,14 @@ async fn keep_hosts(lease: &Lease<'_>, name: &str, hosts: BTreeMap<String, Strin
         }
         result => Ok(result?),
     }
+}
+
+/// Ends `--in_place` for a stack that is deleted with all its data. The project's files stay.
+async fn forget_directory(clients: &Clients, lease: &Lease<'_>, name: &str) -> anyhow::Result<()> {
+    let Some(mut record) = read::release::fetch_record(clients, name).await? else { return Ok(()) };
+    print::note(format_args!("{name}: no longer runs --in_place; the project's files stay"));
+    in_place::forget(&mut record.settings);
+    Ok(lease.update(StackChange::Begin { origin: record.origin, settings: record.settings }).await?)
 }
 
 /// Asks the agents only if volumes may go, so that a silent one doesn't delay a plain `down`.

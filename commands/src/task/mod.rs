@@ -10,7 +10,7 @@ pub(crate) mod logs;
 pub(crate) mod names;
 pub(crate) mod stop;
 pub(crate) mod table;
-mod top;
+pub(crate) mod top;
 
 use std::process::ExitCode;
 

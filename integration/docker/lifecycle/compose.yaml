@@ -44,7 +44,7 @@ services:
     profiles: [exits]
     command: sh /runs/exit policy 3 9
     deploy: {restart_policy: {condition: on-failure, max_attempts: 1}}
-  tests: {<<: *box, profiles: [tests], command: sh -c 'sleep 1; exit 4'}
+  tests: {<<: *box, profiles: [tests], command: sh -c 'echo >>/tmp/starts; cp /tmp/starts /runs/tests; sleep 2; exit 4'}
   sick:
     <<: *box
     profiles: [sick]

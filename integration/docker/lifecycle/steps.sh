@@ -30,6 +30,14 @@ distinct_workers() {
     for index in 1 2 3; do compose exec -T --index $index worker hostname -i; done | sort -u | wc -l
 }
 
+images() {
+    compose --project-directory . config --images | sed 's,.*/,,' | sort
+}
+
+stats_lines() {
+    compose stats --no-stream "$@" | wc -l
+}
+
 # field NAME SERVICE
 field() {
     compose ps --all --format json "$2" | jq -r ".$1"
@@ -45,6 +53,9 @@ see 'log of a finished service' log_of once
 see 'log without health checks' compose logs --no-color web
 see 'health of the image' field Health web
 see projects compose ls -q
+see version step version
+see images images
+see stats stats_lines worker
 see 'published port' compose port web 80
 step exec -d client sh -c 'sleep 1; echo late >/tmp/detached'
 await 'detached command' late inside client 'cat /tmp/detached'
@@ -97,6 +108,12 @@ see 'after stop' services
 see 'port after stop' get 3000
 see 'grace period' runs graceful
 see 'exec after stop' inside web true
+see 'mount of a run' compose run --rm -T --no-deps -v ./compose.yaml:/given:ro client head -n 1 /given </dev/null
+step run --rm -T --no-deps --service-ports --entrypoint sh web -c \
+    'echo one-off >/tmp/index.html; httpd -h /tmp; until [ -e /named/seen ]; do sleep 0.2; done' </dev/null &
+await 'port of a run' one-off get 3000
+step run --rm -T --no-deps -v named:/named client touch /named/seen </dev/null
+wait $!
 step start web worker
 look start '1 second'
 see 'log after start' log_of web
@@ -136,6 +153,9 @@ see 'exit code' field ExitCode never
 see 'wait for an unhealthy service' step up --wait sick
 see 'unhealthy service' field 'State, .Health' sick
 see 'exit code of an attached up' step up --exit-code-from tests tests
+see 'runs of an attached up' runs tests
+step rm -f never client
+see 'after rm' services --all never client
 step down --volumes worker
 see 'after down of one service' services worker web
 

@@ -10,7 +10,7 @@ use crate::merge::{merge, settle};
 use crate::node::Tag;
 use crate::problem::{MAX_DEPTH, Report, quote};
 use crate::source::Source;
-use crate::{Location, Node, Problems, Project, Value, extends, normalize, schema, validate};
+use crate::{Location, Node, OneOff, Problems, Project, Value, extends, normalize, schema, validate};
 
 /// Limit of included files. A file counts each time it is included.
 const MAX_INCLUDES: usize = 1000;
@@ -24,6 +24,11 @@ pub struct Options {
     /// Files, directories with default files, or `-`. If empty: `COMPOSE_FILE`, or else the default files of the current
     /// directory or of the nearest parent that has some.
     pub files: Vec<PathBuf>,
+    /// The base of relative paths, `.env` and the default name, instead of the first file's directory. The search for
+    /// default files begins there.
+    pub project_directory: Option<PathBuf>,
+    /// The additions of `compose run`.
+    pub one_off: Option<OneOff>,
     /// The content of `-`, if the caller has already read it.
     pub stdin: Option<Vec<u8>>,
     /// The project's name, instead of the one in the files.
@@ -86,18 +91,27 @@ impl Loader<'_> {
         // Files often use `$PWD`, which sudo and service managers don't set.
         variables.entry("PWD".to_owned()).or_insert_with(|| options.directory.to_string_lossy().into_owned());
 
+        let given_directory =
+            options.project_directory.as_ref().map(|path| clean(&options.directory.join(path)));
+        if let Some(path) = given_directory.as_ref().filter(|path| !path.is_dir()) {
+            let message = format!("--project_directory: {} is not a directory", path.display());
+            self.source.report.abandon(Location::default().problem(message));
+            return None;
+        }
+
+        let start = given_directory.as_deref().unwrap_or(&options.directory);
         let mut requested_files = options.files.clone();
         if requested_files.is_empty() {
-            // The variables of the current directory can name the files.
-            variables = self.variables(&variables, &options.directory);
+            // The variables of that directory can name the files.
+            variables = self.variables(&variables, start);
             requested_files = files_named_by(&variables);
         }
 
-        let paths = self.find_files(&requested_files)?;
+        let paths = self.find_files(&requested_files, start)?;
         let directory = paths.iter().find(|path| path.is_absolute()).and_then(|path| path.parent());
-        let directory = directory.unwrap_or(&options.directory);
+        let directory = given_directory.as_deref().or(directory).unwrap_or(start);
         // Read the variables of the project's directory, unless that has happened above.
-        if !options.files.is_empty() || directory != options.directory {
+        if !options.files.is_empty() || directory != start {
             variables = self.variables(&variables, directory);
         }
 
@@ -110,6 +124,15 @@ impl Loader<'_> {
             self.add_file(&mut model, path, documents, Scope { directory, variables: &variables });
         }
         settle("", &mut model);
+        if let Some(one_off) = &options.one_off {
+            // Compose: these paths are relative to the current directory.
+            let scope = Scope { directory: &options.directory, variables: &variables };
+            one_off.add_to(
+                &mut model,
+                &name,
+                &mut Checker { scope, report: &mut self.source.report, keys: Vec::new() },
+            );
+        }
         if model.entry("services").is_none() && !self.source.report.is_incomplete {
             self.source.report.error(self.source.locate(&paths[0]).problem("the file defines no services"));
         }
@@ -153,13 +176,13 @@ impl Loader<'_> {
         self.source.with_env_files(outer, &paths, &Node::default())
     }
 
-    /// The absolute paths of the project's files; at least one.
-    fn find_files(&mut self, requested_files: &[PathBuf]) -> Option<Vec<PathBuf>> {
+    /// The absolute paths of the project's files; at least one. Default files are searched from `start` upwards.
+    fn find_files(&mut self, requested_files: &[PathBuf], start: &Path) -> Option<Vec<PathBuf>> {
         let current_dir = &self.source.options.directory;
         if requested_files.is_empty() {
-            let nearest = current_dir.ancestors().map(default_files).find(|files| !files.is_empty());
+            let nearest = start.ancestors().map(default_files).find(|files| !files.is_empty());
             if nearest.is_none() {
-                self.report_no_default_file(current_dir);
+                self.report_no_default_file(start);
             }
             return nearest;
         }

@@ -133,7 +133,7 @@ impl Run {
         let mut task = options.task.clone();
         task.labels.extend(self.volume_demand().label());
         self.note_copies(&offer.hostname);
-        publish::apply(&ports, &mut task);
+        publish::apply(&options.ports, &ports, &mut task);
         let mut task = task.into_task_info(&offer.agent_id, resources);
         for secret in &options.secrets {
             secret.add_to(&mut task);

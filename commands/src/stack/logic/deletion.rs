@@ -9,6 +9,7 @@ use model::stacks::{StackChange, find_other};
 
 use super::define::{Defined, define};
 use super::facts::{Facts, Step};
+use super::image_removal::{ImageRemoval, ImageScope};
 use super::options::Options;
 use super::placement::PlacedVolume;
 use super::removal::{Removal, Selection};
@@ -28,6 +29,9 @@ pub struct Request<'a> {
     pub yes: bool,
     /// Also remove what is no longer in the files.
     pub orphans: bool,
+    /// Refuse to remove one of `services` that has an instance.
+    pub spares_running: bool,
+    pub images: Option<ImageScope>,
 }
 
 pub(crate) struct Deletion {
@@ -67,6 +71,13 @@ pub(crate) fn plan(facts: &Facts, source: &Source, request: Request<'_>) -> Step
             visible(other_origin)
         )
         .into());
+    }
+
+    if request.spares_running
+        && let Some(app) =
+            facts.live_apps()?.iter().find(|app| selected.contains(&app.id) && !app.tasks.is_empty())
+    {
+        return Err(anyhow!("{} has been started meanwhile; nothing was removed", app.id).into());
     }
 
     snapshot.require_chronos(stack)?;
@@ -134,4 +145,30 @@ pub(crate) fn plan(facts: &Facts, source: &Source, request: Request<'_>) -> Step
     });
     let last_change = if kept_keys.is_empty() { StackChange::Delete(volumes) } else { StackChange::Release };
     Ok(Deletion { removal, last_change, hosts: hosts::of_deployed(&stack.name, snapshot), warnings })
+}
+
+/// Selects the images of the services that go now, or have gone before.
+pub(crate) fn plan_images(
+    facts: &Facts,
+    source: &Source,
+    request: Request<'_>,
+    removal: &Removal,
+) -> ImageRemoval {
+    let Facts { name, snapshot, record, .. } = facts;
+    let Some(scope) = request.images else { return ImageRemoval::default() };
+
+    let mut images = record.as_ref().map(|record| record.settings.images.clone()).unwrap_or_default();
+    if !request.services.is_empty() {
+        images.retain(|id, _| {
+            request.services.iter().any(|service| compose::translate::ids(name, service).contains(id))
+        });
+    }
+    for key in snapshot.owned_by(name) {
+        if removal.deleted.contains(key) {
+            images.insert(key.id.clone(), snapshot.objects[key].definition.image().to_owned());
+        } else {
+            images.remove(&key.id);
+        }
+    }
+    ImageRemoval::plan(scope, name, source.project(), images)
 }

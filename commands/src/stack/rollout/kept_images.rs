@@ -1,13 +1,16 @@
 //! Records the [images](crate::stack::logic::kept_images) of a stack for its next `apply`.
 
+use command_line::print::{self, visible};
+use model::cluster_images::{HOST, Repository};
 use model::image_pull::unpinned;
 use model::stacks::StackChange;
 
 use super::record::Lease;
-use crate::stack::Clients;
+use crate::stack::logic::image_removal::ImageRemoval;
 use crate::stack::logic::kept_images::merge;
 use crate::stack::logic::snapshot::Snapshot;
 use crate::stack::read::images::running;
+use crate::stack::{Clients, warn};
 
 /// Records what a stack runs, before any of it is deleted.
 pub(crate) async fn remember(clients: &Clients, lease: &Lease<'_>, stack: &str) -> anyhow::Result<()> {
@@ -28,6 +31,38 @@ pub(crate) async fn remember(clients: &Clients, lease: &Lease<'_>, stack: &str) 
     }
     if !current.is_empty() {
         lease.update(StackChange::KeepImages(merge(record.settings.images, current))).await?;
+    }
+    Ok(())
+}
+
+/// Carries out `--rmi`, once the services are gone.
+pub(crate) async fn remove(
+    clients: &Clients,
+    lease: &Lease<'_>,
+    stack: &str,
+    removal: &ImageRemoval,
+) -> anyhow::Result<()> {
+    if removal.forgotten.is_empty() {
+        return Ok(());
+    }
+
+    for (name, digest) in &removal.builds {
+        let repository: Repository = name.parse()?;
+        if let Some(registry) = &clients.registry
+            && registry.has(&repository, format!("manifests/{digest}")).await?
+        {
+            match registry.delete(&repository, digest).await {
+                Ok(()) => print::note(visible(&format!("{stack}: deleted the image {HOST}/{name}"))),
+                // Compose: an image that is still in use doesn't fail the command.
+                Err(error) => warn(format_args!("the image {HOST}/{name} stays: {error:#}")),
+            }
+        }
+    }
+
+    if let Some(record) = clients.master.find_stacks(stack).await?.unwrap_or_default().pop() {
+        let mut images = record.settings.images;
+        images.retain(|id, _| !removal.forgotten.contains(id));
+        lease.update(StackChange::KeepImages(images)).await?;
     }
     Ok(())
 }

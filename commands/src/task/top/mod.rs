@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use background::JoinSet;
 use clap::{ArgMatches, Command};
-use client::{ExecutorUsage, Master, decoration};
+use client::{ExecutorUsage, Master, Task, decoration};
 use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::CommandResult;
@@ -57,46 +57,58 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let top_flags: TopFlags = flags.typed();
     let interval = top_flags.interval.get()?.max(MIN_INTERVAL);
-    let as_json = flags.json()?;
-    let is_watched = !as_json && stdin().is_terminal() && stdout().is_terminal();
-    let code = with_master(flags, async |master| {
-        if is_watched {
-            return watch(&master, interval).await;
-        }
-        let first = take_snapshot(&master).await?;
-        sleep(interval).await;
-        let second = take_snapshot(&master).await?;
-        let usages = second.usages(&first);
-        if as_json {
-            print::json(&usage::json(&usages))?;
-        } else {
-            usage::table(&usages).print()?;
-        }
-        Ok(0)
-    })?;
-    Ok(ExitCode::from(code))
+    let view = View { interval, as_json: flags.json()?, prints_once: false, is_shown: &|_| true };
+    with_master(flags, async |master| show(&master, &view).await.map(ExitCode::from))
+}
+
+/// Which tasks are shown, and how.
+pub(crate) struct View<'a> {
+    pub interval: Duration,
+    pub as_json: bool,
+    /// Even on a terminal.
+    pub prints_once: bool,
+    pub is_shown: &'a dyn Fn(&Task) -> bool,
+}
+
+/// Watches the usage on a terminal, or else prints it once. Returns the exit code.
+pub(crate) async fn show(master: &Master, view: &View<'_>) -> anyhow::Result<u8> {
+    if !view.as_json && !view.prints_once && stdin().is_terminal() && stdout().is_terminal() {
+        return watch(master, view).await;
+    }
+
+    let first = take_snapshot(master, view).await?;
+    sleep(view.interval).await;
+    let second = take_snapshot(master, view).await?;
+
+    let usages = second.usages(&first);
+    if view.as_json {
+        print::json(&usage::json(&usages))?;
+    } else {
+        usage::table(&usages).print()?;
+    }
+    Ok(0)
 }
 
 /// Shows the usage until the user quits. Returns the exit code.
-async fn watch(master: &Master, interval: Duration) -> anyhow::Result<u8> {
+async fn watch(master: &Master, view: &View<'_>) -> anyhow::Result<u8> {
     let mut signals = Signals::new()?;
     let screen = Screen::enter()?;
     let mut keys = read_stdin(false);
     tokio::select! {
-        ended = refresh(master, interval, &screen) => ended,
+        ended = refresh(master, view, &screen) => ended,
         () = quit(&mut keys) => Ok(0),
         code = signals.next() => Ok(code),
     }
 }
 
 /// Refreshes the screen until an error.
-async fn refresh(master: &Master, interval: Duration, screen: &Screen) -> anyhow::Result<u8> {
+async fn refresh(master: &Master, view: &View<'_>, screen: &Screen) -> anyhow::Result<u8> {
     let mut previous = Snapshot::default();
     loop {
-        let now = take_snapshot(master).await?;
+        let now = take_snapshot(master, view).await?;
         screen.show(&now.summary(), &usage::table(&now.usages(&previous)))?;
         previous = now;
-        sleep(interval).await;
+        sleep(view.interval).await;
     }
 }
 
@@ -114,8 +126,9 @@ async fn quit(keys: &mut mpsc::Receiver<StdinPart>) {
 }
 
 /// Fetches tasks and agents from the master, and the usage from the agents that have tasks.
-async fn take_snapshot(master: &Master) -> anyhow::Result<Snapshot> {
-    let tasks = master.tasks().await?;
+async fn take_snapshot(master: &Master, view: &View<'_>) -> anyhow::Result<Snapshot> {
+    let mut tasks = master.tasks().await?;
+    tasks.retain(view.is_shown);
     let agents = master.agents().await?;
     let busy: BTreeSet<&String> =
         tasks.iter().filter(|task| !task.is_terminal()).map(|task| &task.slave_id).collect();

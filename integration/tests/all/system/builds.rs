@@ -373,4 +373,12 @@ fn check_dev(host: &FreshHost) {
     assert_contains(&compose("up --wait"), &["uses the result of `tepui compose build`"]);
     assert_eq!(host.run("tepui exec /shop/web cat /answer"), "second");
     assert_contains(&compose("up -d"), &["it keeps its last build"]);
+
+    // Without `image`, only `up --no-build` does.
+    fs::write(host.path("shop/compose.yaml"), COMPOSE).or_fail("compose.yaml");
+    compose("build");
+    host.run("echo fourth >shop/answer");
+    compose("up --wait --no-build");
+    assert_eq!(host.run("tepui exec /shop/web cat /answer"), "third");
+    assert_contains(&compose("down --rmi local"), &["deleted the image tepui.internal/shop/web"]);
 }

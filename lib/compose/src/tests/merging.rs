@@ -71,3 +71,37 @@ fn file_and_name_flags_override_environment_variables() {
     case.options.stdin = Some(b"services: {a: {user: $COMPOSE_PROJECT_NAME}}".to_vec());
     assert_eq!(case.at("/services"), yaml("a: {image: a, user: flag, networks: {default: ~}}"));
 }
+
+#[test]
+fn project_directory_is_the_base_of_paths_variables_and_the_name() {
+    let mut case =
+        Case::service("user: $WHO, volumes: ['./x:/x']").file(".env", "WHO=top").file("sub/.env", "WHO=sub");
+    case.options.project_directory = Some("sub".into());
+    for files in [vec![], vec!["compose.yaml".into()]] {
+        case.options.files = files;
+        assert_eq!(case.at("/name"), "sub");
+        assert_eq!(case.at("/services/a/user"), "sub");
+        assert_eq!(case.at("/services/a/volumes/0/source"), "/shop/sub/x");
+    }
+
+    case.options.project_directory = Some("typo".into());
+    assert!(case.errors().contains("/shop/typo is not a directory"));
+}
+
+#[test]
+fn one_off_mounts_and_ports_override_those_of_the_service() {
+    let mut case =
+        Case::new("{services: {a: {image: a, ports: [80], volumes: ['./x:/x']}}, volumes: {data: ~}}");
+    case.options.directory.push("sub");
+    case.options.one_off = Some(crate::OneOff {
+        service: "a".to_owned(),
+        volumes: vec!["./$in:/x:ro".to_owned(), "shop_data:/data".to_owned()],
+        ports: vec!["3000:81".to_owned()],
+    });
+    assert_eq!(case.at("/services/a/volumes/0/source"), "/shop/sub/$$in");
+    assert_eq!(case.at("/services/a/volumes/1/source"), "data");
+    assert_eq!(case.at("/services/a/ports/0/target"), 81);
+
+    case.options.one_off.as_mut().unwrap().volumes = vec!["other:/data".to_owned()];
+    assert!(case.errors().contains("undefined volume"));
+}
