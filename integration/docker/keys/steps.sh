@@ -56,6 +56,9 @@ see 'own service name' inside named_service "timeout $PATIENCE wget -qO- named_s
 step -f neighbour.yaml up -d
 await 'external network' served compose -p neighbour exec -T visitor timeout 3 wget -qO- named_service </dev/null
 await 'service of another project' found inside client 'nslookup -type=a visitor. >/dev/null && echo found'
+for name in neighbour-visitor-1 neighbour-visitor-2 visitor.keys neighbour-visitor-1.keys; do
+    see "name $name" inside client "nslookup -type=a $name. >/dev/null 2>&1 && echo found || echo unknown"
+done
 step -p neighbour down
 
 see 'exec defaults' inside process 'id -u; pwd; env | grep APP_BOTH; exit 7'

@@ -10,6 +10,7 @@ use model::services::Publication;
 use model::stack_networks::StackNetworks;
 use wire::link::{self, ServiceInstance};
 
+use super::docker_names::{ContainerName, split_network};
 use super::member::Member;
 use crate::ports::{Protocol, TransportAddress};
 
@@ -51,7 +52,7 @@ pub(super) struct Backends<T> {
 }
 
 /// A service as one container sees it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Visible<'a> {
     pub address: Ipv4Addr,
     /// Each with its address in a common network.
@@ -61,6 +62,13 @@ pub(super) struct Visible<'a> {
 }
 
 impl Visible<'_> {
+    fn is_in(&self, network: &str) -> bool {
+        self.instances
+            .iter()
+            .filter_map(|(instance, _)| stack_networks(instance))
+            .any(|joined| joined.names().any(|name| name == network))
+    }
+
     /// The named address while the instance has another one, because a lost agent holds it. Clients may have cached it.
     pub(super) fn moved(&self) -> Option<Ipv4Addr> {
         let serving = serving(&self.instances);
@@ -311,8 +319,40 @@ impl Directory {
     /// `tasks.NAME` yields the addresses of the instances instead of the service's.
     pub(super) fn resolve(&self, member: &Member, name: &str) -> Option<Vec<Ipv4Addr>> {
         let visible = self.visible_to(member);
-        find_addresses(&visible, member, name, Lookup::Service)
-            .or_else(|| find_addresses(&visible, member, name.strip_prefix("tasks.")?, Lookup::Instances))
+        resolve_among(&visible, member, name).or_else(|| {
+            // Docker: `NAME.NETWORK` selects among the members of that network.
+            split_network(member, name).into_iter().find_map(|(name, network)| {
+                let members: Vec<_> =
+                    visible.iter().filter(|service| service.is_in(network)).cloned().collect();
+                resolve_among(&members, member, name)
+            })
+        })
+    }
+}
+
+fn resolve_among(visible: &[Visible<'_>], member: &Member, name: &str) -> Option<Vec<Ipv4Addr>> {
+    find_addresses(visible, member, name, Lookup::Service)
+        .or_else(|| find_addresses(visible, member, name.strip_prefix("tasks.")?, Lookup::Instances))
+        .or_else(|| Some(vec![find_container(visible, &ContainerName::parse(name)?)?]))
+}
+
+/// The address of a replica. The service stands in for its only one, and for a number that a rolling update has left out.
+fn find_container(visible: &[Visible<'_>], name: &ContainerName) -> Option<Ipv4Addr> {
+    let service = visible
+        .iter()
+        .find(|service| service.instances.iter().any(|(instance, _)| name.has_service_of(instance)))?;
+    let mut running = service.instances.clone();
+    running.retain(|(instance, _)| status(instance) != EndpointStatus::Down);
+    let count = u32::try_from(running.len()).ok()?;
+    let service_address = service.named.unwrap_or(service.address);
+    if name.number == 1 && count <= 1 {
+        return Some(service_address);
+    }
+
+    running.retain(|(instance, _)| instance.replica == name.number);
+    match serving(&running).first() {
+        Some((_, address)) => Some(*address),
+        None => (name.number <= count).then_some(service_address),
     }
 }
 
@@ -445,6 +485,35 @@ mod tests {
         }
         assert_eq!(directory.find_name(&proxy, Ipv4Addr::new(10, 0, 0, 2)), None);
         assert_eq!(directory.networks_in("shop").count(), 3);
+    }
+
+    #[test]
+    fn docker_names_select_a_replica_or_a_network() {
+        let replica = |number, path, replica, networks: &str| ServiceInstance {
+            replica,
+            stack_networks: networks.to_owned(),
+            ..instance(number, path, &["team", "edge"], EndpointStatus::Ready)
+        };
+        let directory = Directory::from_snapshot(message(vec![
+            replica(1, "/shop/web", 2, "shop_default"),
+            replica(2, "/shop/db", 1, "shop_back"),
+            replica(3, "/my-blog/web", 1, "Edge"),
+            replica(4, "/my-blog/web", 3, "Edge"),
+        ]));
+        let separation = Separation::new("shop", StackNetworks::parse("Edge,shop_default").unwrap());
+        let proxy = Member { separation: Some(separation), ..member() };
+        let resolve = |name| directory.resolve(&proxy, name).map(|addresses| addresses[0]);
+
+        for name in ["shop-web-1", "shop_web_1", "web.shop_default", "shop-web-1.shop_default"] {
+            assert_eq!(resolve(name), addresses_for("/shop/web").next(), "{name}");
+        }
+        for name in ["web.edge", "my_blog-web-2"] {
+            assert_eq!(resolve(name), addresses_for("/my-blog/web").next(), "{name}");
+        }
+        assert_eq!(resolve("my_blog-web-1"), Some(Ipv4Addr::new(10, 0, 0, 3)));
+        for name in ["shop-web-0", "shop-web-3", "shop-db-1", "db.shop_back", "shop-web-1.edge", "web.com"] {
+            assert_eq!(resolve(name), None, "{name}");
+        }
     }
 
     #[test]

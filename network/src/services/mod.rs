@@ -4,6 +4,7 @@
 //! rules without a master. Rules and resolver keep working while the agent is down.
 
 mod directory;
+mod docker_names;
 mod member;
 mod port_table;
 mod published;

@@ -5,6 +5,7 @@ use core::net::{IpAddr, Ipv4Addr};
 use model::Resources;
 use model::endpoints::{Endpoint, EndpointStatus};
 use model::networks::{WantedInterface, wanted};
+use model::replicas::{Replica, Slot};
 use model::services::{
     ENDPOINT_MODE_LABEL, Publication, SOLE_INSTANCE_LABEL, STACK_LABEL, is_external_network, label, stack_of,
 };
@@ -74,6 +75,10 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<link::ServiceInsta
         has_health_check: task.info.health_check.is_some(),
         is_round_robin: label(labels, ENDPOINT_MODE_LABEL) == Some("dnsrr"),
         stack_networks: stack_networks.map(|networks| networks.to_string()).unwrap_or_default(),
+        replica: match Replica::from_labels(labels).map(|replica| replica.key.slot) {
+            Some(Slot::Number(number)) => number,
+            _ => 0,
+        },
     })
 }
 
