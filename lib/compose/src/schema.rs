@@ -276,7 +276,7 @@ const PLACEMENT: Shape = Record(&[
 
 /// An entry of the top-level `networks`.
 pub(crate) const NETWORK: Shape = Record(&[
-    works("name", Text).remark("a note without `external`"),
+    works("name", Text).remark("a note in a team, or if the name is taken"),
     works("external", Flag).remark("a warning if the network doesn't exist"),
     works("internal", Flag),
     works("ipam", IPAM),

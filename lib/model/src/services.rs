@@ -22,6 +22,8 @@ pub const EXTERNAL_NETWORK_LABEL: &str = "tepui.external_network";
 pub const PUBLISH_LABEL: &str = "tepui.publish";
 /// Label of a port mapping that exists only for ingress, although Marathon gives it a `hostPort` in a bridge network.
 pub const INGRESS_ONLY_LABEL: &str = "tepui.ingress_only";
+/// The CPU request of a service that sets none, in thousandths. Docker reserves nothing.
+pub const NOMINAL_CPU_MILLI: u32 = 10;
 /// Docker: the address of the embedded DNS server.
 pub const RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 

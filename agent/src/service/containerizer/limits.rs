@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use model::services::{NOMINAL_CPU_MILLI, STACK_LABEL, label};
 use model::{Milli, Resources};
 use runtime::{Limits, Rlimit};
 use wire::v1;
@@ -14,6 +15,8 @@ use crate::logic::to_bytes;
 pub(super) const MIN_MEMORY: u64 = 32 << 20;
 /// Mesos: smallest CPU time of a container in 100 ms.
 pub(super) const MIN_CPU_MILLI: u64 = 10;
+/// The CPU weight of a service with a nominal request, in thousandths of a CPU: that of an app or job with the defaults.
+const SERVICE_WEIGHT_MILLI: u64 = 100;
 
 /// The limits of a container. A resource without an entry in `explicit_limits` is limited to its requested amount. The
 /// container gets `overhead` in addition.
@@ -49,6 +52,16 @@ pub(super) fn limits(
         memory_limit_bytes: memory_limit,
         ..config.limits.clone()
     })
+}
+
+/// Raises the CPU weight of a stack's task with a nominal request and no limit, so that busy neighbours don't starve it.
+pub(super) fn raise_nominal_weight(limits: &mut Limits, task: &v1::TaskInfo, resources: &Resources) {
+    if label(task.labels.as_ref(), STACK_LABEL).is_some()
+        && whole(resources.cpus()) == u64::from(NOMINAL_CPU_MILLI)
+        && task.limits.get("cpus").is_some_and(|limit| limit.value.is_infinite())
+    {
+        limits.cpu_request_milli = limits.cpu_request_milli.max(Some(SERVICE_WEIGHT_MILLI));
+    }
 }
 
 /// Converts the limit of the resource `name`. A negative one becomes zero.

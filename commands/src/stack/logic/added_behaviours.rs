@@ -47,7 +47,7 @@ pub(crate) fn find_missing(
             None => all_ids.clone(),
         };
         for (name, definition) in &deployed {
-            if !addition.is_missing(&project.services[name], definition) {
+            if !addition.is_missing(project, &project.services[name], definition) {
                 listed.remove(definition.id());
             } else if listed.contains(definition.id()) {
                 missing.lacking.entry(name.clone()).or_default().insert(addition.behaviour);

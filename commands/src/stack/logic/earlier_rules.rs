@@ -283,6 +283,12 @@ mod tests {
     }
 
     #[test]
+    fn a_service_of_an_earlier_release_keeps_its_cpus_while_it_is_unchanged() {
+        let snapshot = cluster(&project("cpus: 0.1"), &translate::Options::default());
+        assert_eq!(lacking("init: false", &snapshot, &mut Options::default()), [Behaviour::NominalCpus]);
+    }
+
+    #[test]
     fn a_deployed_definition_shows_its_behaviours_without_a_record() {
         for (keys, _) in REQUESTS {
             let snapshot = cluster(&project(keys), &translate::Options::default());

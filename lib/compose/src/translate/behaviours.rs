@@ -9,7 +9,7 @@ use api::definition::Definition;
 
 use super::service::texts;
 use super::{Earlier, Options};
-use crate::Node;
+use crate::{Node, Project};
 
 /// A part of the translation that some deployed services lack.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -54,6 +54,10 @@ pub enum Behaviour {
     KeptRoot,
     /// A negative `oom_score_adj` counts as 0, instead of leaving the score to the agent.
     LowestOomScore,
+    /// Without a reservation or a limit of CPUs, the service requests only a nominal amount.
+    NominalCpus,
+    /// The service joins the shared networks that its deployed definition doesn't have.
+    SharedNetworks,
 }
 
 impl Behaviour {
@@ -78,6 +82,8 @@ impl Behaviour {
             | Self::Propagation
             | Self::KeptRoot
             | Self::LowestOomScore
+            | Self::NominalCpus
+            | Self::SharedNetworks
             | Self::TmpfsOwner
             | Self::ReadOnlyTmpfs => Earlier::SecondFormat,
         }
@@ -93,62 +99,75 @@ pub struct Addition {
     pub behaviour: Behaviour,
     /// Its name in the records of stacks. `None` if every edit that asks for it changes the definition anyway.
     pub name: Option<&'static str>,
-    is_requested: fn(&Node) -> bool,
+    is_requested: fn(&Project, &Node) -> bool,
     is_applied: fn(&Definition) -> bool,
 }
 
 /// The behaviours that were added after the last format.
-pub const ADDITIONS: [Addition; 7] = [
+pub const ADDITIONS: [Addition; 9] = [
     Addition {
         behaviour: Behaviour::OpenStdin,
         name: Some("open-stdin"),
-        is_requested: |service| service.flag("stdin_open"),
+        is_requested: |_, service| service.flag("stdin_open"),
         is_applied: |deployed| deployed.label(model::task_input::LABEL.0).is_some(),
     },
     Addition {
         behaviour: Behaviour::ReadOnlyTmpfs,
         name: Some("read-only-tmpfs"),
-        is_requested: requests_read_only_tmpfs,
+        is_requested: |_, service| requests_read_only_tmpfs(service),
         is_applied: |deployed| parameter_values(deployed, "tmpfs").any(super::tmpfs::is_read_only),
     },
     Addition {
         behaviour: Behaviour::RootWorkdir,
         name: None,
-        is_requested: super::process::may_start_in_sandbox,
+        is_requested: |_, service| super::process::may_start_in_sandbox(service),
         is_applied: |deployed| deployed.label(api::labels::ROOT_WORKDIR_LABEL).is_some(),
     },
     Addition {
         behaviour: Behaviour::Propagation,
         name: None,
-        is_requested: |service| service.list("volumes").iter().any(|mount| mount.flag("read_only")),
+        is_requested: |_, service| service.list("volumes").iter().any(|mount| mount.flag("read_only")),
         is_applied: super::propagation::is_applied,
     },
     Addition {
         behaviour: Behaviour::TmpfsOwner,
         name: Some("tmpfs-owner"),
-        is_requested: |service| texts(service, "tmpfs").any(|(text, _)| super::tmpfs::has_owner(text)),
+        is_requested: |_, service| texts(service, "tmpfs").any(|(text, _)| super::tmpfs::has_owner(text)),
         is_applied: |deployed| parameter_values(deployed, "tmpfs").any(super::tmpfs::has_owner),
     },
     Addition {
         behaviour: Behaviour::KeptRoot,
         name: None,
-        is_requested: super::kept_root::is_requested,
+        is_requested: |_, service| super::kept_root::is_requested(service),
         is_applied: super::kept_root::is_applied,
     },
     Addition {
         behaviour: Behaviour::LowestOomScore,
         name: Some("lowest-oom-score"),
-        is_requested: |service| {
+        is_requested: |_, service| {
             service.get("oom_score_adj").and_then(Node::as_i64).is_some_and(i64::is_negative)
         },
         is_applied: |deployed| parameter_values(deployed, "oom-score-adj").next().is_some(),
+    },
+    Addition {
+        behaviour: Behaviour::NominalCpus,
+        name: None,
+        is_requested: |_, service| !super::resources::has_cpus(service),
+        is_applied: super::resources::is_nominal,
+    },
+    Addition {
+        behaviour: Behaviour::SharedNetworks,
+        name: None,
+        is_requested: super::shared_networks::is_requested,
+        // What can be joined depends on other stacks, whose changes must not restart the service.
+        is_applied: |_| false,
     },
 ];
 
 impl Addition {
     /// Whether the service asks for the behaviour, and its deployed definition doesn't have it.
-    pub fn is_missing(&self, service: &Node, deployed: &Definition) -> bool {
-        (self.is_requested)(service) && !(self.is_applied)(deployed)
+    pub fn is_missing(&self, project: &Project, service: &Node, deployed: &Definition) -> bool {
+        (self.is_requested)(project, service) && !(self.is_applied)(deployed)
     }
 }
 

@@ -113,11 +113,6 @@ fn check_job(service: &Service<'_>) {
 
 /// Checks a network that the stack creates.
 pub(super) fn check_network(context: &Context<'_>, key: &str, network: &Node) {
-    let unremarkable_names = [format!("{}_{key}", context.project.name), context.network()];
-    if let Some(name) = network.get("name").filter(|name| !unremarkable_names.contains(&scalar(name))) {
-        let advice = "to share a network with other stacks, use `tepui network create` and external: true";
-        context.note(name, &format!("network {key}: name has no effect; {advice}"));
-    }
     let pools = network.get("ipam").into_iter().flat_map(|ipam| ipam.list("config"));
     let mut has_ipv4 = false;
     for subnet in pools.filter_map(|pool| pool.get("subnet")) {

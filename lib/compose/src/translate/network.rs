@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use api::definition::{self, Definition, NetworkDefinition, Scalars};
+use api::labels::SHARED_NETWORK_LABEL;
 use api::published::{ENDPOINT_MODE_LABEL, EXTERNAL_NETWORK_LABEL, stack_domain};
 use model::networks::IP_ADDRESS;
 
@@ -14,7 +15,7 @@ use super::deploy::Replicas;
 use super::keys::{check_network, has_template, is_set};
 use super::parameters::Parameters;
 use super::service::{Context, Service, app_segment, quoted, texts};
-use super::subnets;
+use super::{shared_networks, subnets};
 use crate::stack::{Kind, LABEL, Object};
 
 /// Maximum length of a host name.
@@ -23,7 +24,7 @@ const MAX_HOSTNAME: usize = 63;
 /// The networks of a service.
 #[derive(PartialEq, Eq)]
 pub(super) enum Network {
-    /// The networks with a subnet, the stack's, and external ones.
+    /// The networks with a subnet, the stack's, external ones, and shared ones.
     Overlay(Vec<String>),
     Host,
     Bridge,
@@ -41,7 +42,8 @@ impl Network {
                 "none" => return Network::None,
                 shared if shared.contains(':') => service.refuse(
                     mode,
-                    "services can't share a network namespace; connect by service name, or define them as a pod",
+                    "services can't share a network namespace; define both as the containers of a pod. Without this \
+                     key, its traffic would bypass the other container, such as a VPN",
                 ),
                 _ => service.warn(mode, "this network_mode has no effect: the service joins the stack's network"),
             }
@@ -69,17 +71,18 @@ impl Network {
             } else if name == "host" {
                 // Swarm's way to say `network_mode: host`.
                 return Network::Host;
-            } else if !context.options.networks.contains(name) {
-                context.warn(
-                    network,
-                    &format!("the external network {} doesn't exist and is skipped", quoted(name)),
-                );
-            } else if !names.iter().any(|known| known == name) {
-                names.push(name.to_owned());
+            } else if shared_networks::find_external(service, key).is_none() {
+                if !context.options.networks.contains(name) {
+                    context.warn(network, &explain_missing(context, name));
+                } else if !names.iter().any(|known| known == name) {
+                    names.push(name.to_owned());
+                }
             }
         }
 
-        Network::Overlay([with_subnets, names].concat())
+        let mut overlays = [with_subnets, names].concat();
+        shared_networks::join(service, &mut overlays);
+        Network::Overlay(overlays)
     }
 
     pub fn is_overlay(&self) -> bool {
@@ -108,6 +111,14 @@ impl Network {
     }
 }
 
+fn explain_missing(context: &Context<'_>, name: &str) -> String {
+    let message = format!("the external network {} doesn't exist and is skipped", quoted(name));
+    if context.options.network.is_some() {
+        return message;
+    }
+    format!("{message}; use `tepui network create`, or first deploy a project that gives it a custom name")
+}
+
 /// The `ipv4_address` of a service in each of its overlay networks.
 pub(super) fn static_addresses(
     service: &Service<'_>,
@@ -123,6 +134,7 @@ pub(super) fn static_addresses(
         let name = subnet_network
             .as_ref()
             .map(|overlay| overlay.name.as_str())
+            .or(shared_networks::find_external(service, key))
             .or(external.map(|declared| declared.text("name").unwrap_or(key)));
 
         match name.filter(|name| network.names().iter().any(|joined| joined == name)) {
@@ -264,13 +276,24 @@ pub(super) fn objects(context: &Context<'_>, workloads: &[Workload<'_>]) -> Vec<
         NetworkDefinition { name: context.network().into(), ..NetworkDefinition::default() };
     let with_subnets = context.project.networks.keys().filter_map(|key| subnets::network(context, key)?.ok());
     let stack_network = context.options.network.is_none().then_some(default_network);
-    let networks = stack_network.into_iter().chain(with_subnets.map(|network| subnets::definition(&network)));
+    let mut networks: Vec<NetworkDefinition> =
+        stack_network.into_iter().chain(with_subnets.map(|network| subnets::definition(&network))).collect();
+    let shared = shared_networks::owned(context);
+    for overlay in shared.keys() {
+        if networks.iter().all(|network| network.name.as_str() != overlay) {
+            networks
+                .push(NetworkDefinition { name: overlay.as_str().into(), ..NetworkDefinition::default() });
+        }
+    }
 
     let object = |network: NetworkDefinition| {
         let id = network.name.text();
         let first_member = members.iter().find(|workload| workload.network.names().contains(&id))?;
         let mut definition = Definition::Network(Box::new(network));
         definition.set_label(LABEL, &context.stack);
+        if let Some(name) = shared.get(&id) {
+            definition.set_label(SHARED_NETWORK_LABEL, name);
+        }
         Some(Object {
             kind: Kind::Network,
             id,
@@ -280,7 +303,7 @@ pub(super) fn objects(context: &Context<'_>, workloads: &[Workload<'_>]) -> Vec<
             location: first_member.service.node.at.clone(),
         })
     };
-    networks.filter_map(object).collect()
+    networks.into_iter().filter_map(object).collect()
 }
 
 /// Refuses two services with the same static address in one network.

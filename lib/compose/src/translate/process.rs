@@ -86,8 +86,8 @@ mod tests {
             let project = crate::load(&load).unwrap();
             let service = &project.services["web"];
             let addition = ADDITIONS.into_iter().find(|addition| addition.behaviour == behaviour).unwrap();
-            assert!(addition.is_missing(service, &translate(keys, &[behaviour])), "{keys}");
-            assert!(!addition.is_missing(service, &translate(keys, &[])), "{keys}");
+            assert!(addition.is_missing(&project, service, &translate(keys, &[behaviour])), "{keys}");
+            assert!(!addition.is_missing(&project, service, &translate(keys, &[])), "{keys}");
         }
     }
 }

@@ -1,13 +1,16 @@
 //! Translates reservations, limits and GPUs.
 
-use api::definition::ResourceLimits;
+use api::definition::{Definition, ResourceLimits};
+use model::services::NOMINAL_CPU_MILLI;
 use serde_json::json;
 
+use super::behaviours::Behaviour;
 use super::definition::Workload;
 use super::service::{Context, Service, texts};
 use crate::{Node, Problem};
 
 const DEFAULT_CPUS: f64 = 0.1;
+const NOMINAL_CPUS: f64 = NOMINAL_CPU_MILLI as f64 / 1000.0;
 const DEFAULT_MEGABYTES: f64 = 128.0;
 /// Maximum number of services that the note about memory limits names.
 const MAX_NAMED: usize = 5;
@@ -29,21 +32,13 @@ pub(super) struct Resources {
 impl Resources {
     pub fn read(service: &Service<'_>) -> Resources {
         let node = service.node;
-        let number = |path: &[&str], read: fn(&Node) -> Option<f64>| {
-            node.find(path).and_then(read).filter(|number| *number > 0.0)
-        };
-        let deploy_resource = |kind, key, read| number(&["deploy", "resources", kind, key], read);
-        let cpus = amount(
-            service,
-            deploy_resource("reservations", "cpus", Node::as_f64),
-            deploy_resource("limits", "cpus", Node::as_f64).or(number(&["cpus"], Node::as_f64)),
-            DEFAULT_CPUS,
-        );
+        let size = |path: &[&str]| node.find(path).and_then(megabytes).filter(|size| *size > 0.0);
+        let cpus = amount(service, reserved_cpus(node), cpu_limit(node), default_cpus(service));
         let reserved =
-            deploy_resource("reservations", "memory", megabytes).or(number(&["mem_reservation"], megabytes));
+            size(&["deploy", "resources", "reservations", "memory"]).or(size(&["mem_reservation"]));
         let default_limit = service.context.options.default_memory_limit;
-        let limit = deploy_resource("limits", "memory", megabytes)
-            .or(number(&["mem_limit"], megabytes))
+        let limit = size(&["deploy", "resources", "limits", "memory"])
+            .or(size(&["mem_limit"]))
             .or(default_limit.map(|limit| limit.max(reserved.unwrap_or_default())));
         Resources { cpus, mem: amount(service, reserved, limit, DEFAULT_MEGABYTES), gpus: gpus(service) }
     }
@@ -56,6 +51,33 @@ impl Resources {
         let limit = |amount: Amount| amount.limit.map_or(json!("unlimited"), |limit| json!(limit));
         Some(ResourceLimits { cpus: limit(self.cpus).into(), mem: limit(self.mem).into(), unknown: None })
     }
+}
+
+fn cpus_at(service: &Node, path: &[&str]) -> Option<f64> {
+    service.find(path).and_then(Node::as_f64).filter(|cpus| *cpus > 0.0)
+}
+
+fn reserved_cpus(service: &Node) -> Option<f64> {
+    cpus_at(service, &["deploy", "resources", "reservations", "cpus"])
+}
+
+fn cpu_limit(service: &Node) -> Option<f64> {
+    cpus_at(service, &["deploy", "resources", "limits", "cpus"]).or(cpus_at(service, &["cpus"]))
+}
+
+/// Whether the service reserves or limits CPUs.
+pub(super) fn has_cpus(service: &Node) -> bool {
+    reserved_cpus(service).is_some() || cpu_limit(service).is_some()
+}
+
+pub(super) fn is_nominal(deployed: &Definition) -> bool {
+    deployed.amount("cpus").is_some_and(|cpus| cpus <= NOMINAL_CPUS)
+}
+
+/// The request without a reservation. A nominal one would throttle a service whose request is its limit.
+fn default_cpus(service: &Service<'_>) -> f64 {
+    let is_limited = cpu_limit(service.node).is_some() || service.context.options.limits_are_requests;
+    if service.has(Behaviour::NominalCpus) && !is_limited { NOMINAL_CPUS } else { DEFAULT_CPUS }
 }
 
 fn megabytes(size: &Node) -> Option<f64> {
@@ -140,4 +162,30 @@ pub(super) fn note(context: &Context<'_>, workloads: &[Workload<'_>]) -> Option<
     };
     let message = format!("no memory limit for {names}: {effect}; set mem_limit or --default_memory_limit");
     Some((services.first()?.node.at.problem(message), unlimited))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::translate::Options;
+    use crate::translate::tests::{Shop, web};
+
+    #[test]
+    fn only_a_new_service_without_a_cpu_limit_has_a_nominal_request() {
+        let plain = Options::default();
+        let team = Options { limits_are_requests: true, ..Options::default() };
+        let lacking = [("web".to_owned(), [Behaviour::NominalCpus].into())].into();
+        let deployed = Options { lacking, ..Options::default() };
+        for (keys, options, expected) in [
+            ("init: true", &plain, 0.01),
+            ("mem_limit: 1g", &plain, 0.01),
+            ("cpus: 2", &plain, 0.1),
+            ("deploy: {resources: {reservations: {cpus: '0.5'}}}", &plain, 0.5),
+            ("init: true", &team, 0.1),
+            ("init: true", &deployed, 0.1),
+        ] {
+            let stack = Shop::with(&[]).translate(&web(keys), options).unwrap();
+            assert_eq!(stack.objects[0].definition.amount("cpus"), Some(expected), "{keys}");
+        }
+    }
 }

@@ -12,7 +12,7 @@ use runtime::{ContainerKind, ContainerSpec, Isolation, Network, Rootfs, SandboxM
 use wire::v1;
 use wire::v1::linux_info::IpcMode;
 
-use super::limits::{limits, rlimits};
+use super::limits::{limits, raise_nominal_weight, rlimits};
 use super::start::Prepared;
 use super::user::first_user;
 use super::{checks, command, docker, environment, parameters, privileges, process};
@@ -73,6 +73,7 @@ pub(super) fn spec(
     // Mesos: the overhead is for the executor that it gives to command tasks.
     let overhead = if let Program::Task(_) = launch.program { config.overhead } else { Overhead::default() };
     spec.limits = limits(config, &launch.resources, &task.limits, overhead)?;
+    raise_nominal_weight(&mut spec.limits, task, &launch.resources);
 
     let isolation = match launch.parent() {
         Some(parent) => {

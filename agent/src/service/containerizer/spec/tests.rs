@@ -109,7 +109,9 @@ fn check(task: &v1::TaskInfo) -> Result<(), String> {
 /// The limits of a command task.
 fn limits_of(config: &Config, task: &v1::TaskInfo) -> Limits {
     let resources = Resources::from_wire(&task.resources).unwrap();
-    super::limits(config, &resources, &task.limits, config.overhead).unwrap()
+    let mut limits = super::limits(config, &resources, &task.limits, config.overhead).unwrap();
+    super::raise_nominal_weight(&mut limits, task, &resources);
+    limits
 }
 
 fn variable(name: &str, value: &str) -> v1::environment::Variable {
@@ -329,6 +331,22 @@ fn limits_are_set_as_in_mesos() {
         ("disk:1", &[], true, "cpu None..Some(10) mem None..None".to_owned()),
     ] {
         assert_eq!(limits(resources, given, cfs), expected, "{resources} {given:?} {cfs}");
+    }
+}
+
+#[test]
+fn a_service_with_a_nominal_request_has_the_default_weight() {
+    for (cpus, limit, key, weight) in [
+        (0.01, f64::INFINITY, "tepui.stack", 100),
+        (0.01, f64::INFINITY, "other", 10),
+        (0.01, 1.0, "tepui.stack", 10),
+        (0.05, f64::INFINITY, "tepui.stack", 50),
+    ] {
+        let mut task = task(&format!("cpus:{cpus};mem:64"));
+        task.limits.insert("cpus".to_owned(), v1::value::Scalar { value: limit });
+        let label = v1::Label { key: key.to_owned(), value: Some("shop".to_owned()) };
+        task.labels = Some(v1::Labels { labels: vec![label] });
+        assert_eq!(limits_of(&defaults(), &task).cpu_request_milli, Some(weight), "{cpus} {limit} {key}");
     }
 }
 
