@@ -1,10 +1,15 @@
 //! The image configuration: how to run the image, and which layers it has.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::platform::Platform;
 use crate::digest::Digest;
+
+/// An image may expose a range of thousands of ports.
+const KEPT_PORTS: usize = 16;
 
 /// How to run an image. Labels and annotations are never read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -23,6 +28,8 @@ pub struct ImageConfig {
     pub stop_signal: Option<String>,
     /// Directories in which the program keeps its data.
     pub volumes: Vec<String>,
+    /// The lowest TCP ports of EXPOSE, sorted.
+    pub ports: Vec<u16>,
     /// HEALTHCHECK as Docker stores it, or null.
     pub healthcheck: Value,
     /// Such as `linux/amd64`; empty if the image states none.
@@ -71,6 +78,7 @@ struct RunConfig {
     stop_signal: Option<String>,
     /// An object of which only the keys matter. An image with anything else here is accepted.
     volumes: Value,
+    exposed_ports: Value,
     healthcheck: Value,
 }
 
@@ -134,6 +142,7 @@ impl ConfigFile {
             user: filled(run.user),
             stop_signal: filled(run.stop_signal),
             volumes: volumes(&run.volumes),
+            ports: tcp_ports(&run.exposed_ports),
             healthcheck: run.healthcheck,
             platform: self
                 .platform()
@@ -155,6 +164,12 @@ fn variable(line: &str) -> Option<(String, String)> {
 fn volumes(value: &Value) -> Vec<String> {
     let paths = value.as_object().into_iter().flat_map(|volumes| volumes.keys());
     paths.filter(|path| !path.is_empty()).cloned().collect()
+}
+
+fn tcp_ports(value: &Value) -> Vec<u16> {
+    let keys = value.as_object().into_iter().flat_map(|ports| ports.keys());
+    let ports: BTreeSet<u16> = keys.filter_map(|key| key.trim_end_matches("/tcp").parse().ok()).collect();
+    ports.into_iter().filter(|port| *port > 0).take(KEPT_PORTS).collect()
 }
 
 fn refuse_nul(config: &ImageConfig) -> Result<(), ConfigError> {
@@ -182,11 +197,13 @@ mod tests {
         let text = format!(
             r#"{{"architecture":"amd64","os":"linux","config":{{"Env":["PATH=/bin","A=b=c","bad","=x"],
             "Cmd":["sh"],"Entrypoint":null,"WorkingDir":"","User":"1000","StopSignal":"SIGQUIT",
+            "ExposedPorts":{{"3000/tcp":{{}},"53/udp":{{}},"443":{{}}}},
             "Volumes":{{"/data":{{}}}},"Labels":{{"run":"as root"}}}},"rootfs":{{"type":"layers","diff_ids":["sha256:{hex}"]}}}}"#
         );
         let file = ConfigFile::parse(text.as_bytes()).unwrap();
         assert_eq!(file.diff_ids().len(), 1);
         let config = file.image_config().unwrap();
+        assert_eq!(config.ports, [443, 3000]);
         assert_eq!(config.env, [("PATH".into(), "/bin".into()), ("A".into(), "b=c".into())]);
         assert_eq!((config.cmd, config.entrypoint.len()), (vec!["sh".to_owned()], 0));
         assert_eq!((config.working_dir, config.user), (None, Some("1000".into())));

@@ -129,6 +129,9 @@ pub struct ImageInfo {
     /// STOPSIGNAL.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stop_signal: Option<String>,
+    /// The lowest TCP ports of EXPOSE, sorted.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ports: Vec<u16>,
 }
 
 /// An image's HEALTHCHECK as Docker stores it: times are nanoseconds, and 0 means the default.

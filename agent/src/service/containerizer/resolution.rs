@@ -23,6 +23,7 @@ pub(super) fn of(name: &ImageName, outcome: Result<Resolved, PullError>) -> Reso
                 volumes: config.volumes,
                 healthcheck: serde_json::from_value(config.healthcheck).ok(),
                 stop_signal: config.stop_signal,
+                ports: config.ports,
             };
             (Some(image), failure)
         }

@@ -171,6 +171,14 @@ impl Service {
     /// The chosen image. While a new one is unknown, this is the deployed one without its digest and platform, so that the
     /// service keeps its volumes and its check.
     fn info(&self) -> Option<ImageInfo> {
+        // Earlier releases didn't record the ports. Adding them would make the next scaling replace the instances.
+        if let Some(image) = &self.choice.image
+            && !image.ports.is_empty()
+            && self.deployed == Some(ImageInfo { ports: Vec::new(), ..image.clone() })
+        {
+            return self.deployed.clone();
+        }
+
         let previous =
             || Some(ImageInfo { digest: String::new(), platform: String::new(), ..self.deployed.clone()? });
         self.choice.image.clone().or_else(previous).filter(|image| *image != ImageInfo::default())

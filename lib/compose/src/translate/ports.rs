@@ -300,12 +300,32 @@ fn implied_ingress_port(service: &Service<'_>, rule: &Node) -> u16 {
     if let Some(port) = lowest_port(service.node) {
         return port;
     }
-    let message = format!(
-        "ingress goes to port {DEFAULT_INGRESS_PORT}, since an image's EXPOSE isn't used; name the port in \
-         expose or in the label traefik.http.services.NAME.loadbalancer.server.port"
-    );
-    service.warn(rule, &message);
-    DEFAULT_INGRESS_PORT
+
+    // Traefik: EXPOSE doesn't count on the host's network.
+    let exposed = match service.context.options.images.get(service.name) {
+        Some(image) if service.node.text("network_mode") != Some("host") => image.ports.as_slice(),
+        _ => &[],
+    };
+    let mapping = service.deployed().and_then(|deployed| deployed.port_mappings().first());
+    let port = choose_exposed(exposed, mapping.and_then(|mapping| mapping.container_port.get().copied()));
+
+    if !exposed.contains(&port) {
+        let message = format!(
+            "ingress goes to port {port}; name the port in expose or in the label \
+             traefik.http.services.NAME.loadbalancer.server.port"
+        );
+        service.warn(rule, &message);
+    }
+    port
+}
+
+/// Traefik takes the image's lowest port. Earlier releases always took port 80, so that stays wherever it may work, and
+/// older agents and servers don't tell the ports.
+fn choose_exposed(exposed: &[u16], deployed: Option<u16>) -> u16 {
+    if deployed == Some(DEFAULT_INGRESS_PORT) || exposed.contains(&DEFAULT_INGRESS_PORT) {
+        return DEFAULT_INGRESS_PORT;
+    }
+    exposed.first().copied().or(deployed).unwrap_or(DEFAULT_INGRESS_PORT)
 }
 
 /// Traefik: without a label it routes to the lowest TCP port of the container.
@@ -313,4 +333,36 @@ fn lowest_port(service: &Node) -> Option<u16> {
     let published = service.list("ports").iter().filter(|port| port.text("protocol") != Some("udp"));
     let exposed = texts(service, "expose").filter_map(|(port, _)| port.trim_end_matches("/tcp").parse().ok());
     published.filter_map(target).chain(exposed).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use model::image_pull::ImageInfo;
+
+    use super::*;
+    use crate::translate::Options;
+    use crate::translate::tests::{Shop, web};
+
+    #[test]
+    fn route_without_a_port_takes_the_images_unless_it_is_deployed_on_port_80() {
+        let translate = |ports: &[u16], deployed: Option<&Definition>| {
+            let image = ImageInfo { ports: ports.to_vec(), ..ImageInfo::default() };
+            let options = Options {
+                images: [("web".to_owned(), image)].into(),
+                deployed: deployed.into_iter().map(|app| ("web".to_owned(), app.clone())).collect(),
+                ..Options::default()
+            };
+            let yaml = web("labels: ['traefik.http.routers.a.rule=Host(`a`)']");
+            Shop::with(&[]).translate(&yaml, &options).unwrap().objects.remove(0).definition
+        };
+        let port = |app: &Definition| *app.port_mappings()[0].container_port.get().unwrap();
+
+        let earlier = translate(&[], None);
+        let current = translate(&[3000, 9229], None);
+        assert_eq!([port(&earlier), port(&current)], [80, 3000]);
+        assert_eq!(port(&translate(&[22, 80], None)), 80);
+        assert_eq!(port(&translate(&[3000], Some(&earlier))), 80);
+        assert_eq!(port(&translate(&[], Some(&current))), 3000);
+        assert_eq!(port(&translate(&[4000], Some(&current))), 4000);
+    }
 }
