@@ -7,6 +7,7 @@ The body describes the request, and `X-Backend` has the server's address. The qu
 | `size` | pads the body to this many bytes |
 | `type`, `status` | the content type and the status code |
 | `gzip` | compresses the body |
+| `cors` | allows this origin, and adds `Vary` |
 | `chunked` | leaves out `Content-Length` |
 """
 
@@ -16,7 +17,7 @@ import socketserver
 import sys
 import urllib.parse
 
-SHOWN_HEADERS = ["Authorization", "X-User"]
+SHOWN_HEADERS = ["Authorization", "X-User", "X-Forwarded-Prefix"]
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -32,6 +33,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.send_response(int(query.get("status", 200)))
         self.send_header("X-Backend", f"{sys.argv[1]}:{sys.argv[2]}")
         self.send_header("Content-Type", query.get("type", "text/plain"))
+        if "cors" in query:
+            self.send_header("Access-Control-Allow-Origin", query["cors"])
+            self.send_header("Vary", "Cookie")
         if "gzip" in query:
             # Without compression it stays above a proxy's minimum size.
             body = gzip.compress(body, compresslevel=0)
@@ -45,7 +49,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if self.command != "HEAD":
             self.wfile.write(body)
 
-    do_GET = do_HEAD = do_POST = respond
+    do_GET = do_HEAD = do_OPTIONS = do_POST = respond
 
 
 class Server(socketserver.ThreadingTCPServer):

@@ -46,7 +46,7 @@ ingress routes per team | services/gateway/src/ingress/routes/builder.rs MAX_TEA
 ingress labels of an app | lib/routing/src/labels/limits.rs MAX_LABEL_BYTES MAX_ROUTERS MAX_ROUTES MAX_ROUTE_BYTES
 password hash of a route | lib/routing/src/labels/basic_auth.rs MAX_BCRYPT_COST MAX_ROUNDS
 pattern of a redirect | lib/routing/src/labels/redirect.rs MAX_PATTERN_BYTES MAX_GROUPS MAX_PATTERN_SIZE
-redirects and logins of a router | lib/routing/src/labels/traefik_middlewares.rs MAX_MIDDLEWARES
+redirects, logins and CORS middlewares of a router | lib/routing/src/labels/traefik_middlewares.rs MAX_MIDDLEWARES
 responses that an ingress compresses at a time | services/gateway/src/ingress/compression.rs MAX_STREAMS
 ACME certificates | services/cluster/src/logic/acme.rs MAX_FILES
 named volumes of a top-level path on an agent | lib/model/src/named_volumes.rs MAX_VOLUMES_PER_AGENT

@@ -98,12 +98,12 @@ fn decoded(path: &str) -> String {
     percent_encoding::percent_decode_str(path).decode_utf8_lossy().into_owned()
 }
 
-/// Removes the first of these prefixes that the path begins with, and returns it without a trailing slash.
+/// Removes the first of these prefixes that the path begins with, and returns it.
 pub(crate) fn strip_prefix<'a>(uri: &mut Uri, prefixes: &'a [String]) -> Option<&'a str> {
     let prefix = prefixes.iter().find(|prefix| uri.path().starts_with(prefix.as_str()))?;
     let rest = &uri.path()[prefix.len()..];
     *uri = with_path(uri, &format!("/{}", rest.strip_prefix('/').unwrap_or(rest)))?;
-    Some(prefix.trim_end_matches('/'))
+    Some(prefix.as_str())
 }
 
 /// Replaces the path of a URI. Query and host stay.

@@ -46,15 +46,28 @@ pub(super) fn add(edits: &mut Vec<HeaderEdit>, name: &str, value: &str) -> Resul
     Ok(())
 }
 
-/// Applies the fields of Traefik's `headers` middleware, whose keys are in lower case.
-pub(super) fn read_traefik(fields: &[(&str, &str)], options: &mut RouteOptions) -> Result<(), String> {
+/// Applies the fields of Traefik's `headers` middleware, whose keys are in lower case. Returns those that it has applied.
+pub(super) fn read_traefik<'k>(
+    fields: &[(&'k str, &str)],
+    options: &mut RouteOptions,
+) -> Result<Vec<&'k str>, String> {
+    let mut applied = Vec::new();
     let is_on = |name: &str| fields.iter().any(|(key, value)| *key == name && is_true(value));
     for &(key, value) in fields {
         let (kind, name) = key.split_once('.').unwrap_or((key, ""));
         let response = &mut options.response_headers;
         match kind {
-            "customrequestheaders" => add_custom(&mut options.request_headers, name, value)?,
-            "customresponseheaders" => add_custom(response, name, value)?,
+            "customrequestheaders" | "customresponseheaders" => {
+                let edits =
+                    if kind == "customrequestheaders" { &mut options.request_headers } else { response };
+                let headers = custom_headers(name, value);
+                for (name, value) in &headers {
+                    add(edits, name, value)?;
+                }
+                if headers.iter().any(|(name, _)| is_managed(name)) {
+                    continue;
+                }
+            }
             _ if value.is_empty() || value.eq_ignore_ascii_case("false") => {}
             "framedeny" if fields.iter().any(|(key, _)| *key == "customframeoptionsvalue") => {}
             "framedeny" => add(response, "x-frame-options", "DENY")?,
@@ -72,32 +85,30 @@ pub(super) fn read_traefik(fields: &[(&str, &str)], options: &mut RouteOptions) 
                 add(response, "strict-transport-security", &format!("max-age={value}{subdomains}{preload}"))?;
             }
             "sslredirect" | "ssltemporaryredirect" => options.redirects_to_https = true,
-            "stsincludesubdomains"
-            | "stspreload"
-            | "forcestsheader"
-            | "addvaryheader"
+            "stsincludesubdomains" | "stspreload" | "forcestsheader" => {}
+            "addvaryheader"
             | "sslproxyheaders"
             | "sslhost"
             | "sslforcehost"
             | "publickey"
             | "isdevelopment"
             | "hostsproxyheaders"
-            | "custombrowserxssvalue" => {}
-            // CORS headers only allow more.
-            _ if kind.starts_with("accesscontrol") => {}
+            | "custombrowserxssvalue" => continue,
+            // `Cors` reads these.
+            _ if kind.starts_with("accesscontrol") => continue,
             _ => return Err(format!("headers.{} is not supported", kind.escape_default())),
         }
+        applied.push(key);
     }
-    Ok(())
+    Ok(applied)
 }
 
-/// Adds a custom header. If `name` is empty, `value` has several in the format of Traefik 1: `A:1||B:2`.
-fn add_custom(edits: &mut Vec<HeaderEdit>, name: &str, value: &str) -> Result<(), String> {
+/// The names and values of a custom header. If `name` is empty, `value` has several in the format of Traefik 1: `A:1||B:2`.
+fn custom_headers<'a>(name: &'a str, value: &'a str) -> Vec<(&'a str, &'a str)> {
     if !name.is_empty() {
-        return add(edits, name, value);
+        return vec![(name, value)];
     }
-    value.split("||").filter(|header| !header.is_empty()).try_for_each(|header| {
-        let (name, value) = header.split_once(':').unwrap_or((header, ""));
-        add(edits, name.trim(), value.trim())
-    })
+    let headers = value.split("||").filter(|header| !header.is_empty());
+    let pairs = headers.map(|header| header.split_once(':').unwrap_or((header, "")));
+    pairs.map(|(name, value)| (name.trim(), value.trim())).collect()
 }

@@ -136,10 +136,56 @@ fn ignored_middlewares_are_named() {
     let found = read_router("slow@docker,zip", &definitions);
     assert!(found.problems.is_empty() && found.http[0].options == RouteOptions::default());
     let expected = [
-        "the ingress ignores the middleware slow: ratelimit is not supported",
         "the ingress ignores the middleware zip: the encoding 'lzma' is not gzip, br or zstd",
+        "the ingress ignores traefik.http.middlewares.slow.ratelimit.average",
     ];
     assert_eq!(Vec::from_iter(found.remarks), expected);
+}
+
+#[test]
+fn exactly_the_labels_without_an_effect_are_named() {
+    for (key, value, is_named) in [
+        ("middlewares.m.headers.customRequestHeaders.Host", "x", true),
+        ("middlewares.m.headers.customRequestHeaders.X-Forwarded-Proto", "https", true),
+        ("middlewares.m.headers.customRequestHeaders.X-Other", "x", false),
+        ("middlewares.m.headers.accessControlAllowOrigin", "*", true),
+        ("middlewares.m.headers.accessControlAllowOriginList", "*", false),
+        ("middlewares.m.headers.addVaryHeader", "true", false),
+        ("middlewares.m.headers.sslHost", "x", true),
+        ("middlewares.m.ipallowlist.sourceRange", "10.0.0.0/8", false),
+        ("middlewares.m.redirectscheme.port", "8443", true),
+        ("middlewares.m.redirectscheme.port", "443", false),
+        ("routers.r.tls.certResolver", "x", false),
+        ("services.s.loadbalancer.passHostHeader", "false", true),
+        ("services.s.loadbalancer.passHostHeader", "true", false),
+        ("services.s.loadbalancer.sticky.cookie", "true", false),
+        ("services.s.loadbalancer.sticky.cookie.name", "x", true),
+        ("services.s.loadbalancer.healthcheck.path", "/", true),
+        ("services.s.loadbalancer.server.port", "80", false),
+    ] {
+        let labels = [
+            ("routers.r.rule", "Host(`a.b`)"),
+            ("routers.r.middlewares", "m"),
+            ("middlewares.m.redirectscheme.scheme", "https"),
+            (key, value),
+        ];
+        let labels = labels.map(|(key, value)| (format!("traefik.http.{key}"), value.to_owned()));
+        let found = read(&labels.into(), "external");
+
+        let expected =
+            if is_named { format!("the ingress ignores traefik.http.{key}") } else { String::new() };
+        assert!(found.problems.is_empty(), "{key}");
+        assert_eq!(String::from_iter(found.remarks), expected);
+    }
+}
+
+#[test]
+fn a_mistake_in_cors_allows_nothing_and_closes_nothing() {
+    for pattern in ["[a", "a)|(b", "(a{100}){100}", "a{900},b{900},c{900}"] {
+        let found = read_router("m", &[("m.headers.accessControlAllowOriginListRegex", pattern)]);
+        assert_eq!(found.http[0].options, RouteOptions::default());
+        assert!(String::from_iter(found.remarks).contains("ignores CORS in the middleware m"), "{pattern}");
+    }
 }
 
 #[test]
@@ -191,10 +237,10 @@ fn an_unknown_key_closes_routes_only_if_it_names_a_restriction() {
         ("http.middlewares", "office", 2, 0),
         ("http.routers.admin.middleware", "gz", 0, 1),
         ("http.routers.admin.entrypoint", "web", 0, 1),
-        ("http.routers.admin.service", "office", 0, 0),
-        ("http.routers.admin.tls.domains[0].main", "office", 0, 0),
+        ("http.routers.admin.service", "office", 0, 1),
+        ("http.routers.admin.tls.domains[0].main", "office", 0, 1),
         ("docker.network", "office", 0, 0),
-        ("backend", "office", 0, 0),
+        ("backend", "office", 0, 1),
     ] {
         let found = with(key, value);
         let closed_routes = found.http.iter().filter(|route| route.options.closed_by.is_some());

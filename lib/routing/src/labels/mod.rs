@@ -8,6 +8,7 @@
 mod allowed_network;
 mod basic_auth;
 mod compression;
+mod cors;
 mod go_pattern;
 mod haproxy_template;
 mod header_edit;
@@ -17,6 +18,7 @@ mod patterns;
 mod redirect;
 mod routes;
 mod traefik;
+mod traefik_labels;
 mod traefik_middlewares;
 mod traefik_rule;
 mod traefik_typos;
@@ -29,12 +31,14 @@ use std::time::Duration;
 pub use allowed_network::AllowedNetwork;
 pub use basic_auth::{BasicAuth, HashKind};
 pub use compression::{Compression, Encoding};
+pub use cors::Cors;
 pub use header_edit::HeaderEdit;
 pub use limits::MAX_ROUTES;
 pub use marathon_lb::SERVICE_PORTS;
 pub use patterns::{HostPattern, PathPattern, PortChoice};
 pub use redirect::{Redirect, TooExpensive};
 pub use routes::{RouteAddress, TaskPort, TaskPorts};
+pub use traefik::find_outranked;
 
 /// Longest timeout for a response, as in HAProxy.
 pub const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_secs(24 * 86_400);
@@ -86,7 +90,7 @@ pub struct RouteOptions {
     pub redirects_to_https: bool,
     /// Whether sessions are sticky: a client stays with one instance while that is healthy.
     pub is_sticky: bool,
-    /// Logins and redirects, in the order in which they apply.
+    /// Logins, redirects and CORS, in the order in which they apply.
     pub middlewares: Vec<Middleware>,
     /// How many of `middlewares` apply before `allowed` is checked.
     pub allowed_position: usize,
@@ -99,6 +103,8 @@ pub struct RouteOptions {
     pub allowed: Vec<AllowedNetwork>,
     /// Path prefixes that are stripped before the request is forwarded.
     pub stripped: Vec<String>,
+    /// Whether the app gets that prefix in `X-Forwarded-Prefix`, as from Traefik.
+    pub forwards_prefix: bool,
     /// Where the path `/` is redirected.
     pub root_redirect: Option<String>,
     /// Whether the app itself expects HTTPS. Its certificate isn't verified.
@@ -116,6 +122,7 @@ pub struct RouteOptions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Middleware {
     Login(Arc<BasicAuth>),
+    Cors(Arc<Cors>),
     Redirect {
         redirect: Arc<Redirect>,
         /// How many of the route's prefixes are stripped before the URL is matched.
@@ -129,7 +136,7 @@ impl RouteOptions {
         self.controls_access()
             || (self.redirects_to_https && !is_encrypted)
             || !self.request_headers.is_empty()
-            || !self.middlewares.is_empty()
+            || self.middlewares.iter().any(|middleware| !matches!(middleware, Middleware::Cors(_)))
             || self.is_noop
     }
 

@@ -13,7 +13,7 @@ use regex_syntax::hir::{Hir, HirKind, Look};
 use super::{go_pattern, is_true};
 
 /// Maximum bytes of a pattern, and of a replacement.
-const MAX_PATTERN_BYTES: usize = 1 << 10;
+pub(super) const MAX_PATTERN_BYTES: usize = 1 << 10;
 /// Maximum size of a pattern with its repetitions written out, which bounds the work for each byte of a URL.
 const MAX_PATTERN_SIZE: usize = 2000;
 /// Maximum capture groups. Each adds to the work for each byte.
@@ -121,9 +121,7 @@ impl Redirect {
     /// The address to which a URL is redirected. Traefik: every match is replaced, and a URL that stays the same is not
     /// redirected. `max_work` limits the pattern's size times the bytes that may be searched.
     pub fn location(&self, url: &str, max_work: usize) -> Result<Option<String>, TooExpensive> {
-        let compile =
-            || RegexBuilder::new(&self.pattern).unicode(false).dfa_size_limit(DFA_BYTES).build().ok();
-        let regex = self.compiled.get_or_init(compile).as_ref().ok_or(TooExpensive)?;
+        let regex = self.compiled.get_or_init(|| compile(&self.pattern)).as_ref().ok_or(TooExpensive)?;
 
         let url = url.as_bytes();
         let mut matches = regex.captures_iter(url);
@@ -211,6 +209,10 @@ fn has_group(pattern: &Hir, name: &str) -> bool {
     pattern.kind().subs().iter().any(|part| has_group(part, name))
 }
 
+pub(super) fn compile(pattern: &str) -> Option<Regex> {
+    RegexBuilder::new(pattern).unicode(false).dfa_size_limit(DFA_BYTES).build().ok()
+}
+
 /// Parses a pattern. As in Go, `\w`, `\d` and `\b` know only ASCII.
 fn parse(pattern: &str) -> Result<Hir, String> {
     let parsed = regex_syntax::ParserBuilder::new().unicode(false).utf8(false).build().parse(pattern);
@@ -222,7 +224,7 @@ fn parse(pattern: &str) -> Result<Hir, String> {
 }
 
 /// The size of a pattern that is valid and within the limits.
-fn checked_size(pattern: &str) -> Result<usize, String> {
+pub(super) fn checked_size(pattern: &str) -> Result<usize, String> {
     let parsed = parse(pattern)?;
     let size = size(&parsed);
     if size > MAX_PATTERN_SIZE || parsed.properties().explicit_captures_len() > MAX_GROUPS {

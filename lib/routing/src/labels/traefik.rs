@@ -1,14 +1,15 @@
 //! Traefik's labels: the frontends of version 1, and the routers, services and middlewares of later versions.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::limits::MAX_ROUTERS;
+use super::traefik_labels::Labels;
 use super::traefik_middlewares::MiddlewareReader;
 use super::traefik_rule::{self, Alternative};
 use super::{
     EntryPoints, Exposure, HostPattern, PathPattern, PortChoice, Problem, Reader, RouteOptions, header_edit,
-    is_true, parts, traefik_typos, with_prefix,
+    is_true, parts, traefik_typos,
 };
 
 pub(super) const PREFIX: &str = "traefik.";
@@ -18,38 +19,15 @@ const UNSUPPORTED: [&str; 3] = ["frontend.auth", "frontend.whitelist", "frontend
 /// Words of the names of public entry points, such as `web_secure` and `http-external`.
 const PUBLIC_WORDS: &str = "http https web websecure secure insecure ssl tls public external 80 443";
 
-/// Labels by their keys in lower case, since Traefik ignores the letter case, without `traefik.`.
-pub(super) struct Labels<'a>(BTreeMap<String, &'a str>);
-
-impl<'a> Labels<'a> {
-    pub(super) fn get(&self, key: &str) -> Option<&'a str> {
-        self.0.get(key).copied().filter(|value| !value.is_empty())
-    }
-
-    /// The labels with this prefix, with the prefix stripped from their keys.
-    pub(super) fn below(&self, prefix: &str) -> impl Iterator<Item = (&str, &'a str)> {
-        let entries = self.0.range(prefix.to_owned()..);
-        entries.map_while(move |(key, value)| Some((key.strip_prefix(prefix)?, *value)))
-    }
-
-    /// The key segments that follow this prefix: `web` in `http.routers.web.rule`.
-    pub(super) fn names(&self, prefix: &str) -> BTreeSet<&str> {
-        self.below(prefix).filter_map(|(rest, _)| rest.split_once('.')).map(|(name, _)| name).collect()
-    }
-}
-
 /// Adds the routes of an app's frontends and routers. As in Traefik, an app is enabled unless a label says otherwise.
 pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
-    let prefixed = with_prefix(labels, PREFIX);
-    let stripped =
-        prefixed.filter_map(|(key, value)| Some((key.strip_prefix(PREFIX)?.to_ascii_lowercase(), value)));
-    let labels = Labels(stripped.collect());
+    let labels = Labels::new(labels);
     if labels.get("enable").is_some_and(|value| !is_true(value)) {
         return;
     }
 
     // Traefik 1 has `frontend.rule` and `SEGMENT.frontend.rule`, so each prefix is empty or `SEGMENT.`.
-    let frontends = labels.0.keys().filter_map(|key| key.strip_suffix("frontend.rule"));
+    let frontends = labels.below("").filter_map(|(key, _)| key.strip_suffix("frontend.rule"));
     let frontends: Vec<&str> =
         frontends.filter(|prefix| prefix.is_empty() || prefix.matches('.').count() == 1).collect();
     let router_names = labels.names("http.routers.");
@@ -72,10 +50,8 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
     let mut has_priority = false;
     let first_index = reader.found.http.len();
     for router in frontends.chain(routers) {
-        // Traefik: without a priority the longer rule wins.
-        let priority = router.priority.and_then(|text| text.parse().ok()).filter(|priority| *priority > 0);
-        has_priority |= priority.is_some();
-        let rank = Rank { label: router.label.clone(), priority: priority.unwrap_or(router.rule.len()) };
+        has_priority |= router.given_priority().is_some();
+        let rank = router.rank();
 
         add_router(router, reader);
         if reader.found.excess.is_some() {
@@ -86,6 +62,11 @@ pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
     }
 
     reader.found.remarks.append(&mut middlewares.remarks);
+    // The reading of a router stops at its first mistake.
+    if reader.found.problems.is_empty() {
+        reader.found.remarks.extend(labels.describe_unused(&middlewares.listed));
+    }
+
     close_outranked(first_index, &ranks, reader);
     leave_https_to_app(&mut reader.found.http[first_index..]);
     if has_priority {
@@ -136,6 +117,15 @@ struct Router<'a> {
 }
 
 impl<'a> Router<'a> {
+    fn given_priority(&self) -> Option<usize> {
+        self.priority.and_then(|text| text.parse().ok()).filter(|priority| *priority > 0)
+    }
+
+    /// Traefik: without a priority the longer rule wins.
+    fn rank(&self) -> Rank {
+        Rank { label: self.label.clone(), priority: self.given_priority().unwrap_or(self.rule.len()) }
+    }
+
     /// Reads a frontend of Traefik 1. `prefix` is empty or `SEGMENT.`.
     fn first_version(labels: &Labels<'a>, prefix: &str) -> Router<'a> {
         Router {
@@ -204,6 +194,7 @@ fn add_router(router: Router<'_>, reader: &mut Reader) {
     for rule in alternatives {
         let mut options = target.options.clone();
         options.stripped.extend(rule.stripped);
+        options.forwards_prefix = !options.stripped.is_empty();
         reader.found.add(Exposure {
             hosts: if rule.hosts.is_empty() { vec![HostPattern::Any] } else { rule.hosts },
             paths: if rule.paths.is_empty() { vec![PathPattern::any()] } else { rule.paths },
@@ -240,6 +231,33 @@ fn close_outranked(first_index: usize, ranks: &[Rank], reader: &mut Reader) {
                 reader.found.close(Problem { label: rank.label.clone(), why });
         }
     }
+}
+
+/// Given the labels of several apps, a router that may get requests from the gateway, and the router of another app to
+/// which Traefik gives them.
+pub fn find_outranked(apps: &[BTreeMap<String, String>]) -> Option<[String; 2]> {
+    let mut routes: Vec<(usize, Rank, Exposure)> = Vec::new();
+    for (app, labels) in apps.iter().enumerate() {
+        let labels = Labels::new(labels);
+        let mut middlewares = MiddlewareReader::new(&labels);
+        for name in labels.names("http.routers.").into_iter().take(MAX_ROUTERS) {
+            let router = Router::named(&labels, name, &mut middlewares);
+            let rank = router.rank();
+            let mut reader = Reader::default();
+            add_router(router, &mut reader);
+            routes.extend(reader.found.http.into_iter().map(|exposure| (app, rank.clone(), exposure)));
+        }
+    }
+
+    for (app, rank, exposure) in routes.iter().filter(|(_, _, exposure)| !exposure.options.is_noop) {
+        let winner = routes.iter().find(|(other_app, other_rank, other)| {
+            other_app != app && other_rank.priority > rank.priority && takes_requests(exposure, other)
+        });
+        if let Some((_, winner, _)) = winner {
+            return Some([rank.label.clone(), winner.label.clone()]);
+        }
+    }
+    None
 }
 
 /// Whether the gateway gives `exposure` some requests that match `other`, too.
@@ -305,7 +323,9 @@ fn frontend(labels: &Labels<'_>, prefix: &str) -> Result<Target, String> {
     let headers_prefix = format!("{prefix}frontend.headers.");
     let headers: BTreeMap<&str, &str> =
         labels.below("frontend.headers.").chain(labels.below(&headers_prefix)).collect();
-    header_edit::read_traefik(&Vec::from_iter(headers), &mut options)?;
+    let applied = header_edit::read_traefik(&Vec::from_iter(headers), &mut options)?;
+    labels.mark_used("frontend.headers.", applied.iter().copied());
+    labels.mark_used(&headers_prefix, applied);
     Ok(Target { port, has_tls: false, options })
 }
 
@@ -315,7 +335,8 @@ fn router<'a>(
     name: &str,
     middlewares: &mut MiddlewareReader<'a>,
 ) -> Result<Target, String> {
-    let get = |field: &str| labels.get(&format!("http.routers.{name}.{field}"));
+    let prefix = format!("http.routers.{name}.");
+    let get = |field: &str| labels.get(&format!("{prefix}{field}"));
     if get("tls.options").is_some_and(|options| own_name(options) != "default") {
         return Err(
             "tls.options may require client certificates, which is not supported; remove it".to_owned()
@@ -324,12 +345,16 @@ fn router<'a>(
 
     let services = labels.names("http.services.");
     let only_service = if services.len() == 1 { services.first().copied() } else { None };
-    let service = get("service").map(own_name).or(only_service).unwrap_or(name).to_ascii_lowercase();
+    let named_service = labels.peek(&format!("{prefix}service"));
+    let service = named_service.map(own_name).or(only_service).unwrap_or(name).to_ascii_lowercase();
     let balancer_prefix = format!("http.services.{service}.loadbalancer.");
 
     let mut options = protocol_options(labels.get(&format!("{balancer_prefix}server.scheme")))?;
     middlewares.apply(get("middlewares").unwrap_or_default(), &mut options)?;
-    options.is_noop = get("service").is_some_and(|service| service.eq_ignore_ascii_case("noop@internal"));
+    options.is_noop = named_service.is_some_and(|service| service.eq_ignore_ascii_case("noop@internal"));
+    if options.is_noop || services.contains(service.as_str()) {
+        labels.mark_used(&prefix, ["service"]);
+    }
     let port = match labels.get(&format!("{balancer_prefix}server.port")) {
         _ if options.is_noop => PortChoice::None,
         Some(port) => PortChoice::parse(port)?,
@@ -340,9 +365,10 @@ fn router<'a>(
         .below(&format!("{balancer_prefix}sticky"))
         .any(|(_, value)| !value.eq_ignore_ascii_case("false"));
     // Traefik: a router with TLS has no unencrypted requests.
-    let has_tls = labels
-        .below(&format!("http.routers.{name}.tls"))
-        .any(|(_, value)| !value.eq_ignore_ascii_case("false"));
+    let has_tls =
+        labels.below(&format!("{prefix}tls")).any(|(_, value)| !value.eq_ignore_ascii_case("false"));
+    labels.mark_used(&balancer_prefix, ["sticky", "sticky.cookie"]);
+    labels.mark_used(&prefix, ["tls", "tls.certresolver"]);
     Ok(Target { port, has_tls, options })
 }
 

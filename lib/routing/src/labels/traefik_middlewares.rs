@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::traefik::{Labels, own_name};
-use super::{BasicAuth, Compression, Middleware, Redirect, RouteOptions, header_edit, parts, shortened};
+use super::traefik::own_name;
+use super::traefik_labels::Labels;
+use super::{
+    BasicAuth, Compression, Cors, Middleware, Redirect, RouteOptions, header_edit, parts, shortened,
+};
 
 /// Middlewares that don't decide who has access, and don't redirect. They have no effect here.
 const HARMLESS: &[&str] =
     &["retry", "buffering", "ratelimit", "inflightreq", "errors", "circuitbreaker", "contenttype"];
 /// Providers whose definitions are in labels. Others, such as `@file`, are in Traefik's own configuration.
 const LABEL_PROVIDERS: [&str; 3] = ["marathon", "docker", "swarm"];
-/// Maximum redirects and logins of a router.
+/// Maximum redirects, logins and CORS middlewares of a router.
 const MAX_MIDDLEWARES: usize = 16;
 /// Maximum names of middlewares in a message.
 const MAX_NAMED: usize = 12;
@@ -22,7 +25,10 @@ pub(super) struct MiddlewareReader<'a> {
     /// Results by the prefix of their labels. Routers share them, so each pattern is parsed and compiled once.
     logins: BTreeMap<String, Result<Arc<BasicAuth>, String>>,
     redirects: BTreeMap<String, Result<Arc<Redirect>, String>>,
-    /// A message for each middleware that is ignored or probably wrong.
+    cors: BTreeMap<String, Result<Option<Arc<Cors>>, String>>,
+    /// The names of the middlewares that routers use, in lower case.
+    pub(super) listed: BTreeSet<String>,
+    /// A message for each middleware that is invalid or probably wrong.
     pub(super) remarks: BTreeSet<String>,
 }
 
@@ -32,6 +38,8 @@ impl<'a> MiddlewareReader<'a> {
             labels,
             logins: BTreeMap::new(),
             redirects: BTreeMap::new(),
+            cors: BTreeMap::new(),
+            listed: BTreeSet::new(),
             remarks: BTreeSet::new(),
         }
     }
@@ -55,13 +63,12 @@ impl<'a> MiddlewareReader<'a> {
 
             if options.redirects_to_https && !had_https {
                 // Unlike in Traefik, it comes before any login, so that no password is requested over plain HTTP.
-                let is_redirect =
-                    |middleware: &&Middleware| matches!(middleware, Middleware::Redirect { .. });
-                options.https_position = options.middlewares.iter().take_while(is_redirect).count();
+                let is_open = |middleware: &&Middleware| !matches!(middleware, Middleware::Login(_));
+                options.https_position = options.middlewares.iter().take_while(is_open).count();
             }
             if options.middlewares.len() > MAX_MIDDLEWARES {
                 return Err(format!(
-                    "a router may have {MAX_MIDDLEWARES} redirectregex and basicauth middlewares"
+                    "a router may have {MAX_MIDDLEWARES} redirectregex, basicauth and CORS middlewares"
                 ));
             }
         }
@@ -80,19 +87,34 @@ impl<'a> MiddlewareReader<'a> {
             return Err(describe_undefined(labels));
         }
 
+        self.listed.insert(own_name(name).to_ascii_lowercase());
         let mut chained = Vec::new();
         for kind in kinds {
             let prefix = format!("{name_prefix}{kind}.");
             let get = |field: &str| labels.get(&format!("{prefix}{field}"));
             let fields = Vec::from_iter(labels.below(&prefix));
+            // These refuse the options that they don't apply.
+            if ["basicauth", "redirectregex", "compress"].contains(&kind) {
+                labels.mark_used(&prefix, fields.iter().map(|(key, _)| *key));
+            }
 
             match kind {
                 "redirectscheme" if get("scheme") == Some("https") => options.redirects_to_https = true,
                 "stripprefix" => {
                     options.stripped.extend(parts(get("prefixes").unwrap_or_default()).map(str::to_owned));
                 }
-                "ipwhitelist" | "ipallowlist" => add_allowed(kind, &fields, options)?,
-                "headers" => header_edit::read_traefik(&fields, options)?,
+                "ipwhitelist" | "ipallowlist" => {
+                    add_allowed(kind, get("sourcerange").unwrap_or_default(), &fields, options)?;
+                }
+                "headers" => {
+                    labels.mark_used(&prefix, header_edit::read_traefik(&fields, options)?);
+                    let read = || Cors::read_traefik(&fields, &get).map(|cors| cors.map(Arc::new));
+                    // CORS only allows more, so a mistake in it doesn't close the route.
+                    match self.cors.entry(prefix.clone()).or_insert_with(read).clone() {
+                        Ok(cors) => options.middlewares.extend(cors.map(Middleware::Cors)),
+                        Err(why) => self.ignore("CORS in the middleware", name, &why),
+                    }
+                }
                 "chain" => chained.extend(parts(get("middlewares").ok_or("chain needs middlewares")?)),
                 "basicauth" => {
                     let read = || BasicAuth::read_traefik(&fields).map(Arc::new);
@@ -118,19 +140,18 @@ impl<'a> MiddlewareReader<'a> {
                     match Compression::read_traefik(&fields) {
                         _ if is_off => {}
                         Ok(compression) => options.compression = Some(Arc::new(compression)),
-                        Err(why) => self.ignore(name, &why),
+                        Err(why) => self.ignore("the middleware", name, &why),
                     }
                 }
-                kind if HARMLESS.contains(&kind) => self.ignore(name, &format!("{kind} is not supported")),
+                kind if HARMLESS.contains(&kind) => {}
                 kind => return Err(format!("{} is not supported; remove it", kind.escape_default())),
             }
         }
         Ok(chained)
     }
 
-    fn ignore(&mut self, name: &str, why: &str) {
-        let message =
-            format!("the ingress ignores the middleware {}: {why}", own_name(name).escape_default());
+    fn ignore(&mut self, what: &str, name: &str, why: &str) {
+        let message = format!("the ingress ignores {what} {}: {why}", own_name(name).escape_default());
         self.remarks.insert(shortened(&message));
     }
 }
@@ -149,7 +170,12 @@ fn describe_undefined(labels: &Labels<'_>) -> String {
 }
 
 /// Applies the fields of an `ipallowlist`, or of its former name `kind`.
-fn add_allowed(kind: &str, fields: &[(&str, &str)], options: &mut RouteOptions) -> Result<(), String> {
+fn add_allowed(
+    kind: &str,
+    networks: &str,
+    fields: &[(&str, &str)],
+    options: &mut RouteOptions,
+) -> Result<(), String> {
     // A client must be in each list, and the route has only one.
     if !options.allowed.is_empty() {
         return Err("a router may have only one list of networks".to_owned());
@@ -157,7 +183,6 @@ fn add_allowed(kind: &str, fields: &[(&str, &str)], options: &mut RouteOptions) 
     if fields.iter().any(|(key, _)| key.starts_with("ipstrategy")) {
         return Err("ipstrategy is not supported; start the gateway with --trusted_proxies".to_owned());
     }
-    let networks = fields.iter().find(|(key, _)| *key == "sourcerange").map_or("", |(_, networks)| *networks);
     options.allowed = parts(networks).map(str::parse).collect::<Result<_, _>>()?;
     if options.allowed.is_empty() {
         return Err(format!("{kind} needs a sourcerange"));

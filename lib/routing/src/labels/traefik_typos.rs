@@ -4,8 +4,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::traefik::{Labels, PREFIX, own_name};
-use super::{Problem, Reader, parts, shortened};
+use super::traefik::{PREFIX, own_name};
+use super::traefik_labels::Labels;
+use super::{Problem, Reader, parts};
 
 /// The keys of a router, besides those below `tls.domains` and `observability`.
 const ROUTER_KEYS: &str =
@@ -23,7 +24,7 @@ const UNSUPPORTED: &str = "digestauth forwardauth plugin";
 /// The members of each chain, or the chains of each member.
 type Links = BTreeMap<String, Vec<String>>;
 
-/// Records the unknown keys and the use of restrictions. Returns the reason for each of the `routers` that must be closed.
+/// Records the use of restrictions. Returns the reason for each of the `routers` that must be closed.
 pub(super) fn check(
     labels: &Labels<'_>,
     routers: &BTreeSet<&str>,
@@ -36,9 +37,6 @@ pub(super) fn check(
         let router = router_of(key).filter(|name| routers.contains(name));
         let label = format!("{PREFIX}{key}");
         let Some(restriction) = names(value).find(|name| definitions.restricting.contains(name)) else {
-            if router.is_some() || key.starts_with("http") {
-                reader.found.remarks.insert(describe_ignored(&label));
-            }
             continue;
         };
 
@@ -149,10 +147,13 @@ fn router_of(key: &str) -> Option<&str> {
     }
 }
 
-/// The remark on an unknown key that closes nothing.
-fn describe_ignored(label: &str) -> String {
-    let field = label.rsplit('.').next().unwrap_or_default();
+/// What follows an ignored key in a message, if it may be misspelt.
+pub(super) fn hint(key: &str) -> String {
+    if is_known(key) {
+        return String::new();
+    }
+
+    let field = key.rsplit('.').next().unwrap_or_default();
     let nearest = model::text::nearest(field, ROUTER_KEYS.split(' ')).filter(|nearest| *nearest != field);
-    let hint = nearest.map(|nearest| format!("; did you mean {nearest}?")).unwrap_or_default();
-    shortened(&format!("the ingress ignores the unknown key {}{hint}", label.escape_default()))
+    nearest.map(|nearest| format!(" (did you mean {nearest}?)")).unwrap_or_default()
 }

@@ -16,9 +16,10 @@ use tokio::sync::watch;
 
 use super::acme::Challenges;
 use super::compression::{Compressor, negotiate};
+use super::cors::CorsHeaders;
 use super::default_route::{DefaultRouter, Fallback};
 use super::labels::{HeaderEdit, RouteOptions};
-use super::middlewares::Middlewares;
+use super::middlewares::{Middlewares, forward_prefix};
 use super::outcomes::{AccessLog, Cause, Recording};
 use super::routes::{Route, RoutingTable, without_port};
 use super::sticky;
@@ -96,24 +97,29 @@ impl Handler {
             return with_cause(text(StatusCode::SERVICE_UNAVAILABLE, &why), Cause::RouteClosed);
         }
 
+        let mut cors = CorsHeaders::default();
         for position in 0..=options.middlewares.len() {
             if let Some(refusal) = self.check_client(options, position, &request, &client) {
-                return refusal;
+                return cors.add_to(refusal);
             }
             let Some(middleware) = options.middlewares.get(position) else { break };
-            let applied =
-                Box::pin(self.middlewares.apply(middleware, route, &mut request, connection, &client));
+            let applied = Box::pin(self.middlewares.apply(
+                middleware,
+                route,
+                &mut request,
+                connection,
+                &client,
+                &mut cors,
+            ));
             if let Some(response) = applied.await {
-                return response;
+                return cors.add_to(response);
             }
         }
 
         if options.is_noop {
             // Traefik: `noop@internal` has this status.
-            return text(
-                StatusCode::IM_A_TEAPOT,
-                "This route only redirects, and has no redirect for this address",
-            );
+            let why = "This route only redirects, and has no redirect for this address";
+            return cors.add_to(text(StatusCode::IM_A_TEAPOT, why));
         }
         if let Some(target) = &options.root_redirect
             && request.uri().path() == "/"
@@ -128,8 +134,15 @@ impl Handler {
             return text(StatusCode::BAD_REQUEST, why);
         }
 
+        if options.forwards_prefix
+            && let Some(prefix) = stripped
+        {
+            forward_prefix(&mut request, prefix, &client);
+        }
+
         let encoding = options.compression.as_ref().and_then(|compression| negotiate(compression, &request));
-        let mut response = self.forward(route, request, connection, &client, &mut recording.instance).await;
+        let response = self.forward(route, request, connection, &client, &mut recording.instance).await;
+        let mut response = cors.add_to(response);
         if let Some(compression) = &options.compression {
             self.compressor.apply(compression, encoding, &mut response);
         }
@@ -177,8 +190,9 @@ impl Handler {
         let table = self.routes.borrow().clone();
         let host = host(request).unwrap_or_default();
         let may_ascend = paths::may_ascend(path);
+        let prefix = stripped.unwrap_or_default().trim_end_matches('/');
         paths::readings(path).iter().any(|reading| {
-            match find_by_path(&table, client, host, &format!("{}{reading}", stripped.unwrap_or_default())) {
+            match find_by_path(&table, client, host, &format!("{prefix}{reading}")) {
                 Some(other_route) if other_route.app == route.app && other_route.options == route.options => {
                     false
                 }
@@ -353,7 +367,7 @@ pub(super) fn edit_request(headers: &mut HeaderMap, edits: &[HeaderEdit]) {
 }
 
 /// Sets each header, or removes it if its value is empty or invalid.
-fn edit_headers(headers: &mut HeaderMap, edits: &[HeaderEdit]) {
+pub(super) fn edit_headers(headers: &mut HeaderMap, edits: &[HeaderEdit]) {
     for edit in edits {
         let Ok(name) = HeaderName::try_from(&edit.name) else { continue };
         match HeaderValue::try_from(&edit.value) {

@@ -1,13 +1,14 @@
-//! Applies the logins and redirects of a route to a request.
+//! Applies the logins, redirects and CORS options of a route to a request.
 
 use std::sync::Arc;
 
-use http::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue, WWW_AUTHENTICATE};
+use http::header::{AUTHORIZATION, HOST, HeaderName, HeaderValue, ORIGIN, WWW_AUTHENTICATE};
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use serving::body::Body;
 use serving::responses::text;
 use serving::server::{ConnectionHandle, RequestBody};
 
+use super::cors::CorsHeaders;
 use super::fair_queue::{FairQueue, Origin};
 use super::handler::edit_request;
 use super::labels::{BasicAuth, HeaderEdit, Middleware, Redirect};
@@ -16,15 +17,15 @@ use super::routes::Route;
 use crate::paths;
 use crate::proxy::ClientInfo;
 
-/// Work that a redirect's pattern may take on the thread that serves other requests too; below a millisecond.
+/// Work that a pattern may take on the thread that serves other requests too; below a millisecond.
 const MAX_INLINE_WORK: usize = 50_000;
 /// Work that it may take in the queue; about as long as the most expensive password hash.
 const MAX_QUEUED_WORK: usize = 20_000_000;
 
-/// A request's extension with the headers that name its user. The proxy sets them after it has removed the client's own
-/// `X-Forwarded-*` headers.
+/// A request's extension with the headers that name its user and its prefix. The proxy sets them after it has removed
+/// the client's own `X-Forwarded-*` headers.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct UserHeaders(pub(crate) HeaderMap);
+pub(crate) struct RouteHeaders(pub(crate) HeaderMap);
 
 /// The state that the middlewares of all routes share.
 #[derive(Debug)]
@@ -46,6 +47,7 @@ impl Middlewares {
         request: &mut Request<RequestBody>,
         connection: &ConnectionHandle,
         client: &ClientInfo,
+        cors_headers: &mut CorsHeaders,
     ) -> Option<Response<Body>> {
         let origin =
             Origin { app: &route.app, route: Arc::as_ptr(&route.options).addr(), client: client.address };
@@ -58,6 +60,17 @@ impl Middlewares {
                 };
                 admit(request, login, &user);
                 None
+            }
+            Middleware::Cors(cors) => {
+                let site = request.headers().get(ORIGIN).and_then(|site| site.to_str().ok());
+                let site = site.unwrap_or_default().to_owned();
+                let allowed = if cors.work(&site) <= MAX_INLINE_WORK {
+                    cors.allowed_origin(&site)
+                } else {
+                    let cors = cors.clone();
+                    self.queue.run(origin, move || cors.allowed_origin(&site)).await.flatten()
+                };
+                cors_headers.pass(cors, allowed, request)
             }
             Middleware::Redirect { redirect, stripped } => {
                 let prefixes = route.options.stripped.get(..*stripped).unwrap_or_default();
@@ -97,7 +110,22 @@ fn admit<B>(request: &mut Request<B>, login: &BasicAuth, user: &str) {
     let Some(name) = &login.user_header else { return };
     edit_request(request.headers_mut(), &[HeaderEdit { name: name.clone(), value: String::new() }]);
     if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(user)) {
-        request.extensions_mut().get_or_insert_default::<UserHeaders>().0.insert(name, value);
+        request.extensions_mut().get_or_insert_default::<RouteHeaders>().0.insert(name, value);
+    }
+}
+
+/// Traefik: the app gets the stripped prefix, after those of a trusted proxy.
+pub(super) fn forward_prefix<B>(request: &mut Request<B>, prefix: &str, client: &ClientInfo) {
+    const NAME: &str = "x-forwarded-prefix";
+    let mut prefixes: Vec<HeaderValue> = Vec::new();
+    if client.proxy.is_some() {
+        prefixes.extend(request.headers().get_all(NAME).iter().cloned());
+    }
+    prefixes.extend(HeaderValue::from_str(prefix));
+
+    let headers = request.extensions_mut().get_or_insert_default::<RouteHeaders>();
+    for prefix in prefixes {
+        headers.0.append(NAME, prefix);
     }
 }
 

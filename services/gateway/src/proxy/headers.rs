@@ -20,7 +20,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 
 use super::{ClientInfo, Upstream};
-use crate::ingress::UserHeaders;
+use crate::ingress::RouteHeaders;
 
 /// Hop-by-hop headers (RFC 9110, 7.6.1), in addition to those that `Connection` names.
 static PER_CONNECTION: [HeaderName; 6] = [
@@ -82,8 +82,8 @@ pub(super) fn prepare_request(head: &mut Parts, body: &impl Body, client: &Clien
     }
 
     add_client(headers, client);
-    if let Some(UserHeaders(user)) = head.extensions.remove::<UserHeaders>() {
-        headers.extend(user);
+    if let Some(RouteHeaders(added)) = head.extensions.remove::<RouteHeaders>() {
+        headers.extend(added);
     }
 }
 

@@ -1,5 +1,5 @@
 //! Differential test of Traefik's middlewares: tepui and a real Traefik get the labels in `labels.txt` and the same app.
-//! Both must respond to `requests.txt` as it says, and pass on the same body.
+//! Both must respond to `requests.txt` as it says, and with the same CORS headers and body.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,7 +15,8 @@ use integration::{Cluster, Daemon, Gateway, Marathon, OrFail, eventually, needs}
 use serde_json::{Value, json};
 
 /// The headers whose values follow the status code in `requests.txt`.
-const COMPARED_HEADERS: [&str; 3] = ["location", "www-authenticate", "content-encoding"];
+const COMPARED_HEADERS: [&str; 4] =
+    ["location", "www-authenticate", "content-encoding", "access-control-allow-origin"];
 /// A request that reaches the app once a proxy has its routes and its certificate.
 const PROBE: &str = "GET https://secure.test/";
 
@@ -27,6 +28,8 @@ fn rows(table: &str) -> impl Iterator<Item = &str> {
 struct Response {
     /// The status code and the values of [`COMPARED_HEADERS`].
     summary: String,
+    /// The headers about CORS, sorted.
+    cors: Vec<String>,
     /// The app's address, unless the proxy itself has responded.
     backend: Option<String>,
     /// The decoded body.
@@ -45,8 +48,14 @@ impl Response {
         for name in COMPARED_HEADERS {
             summary.extend(values(name));
         }
+
+        let mut cors =
+            Vec::from_iter(fields.iter().map(|(name, value)| format!("{}: {value}", name.to_lowercase())));
+        cors.retain(|line| line.starts_with("access-control-") || line.contains("Origin"));
+        cors.sort();
+
         let backend = values("x-backend").pop().map(str::to_owned);
-        Some(Response { summary: summary.join(" "), backend, body: body.to_owned() })
+        Some(Response { summary: summary.join(" "), cors, backend, body: body.to_owned() })
     }
 
     /// The body if it is the app's. The proxies word their own pages differently.
@@ -125,6 +134,9 @@ fn compare(row: &str, tepui: [SocketAddr; 2], traefik: [SocketAddr; 2]) -> Resul
     if ours.summary != expected || theirs.summary != expected {
         return Err(format!("tepui: {}; Traefik: {}", ours.summary, theirs.summary));
     }
+    if ours.cors != theirs.cors {
+        return Err(format!("tepui: {:?}; Traefik: {:?}", ours.cors, theirs.cors));
+    }
     if ours.app_body() != theirs.app_body() {
         let [ours, theirs] = [&ours, &theirs].map(|response| match response.app_body() {
             Some(body) => format!("{} bytes from the app, {body:.120}", body.len()),
@@ -176,5 +188,5 @@ fn middlewares_respond_as_in_a_real_traefik() {
 
     let request = "GET http://ann:secret@staff.test/a | X-User: root";
     let body = send(request, tepui).or_fail(request).body;
-    assert_eq!(body, "GET /a {'Authorization': None, 'X-User': ['ann']} b''");
+    assert_eq!(body, "GET /a {'Authorization': None, 'X-User': ['ann'], 'X-Forwarded-Prefix': None} b''");
 }
