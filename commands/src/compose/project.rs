@@ -101,7 +101,8 @@ impl Scope {
             scope.add(&selected);
             return Ok(Scope { selected, ..scope });
         }
-        let project = compose::load(options).map_err(invalid).map_err(failed)?;
+        let mut project = compose::load(options).map_err(invalid).map_err(failed)?;
+        compose::traefik::stand_in(&mut project);
         let scope = Scope::of_project(&project, selected)?;
         Ok(Scope { project: Some(Arc::new(project)), ..scope })
     }
@@ -116,6 +117,14 @@ impl Scope {
             }
         }
         Box::pin(outdated_files::warn_about(master, project, newest)).await;
+    }
+
+    /// Says so if the ingress stands in for a selected service.
+    pub(super) fn describe_stand_in(&self) -> Option<String> {
+        let service = &self.project.as_ref()?.stand_in.as_ref()?.service;
+        self.selected
+            .contains(service)
+            .then(|| format!("{service} has no container, since the ingress stands in for it"))
     }
 
     /// Whether the project was read, instead of only named.

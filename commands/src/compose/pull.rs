@@ -43,6 +43,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     if scope.selected.iter().any(|name| project.disabled.contains(name)) {
         project = load(&Options { profiles: vec!["*".to_owned()], ..options.clone() })?;
     }
+    compose::traefik::stand_in(&mut project);
+
     let masters = Connection::new(flags).masters()?;
     with_clients(flags, async |clients| {
         if options.name.is_none() || !options.files.is_empty() {

@@ -445,6 +445,11 @@ async fn start(
     let marathon = &clients.marathon;
     let deployed = services.names(scope);
     let missing = scope.selected.iter().find(|name| !deployed.contains(*name));
+    if missing.is_some()
+        && let Some(why) = scope.describe_stand_in()
+    {
+        anyhow::bail!(why);
+    }
     ensure!(
         missing.is_none() && !deployed.is_empty(),
         "{} is not deployed; `tepui compose up -d` creates it",

@@ -45,6 +45,12 @@ pub(crate) fn prepare(
     forbid_core_files();
     let source = files::read(project, &named)?;
     let project = source.project().ok_or_else(|| usage("the files are not a Compose project"))?;
+    if let Some(stand_in) = project.stand_in.as_ref().filter(|stand_in| stand_in.service == service) {
+        return Err(failed(anyhow::anyhow!(
+            "{} has no container, since the ingress stands in for it",
+            stand_in.service
+        )));
+    }
     let node = project.services.get(service).cloned().unwrap_or_default();
 
     let selection = ServiceSelection { named, no_deps, no_recreate: true, ..ServiceSelection::default() };

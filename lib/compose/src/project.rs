@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use serde_json::{Value as Json, json};
 
 use crate::short_mounts::RELATIVE;
+use crate::traefik::StandIn;
 use crate::{Map, Node, Problem};
 
 /// The sections whose entries services refer to. A service has keys of the same names.
@@ -17,7 +18,7 @@ pub(crate) const RESOURCES: [&str; 4] = ["networks", "volumes", "secrets", "conf
 pub struct Project {
     /// Its name.
     pub name: String,
-    /// The directory of its first file, absolute.
+    /// The directory of its first file, or the given one; absolute.
     pub directory: PathBuf,
     /// The services without a profile or with an active one.
     pub services: Map,
@@ -39,6 +40,10 @@ pub struct Project {
     pub warnings: Vec<Problem>,
     /// Remarks that are never errors.
     pub notes: Vec<Problem>,
+    /// The service that [`crate::traefik::stand_in`] has disabled.
+    pub stand_in: Option<StandIn>,
+    /// Why it couldn't. These are errors of the translation.
+    pub obstacles: Vec<Problem>,
 }
 
 impl Project {

@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use api::definition::{AppDefinition, Definition, Network, Port};
+use compose::traefik::StandIn;
+use compose::translate::ids;
 use routing::labels::{self, Exposures, RouteAddress, SERVICE_PORTS, TaskPort, TaskPorts};
 use routing::warning::RouteWarning;
 use serde_json::Value;
@@ -54,6 +56,32 @@ pub(crate) fn check(plan: &Plan, snapshot: &Snapshot, findings: &mut Findings) {
             let text = format!("{key}: this change would close a working route: {problem}");
             findings.errors.push(object.location.problem(text));
         }
+    }
+}
+
+/// Says that the ingress stands in for a Traefik service, or refuses that while the service is deployed: it may have routes
+/// and restrictions that no label shows. It also refuses routers that the two rank differently.
+pub(crate) fn announce(stand_in: &StandIn, plan: &mut Plan, snapshot: &Snapshot, findings: &mut Findings) {
+    let StandIn { service, at, remark, .. } = stand_in;
+    let stack = &plan.stack.name;
+    let ids = ids(stack, service);
+    let apps = plan.stack.objects.iter().filter_map(|object| object.definition.app());
+    let app_labels: Vec<_> = apps.map(|app| label_texts(&app.labels.to_json().unwrap_or_default())).collect();
+
+    if snapshot.owned_by(stack).any(|key| ids.contains(&key.id)) {
+        findings.errors.push(at.problem(format!(
+            "service {service}: agents have no Docker socket, and the ingress doesn't replace a deployed service; remove \
+             the mount, or first run `tepui compose down {service}`"
+        )));
+    } else if let Some([router, winner]) = labels::find_outranked(&app_labels) {
+        findings.errors.push(at.problem(format!(
+            "the ingress can't stand in for {service}: it prefers {} for its more specific host or path, while Traefik \
+             prefers {}; give the former the higher priority, or make their rules distinct",
+            router.escape_default(),
+            winner.escape_default()
+        )));
+    } else {
+        plan.remarks.push(format!("{stack}: {remark}"));
     }
 }
 

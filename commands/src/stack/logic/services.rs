@@ -34,9 +34,9 @@ impl ServiceSelection {
     /// The named services with their dependencies.
     pub fn resolve<'a>(&'a self, project: &'a Project) -> anyhow::Result<BTreeSet<&'a str>> {
         let service_names: Vec<&str> = project.services.keys().map(String::as_str).collect();
-        if let Some(unknown) =
-            self.named.iter().chain(self.scale.keys()).find(|name| !service_names.contains(&name.as_str()))
-        {
+        let replaced = project.stand_in.as_ref().map(|stand_in| stand_in.service.as_str());
+        let is_known = |name: &str| service_names.contains(&name) || replaced == Some(name);
+        if let Some(unknown) = self.named.iter().chain(self.scale.keys()).find(|name| !is_known(name)) {
             bail!("no service '{}'; the project has: {}", visible(unknown), service_names.join(", "));
         }
         let mut unvisited = if self.named.is_empty() {

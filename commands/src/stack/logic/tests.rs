@@ -75,7 +75,9 @@ impl Cluster {
             name: Some("shop".to_owned()),
             ..compose::Options::default()
         };
-        let source = Source::Compose(Box::new(compose::load(&files).unwrap()));
+        let mut project = compose::load(&files).unwrap();
+        compose::traefik::stand_in(&mut project);
+        let source = Source::Compose(Box::new(project));
 
         while self.asked.len() < 30 {
             match prepare::plan(&self.facts, &source, options) {
@@ -160,6 +162,30 @@ fn unchanged_project_needs_one_translation_and_one_dry_run() {
     let (plan, findings) = cluster.plan(&services(3), &Options::default()).unwrap();
     assert_eq!(errors(&findings) + &plan.describe(), "");
     assert_eq!(cluster.asked, ["translation", "dry run"]);
+}
+
+#[test]
+fn ingress_stands_in_only_for_a_traefik_that_is_not_deployed() {
+    let with = |keys: &str| format!("{}  proxy: {{image: 'traefik:3', {keys}}}", services(1));
+    let yaml =
+        with("command: --providers.docker, ports: ['80:80'], volumes: ['/run/docker.sock:/run/docker.sock']");
+
+    let (plan, findings) = Cluster::new().plan(&yaml, &Options::default()).unwrap();
+    assert_eq!(errors(&findings) + &plan.describe(), "+ app /shop/s0\n+ network shop\n");
+    assert_eq!(plan.remarks, ["shop: the ingress stands in for the Traefik service proxy"]);
+
+    let (_, findings) = Cluster::running(&with("command: --api")).plan(&yaml, &Options::default()).unwrap();
+    assert!(errors(&findings).contains("`tepui compose down proxy`"));
+
+    for (priority, is_refused) in [(1, false), (100, true)] {
+        let router = "traefik.http.routers";
+        let yaml = format!(
+            "{yaml}\n  a: {{image: a, labels: ['{router}.a.rule=Host(`x`)', {router}.a.priority={priority}]}}\n  \
+             b: {{image: b, labels: ['{router}.b.rule=Host(`x`) && PathPrefix(`/admin`)']}}"
+        );
+        let (_, findings) = Cluster::new().plan(&yaml, &Options::default()).unwrap();
+        assert_eq!(errors(&findings).contains("it prefers traefik.http.routers.b"), is_refused);
+    }
 }
 
 #[test]

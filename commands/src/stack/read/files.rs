@@ -62,6 +62,8 @@ pub(crate) fn read(mut options: compose::Options, services: &[String]) -> Result
             let advice = if project.disabled.is_empty() { "" } else { " without a profile; give --profile" };
             return Err(failed(anyhow::anyhow!("the files define no service{advice}")));
         }
+
+        compose::traefik::stand_in(&mut project);
         return Ok(Source::Compose(Box::new(project)));
     };
 

@@ -7,14 +7,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::definition::Workload;
 use super::ports::{Labels, is_traefik_enabled};
 use super::service::quoted;
+use crate::Project;
 
 const MIDDLEWARES: &str = "traefik.http.middlewares.";
 
 /// Adds the labels of each middleware that a service uses and only other services define.
-pub(super) fn share(workloads: &mut [Workload<'_>]) {
-    let mut shared = BTreeMap::<String, Vec<Labels<'_>>>::new();
-    for workload in workloads.iter().filter(|workload| is_traefik_enabled(&workload.labels)) {
-        for (name, definition) in definitions(&workload.labels) {
+pub(super) fn share<'a>(workloads: &mut [Workload<'a>], project: &'a Project) {
+    let replaced = project.stand_in.iter().flat_map(|stand_in| &stand_in.labels);
+    let replaced: Labels<'a> = replaced.map(|(key, value)| (key.as_str(), value)).collect();
+    let enabled =
+        workloads.iter().map(|workload| &workload.labels).filter(|labels| is_traefik_enabled(labels));
+
+    let mut shared = BTreeMap::<String, Vec<Labels<'a>>>::new();
+    for labels in enabled.chain([&replaced]) {
+        for (name, definition) in definitions(labels) {
             shared.entry(name).or_default().push(definition);
         }
     }
