@@ -3,22 +3,28 @@
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 
+use anyhow::Context as _;
+use api::subnets::first_free;
 use clap::{Arg, ArgMatches, Command};
+use client::Master;
 use command_line::connection::{self, with_master};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandError, CommandResult, finish, usage};
 use command_line::print::{self, visible};
 use model::flags::{BadFlag, Setting};
 use model::networks::{AddressRange, Subnet};
-use model::overview::OverlayNetwork;
+use model::overview::{Networks, OverlayNetwork};
 use serde_json::{Value, json};
 
 use super::network_of;
+use crate::stack::logic::facts::Facts;
+use crate::stack::logic::{addresses, networks, subnet};
+use crate::stack::read::probes;
 
 model::flags! {
     pub struct CreateFlags {
         master: connection::MasterFlag,
-        /// Subnet of the network, such as 10.0.0.0/24. Several networks may use the same subnet.
+        /// Subnet of the network, such as 10.0.0.0/24. Several networks may use the same subnet. Default: a free one.
         subnet: Option<String>,
         /// Address of the gateway on all agents. Default: the first one of the subnet.
         gateway: Option<String>,
@@ -43,22 +49,38 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let definition = definition(&flags.typed(), network_of(matches))?;
+    let mut definition = definition(&flags.typed(), network_of(matches))?;
     let as_json = flags.json()?;
-    let network = with_master(flags, async |master| Ok(master.create_network(&definition).await?))?;
+    let network = with_master(flags, async |master| {
+        if definition["subnet"].is_null() {
+            definition["subnet"] = Box::pin(free_subnet(&master)).await?.to_string().into();
+        }
+        Ok(master.create_network(&definition).await?)
+    })?;
     finish(print::result(as_json, &network.json, &summary(&network)))
+}
+
+/// Chooses a subnet as for the network of a stack.
+async fn free_subnet(master: &Master) -> anyhow::Result<Subnet> {
+    let in_use = probes::addresses(master, &Facts::default()).await?;
+    let mut taken = subnet::taken(&master.networks::<Networks>().await?, &in_use);
+    for record in master.find_stacks("").await?.unwrap_or_default() {
+        taken.extend(addresses::subnets(&record.settings.addresses));
+    }
+    first_free(&taken, networks::PREFIX).context("no subnet is free; give --subnet")
 }
 
 /// The body of the request. The master checks how its parts fit together.
 fn definition(create_flags: &CreateFlags, name: &str) -> Result<Value, CommandError> {
     let subnet = "expected a subnet in CIDR notation, such as 10.0.0.0/24";
     let subnet = parsed::<Subnet>(&create_flags.subnet, subnet)?;
-    let subnet = subnet.ok_or_else(|| {
-        usage("--subnet is missing: the network needs addresses, such as --subnet=10.0.0.0/24")
-    })?;
     let gateway = parsed::<Ipv4Addr>(&create_flags.gateway, "expected an address such as 10.0.0.1")?;
     let range = "expected the first and the last address, such as 10.0.0.100-10.0.0.200";
     let range = parsed::<AddressRange>(&create_flags.range, range)?;
+    if subnet.is_none() && (gateway.is_some() || range.is_some()) {
+        return Err(usage("--subnet is missing: --gateway and --range need it"));
+    }
+
     let mut network = json!({"name": name, "subnet": subnet});
     for (field, text) in [("gateway", gateway), ("range", range)] {
         if let Some(text) = text {
@@ -124,7 +146,8 @@ mod tests {
 
     #[test]
     fn invalid_values_are_reported_with_their_flag() {
-        assert!(defined(&[]).unwrap_err().contains("--subnet is missing"));
+        assert!(defined(&[]).unwrap()["subnet"].is_null());
+        assert!(defined(&[("gateway", "10.0.0.1")]).unwrap_err().contains("--subnet is missing"));
         for (flag, text) in [("subnet", "10.0.0"), ("gateway", "gate"), ("range", "100-200"), ("vni", "-1")] {
             let subnet = ("subnet", "10.0.0.0/24");
             let error = defined(&[subnet, (flag, text)]).unwrap_err();

@@ -12,7 +12,7 @@ use super::snapshot::{Deployed, Key, Snapshot};
 use crate::stack::Findings;
 
 /// Prefix length of a chosen subnet: 1,022 addresses.
-const PREFIX: u8 = 22;
+pub(crate) const PREFIX: u8 = 22;
 
 pub(crate) fn needs_subnet(object: &Object, snapshot: &Snapshot) -> bool {
     object.definition.network().is_some_and(|network| !network.subnet.is_set())

@@ -23,9 +23,10 @@ use super::removal::{Removal, Selection, Stop};
 use super::snapshot::{Key, Snapshot};
 use super::source::Source;
 use super::{
-    addresses, capacity, dockerenv, earlier_rules, firewall, mount_diff, mount_points, namesakes, networks,
-    outdated_secrets, placement, ports, privileges, pull_secret, replica_volumes, requirements, restarts,
-    routes, schedules, secrets, separate_jobs, separation, subnet, succession, unrecognized, volume_owners,
+    addresses, capacity, dockerenv, earlier_rules, firewall, in_place, mount_diff, mount_points, namesakes,
+    networks, outdated_secrets, placement, ports, privileges, pull_secret, replica_volumes, requirements,
+    restarts, routes, schedules, secrets, separate_jobs, separation, subnet, succession, unrecognized,
+    volume_owners,
 };
 use crate::stack::Findings;
 
@@ -36,7 +37,7 @@ pub(crate) fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(P
     let exists = snapshot.owned_by(&facts.name).next().is_some() || !settings.volumes.is_empty();
     let remark = if exists { check_origin(facts, options.adopt)? } else { None };
 
-    let options = Options {
+    let mut options = Options {
         is_old_cluster: record.is_none(),
         lacks_subpaths: !records.list.mounts_subpaths
             || agents.iter().any(|state| state.mounts_subpaths == Some(false)),
@@ -46,8 +47,14 @@ pub(crate) fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(P
         }),
         ..options.with_stored(settings)
     };
+    if source.project().is_some() {
+        in_place::apply_flag(facts, &mut options)?;
+    }
     let (mut plan, mut findings) = choose_mounts(facts, source, &options)?;
 
+    in_place::check(facts, source, &plan, &mut findings)?;
+    in_place::check_docker(facts, &plan, &options)?;
+    plan.remarks.extend(in_place::describe_copies(facts, &plan, &options));
     volume_owners::spare_foreign(facts, &mut plan.removal, &plan.stack)?;
     note_unlimited(&plan, &options, &mut findings);
     succession::note_volumes(facts, &plan.stack, &mut findings)?;
@@ -55,6 +62,9 @@ pub(crate) fn plan(facts: &Facts, source: &Source, options: &Options) -> Step<(P
     plan::check_deployments(&plan, snapshot, &mut findings);
     separation::complete(&mut plan, snapshot, agents, &mut findings);
     routes::check(&plan, snapshot, &mut findings);
+    if let Some(stand_in) = source.project().and_then(|project| project.stand_in.as_ref()) {
+        routes::announce(stand_in, &mut plan, snapshot, &mut findings);
+    }
     shadowing::check(facts, &plan, &mut findings)?;
     privileges::check(facts, &plan, &mut findings)?;
     capacity::check(facts, &plan, &mut findings)?;
@@ -203,7 +213,8 @@ fn draft(facts: &Facts, source: &Source, options: &Options) -> Step<(Plan, Findi
 
     let mut settings = options.settings.clone();
     if source.is_compose() {
-        dockerenv::apply(&mut stack, &mut settings, snapshot, options.may_introduce_dockerenv);
+        let imported = dockerenv::imported(&settings, records.all());
+        dockerenv::apply(&mut stack, &mut settings, snapshot, &imported, options.may_introduce_dockerenv);
     }
 
     plan::check_ownership(&stack, snapshot, options.adopt, &mut findings);
@@ -371,7 +382,7 @@ fn choose_addresses(
     let remembered = &options.settings.addresses;
     let mut subnets = networks::Subnets { remembered: remembered.clone(), ..networks::Subnets::default() };
     if stack.objects.iter().any(|object| networks::needs_subnet(object, snapshot)) {
-        subnets.taken = subnet::taken(facts)?;
+        subnets.taken = subnet::taken(&snapshot.networks, facts.addresses()?);
         let records = facts.stack_records()?;
         subnets.reserved =
             records.iter().flat_map(|record| addresses::subnets(&record.settings.addresses)).collect();

@@ -1,27 +1,21 @@
-//! The addresses that the networks of a stack must avoid.
+//! The addresses that a new network must avoid.
 
 use core::net::SocketAddr;
 
 use model::networks::Subnet;
+use model::overview::Networks;
 
-use super::facts::{Facts, Step};
 use super::probes::Addresses;
 
 /// The subnets of the networks, the range of the VIPs, and the agents' addresses.
-pub(crate) fn taken(facts: &Facts) -> Step<Vec<Subnet>> {
-    let Addresses { vip_range, agents } = facts.addresses()?;
-    let ranges = facts
-        .snapshot
-        .networks
-        .networks
-        .iter()
-        .map(|network| network.subnet.as_str())
-        .chain([vip_range.as_str()]);
+pub(crate) fn taken(networks: &Networks, addresses: &Addresses) -> Vec<Subnet> {
+    let Addresses { vip_range, agents } = addresses;
+    let ranges = networks.networks.iter().map(|network| network.subnet.as_str()).chain([vip_range.as_str()]);
 
     // An agent's pid has the form `name@ip:port`.
     let hosts = agents.iter().filter_map(|agent| match agent.pid.rsplit('@').next()?.parse().ok()? {
         SocketAddr::V4(address) => Some(Subnet::around(*address.ip(), 32)),
         SocketAddr::V6(_) => None,
     });
-    Ok(ranges.filter_map(|range| range.parse().ok()).chain(hosts).collect())
+    ranges.filter_map(|range| range.parse().ok()).chain(hosts).collect()
 }

@@ -13,6 +13,7 @@ use model::stacks::HostPath;
 use super::agents::ask_each;
 use super::capacity;
 use super::feed::Feed;
+use super::in_place;
 use crate::secret::users::{self, Scheduler};
 use crate::stack::Clients;
 use crate::stack::logic::default_route::owner_of;
@@ -33,6 +34,15 @@ pub(crate) async fn answer(clients: &Clients, facts: &mut Facts, probe: Probe) -
         Probe::HostPaths(paths) => {
             let found = host_paths(master, facts, &paths).await;
             facts.probes.host_paths.insert(paths, found);
+        }
+        Probe::LocalAgents => facts.probes.local_agents = Some(in_place::local_agents(master, facts).await?),
+        Probe::DockerWriters(paths) => {
+            let writers = super::docker_mounts::find_writers(&paths);
+            facts.probes.docker_writers.insert(paths, writers);
+        }
+        Probe::CopiesWithData(paths) => {
+            let found = in_place::copies_with_data(master, facts, &paths).await?;
+            facts.probes.copies_with_data.insert(paths, found);
         }
         Probe::Admission(needs) => {
             let refusals = admission(master, facts, &needs).await;
@@ -124,7 +134,7 @@ async fn may_edit(master: &Master, path: &str) -> client::Result<bool> {
     Ok(answer.allowed)
 }
 
-async fn addresses(master: &Master, facts: &Facts) -> client::Result<Addresses> {
+pub(crate) async fn addresses(master: &Master, facts: &Facts) -> client::Result<Addresses> {
     let vips: Vips = master.get("/virtual_addresses").await?;
     let agents = if facts.has_agents {
         facts.agents.iter().map(|state| state.agent.clone()).collect()

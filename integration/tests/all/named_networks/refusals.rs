@@ -60,7 +60,7 @@ fn invalid_network_settings_are_rejected_with_a_reason() {
         (&["blue", "--subnet=10.0.1.0/24"][..], 1, "exists with other settings"),
         (&["red", "--subnet=10.0.0.0/24", "--range=10.0.1.1-10.0.1.9"], 1, "10.0.1.1-10.0.1.9"),
         (&["red", "--subnet=10.0.0"], 2, "--subnet=10.0.0:"),
-        (&["red"], 2, "--subnet"),
+        (&["red", "--gateway=10.0.0.1"], 2, "--subnet"),
     ] {
         let refused = nodes.master.cli(&[&["network", "create"], arguments].concat()).wait().expect(code);
         assert!(refused.stderr.contains(word), "{arguments:?}: {}", refused.stderr);
