@@ -22,6 +22,8 @@ pub const HOST_OOM_LABEL: &str = "tepui.host_oom";
 pub const PIPED_OUTPUT_LABEL: &str = "tepui.piped_output";
 /// Marks a Compose service in the current format of the translation. Those of the first format lack it.
 pub const STACK_FORMAT_LABEL: &str = "tepui.stack.format";
+/// On a stack's network: the name under which other projects join it as `external`.
+pub const SHARED_NETWORK_LABEL: &str = "tepui.stack.shared_as";
 /// Makes `/` the default working directory of a task with an image, as in Docker. Mesos uses the sandbox.
 pub const ROOT_WORKDIR_LABEL: &str = "tepui.root_workdir";
 /// With the value `true`, a task with an image has `/.dockerenv`, by which programs detect a container.
@@ -32,6 +34,13 @@ pub const IMAGE_USER_LABEL: &str = "tepui.image_user";
 pub const MIGRATED_LABELS: [&str; 3] = [DOCKERENV_LABEL, IMAGE_USER_LABEL, ROOT_WORKDIR_LABEL];
 /// The mount points of the only read-only volumes that receive the host's later mounts, as a JSON array.
 pub const PROPAGATION_LABEL: &str = "tepui.propagation";
+/// On each service of a stack with `--in_place`: the project's directory and its host.
+pub const IN_PLACE_LABEL: &str = "tepui.in_place";
+/// Precedes that directory in a key of [`model::stacks::StackSettings::hosts`], which is how a stack keeps `--in_place`.
+/// Those keys outlast `down`, and earlier masters and clients would drop a new field.
+pub const IN_PLACE_PREFIX: &str = "in_place:";
+/// The mount points of the host paths that belong to a Compose project, as a JSON array. The disk guard counts them.
+pub const PROJECT_PATHS_LABEL: &str = "tepui.project_paths";
 /// When instances that exit are restarted: `always`, `on-failure` or `no`, optionally with `:ATTEMPTS`.
 pub const RESTART_LABEL: &str = "TEPUI_RESTART";
 /// Counts the recreations of a Compose service without a change. As part of the definition they follow the order of

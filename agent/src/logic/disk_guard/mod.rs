@@ -58,6 +58,8 @@ pub(crate) enum Purpose {
     /// With its name, as `--volume` takes it.
     NamedVolume(String),
     PersistentVolume,
+    /// A directory or file of a Compose project that is mounted in place.
+    ProjectPath,
     /// The trash, and volumes in transit.
     Storage,
 }

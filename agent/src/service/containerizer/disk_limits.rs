@@ -4,7 +4,7 @@ use security::access::Rule;
 
 use super::limits::rlimits;
 use super::start::Start;
-use super::volumes::WantedNamedVolumes;
+use super::volumes::{WantedNamedVolumes, host_mounts};
 use crate::logic::disk_guard::{Destinations, Writer};
 use crate::logic::{LaunchFailure, LaunchFailureKind, Program};
 use crate::service::disk::{DISK_REMEDY, DiskGuard, bounded_team, writable_persistent_volumes};
@@ -23,8 +23,10 @@ pub(super) fn admit(guard: &DiskGuard, paths: &Paths, start: &Start) -> Result<(
     let mut volumes = WantedNamedVolumes::of(start).unwrap_or_default().writable_directories(paths);
     volumes.extend(writable_persistent_volumes(&launch.resources, paths));
     let root = launch.kept_root().map(|id| RootDir::new(paths, id).upper());
+    let project_paths = host_mounts(&start.task).project_paths;
+    guard.project_paths.note(&project_paths);
     let destinations = Destinations {
-        directories: volumes.iter().chain(&root).cloned().collect(),
+        directories: volumes.iter().chain(&root).chain(&project_paths).cloned().collect(),
         has_new_root: root.as_ref().is_some_and(|root| !root.exists()),
     };
 

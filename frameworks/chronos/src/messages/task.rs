@@ -1,6 +1,8 @@
 //! Converts launches to Mesos' `TaskInfo`.
 
-use api::labels::{DOCKERENV_LABEL, IMAGE_USER_LABEL, PROPAGATION_LABEL, ROOT_WORKDIR_LABEL};
+use api::labels::{
+    DOCKERENV_LABEL, IMAGE_USER_LABEL, PROJECT_PATHS_LABEL, PROPAGATION_LABEL, ROOT_WORKDIR_LABEL,
+};
 use model::project_files::{COPIED_LABEL, OWNERS_LABEL};
 use model::services::{EXTERNAL_NETWORK_LABEL, STACK_LABEL};
 use model::stack_networks::NETWORKS_LABEL;
@@ -71,6 +73,7 @@ fn service_labels(launch: &Launch) -> impl Iterator<Item = (String, String)> {
         ROOT_WORKDIR_LABEL,
         DOCKERENV_LABEL,
         IMAGE_USER_LABEL,
+        PROJECT_PATHS_LABEL,
         PROPAGATION_LABEL,
         STACK_LABEL,
         COPIED_LABEL,

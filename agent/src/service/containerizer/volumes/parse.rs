@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
+use ::api::labels::PROJECT_PATHS_LABEL;
 use model::named_volumes::{VolumePath, check_driver, named_source};
+use model::volumes::read_label;
 use runtime::{MemoryDir, Secret, Volume, VolumeSource};
 use wire::v1;
 use wire::v1::mount_propagation::Mode as Propagation;
@@ -40,10 +42,30 @@ pub(crate) fn is_mounted_read_only(task: &v1::TaskInfo, volume: &VolumePath) -> 
     !mounts.is_empty() && mounts.iter().all(|mount| mount.mode() == Mode::Ro)
 }
 
-/// Where a task mounts paths of the host.
-pub(crate) fn host_path_targets(task: &v1::TaskInfo) -> Vec<PathBuf> {
-    let all = volumes(task).unwrap_or_default().into_iter().map(|wanted| wanted.volume);
-    all.filter(|volume| matches!(volume.source, VolumeSource::Host(_))).map(|volume| volume.target).collect()
+/// The paths of the host that a task mounts, as the disk guard sees them.
+#[derive(Default)]
+pub(crate) struct HostMounts {
+    /// The writable paths of its Compose project on the host, except those inside another one.
+    pub(crate) project_paths: Vec<PathBuf>,
+    /// The mount points of the paths that don't count for the task.
+    pub(crate) other_targets: Vec<PathBuf>,
+}
+
+pub(crate) fn host_mounts(task: &v1::TaskInfo) -> HostMounts {
+    let project_targets: Vec<PathBuf> = read_label(task.labels.as_ref(), PROJECT_PATHS_LABEL);
+    let mut mounts = HostMounts::default();
+    for WantedVolume { volume, .. } in volumes(task).unwrap_or_default() {
+        let VolumeSource::Host(path) = volume.source else { continue };
+        if !volume.read_only && project_targets.contains(&volume.target) {
+            mounts.project_paths.push(path);
+        } else {
+            mounts.other_targets.push(volume.target);
+        }
+    }
+
+    mounts.project_paths.sort();
+    mounts.project_paths.dedup_by(|inner, outer| inner.starts_with(outer));
+    mounts
 }
 
 /// All volumes but images and the [named](super::named) ones.
@@ -169,6 +191,27 @@ mod tests {
 
     fn of(kind: &str, field: &str) -> String {
         format!(r#"{{"mode":"RO","container_path":"/c","source":{{"type":"{kind}",{field}}}}}"#)
+    }
+
+    #[test]
+    fn only_the_outermost_writable_paths_of_the_project_count() {
+        let mounts =
+            [("/a", "/p/x/in", "RW"), ("/b", "/p/x", "RW"), ("/c", "/p/y", "RO"), ("/d", "/srv", "RW")];
+        let mounts = mounts.map(|(target, path, mode)| v1::Volume {
+            container_path: target.to_owned(),
+            host_path: Some(path.to_owned()),
+            mode: Mode::from_str_name(mode).unwrap().into(),
+            ..v1::Volume::default()
+        });
+        let label =
+            v1::Label { key: PROJECT_PATHS_LABEL.to_owned(), value: Some(r#"["/a","/b/","/c"]"#.to_owned()) };
+        let mut task = v1::TaskInfo::default();
+        task.container.get_or_insert_default().volumes.extend(mounts);
+        task.labels.get_or_insert_default().labels.push(label);
+
+        let found = host_mounts(&task);
+        assert_eq!(found.project_paths, [PathBuf::from("/p/x")]);
+        assert_eq!(found.other_targets, ["/c", "/d"].map(PathBuf::from));
     }
 
     #[test]

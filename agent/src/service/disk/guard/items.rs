@@ -13,10 +13,11 @@ use security::access::{AccessRecord, Path};
 use wire::v1::volume::Mode;
 
 use super::bounded_team;
+use super::project_paths::ProjectPaths;
 use super::walk::{Size, Walker};
 use crate::logic::disk_guard::{Purpose, Writer};
 use crate::logic::{RunId, View};
-use crate::service::containerizer::{host_path_targets, is_mounted_read_only};
+use crate::service::containerizer::{host_mounts, is_mounted_read_only};
 use crate::service::named_volumes::NamedVolumes;
 use crate::service::paths::Paths;
 use crate::service::root_dirs::RootDir;
@@ -24,7 +25,7 @@ use crate::service::transfers::staging;
 use crate::service::trash::Trash;
 use crate::service::volume_dirs::VolumeDir;
 
-/// A sandbox, a kept root, a volume, or an entry of the trash.
+/// A sandbox, a kept root, a volume, a path of a project, or an entry of the trash.
 #[derive(Clone)]
 pub(super) struct Item {
     pub(super) directory: PathBuf,
@@ -34,7 +35,7 @@ pub(super) struct Item {
     /// The monitored teams that it counts for.
     pub(super) teams: BTreeSet<Path>,
     pub(super) writers: Vec<LiveRun>,
-    /// For a sandbox in use, its containers, and where they have mounted host paths.
+    /// For a sandbox in use, its containers, and where they have mounted host paths that don't count.
     pub(super) containers: Vec<ContainerId>,
     pub(super) host_mounts: Vec<PathBuf>,
     pub(super) finished: Option<Arc<Finished>>,
@@ -73,6 +74,11 @@ impl Item {
     fn named_volume(store: &NamedVolumes, volume: &VolumePath) -> Item {
         let purpose = Purpose::NamedVolume(volume.relative().to_owned());
         Item::new(store.directory(volume), purpose, format!("the volume {volume}"))
+    }
+
+    fn project_path(path: PathBuf) -> Item {
+        let holder = path.display().to_string();
+        Item::new(path, Purpose::ProjectPath, holder)
     }
 
     fn persistent_volume(directory: PathBuf) -> Item {
@@ -116,6 +122,7 @@ impl Runs {
         view: &View,
         paths: &Paths,
         grants: &AccessRecord,
+        project_paths: &ProjectPaths,
     ) -> Listing {
         if scope.is_complete {
             for (path, run) in all_runs(view) {
@@ -127,6 +134,7 @@ impl Runs {
         let mut items = list_stored(named_volumes.as_deref().unwrap_or_default(), &scope.teams, view, paths);
         let mounts = Mounts::new(view, paths);
         let now = Instant::now();
+        let mut in_use = Vec::new();
 
         self.0.retain(|run, KnownRun { writer, finished }| {
             let team = bounded_team(&writer.path, grants.restrictions_at(&writer.path))
@@ -140,7 +148,12 @@ impl Runs {
                 let live = LiveRun { container: run.container.clone(), writer: writer.clone(), team };
                 for item in mounts.writable_items(run, &writer.name) {
                     let item = items.entry(item.directory.clone()).or_insert(item);
-                    item.teams.extend(live.team.clone());
+                    // A team's limit covers only the agent's own directories.
+                    if item.purpose == Purpose::ProjectPath {
+                        in_use.push(item.directory.clone());
+                    } else {
+                        item.teams.extend(live.team.clone());
+                    }
                     item.writers.push(live.clone());
                 }
                 return true;
@@ -158,6 +171,11 @@ impl Runs {
             items.insert(item.directory.clone(), item);
             true
         });
+
+        project_paths.note(&in_use);
+        for path in project_paths.list() {
+            items.entry(path.clone()).or_insert_with(|| Item::project_path(path));
+        }
 
         Listing {
             items: items.into_values().collect(),
@@ -228,11 +246,14 @@ impl<'a> Mounts<'a> {
         let store = NamedVolumes::new(paths);
         let mut sandbox = Item::new(paths.sandbox(run), Purpose::Sandbox, holder.to_owned());
         let mut volumes = BTreeSet::new();
+        let mut project_paths = BTreeSet::new();
         for container in view.within(&run.container) {
             let mut claimed = store.claimed_by(&container.id);
             if let Some(task) = view.description_of(container) {
                 claimed.retain(|volume| !is_mounted_read_only(&task, volume));
-                sandbox.host_mounts.extend(host_path_targets(&task));
+                let mounts = host_mounts(&task);
+                sandbox.host_mounts.extend(mounts.other_targets);
+                project_paths.extend(mounts.project_paths);
             }
             volumes.extend(claimed);
             sandbox.containers.push(container.id.clone());
@@ -240,6 +261,7 @@ impl<'a> Mounts<'a> {
 
         let mut items = vec![sandbox];
         items.extend(volumes.iter().map(|volume| Item::named_volume(&store, volume)));
+        items.extend(project_paths.into_iter().map(Item::project_path));
         if let Some(id) = self.roots.get(&run.container) {
             items.push(Item::new(RootDir::new(paths, id).upper(), Purpose::KeptRoot, holder.to_owned()));
         }
@@ -263,7 +285,9 @@ pub(crate) fn writable_persistent_volumes(resources: &Resources, paths: &Paths) 
 /// The bytes of a running executor's sandbox, writable layers, deleted files, kept root and writable volumes.
 pub(crate) fn measure_run(run: &RunId, view: &View, paths: &Paths, runtime: &Runtime) -> u64 {
     let walker = Walker { paths, runtime, devices: None };
-    let items = Mounts::new(view, paths).writable_items(run, "");
+    let mut items = Mounts::new(view, paths).writable_items(run, "");
+    // These may be on any file system, and of any size.
+    items.retain(|item| item.purpose != Purpose::ProjectPath);
     let sizes = items.iter().filter_map(|item| walker.measure(item));
     sizes.flat_map(|size| size.by_device.into_values()).map(|content| content.bytes).sum()
 }

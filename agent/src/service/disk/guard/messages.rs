@@ -90,7 +90,7 @@ fn describe_place(directory: &Path, purpose: &Purpose) -> String {
         Purpose::NamedVolume(name) => format!("the volume /{name} ({directory}/data)"),
         Purpose::KeptRoot => format!("its container's files ({directory})"),
         Purpose::Sandbox => "a container's files, sandbox and logs".to_owned(),
-        Purpose::PersistentVolume | Purpose::Storage => directory.to_string(),
+        Purpose::PersistentVolume | Purpose::ProjectPath | Purpose::Storage => directory.to_string(),
     }
 }
 
@@ -105,7 +105,9 @@ fn describe_cleanup(writer: &Writer, stop: &Stop) -> String {
             "delete files in {directory} on that host, or discard them with `tepui compose up -d --force_recreate {}`",
             writer.name.rsplit('/').next().unwrap_or_default()
         ),
-        Purpose::PersistentVolume | Purpose::Storage => format!("delete files in {directory} on that host"),
+        Purpose::PersistentVolume | Purpose::ProjectPath | Purpose::Storage => {
+            format!("delete files in {directory} on that host")
+        }
         Purpose::Sandbox => "make it write less to its container, sandbox and logs".to_owned(),
     }
 }

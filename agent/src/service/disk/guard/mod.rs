@@ -9,6 +9,7 @@ mod deleted;
 mod items;
 mod messages;
 mod monitor;
+mod project_paths;
 mod team_limit;
 mod teams;
 mod walk;
@@ -32,6 +33,7 @@ use crate::service::containerizer::Provisioner;
 pub(super) use budget::Space;
 pub(crate) use items::{measure_run, writable_persistent_volumes};
 use monitor::Monitor;
+use project_paths::ProjectPaths;
 use teams::Team;
 pub(crate) use teams::{DISK_REMEDY, bounded_team};
 
@@ -39,6 +41,7 @@ pub(crate) struct DiskGuard {
     /// By device.
     disks: Mutex<BTreeMap<(u64, Unit), Disk>>,
     teams: Mutex<BTreeMap<access::Path, Team>>,
+    pub(crate) project_paths: ProjectPaths,
     pub(crate) min_free: MinFreeDisk,
     stops_writers: bool,
     enforces_quota: bool,
@@ -63,6 +66,7 @@ impl DiskGuard {
         DiskGuard {
             disks: Mutex::default(),
             teams: Mutex::default(),
+            project_paths: ProjectPaths::default(),
             min_free: config.min_free_disk,
             stops_writers: config.enforces_min_free_disk && !config.min_free_disk.is_off(),
             enforces_quota: config.enforces_team_disk_quota || config.disk_quota.enforced,

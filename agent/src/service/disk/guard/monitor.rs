@@ -176,8 +176,11 @@ impl Monitor {
         let view = self.context.reader.view().await?;
         let paths = self.context.paths.clone();
         let grants = self.context.policy.now().grants;
+        let guard = self.guard.clone();
         let mut runs = take(&mut self.runs);
-        let listed = spawn_blocking(move || (runs.list(&scope, &view, &paths, &grants), scope, runs));
+        let listed = spawn_blocking(move || {
+            (runs.list(&scope, &view, &paths, &grants, &guard.project_paths), scope, runs)
+        });
         let (listing, scope, runs) = listed.await.ok()?;
         self.runs = runs;
 

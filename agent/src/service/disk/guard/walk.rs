@@ -43,7 +43,11 @@ impl Walker<'_> {
         let mut size = Size::default();
         // First, so that a file that is deleted during the walk doesn't count twice.
         self.add_deleted(&mut size, item);
-        self.add_tree(&mut size, &item.directory)?;
+        if item.purpose == Purpose::ProjectPath {
+            self.add_project_path(&mut size, &item.directory)?;
+        } else {
+            self.add_tree(&mut size, &item.directory)?;
+        }
         if let Some(data) = find_relocated_data(item) {
             // The host's admin has put it there, outside the team's limit.
             let charged = size.charged;
@@ -63,6 +67,23 @@ impl Walker<'_> {
             finished.size.get_or_init(|| size.clone());
         }
         Some(size)
+    }
+
+    /// Unlike the agent's directories, it may be a symlink or a single file.
+    fn add_project_path(&self, size: &mut Size, path: &Path) -> Option<()> {
+        let path = path.canonicalize().ok()?;
+        // Otherwise the growth of all other workloads would count for this one.
+        if self.paths.work_dir().starts_with(&path) {
+            return None;
+        }
+
+        let metadata = path.metadata().ok()?;
+        if metadata.is_dir() {
+            return self.add_tree(size, &path);
+        }
+        size.by_device
+            .insert(metadata.dev(), Content::file(metadata.blocks().saturating_mul(512), metadata.len()));
+        Some(())
     }
 
     fn add_tree(&self, size: &mut Size, directory: &Path) -> Option<()> {
