@@ -60,9 +60,12 @@ model::flags! {
         /// Start over with empty volumes in place of missing ones. Services that aren't deployed also give up those on
         /// unreachable agents.
         force: bool,
-        /// Compose: let the project win over data in its writable files and directories: replace the files that containers
-        /// have changed too, and remove those that it no longer has.
+        /// Compose: in writable files and directories, replace the files that both you and a container have changed, and
+        /// remove those that the project no longer has. Refused if it would mix binary data of both.
         overwrite_files: bool,
+        /// Compose: mount the project's real files and directories, instead of copies. Run the command on an agent's
+        /// host; the services that mount them stay there. The stack keeps it, also after `down`.
+        in_place: bool,
         /// Treat warnings as errors.
         strict: bool,
         /// Resolve the tags of all images again, and deploy those that have moved.

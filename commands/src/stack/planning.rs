@@ -34,6 +34,7 @@ impl Options {
             adopt: plan_flags.adopt.get()?,
             force: plan_flags.force.get()?,
             overwrite_files: plan_flags.overwrite_files.get()?,
+            in_place: plan_flags.in_place.is_given().then_some(plan_flags.in_place.get()?),
             strict: plan_flags.strict.get()?,
             pull: plan_flags.pull.get()?,
             building: Building::read(flags)?,

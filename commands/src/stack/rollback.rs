@@ -20,6 +20,7 @@ use model::releases::ReleaseSummary;
 use model::stacks::{StackChange, StackRecord, StackSettings};
 
 use super::arguments::{self, args};
+use super::logic::in_place;
 use super::logic::options::Options;
 use super::logic::plan::{self, Plan};
 use super::logic::release::baseline::Baseline;
@@ -277,6 +278,7 @@ impl Rollback {
             lease.update(StackChange::HoldRelease(number)).await?;
         }
 
+        in_place::check_release(&restored.stack, &record.settings, &current.snapshot)?;
         lost::check_volumes(&restored, current)?;
         let source = Source::Release(Box::new(restored.clone()));
         let options = Options { prune: true, ..Options::default() };

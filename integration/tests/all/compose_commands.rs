@@ -111,6 +111,7 @@ fn runbook_commands_act_on_the_replicas_of_a_service() {
     }
 
     assert_replicas_keep_their_files(&compose);
+    assert_project_runs_in_place(&dev, &image.name, &compose);
 }
 
 /// Begins with two killed replicas that have the file `/copied`, and an edit that isn't deployed.
@@ -130,4 +131,24 @@ fn assert_replicas_keep_their_files(compose: &dyn Fn(&str, i32) -> CommandOutput
         compose("ps --status=restarting app", 0).stdout.contains("app-1").then_some(())
     });
     assert_eq!(compose("exec -T --index=2 app cat /second", 0).stdout, "content");
+}
+
+/// Deploys another project, first with a copy and then in place.
+fn assert_project_runs_in_place(dev: &Dev, image: &str, compose: &dyn Fn(&str, i32) -> CommandOutput) {
+    let file = |name: &str| dev.env.dir().join(name);
+    let service =
+        format!("{{image: '{image}', command: sleep 999, network_mode: host, volumes: ['./out:/out']}}");
+    fs::write(file("compose.yaml"), format!("name: dumps\nservices: {{db: {service}}}"))
+        .or_fail("compose.yaml");
+
+    assert_contains(&compose("up -d", 0).stderr, &["./out stays in a copy", "--in_place"]);
+    compose("exec -T db touch /out/copied", 0);
+    assert_contains(&compose("up -d --in_place", 1).stderr, &["tepui volume export /dumps/bind.out"]);
+    run(dev, &format!("delete --master={} -p dumps --volumes --yes", dev.master), 0);
+
+    compose("up -d --in_place", 0);
+    compose("exec -T db touch /out/first", 0);
+    compose("down -v", 0);
+    compose("run -T db cp /out/first /out/second", 0);
+    assert!(file("out/second").exists() && !file("out/copied").exists());
 }

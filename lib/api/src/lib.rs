@@ -10,6 +10,7 @@ mod body;
 pub mod constraints;
 mod count;
 pub mod definition;
+pub mod directory_id;
 mod error;
 pub mod explanation;
 pub mod fields;

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use api::labels::IN_PLACE_PREFIX;
 use model::history::is_commit;
 use model::limits::Usage;
 use model::problems::Problem;
 use model::stacks::{
-    DOCKERENV_KEY, LEASE_TIME, Lease, MAX_HISTORY, NOT_FINISHED, Origin, StackChange, StackRecord,
-    StackRequest, StackResult, StackSettings,
+    DOCKERENV_KEY, LEASE_TIME, Lease, MAX_HISTORY, MountPlace, NOT_FINISHED, Origin, StackChange,
+    StackRecord, StackRequest, StackResult, StackSettings,
 };
 use model::{CowMap, Moment, Timestamp};
 use security::access::Path;
@@ -227,6 +228,7 @@ fn decide(
     match change {
         StackChange::Acquire | StackChange::Seize | StackChange::Renew => {}
         StackChange::Begin { origin, settings } => {
+            check_directory(&origin, &settings)?;
             // This provisional result remains if the client dies before `Finish`.
             record.last_result = result(false, NOT_FINISHED, &origin, kept_release);
             releases::on_begin(&mut record, &origin);
@@ -276,6 +278,20 @@ fn decide(
         )));
     }
     Ok(Some(record))
+}
+
+/// A client that doesn't know `--in_place` would mount the paths of its own checkout, which are empty on the agent.
+fn check_directory(origin: &Origin, settings: &StackSettings) -> Result<(), CallError> {
+    // The rollback of a deleted stack has no directory.
+    if let Some(directory) = settings.hosts.keys().find_map(|key| key.strip_prefix(IN_PLACE_PREFIX))
+        && ![directory, ""].contains(&origin.directory.as_str())
+        && settings.mounts.iter().any(|mount| mount.place == MountPlace::Host)
+    {
+        return Err(CallError::Invalid(format!(
+            "the stack runs --in_place, in {directory}; run the command there"
+        )));
+    }
+    Ok(())
 }
 
 /// The lease after a request. Only `Seize` takes an unexpired lease from another client.
@@ -431,6 +447,20 @@ mod tests {
             assert!(send(table, 1.0, "anna", change));
         }
         assert!(table.is_empty());
+    }
+
+    #[test]
+    fn a_stack_in_place_is_applied_only_from_its_directory() {
+        let table = &mut StackTable::new();
+        let mounts = vec![model::stacks::RecordedMount { place: MountPlace::Host, ..Default::default() }];
+        let hosts = [("in_place:/shop".to_owned(), "a1".to_owned())].into();
+        let settings = StackSettings { hosts, mounts, ..StackSettings::default() };
+        assert!(send(table, 0.0, "anna", StackChange::Acquire));
+        for (directory, is_allowed) in [("/shop", true), ("", true), ("/ci/shop", false)] {
+            let origin = Origin { directory: directory.to_owned(), ..Origin::default() };
+            let begin = StackChange::Begin { origin, settings: settings.clone() };
+            assert_eq!(send(table, 0.0, "anna", begin), is_allowed, "{directory}");
+        }
     }
 
     /// Applies an event, and completes the writes that it starts.

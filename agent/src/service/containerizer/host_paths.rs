@@ -2,8 +2,10 @@
 
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
 
+use ::api::directory_id::{BOOT_ID, NETWORK_NAMESPACE, directory_id};
 use images::host_files::{is_below, open_path};
 use model::stacks::HostPath;
 use security::access::{Restrictions, Rule};
@@ -77,4 +79,12 @@ pub(crate) fn describe(path: &Path, allowed_dirs: &[PathBuf], counts_only_files:
         Err(HostPathError::Failed(_)) => Some(HostPath::Missing),
         Err(HostPathError::Forbidden) => None,
     }
+}
+
+/// The id by which a client on this host recognizes a directory.
+pub(crate) fn identify(path: &Path) -> io::Result<String> {
+    let boot_id = std::fs::read_to_string(BOOT_ID)?;
+    let network = std::fs::metadata(NETWORK_NAMESPACE)?.ino();
+    let metadata = std::fs::metadata(path)?;
+    Ok(directory_id(&boot_id, network, metadata.dev(), metadata.ino()))
 }

@@ -25,6 +25,9 @@ pub(crate) enum Probe {
     /// These ports, by the id of the agent to ask.
     Ports(ByAgent<Vec<String>>),
     HostPaths(Vec<String>),
+    LocalAgents,
+    DockerWriters(Vec<String>),
+    CopiesWithData(BTreeSet<String>),
     Admission(Vec<Needs>),
     Ingress,
     ClaimRights,
@@ -42,6 +45,9 @@ pub(crate) enum Probe {
 pub(crate) struct Probes {
     pub ports: Asked<ByAgent<Vec<String>>, PortReports>,
     pub host_paths: Asked<Vec<String>, ByAgent<BTreeMap<String, HostPath>>>,
+    pub local_agents: Option<BTreeSet<String>>,
+    pub docker_writers: Asked<Vec<String>, BTreeMap<String, String>>,
+    pub copies_with_data: Asked<BTreeSet<String>, BTreeSet<String>>,
     pub admission: Asked<Vec<Needs>, ByAgent<Vec<Vec<Refusal>>>>,
     pub ingress: Option<Ingress>,
     pub claim_rights: Option<ClaimRights>,
@@ -93,6 +99,21 @@ impl Facts {
     pub fn located(&self, paths: &BTreeSet<&str>) -> Step<&ByAgent<BTreeMap<String, HostPath>>> {
         let paths: Vec<String> = paths.iter().map(|path| (*path).to_owned()).collect();
         Ok(self.probes.host_paths.get(&paths).ok_or(Probe::HostPaths(paths))?)
+    }
+
+    /// The ids of the agents on this machine that let the stack mount the project's directory.
+    pub fn local_agents(&self) -> Step<&BTreeSet<String>> {
+        Ok(self.probes.local_agents.as_ref().ok_or(Probe::LocalAgents)?)
+    }
+
+    /// The id of a Docker container on this machine for each of these paths that it mounts writable.
+    pub fn docker_writers(&self, paths: Vec<String>) -> Step<&BTreeMap<String, String>> {
+        Ok(self.probes.docker_writers.get(&paths).ok_or(Probe::DockerWriters(paths))?)
+    }
+
+    /// Those of these volumes that have more than was copied from the project.
+    pub fn copies_with_data(&self, paths: BTreeSet<String>) -> Step<&BTreeSet<String>> {
+        Ok(self.probes.copies_with_data.get(&paths).ok_or(Probe::CopiesWithData(paths))?)
     }
 
     /// Each agent's refusals of `needs`, in their order.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use compose::build::BuildOptions;
-use compose::translate::{self, MountFacts};
+use compose::translate::{self, MountFacts, SharedNetwork};
 use model::stacks::{HostPath, MAX_LOCATED_PATHS};
 use security::access::Rule;
 
@@ -44,6 +44,12 @@ pub(crate) fn options(facts: &Facts, options: &Options, agents: &[AgentState]) -
             .cloned()
             .collect(),
         mounts,
+        shared_networks: facts
+            .snapshot
+            .objects
+            .values()
+            .filter_map(|deployed| SharedNetwork::read(&deployed.definition))
+            .collect(),
         time_zone_files: has_time_zones && !forbids(Rule::HostPaths),
         network: policy.as_ref().and_then(|policy| policy.policy.networks.first().cloned()),
         limits_are_requests: forbids(Rule::BeyondQuota),
@@ -99,6 +105,7 @@ fn mount_facts(
         lacks_subpaths: options.lacks_subpaths,
         is_literal: options.has_literal_mounts,
         is_remote_client: facts.is_remote_client,
+        in_place: super::in_place::stored(&options.settings),
     })
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod access;
 pub(crate) mod agents;
 pub(crate) mod capacity;
+mod docker_mounts;
 pub(crate) mod dry_run;
 pub(crate) mod evidence;
 mod facts;
@@ -10,6 +11,7 @@ pub(crate) mod feed;
 pub(crate) mod files;
 pub(crate) mod image_lookup;
 pub(crate) mod images;
+mod in_place;
 pub(crate) mod origin;
 pub(crate) mod outdated_files;
 pub(crate) mod probes;

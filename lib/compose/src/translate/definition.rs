@@ -20,7 +20,7 @@ use super::parameters::{self, Parameters};
 use super::ports::{Labels, Ports};
 use super::resources::Resources;
 use super::service::{Service, Services, scalar};
-use super::{anonymous, build, health, kept_root, keys, lifecycle, order, placement, schedule};
+use super::{anonymous, build, health, in_place, kept_root, keys, lifecycle, order, placement, schedule};
 use crate::Node;
 use crate::stack::LABEL;
 
@@ -80,6 +80,7 @@ impl<'a> Workload<'a> {
 
         network::add_parameters(&mut workload);
         workload.mounts.tmpfs.iter().for_each(|tmpfs| workload.parameters.add("tmpfs", tmpfs));
+        in_place::pin(&mut workload);
         placement::check_global(&workload);
         workload
     }
@@ -252,6 +253,12 @@ impl<'a> Workload<'a> {
         }
         if !self.mounts.owners.is_empty() {
             set(OWNERS_LABEL, &json!(self.mounts.owners).to_string());
+        }
+        if let Some(place) = &self.service.context.options.mounts.in_place {
+            set(api::labels::IN_PLACE_LABEL, &place.to_string());
+        }
+        if !self.mounts.in_place.is_empty() {
+            set(api::labels::PROJECT_PATHS_LABEL, &json!(self.mounts.in_place).to_string());
         }
         if let Some(targets) = &self.mounts.propagated {
             set(api::labels::PROPAGATION_LABEL, &json!(targets).to_string());

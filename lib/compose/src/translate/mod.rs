@@ -11,6 +11,7 @@ mod deploy;
 mod files;
 mod health;
 mod ignored_values;
+mod in_place;
 mod kept_root;
 mod keys;
 mod large_directory;
@@ -41,6 +42,7 @@ mod schedule;
 mod secret_files;
 mod separation;
 mod service;
+mod shared_networks;
 mod subnets;
 #[cfg(test)]
 mod tests;
@@ -53,10 +55,12 @@ use crate::{Problem, Problems, Project};
 
 pub use behaviours::{ADDITIONS, Addition, Behaviour, LackingBehaviours};
 use definition::Workload;
+pub use in_place::InPlace;
 use mount_sources::Sources;
 pub use mount_sources::{MountFacts, paths_to_locate};
 use mounts::Storage;
 use service::Context;
+pub use shared_networks::SharedNetwork;
 
 /// The rules of an earlier release, oldest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -89,6 +93,8 @@ pub struct Options {
     pub is_host_forbidden: bool,
     /// The names of the cluster's networks.
     pub networks: BTreeSet<String>,
+    /// Those that stacks share, by their names in Compose files.
+    pub shared_networks: std::collections::BTreeMap<String, SharedNetwork>,
     /// An existing network to use instead of the stack's own, such as that of a workload policy.
     pub network: Option<String>,
     /// Whether a workload policy forbids limits above the requests.
@@ -157,7 +163,8 @@ fn assemble(context: &Context<'_>, is_literal: bool) -> Stack {
         .enumerate()
         .map(|(index, service)| Workload::read(service, index, &services, &mut storage))
         .collect();
-    middlewares::share(&mut workloads);
+    middlewares::share(&mut workloads, context.project);
+    context.errors.borrow_mut().extend(context.project.obstacles.iter().cloned());
     keys::check_logging(context);
 
     for (index, workload) in workloads.iter().enumerate() {

@@ -13,6 +13,7 @@ use model::stacks::{HostPath, MountPlace, RecordedMount};
 
 use super::behaviours::Behaviour;
 use super::deploy::Replicas;
+use super::in_place::{self, InPlace};
 use super::mount_places::{Candidate, Layout, below, volume_path};
 use super::mount_spelling::{self, Bind, Local, can_be_copied};
 use super::mounts::TIME_ZONE_FILES;
@@ -42,6 +43,8 @@ pub struct MountFacts {
     pub is_literal: bool,
     /// Whether this machine is none of the agents' hosts, so that a host path never has this machine's files.
     pub is_remote_client: bool,
+    /// Set if the paths of the project are mounted, instead of copies.
+    pub in_place: Option<InPlace>,
 }
 
 /// What a mount shows.
@@ -49,6 +52,8 @@ pub struct MountFacts {
 pub(super) enum Source {
     Project(ProjectPath),
     Host(PathBuf),
+    /// A host path that belongs to the project.
+    InPlace(PathBuf),
     /// The key of a named volume.
     Volume(String),
 }
@@ -115,7 +120,12 @@ impl Sources {
         let mut candidates = Vec::new();
         for bind in &binds {
             let service = &services[bind.service];
-            if let Some(candidate) = candidate(service, bind, &binds, is_literal) {
+            if let Some(path) = in_place::host_path(service, bind) {
+                sources.add(bind, Source::InPlace(path));
+                // With this record, a client that doesn't know `--in_place` makes no copy either.
+                let recorded = bind.name.as_ref().map(|name| recorded_mount(bind, name, MountPlace::Host));
+                sources.record.extend(recorded);
+            } else if let Some(candidate) = candidate(service, bind, &binds, is_literal) {
                 inside.push(bind);
                 candidates.push(candidate);
             } else {
@@ -146,7 +156,8 @@ impl Sources {
             note_separation(service, decided, &all);
         }
 
-        sources.record = record(context, &all);
+        sources.record.extend(record(context, &all));
+        sources.record.truncate(MAX_RECORDED);
         sources
     }
 
@@ -168,7 +179,7 @@ impl Sources {
 
     fn add(&mut self, bind: &Bind<'_>, source: Source) {
         if bind.is_writable && !bind.is_device {
-            self.written.insert(if let Source::Host(path) = &source {
+            self.written.insert(if let Source::Host(path) | Source::InPlace(path) = &source {
                 path.clone()
             } else {
                 bind.spelled.clone()
@@ -429,13 +440,10 @@ fn record(context: &Context<'_>, all: &[Decided<'_>]) -> Vec<RecordedMount> {
         MountPlace::Copy => decided.overlaps_writer(all),
         _ => !decided.is_placeholder(all),
     };
-    let current = all.iter().filter(is_needed).map(|Decided { bind, mount, place }| RecordedMount {
-        service: bind.service.to_owned(),
-        name: mount.name.clone(),
-        path: if bind.is_relative { String::new() } else { bind.host_path() },
-        is_writable: bind.is_writable,
-        place: place.clone(),
-    });
+    let current = all
+        .iter()
+        .filter(is_needed)
+        .map(|Decided { bind, mount, place }| recorded_mount(bind, &mount.name, place.clone()));
     let recorded = context.options.mounts.recorded.iter();
     let disabled = recorded.filter(|recorded| context.project.disabled.contains(&recorded.service)).cloned();
     let mut record: Vec<RecordedMount> = current.chain(disabled).collect();
@@ -444,8 +452,17 @@ fn record(context: &Context<'_>, all: &[Decided<'_>]) -> Vec<RecordedMount> {
         mount.path.is_empty()
             && matches!(&mount.place, MountPlace::Volume { subpath, .. } if subpath.is_empty())
     });
-    record.truncate(MAX_RECORDED);
     record
+}
+
+fn recorded_mount(bind: &Bind<'_>, name: &str, place: MountPlace) -> RecordedMount {
+    RecordedMount {
+        service: bind.service.to_owned(),
+        name: name.to_owned(),
+        path: if bind.is_relative { String::new() } else { bind.host_path() },
+        is_writable: bind.is_writable,
+        place,
+    }
 }
 
 /// Notes a host path outside of the project that another mount copies by a relative path.

@@ -84,6 +84,8 @@ pub(super) struct Mounts {
     pub shared_host_paths: Vec<String>,
     /// Whether it mounts a path that hosts may differ in.
     pub has_host_path: bool,
+    /// The value of [`api::labels::PROJECT_PATHS_LABEL`].
+    pub in_place: BTreeSet<String>,
     /// The value of [`api::labels::PROPAGATION_LABEL`].
     pub propagated: Option<BTreeSet<String>>,
 }
@@ -199,6 +201,10 @@ impl Builder<'_> {
                 self.add_project_path(mount, &path);
             }
             Some(Source::Host(path)) => self.add_host_path(mount, &path),
+            Some(Source::InPlace(path)) => {
+                self.mounts.in_place.insert(target.to_owned());
+                self.add_host_path(mount, &path);
+            }
             Some(Source::Volume(key)) => self.add_named(mount, &key, subpath.as_deref()),
             None => self.add_other(mount),
         }
@@ -357,9 +363,9 @@ impl Builder<'_> {
             self.storage.sources.written.insert(source.to_owned());
         }
 
-        if source.ends_with("docker.sock") || source.ends_with("podman.sock") {
-            let message = "agents have no Docker socket; remove the mount, or the service if it manages containers. The \
-                           gateway replaces Traefik and reads its labels";
+        if crate::traefik::is_engine_socket(source) {
+            let message =
+                "agents have no Docker socket; remove the mount, or the service if it manages containers";
             return self.service.refuse(mount.node, message);
         }
 

@@ -520,10 +520,13 @@ impl<'a> Placer<'a> {
             let member_paths = || demand.members.iter().flat_map(|member| host_paths(member));
             let shared_paths = if demand.uses_host { all_paths.as_slice() } else { &[] };
             let shared = || shared_paths.iter().map(String::as_str);
+            // In place, any service may later mount a path of the project beside its volumes.
+            let is_in_place = demand.members[0].definition.label(api::labels::IN_PLACE_LABEL).is_some();
+            let prefers_home = demand.uses_host || (is_in_place && has_room);
             // The criteria are compared in this order; free memory breaks ties.
             let order = [
                 member_paths().filter(has_content).count(),
-                usize::from(demand.uses_host && self.home == Some(state.agent.hostname.as_str())),
+                usize::from(prefers_home && self.home == Some(state.agent.hostname.as_str())),
                 shared().filter(has_content).count(),
                 member_paths().filter(is_empty_path).count(),
                 shared().filter(is_empty_path).count(),

@@ -1,7 +1,6 @@
 //! Earlier versions of apps and pods.
 
-use api::labels::GENERATION_LABEL;
-use api::labels::{STOPPED_FOR_VOLUME_LABEL, STOPPED_LABEL};
+use api::labels::{GENERATION_LABEL, IN_PLACE_LABEL, STOPPED_FOR_VOLUME_LABEL, STOPPED_LABEL};
 use api::{PathId, Version};
 
 use crate::logic::spec::{Count, SharedSpec, Spec};
@@ -56,10 +55,13 @@ impl View {
             }
         }
 
+        // A version from before `--in_place` would mount a copy of the service's data.
+        let has_same_place =
+            |spec: &Spec| spec.labels.get(IN_PLACE_LABEL) == current.labels.get(IN_PLACE_LABEL);
         let differs = |past: &PastGoal| {
-            app.specs
-                .get(&past.config)
-                .is_some_and(|spec| !is_stopped(spec) && spec.without_marks() != current)
+            app.specs.get(&past.config).is_some_and(|spec| {
+                !is_stopped(spec) && has_same_place(spec) && spec.without_marks() != current
+            })
         };
         let earlier = versions.iter().find(|past| !past.unfinished && differs(past));
         earlier.map(|past| past.version)
