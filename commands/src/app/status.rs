@@ -2,7 +2,7 @@
 
 use api::published::{PUBLISH_LABEL, Publication};
 use client::masking::{MASK, has_credentials, is_secret_change};
-use client::{App, Instance, ResourceSummary, view};
+use client::{App, Failure, Instance, ResourceSummary, view};
 use model::overview::{AppRow, FieldChange, UNKNOWN_STATE};
 use serde_json::{Value, json};
 
@@ -175,6 +175,12 @@ pub fn shorten_digests(text: &str) -> String {
         part.replace_range(digits.min(12)..digits, "");
     }
     parts.join(PREFIX)
+}
+
+/// The last failure since `version` that counts against a change. A dropped task never ran, as after a rescinded offer,
+/// and Marathon launches it again.
+pub fn counted_failure<'a>(app: &'a App, version: &str) -> Option<&'a Failure> {
+    app.failure_since(version).filter(|failure| failure.state != "TASK_DROPPED")
 }
 
 /// Describes the state of an app after a change that was made at `version`. Returns an error if the app isn't as the

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::bail;
 use api::PathId;
-use api::labels::DEPLOYMENT_FAILURES_LABEL;
 use api::labels::DEPLOYMENT_TIMEOUT_LABEL;
+use api::labels::{DEPLOYMENT_FAILURES_LABEL, IN_PLACE_LABEL};
 use client::{App, Failure, Marathon, app_path, decoration};
 use command_line::print::visible;
 use serde_json::json;
@@ -82,7 +82,9 @@ impl StuckApps {
     ) -> anyhow::Result<()> {
         // Marathon itself rolls back a change with these limits.
         let limits = [DEPLOYMENT_FAILURES_LABEL, DEPLOYMENT_TIMEOUT_LABEL];
-        if limits.iter().any(|label| app.labels.contains_key(*label)) {
+        if limits.iter().any(|label| app.labels.contains_key(*label))
+            && !Box::pin(is_irreversible(marathon, id, app)).await
+        {
             return Ok(());
         }
 
@@ -94,7 +96,7 @@ impl StuckApps {
         let progress = self.apps.entry(id.clone()).or_insert_with(new_progress);
         progress.update(old_count, serving, now);
 
-        if let Some(failure) = app.failure_since(version) {
+        if let Some(failure) = status::counted_failure(app, version) {
             if app.is_current(&failure.version) {
                 progress.failures.insert(failure.timestamp.clone());
             }
@@ -136,6 +138,13 @@ impl StuckApps {
         }
         text
     }
+}
+
+/// Whether a service runs `--in_place`, and has no earlier version there. After an error, the next poll asks again.
+async fn is_irreversible(marathon: &Marathon, id: &PathId, app: &App) -> bool {
+    app.labels.contains_key(IN_PLACE_LABEL)
+        && decoration(marathon.versions(id).await)
+            .is_some_and(|versions| versions.rollback_version.as_deref().is_none_or(str::is_empty))
 }
 
 /// Describes why the new instances of an app fail.

@@ -140,7 +140,7 @@ impl Target {
         }
 
         let is_deploying = !app.deployments.is_empty();
-        let failure = app.failure_since(&self.since);
+        let failure = status::counted_failure(app, &self.since);
         let cause = failure.map(ToString::to_string).or_else(|| app.progress.rolled_back.clone());
         let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
         if let Some(failure) = failure.filter(|failure| app.is_current(&failure.version)) {
@@ -261,6 +261,21 @@ mod tests {
         assert_eq!(target.observe(&app, Wait::Works, start), WaitState::Pending);
         assert_eq!(target.observe(&app, Wait::Works, start + MAX_STALL), WaitState::Pending);
         assert!(matches!(target.observe(&app, Wait::Works, start + 2 * MAX_STALL), WaitState::Failed(_)));
+    }
+
+    #[test]
+    fn rescinded_offers_do_not_fail_a_deploy() {
+        for (state, fails) in [("TASK_FAILED", true), ("TASK_DROPPED", false)] {
+            let mut app = restarting(&[]);
+            let mut target = target();
+            let mut result = WaitState::Pending;
+            for timestamp in ["3", "4", "5"] {
+                let failure = json!({"state": state, "version": "2", "timestamp": timestamp});
+                app.last_task_failure = Some(client::view(&failure));
+                result = target.observe(&app, Wait::Works, Instant::now());
+            }
+            assert_eq!(matches!(result, WaitState::Failed(_)), fails, "{state}");
+        }
     }
 
     #[test]

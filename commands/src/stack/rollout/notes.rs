@@ -74,7 +74,7 @@ impl Notes {
             self.print(&app.id, "watch", text);
         }
 
-        if let Some(failure) = app.failure_since(&target.since) {
+        if let Some(failure) = status::counted_failure(app, &target.since) {
             let text = if failure.is_pull() {
                 format!("the pull failed on {}: {}", failure.host, failure.message)
             } else {
