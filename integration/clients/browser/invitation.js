@@ -57,7 +57,10 @@ const findOldLine = async page => {
 const submit = async (page, list, button, values) => {
   await page.goto(`${gateway}/ui/${list}`);
   await open(page, `a:text-is('${button}')`);
-  for (const [label, value] of Object.entries(values)) await page.getByLabel(label, { exact: true }).fill(value);
+  for (const [label, value] of Object.entries(values)) {
+    if (label === "Role") await page.selectOption("select[name=role]", value);
+    else await page.getByLabel(label, { exact: true }).fill(value);
+  }
   await check(page, `${list}-form`);
   await open(page, "button.pri");
   await check(page, `${list}-result`);
@@ -71,7 +74,7 @@ const useForms = async page => {
     return page.evaluate(() => navigator.clipboard.readText());
   };
   await submit(page, "secrets", "Set a secret", { Path: "/shop/typed", Value: "hunter7 +&ü\nb\n" });
-  await submit(page, "users", "Invite a user", { Name: "ines", Path: "/shop" });
+  await submit(page, "users", "Invite a user", { Name: "ines", Role: "edit", Path: "/shop" });
   const invitation = await copy(".form");
   await submit(page, "tokens", "Create a CI token", { Name: "pipeline", Path: "/shop" });
   const token = await copy(".form");
