@@ -127,6 +127,17 @@ impl Scope {
             .then(|| format!("{service} has no container, since the ingress stands in for it"))
     }
 
+    /// Fails if the ingress stands in for a selected service. It never does for one that is `deployed`.
+    pub(super) fn refuse_stand_in(&self, deployed: &BTreeSet<String>) -> anyhow::Result<()> {
+        let stand_in = self.project.as_ref().and_then(|project| project.stand_in.as_ref());
+        if stand_in.is_some_and(|stand_in| !deployed.contains(&stand_in.service))
+            && let Some(why) = self.describe_stand_in()
+        {
+            bail!("{why}; name the services behind it instead");
+        }
+        Ok(())
+    }
+
     /// Whether the project was read, instead of only named.
     pub(super) fn has_files(&self) -> bool {
         self.origin.is_some()
@@ -243,6 +254,38 @@ mod tests {
     use client::view;
 
     use super::*;
+
+    #[test]
+    fn replaced_traefik_is_refused_only_by_name() {
+        let proxy = json!({
+            "image": "traefik:v3", "ports": ["80:80", "443:443"],
+            "command": "--providers.docker --entrypoints.a.address=:80 --entrypoints.b.address=:443",
+            "volumes": ["/var/run/docker.sock:/var/run/docker.sock"],
+        });
+        let labels = json!({"traefik.http.routers.r.rule": "Host(`a.b`)"});
+        let file =
+            json!({"services": {"proxy": proxy, "web": {"image": "app", "expose": [80], "labels": labels}}});
+        let options = Options {
+            directory: "/nonexistent/shop".into(),
+            files: vec!["-".into()],
+            stdin: Some(file.to_string().into_bytes()),
+            ..Options::default()
+        };
+
+        for (selected, deployed, is_refused) in
+            [("proxy", "", true), ("proxy web", "web", true), ("proxy", "proxy", false), ("", "web", false)]
+        {
+            let [selected, deployed] =
+                [selected, deployed].map(|names| names.split_whitespace().map(str::to_owned));
+            let scope = Scope::select(selected.collect(), &options).unwrap();
+            assert_eq!(
+                scope.refuse_stand_in(&deployed.collect()).is_err(),
+                is_refused,
+                "{:?}",
+                scope.selected
+            );
+        }
+    }
 
     #[test]
     fn tasks_are_grouped_by_service_and_other_stacks_are_left_out() {

@@ -48,6 +48,8 @@ const QUERY: &str = "force=true&awaitPorts=true&checkSecrets=true";
 #[derive(Clone, Copy)]
 pub(super) enum Change<'a> {
     Stop,
+    /// The stop that ends an attached `up`, which may have named a service without a container.
+    End,
     /// With this signal.
     Kill(u32),
     Start,
@@ -182,8 +184,12 @@ pub(super) async fn change(
         if services.names(scope).is_empty() {
             check_access(clients, &scope.stack).await?;
         }
+        if !matches!(kind, Change::End) {
+            scope.refuse_stand_in(&services.names(scope))?;
+        }
+
         match kind {
-            Change::Stop => stop(clients, scope, &services).await?,
+            Change::Stop | Change::End => stop(clients, scope, &services).await?,
             Change::Kill(signal) => super::kill::stop(clients, scope, &services, signal).await?,
             Change::Start => {
                 start(clients, scope, &services, None).await?;
@@ -445,11 +451,6 @@ async fn start(
     let marathon = &clients.marathon;
     let deployed = services.names(scope);
     let missing = scope.selected.iter().find(|name| !deployed.contains(*name));
-    if missing.is_some()
-        && let Some(why) = scope.describe_stand_in()
-    {
-        anyhow::bail!(why);
-    }
     ensure!(
         missing.is_none() && !deployed.is_empty(),
         "{} is not deployed; `tepui compose up -d` creates it",

@@ -159,6 +159,6 @@ async fn attach(clients: &Clients, logs: &StackLogs, decisive: Option<&Scope>) -
     if code == HANGUP && decisive.is_none() {
         return Ok(code);
     }
-    services::change(clients, &logs.scope, services::Change::Stop, false).await?;
+    services::change(clients, &logs.scope, services::Change::End, false).await?;
     Ok(code)
 }
