@@ -4,7 +4,7 @@ use anyhow::{Context as _, bail, ensure};
 use api::PathId;
 use api::definition::{AppDefinition, PodDefinition, is_pod};
 use api::fields::{APP, POD};
-use api::labels::INSTANCES_LABEL;
+use api::labels::{IN_PLACE_LABEL, INSTANCES_LABEL};
 use clap::{ArgMatches, Command};
 use client::{Accepted, App, Diff, Marathon, Versions, WithJson, app_path, escape, pod_path, view};
 use command_line::connection::{self, Connection, MarathonFlag};
@@ -234,6 +234,7 @@ impl Update {
             }
             Update::ToVersion { version, changes } => {
                 let mut app = definition_of(marathon, id, &version).await?;
+                check_place(id, &current.json, &app.to_json())?;
                 app.instances = deployed.instances;
                 let implied = changes.apply(&mut app, &AppDefinition::default())?;
                 if let Some(implied) = implied {
@@ -247,6 +248,16 @@ impl Update {
         let partial = if replace { "&partialUpdate=false" } else { "" };
         Ok(ChangeRequest::Put(app.to_json(), format!("{partial}{force}")))
     }
+}
+
+/// Refuses a version that mounts other data. Marathon gets a whole definition, and can't tell that it is a rollback.
+fn check_place(id: &PathId, current: &Value, earlier: &Value) -> anyhow::Result<()> {
+    ensure!(
+        current["labels"][IN_PLACE_LABEL] == earlier["labels"][IN_PLACE_LABEL],
+        "{id} runs --in_place, and a rollback never switches to a copy or another directory; deploy that version's \
+         Compose file with `tepui compose up -d`"
+    );
+    Ok(())
 }
 
 /// The request for `--rollback`. `force` is the query parameter of `--force`, or empty.
@@ -360,4 +371,16 @@ async fn definition_before(
         }
     }
     bail!("{id} has no earlier definition to roll back to")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn earlier_version_must_have_the_same_place() {
+        let app = |place: &str| json!({"labels": {IN_PLACE_LABEL: place}});
+        let is_allowed = |earlier| check_place(&PathId::new("/db"), &app("/a on h"), &earlier).is_ok();
+        assert_eq!([app("/a on h"), app("/b on h"), json!({})].map(is_allowed), [true, false, false]);
+    }
 }

@@ -52,6 +52,12 @@ impl Action {
             .any(|change| change.field.ends_with(".image") || change.field.starts_with("digest of "))
     }
 
+    /// Whether a service switches to `--in_place`, or to another directory. No rollback undoes that.
+    pub fn changes_place(&self) -> bool {
+        let Action::Update(changes) = self else { return false };
+        changes.iter().any(|change| change.field.strip_prefix("labels.") == Some(api::labels::IN_PLACE_LABEL))
+    }
+
     /// Whether instances get a new definition, as opposed to being scaled.
     pub fn replaces(&self) -> bool {
         match self {

@@ -112,6 +112,7 @@ async fn run_guarding(
     let may_roll_back = |(object, action): &(&Object, &Action)| {
         matches!(action, Action::Update(_))
             && action.replaces()
+            && !action.changes_place()
             && object.definition.label(DEPLOYMENT_FAILURES_LABEL).is_some()
     };
     let revocable: Vec<&String> = selected(plan).filter(may_roll_back).map(|(app, _)| &app.id).collect();

@@ -1,7 +1,7 @@
 //! Turns the definitions in API requests into changes, based on the current state.
 //!
 //! A change names the version of each app that it is based on. If the app has changed meanwhile, the logic refuses the
-//! change ([`RequestError::Changed`](crate::logic::RequestError::Changed)): then it is made again from a newer
+//! change ([`RequestError::Changed`]): then it is made again from a newer
 //! [`View`].
 
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use super::schema::{
 use super::{Refusal, merge, pins};
 use crate::logic::spec::Count;
 use crate::logic::{
-    AppChange, AppState, Change, DeploymentId, Goal, Group, PathId, Spec, Target, Version, View,
+    AppChange, AppState, Change, DeploymentId, Goal, Group, PathId, RequestError, Spec, Target, Version, View,
 };
 
 /// How a PUT or PATCH treats missing fields and missing apps.
@@ -75,6 +75,9 @@ pub fn update_app(
     };
     if let Some(version) = requested_version(body, goal.version)? {
         let (spec, count) = view.past_app(id, version).ok_or_else(|| Refusal::no_app(id, Some(version)))?;
+        if !goal.spec.may_return_to(&spec) {
+            return Err(RequestError::OtherPlace(id.clone()).into());
+        }
         return Ok(single_change(view, id, Some(Target { spec: (*spec).clone(), count, restart: false })));
     }
 

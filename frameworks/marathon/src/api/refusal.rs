@@ -154,6 +154,10 @@ impl From<RequestError> for Refusal {
             RequestError::WrongRole { role, group } => {
                 Refusal::rule("/role", format!("'{role}' is not the role of all apps in the group {group}"))
             }
+            RequestError::OtherPlace(id) => Refusal::rule(
+                "/",
+                format!("{id} runs --in_place, and a rollback never switches to a copy or another directory"),
+            ),
             RequestError::Held(why) => Refusal::rule("/", why),
             RequestError::Resident { path, rule } => Refusal::rule(&path, rule),
             RequestError::VolumesChanged { is_pod } => {

@@ -65,6 +65,8 @@ pub enum RequestError {
     },
     /// An app is held since a restore. The text has the cause and the remedy.
     Held(String),
+    /// A rollback would take this service away from the directory in which it runs `--in_place`.
+    OtherPlace(PathId),
     /// The change is incompatible with the reservations of a resident app.
     Resident {
         /// The field of the definition.

@@ -60,6 +60,10 @@ impl State {
             // Marathon: a user's rollback returns to the goals before the deployment, reached or not. An automatic one
             // needs goals that are known to work.
             let earlier = if author.is_automatic { rollout.previous.as_ref() } else { rollout.goal_before() };
+            if earlier.is_some_and(|earlier| !self.may_return(app, earlier)) {
+                return Err(RequestError::OtherPlace(app.clone()));
+            }
+
             let previous = earlier.cloned().or_else(suspended).map(|goal| Goal { version, ..goal });
             goals.insert(app.clone(), previous);
             groups.extend(rollout.groups.clone());
@@ -147,7 +151,8 @@ impl State {
 
     /// Swarm: only the failed service is rolled back. The others continue, since a database may have upgraded its files.
     fn roll_back_service(&mut self, now: Moment, id: &PathId, reason: &str, out: &mut Vec<Effect>) {
-        let Some(earlier) = self.goal_before_update(id).cloned() else { return };
+        let earlier = self.goal_before_update(id).filter(|earlier| self.may_return(id, earlier));
+        let Some(earlier) = earlier.cloned() else { return };
         let version = self.last_version.next(now.wall);
         let goals = Goals::from([(id.clone(), Some(Goal { version, ..earlier }))]);
         let new = NewDeployment {
@@ -172,6 +177,10 @@ impl State {
             rollout.limit = None;
         }
         self.store_app(id, out);
+    }
+
+    fn may_return(&self, app: &PathId, earlier: &Goal) -> bool {
+        self.desired(app).is_none_or(|goal| goal.spec.may_return_to(&earlier.spec))
     }
 
     fn limit_of(&self, app: &PathId) -> Option<RolloutLimit> {

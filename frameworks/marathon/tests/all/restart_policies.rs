@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use marathon::logic::{Event, PathId, Request, Status};
+use marathon::api::change::{Update, update_app};
+use marathon::logic::{Event, PathId, Request, RequestError, Status};
 use model::TaskState::{self, Failed, Finished, Gone, Killed};
+use model::history::Author;
 use serde_json::json;
 
-use crate::scheduler::{Scheduler, kills};
+use crate::scheduler::{Scheduler, cluster, kills};
 
 fn running(policy: &str, instances: u32) -> Scheduler {
     let mut scheduler = Scheduler::new();
@@ -144,4 +146,41 @@ fn a_failed_service_is_rolled_back_alone_and_reported_until_its_delay_is_reset()
     assert_eq!(reported(&scheduler), 2);
     drop(scheduler.request(Request::ResetDelay(PathId::new("/shop/web"))));
     assert_eq!(reported(&scheduler), 1);
+}
+
+#[test]
+fn no_rollback_undoes_the_switch_to_in_place() {
+    let id = PathId::new("/web");
+    let mut labels = json!({"tepui.stack.format": "2", "TEPUI_DEPLOYMENT_FAILURES": "0"});
+    let mut scheduler = Scheduler::new();
+    scheduler.put("/web", json!({"cmd": "run 1", "labels": labels}));
+    scheduler.finish_deployment();
+    let first = json!({"version": scheduler.view().app(&id).unwrap().1.version});
+
+    labels["tepui.in_place"] = json!("/shop on a1");
+    scheduler.put("/web", json!({"cmd": "run 2", "labels": labels}));
+    let launch = scheduler.offer(&["cpus:64;mem:64000;ports:[31000-32000]"]).remove(0);
+    scheduler.report(&launch.id, Failed);
+
+    let view = scheduler.view();
+    assert_eq!(view.app(&id).unwrap().1.spec.cmd.as_deref(), Some("run 2"));
+    assert_eq!(view.rollback_version(&id), None);
+    let update = Update { partial: true, create: false };
+    assert_eq!(update_app(&view, &cluster(), &id, &first, update).unwrap_err().status, 422);
+    let undo = Request::RollBack(*view.deployments.keys().next().unwrap(), Author::default());
+    assert_eq!(scheduler.request(undo).0, Err(RequestError::OtherPlace(id)));
+}
+
+#[test]
+fn a_service_in_place_is_not_advised_to_use_a_volume() {
+    let volumes = json!([{"containerPath": "/data", "hostPath": "/shop/data", "mode": "RW"}]);
+    for (label, advises_import) in [("other", true), ("tepui.in_place", false)] {
+        let mut scheduler = Scheduler::new();
+        let container = json!({"type": "MESOS", "volumes": volumes});
+        scheduler
+            .put("/web", json!({"cmd": "run 1", "container": container, "labels": {label: "/shop on a1"}}));
+        let remedy = scheduler.view().problems(scheduler.now).pop().unwrap().remedy;
+        assert!(remedy.contains("/web/@host --never"), "{remedy}");
+        assert_eq!(remedy.contains("volume import"), advises_import);
+    }
 }

@@ -220,6 +220,7 @@ pub(crate) fn check(facts: &Facts, source: &Source, plan: &Plan, findings: &mut 
             let mut holders =
                 facts.records.all().filter(|copy| copy.path == path && !copy.is_lost()).peekable();
             if holders.peek().is_some() && holders.all(|copy| copy.host != place.host) {
+                drop_advice_to_start_over(&path, findings);
                 findings.errors.push(location.problem(format!(
                     "{id} mounts {place}; bring its volume there with `tepui volume move {path} {}`",
                     place.host
@@ -228,6 +229,12 @@ pub(crate) fn check(facts: &Facts, source: &Source, plan: &Plan, findings: &mut 
         }
     }
     Ok(())
+}
+
+/// Placement and the schedulers take the pin for the user's constraint, and offer an empty volume instead.
+fn drop_advice_to_start_over(volume: &str, findings: &mut Findings) {
+    let advice = format!("`tepui volume create {volume} AGENT`");
+    findings.errors.retain(|error| !error.message.contains(&advice));
 }
 
 /// Refuses to start a second writer beside Docker's. The locks of databases don't work across containers.

@@ -1,6 +1,7 @@
 //! The refusals that keep a stack with its data.
 
 use model::stacks::{RecordedMount, StackRecord};
+use model::volumes::Obstacle;
 use serde_json::json;
 
 use super::super::facts::Halt;
@@ -124,4 +125,17 @@ fn rollback_stays_in_the_directory() {
         assert!(!is_allowed(app("/old on a2")));
         assert!(!is_allowed(json!([{"id": "/shop/db"}])));
     }
+}
+
+#[test]
+fn volume_on_another_agent_is_not_given_up() {
+    let mut findings = Findings::default();
+    for path in ["/shop/a", "/shop/ab"] {
+        let obstacle = Obstacle::Excluded { path: path.to_owned(), hosts: "a1".to_owned() };
+        findings.errors.push(Location::default().problem(obstacle.to_string()));
+    }
+
+    drop_advice_to_start_over("/shop/a", &mut findings);
+    assert_eq!(findings.errors.len(), 1);
+    assert!(findings.errors[0].message.contains("/shop/ab"));
 }

@@ -1,8 +1,10 @@
 //! Marathon's part of the cluster's list of problems. It is derived from a view on request, and never stored.
 
 use api::PathId;
+use api::labels::IN_PLACE_LABEL;
 use model::Moment;
 use model::problems::{Problem, Subject};
+use model::volumes::HOST_PATHS_SEGMENT;
 use scheduling::host_paths;
 
 use crate::logic::View;
@@ -18,12 +20,22 @@ impl View {
     fn host_path_problems(&self, _: Moment) -> Vec<Problem> {
         let problems = self.run_specs_below(&PathId::root()).flat_map(|(id, _, goal)| {
             let subject = Subject::new(if goal.spec.is_pod() { "pod" } else { "app" }, id);
-            host_paths::advise(
+            let mut problems = host_paths::advise(
                 &self.volumes.known.map,
                 &subject,
                 id.as_str(),
                 &written_host_paths(&goal.spec),
-            )
+            );
+
+            // Its user has chosen directories over volumes.
+            if goal.spec.labels.contains_key(IN_PLACE_LABEL) {
+                for problem in &mut problems {
+                    problem.remedy = format!(
+                        "back it up on its host; `tepui volume schedule {id}{HOST_PATHS_SEGMENT} --never` ends this advice"
+                    );
+                }
+            }
+            problems
         });
         problems.take(host_paths::MAX_ADVISED).collect()
     }

@@ -16,6 +16,12 @@ impl Spec {
         spec.labels.remove(model::replicas::RESTARTS_LABEL);
         spec
     }
+
+    /// Whether a rollback keeps the service with its data. A definition from before `--in_place` mounts a copy of it,
+    /// and one from before a move another directory.
+    pub(crate) fn may_return_to(&self, earlier: &Spec) -> bool {
+        self.labels.get(IN_PLACE_LABEL) == earlier.labels.get(IN_PLACE_LABEL)
+    }
 }
 
 impl View {
@@ -47,7 +53,7 @@ impl View {
                 && previous.count == goal.count
                 && previous.spec.without_marks() == current;
             let is_skipped = goal.spec.is_compose_service() && (is_restart || is_stopped(&previous.spec));
-            if !is_skipped {
+            if !is_skipped && current.may_return_to(&previous.spec) {
                 return versions
                     .iter()
                     .any(|past| past.version == previous.version)
@@ -55,12 +61,9 @@ impl View {
             }
         }
 
-        // A version from before `--in_place` would mount a copy of the service's data.
-        let has_same_place =
-            |spec: &Spec| spec.labels.get(IN_PLACE_LABEL) == current.labels.get(IN_PLACE_LABEL);
         let differs = |past: &PastGoal| {
             app.specs.get(&past.config).is_some_and(|spec| {
-                !is_stopped(spec) && has_same_place(spec) && spec.without_marks() != current
+                !is_stopped(spec) && current.may_return_to(spec) && spec.without_marks() != current
             })
         };
         let earlier = versions.iter().find(|past| !past.unfinished && differs(past));
