@@ -48,7 +48,8 @@ impl PlacedVolume {
 #[derive(Debug, thiserror::Error)]
 enum PlacementError {
     #[error(
-        "the external volume {0} is on no reachable agent; create it with `tepui volume create {0} AGENT`"
+        "the external volume {0} is on no reachable agent; bring its data with `tepui volume import {0}`, or create it \
+         empty with `tepui volume create {0} AGENT`"
     )]
     MissingExternal(String),
     #[error(transparent)]
