@@ -400,6 +400,10 @@ pub(crate) async fn advise(clients: &Clients, plan: &Plan, cause: anyhow::Error)
     let number = last_good.restored.summary.number;
     if last_good.is_running {
         anyhow!("{cause:#}\ntepui: {name}: still runs release {number}")
+    } else if in_place::check_release(&last_good.restored.stack, &plan.settings, &last_good.current.snapshot)
+        .is_err()
+    {
+        cause
     } else {
         anyhow!("{cause:#}\ntepui: `tepui rollback -p {name}` returns the whole stack to release {number}")
     }
