@@ -66,7 +66,7 @@ pub(crate) enum Question {
     Images(Lookups),
     /// Which secrets are there?
     Secrets,
-    /// May the user list the secrets in this folder?
+    /// May the user list the secrets in this directory?
     MayListSecrets(String),
     /// What are the master's keyed digests of these hashes?
     Digests(Vec<String>),
