@@ -1,7 +1,10 @@
 //! A compressed year of an unattended cluster. `tools/scripts/soak.sh year` runs it, and CI doesn't.
 //!
 //! A server and an agent have disks that the year's history would fill several times. Each round moves the wall clock,
-//! deploys a new image and new files, and runs jobs. Nothing may be refused, and nothing may keep growing.
+//! deploys a new image and new files, and runs jobs. Nothing may be refused, and nothing may keep growing: memory,
+//! descriptors, inodes and stored state may grow by at most 20 % in the second half.
+//!
+//! The year has 1,000 deploys and 10,000 job runs. `YEAR_DEPLOYS=100` runs a tenth of it.
 
 mod usage;
 
