@@ -108,7 +108,7 @@ async fn kill(
 async fn follow_moved_tag(marathon: &Marathon, task: &str) -> Option<()> {
     const SUBJECT: &str = "newer images of its app";
     let id = InstanceId::of_task(task)?.app;
-    let app = tokio::time::timeout(LOOKUP_TIMEOUT, marathon.find_app(&id)).await.ok()?;
+    let app = warn_if_unknown(SUBJECT, tokio::time::timeout(LOOKUP_TIMEOUT, marathon.find_app(&id)).await)?;
     let app = warn_if_unknown(SUBJECT, app.if_running()).flatten()??;
     let is_forced = app.json["container"]["docker"]["forcePullImage"] == true;
     if is_forced

@@ -76,8 +76,9 @@ async fn is_named(master: &Master, source: &str) -> Option<bool> {
     let flags = if list.down.contains(agent) {
         None
     } else {
-        let answer = tokio::time::timeout(AGENT_TIMEOUT, flags).await.ok();
-        answer.and_then(|flags| warn_if_unknown("the host paths of its agent", flags.if_available())?)
+        let subject = "the host paths of its agent";
+        let answer = warn_if_unknown(subject, tokio::time::timeout(AGENT_TIMEOUT, flags).await);
+        answer.and_then(|flags| warn_if_unknown(subject, flags.if_available())?)
     };
     let allowed = flags.map(|answer| answer.flags.host_path_volume_dirs).unwrap_or_default();
     let is_on_host = allowed
