@@ -68,14 +68,16 @@ pub(crate) fn entries(stored: &SecretList, stack: &str) -> BTreeSet<String> {
 /// Reports a secret that the master doesn't list. A stage's token may use its team's secrets without seeing them.
 fn check_unlisted(facts: &Facts, secret: &Reference, findings: &mut Findings) -> Step<()> {
     let Reference { path, location } = secret;
-    let folder = PathId::new(path).parent().unwrap_or_else(PathId::root);
-    let may_list = facts.answers.may_list_secrets.get_or_ask(folder.to_string(), Question::MayListSecrets)?;
+    let directory = PathId::new(path).parent().unwrap_or_else(PathId::root);
+    let may_list =
+        facts.answers.may_list_secrets.get_or_ask(directory.to_string(), Question::MayListSecrets)?;
 
     if *may_list {
         let message = format!("there is no secret {path}; create it with `tepui secret set {path}`");
         findings.errors.push(location.problem(message));
     } else {
-        let message = format!("whether {path} exists is unknown: you may not list the secrets in {folder}");
+        let message =
+            format!("whether {path} exists is unknown: you may not list the secrets in {directory}");
         findings.notes.push(location.problem(message));
     }
     Ok(())

@@ -123,9 +123,9 @@ async fn answer(
             answers.images.insert(lookups, found);
         }
         Question::Secrets => answers.secrets = Some(secrets::list(master).await?),
-        Question::MayListSecrets(folder) => {
-            let is_allowed = secrets::may_list(master, &folder).await?;
-            answers.may_list_secrets.insert(folder, is_allowed);
+        Question::MayListSecrets(directory) => {
+            let is_allowed = secrets::may_list(master, &directory).await?;
+            answers.may_list_secrets.insert(directory, is_allowed);
         }
         Question::Digests(hashes) => {
             let digests = secrets::keyed(master, name, &hashes).await?;

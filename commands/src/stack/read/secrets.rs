@@ -14,8 +14,8 @@ pub(crate) async fn list(master: &Master) -> anyhow::Result<SecretList> {
     Ok(master.get(PATH).await?)
 }
 
-pub(super) async fn may_list(master: &Master, folder: &str) -> anyhow::Result<bool> {
-    let path = format!("/access/may?action=list_secrets&path={}", escape(folder));
+pub(super) async fn may_list(master: &Master, directory: &str) -> anyhow::Result<bool> {
+    let path = format!("/access/may?action=list_secrets&path={}", escape(directory));
     match master.get::<Permissions>(&path).await {
         // An older master doesn't know the action.
         Err(Error::Refused { status: http::StatusCode::BAD_REQUEST, .. }) => Ok(true),
