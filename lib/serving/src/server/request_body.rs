@@ -39,9 +39,10 @@ pub(super) fn track(request: Request<Incoming>) -> (Request<RequestBody>, Option
     // A client that waits for `100 Continue` sends no body after an error response. A gRPC client accepts the response
     // at any time, and its stream of messages may have no end.
     let is_grpc = |kind: &HeaderValue| kind.as_bytes().starts_with(b"application/grpc");
-    let needs_no_end =
-        request.headers().contains_key(EXPECT) || request.headers().get(CONTENT_TYPE).is_some_and(is_grpc);
-    let unread = (!request.body().is_end_stream() && !needs_no_end).then(UnreadBody::default);
+    let may_leave_rest = !request.body().is_end_stream()
+        && !request.headers().contains_key(EXPECT)
+        && !request.headers().get(CONTENT_TYPE).is_some_and(is_grpc);
+    let unread = may_leave_rest.then(UnreadBody::default);
     (request.map(|body| RequestBody { body: Some(body), unread: unread.clone() }), unread)
 }
 

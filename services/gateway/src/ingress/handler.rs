@@ -59,7 +59,7 @@ impl Handler {
     /// Answers a request. `app_port` is the port of its connection if that belongs to one app.
     pub(super) async fn answer(
         &self,
-        mut request: Request<RequestBody>,
+        mut request: Box<Request<RequestBody>>,
         connection: &ConnectionHandle,
         app_port: Option<u16>,
         recording: &mut Recording,
@@ -295,7 +295,7 @@ impl Handler {
     async fn forward(
         &self,
         route: &Route,
-        mut request: Request<RequestBody>,
+        mut request: Box<Request<RequestBody>>,
         connection: &ConnectionHandle,
         client: &ClientInfo,
         used_instance: &mut Option<SocketAddr>,
@@ -306,7 +306,7 @@ impl Handler {
         let is_sticky = route.options.is_sticky;
         let sticky_cookies =
             if is_sticky { sticky::instances(&route.app, request.headers()) } else { Vec::new() };
-        let pinned = self.proxy.pinned(request.headers(), connection, client);
+        let pinned = self.proxy.pinned(connection, client);
         let pinned = pinned.into_iter().filter_map(|address| route.instances.cookie_at(address));
         let instances = route.instances.choose(pinned.chain(sticky_cookies.iter().map(String::as_str)));
 

@@ -95,6 +95,7 @@ impl Servers {
         let answer = move |request: Request<RequestBody>, connection: ConnectionHandle| {
             let handler = handler.clone();
             let finish = crate::omit_body_for_head(&request);
+            let request = Box::new(request);
             Box::pin(async move {
                 let mut recording = Recording::start();
                 let response = handler.answer(request, &connection, app_port, &mut recording).await;

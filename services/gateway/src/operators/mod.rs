@@ -366,7 +366,7 @@ impl Operators {
         let mut client = self.server_proxy.client(connection, request.headers());
         // Servers take the last address in `X-Forwarded-For` for the client's, so it must not be a load balancer's.
         client.proxy = client.proxy.and(Some(client.address));
-        let response = self.server_proxy.forward(request, &upstreams, connection, &client).await;
+        let response = self.server_proxy.forward(Box::new(request), &upstreams, connection, &client).await;
         let mut response = without_failure(response)?;
 
         if response.status() == StatusCode::UNAUTHORIZED && sends_credentials {
@@ -501,7 +501,7 @@ impl Operators {
         let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
         let host = host.or(uri.authority().map(Authority::as_str)).map(str::to_owned);
         let client = self.service_proxy.client(connection, request.headers());
-        let response = self.service_proxy.forward(request, upstreams, connection, &client).await;
+        let response = self.service_proxy.forward(Box::new(request), upstreams, connection, &client).await;
         let mut response = without_failure(response)?;
         if response.headers().contains_key(LOCATION) {
             let hosts: Vec<String> =

@@ -52,8 +52,8 @@ impl Repeatable {
         Some(Repeatable(head))
     }
 
-    pub(super) fn request(&self) -> Request<OutgoingBody> {
-        self.0.clone().map(|()| OutgoingBody::default())
+    pub(super) fn request(&self) -> Box<Request<OutgoingBody>> {
+        Box::new(self.0.clone().map(|()| OutgoingBody::default()))
     }
 }
 
@@ -109,7 +109,7 @@ impl ReverseProxy {
     /// Sends a request to the first upstream server that accepts it. There must be at least one.
     pub(super) async fn send_to_any(
         &self,
-        mut request: Request<OutgoingBody>,
+        mut request: Box<Request<OutgoingBody>>,
         upstreams: &[Upstream],
         delivery: Delivery<'_>,
     ) -> Result<Answer, Failure> {
@@ -150,7 +150,7 @@ impl ReverseProxy {
                 load.connection_failed();
             }
 
-            let spare = || delivery.repeatable.map(|repeatable| Box::new(repeatable.request()));
+            let spare = || delivery.repeatable.map(Repeatable::request);
             let Some(again) = failure.request.take().or_else(spare) else { return Err(failure) };
             match decision {
                 Decision::Stop => return Err(failure),
@@ -162,7 +162,7 @@ impl ReverseProxy {
                     attempts = Attempts::default();
                 }
             }
-            request = *again;
+            request = again;
         }
     }
 
@@ -193,7 +193,7 @@ impl ReverseProxy {
     async fn attempt(
         &self,
         upstream: &Upstream,
-        request: Request<OutgoingBody>,
+        request: Box<Request<OutgoingBody>>,
         delivery: Delivery<'_>,
         attempts: Attempts,
     ) -> Result<Response<Received>, Failure> {
@@ -205,11 +205,7 @@ impl ReverseProxy {
                 Ok(link) => link,
                 Err(error) => {
                     let error = ProxyError::Upstream(upstream.address, error);
-                    return Err(Failure {
-                        error,
-                        outcome: Outcome::Unreachable,
-                        request: Some(request.into()),
-                    });
+                    return Err(Failure { error, outcome: Outcome::Unreachable, request: Some(request) });
                 }
             },
         };
@@ -219,7 +215,7 @@ impl ReverseProxy {
         let limit = self.response_timeout(upstream);
         let sent = match link {
             Link::Http1 { connection, .. } => connection.send(request, limit, open).await,
-            Link::Http2(lease) => Box::pin(lease.send(request, limit, open)).await,
+            Link::Http2(lease) => Box::pin(lease.send(*request, limit, open)).await,
         };
         sent.map_err(|error| Failure::new(error, upstream, was_reused, progress.as_ref()))
     }

@@ -132,14 +132,14 @@ impl Connection {
     /// progress.
     pub(super) async fn send(
         mut self: Box<Self>,
-        request: Request<OutgoingBody>,
+        request: Box<Request<OutgoingBody>>,
         limit: Duration,
         open: Option<OpenRequest>,
     ) -> Result<Response<Received>, SendError> {
         self.progress = request.body().progress();
         // Only the driver completes the response, and wakes this task for it. So the response needs no waker, and must not
         // wait for tokio's budget.
-        let mut response = pin!(unconstrained(self.sender.try_send_request(request)));
+        let mut response = pin!(unconstrained(self.sender.try_send_request(*request)));
         let quiet = Waker::noop();
         self.timer.as_mut().reset(Instant::now() + limit);
 

@@ -51,7 +51,7 @@ impl ReverseProxy {
     /// Sends a request to the current leader's host. It is retried if nothing was sent, or if it is a read.
     pub(super) async fn send_to_leader(
         &self,
-        mut request: Request<OutgoingBody>,
+        mut request: Box<Request<OutgoingBody>>,
         mut upstream: Upstream,
         mut failover: Failover,
     ) -> Result<Answer, ProxyError> {
@@ -79,7 +79,7 @@ impl ReverseProxy {
                 (Some(Ok(answer)), Some(repeatable)) if has_time && failover.is_retried(&answer) => {
                     repeatable.request()
                 }
-                (Some(Err(Failure { request: Some(request), .. })), _) if has_time => *request,
+                (Some(Err(Failure { request: Some(request), .. })), _) if has_time => request,
                 (Some(sent), _) => return sent.map_err(|failure| failure.error),
                 (None, None) => return Err(ProxyError::NoUpstream),
             };
@@ -113,7 +113,7 @@ mod tests {
             let proxy = proxy.clone();
             async move {
                 let client = proxy.client(&connection, request.headers());
-                proxy.forward(request, &[upstream(first)], &connection, &client).await
+                proxy.forward(Box::new(request), &[upstream(first)], &connection, &client).await
             }
         })
     }

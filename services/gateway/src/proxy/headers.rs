@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::convert::Infallible;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::LazyLock;
 
 use futures_util::FutureExt as _;
@@ -171,8 +171,26 @@ fn add_client(headers: &mut HeaderMap, client: &ClientInfo) {
 }
 
 fn address_value(address: IpAddr) -> HeaderValue {
-    let text = address.to_canonical().to_string();
+    let text = match address.to_canonical() {
+        IpAddr::V4(address) => dotted(address),
+        IpAddr::V6(address) => address.to_string(),
+    };
     HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static("unknown"))
+}
+
+/// The same as `to_string`, which would be 3 % of a request's instructions.
+fn dotted(address: Ipv4Addr) -> String {
+    let mut text = String::with_capacity(16);
+    for octet in address.octets() {
+        for place in [100, 10, 1] {
+            if octet >= place || place == 1 {
+                text.push(char::from(b'0' + octet / place % 10));
+            }
+        }
+        text.push('.');
+    }
+    text.pop();
+    text
 }
 
 /// The port in a `Host` header. An IPv6 address in brackets may have none.
@@ -263,6 +281,14 @@ mod tests {
     use http_body_util::{Empty, Full};
 
     use super::*;
+
+    #[test]
+    fn addresses_are_written_in_their_usual_form() {
+        for octet in 0..=u8::MAX {
+            let address = Ipv4Addr::new(octet, 0, 255, octet);
+            assert_eq!(address_value(address.into()), address.to_string());
+        }
+    }
 
     /// A body of unknown length.
     struct Stream;

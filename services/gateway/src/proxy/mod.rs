@@ -4,7 +4,7 @@
 //! `attempts` is the loop for both protocols, and `retry` decides what it repeats. `connection` is one HTTP/1.1
 //! connection, `pool` keeps idle ones (`private` those of a single client), `headers` rewrites headers in both directions,
 //! and `upgrade` passes WebSockets through. An HTTP/1.1 request costs no task switch: the task that serves the client also
-//! drives the upstream connection.
+//! drives the upstream connection. Requests are boxed, since each nested future would otherwise hold two copies.
 
 mod answer;
 mod attempts;
@@ -121,13 +121,8 @@ impl ReverseProxy {
     }
 
     /// The upstream servers with which a client has authenticated a connection.
-    pub fn pinned(
-        &self,
-        headers: &HeaderMap,
-        connection: &ConnectionHandle,
-        client: &ClientInfo,
-    ) -> Vec<SocketAddr> {
-        let private = self.pool.private.get(headers, connection, client);
+    pub fn pinned(&self, connection: &ConnectionHandle, client: &ClientInfo) -> Vec<SocketAddr> {
+        let private = self.pool.private.existing(connection, client);
         private.map(|private| private.http1.addresses()).unwrap_or_default()
     }
 
@@ -143,7 +138,7 @@ impl ReverseProxy {
     /// Failures are answered with an error status, and have a [`FailureCause`] in their extensions.
     pub async fn forward(
         &self,
-        request: Request<RequestBody>,
+        request: Box<Request<RequestBody>>,
         upstreams: &[Upstream],
         connection: &ConnectionHandle,
         client: &ClientInfo,
@@ -163,7 +158,7 @@ impl ReverseProxy {
     /// Rewrites the request's head, sends it to the leader or to any upstream, and converts the response.
     async fn exchange(
         &self,
-        mut request: Request<RequestBody>,
+        mut request: Box<Request<RequestBody>>,
         upstreams: &[Upstream],
         client: &ClientInfo,
         private: Option<&PrivatePool>,
@@ -187,7 +182,7 @@ impl ReverseProxy {
             upgrade.announce(&mut head.headers);
         }
 
-        let mut request = Request::new(OutgoingBody::new(body));
+        let mut request = Box::new(Request::new(OutgoingBody::new(body)));
         (*request.method_mut(), *request.uri_mut(), *request.headers_mut()) =
             (head.method, head.uri, head.headers);
         if upgrade.is_some() {

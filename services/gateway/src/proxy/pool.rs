@@ -1,6 +1,6 @@
 //! Idle upstream connections and counters, sharded by thread to avoid contention.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -38,7 +38,7 @@ thread_local! {
 }
 
 /// Idle connections by address, most recently used last.
-type IdleConnections = HashMap<SocketAddr, Vec<Box<Connection>>>;
+type IdleConnections = BTreeMap<SocketAddr, Vec<Box<Connection>>>;
 
 /// The idle connections of a proxy.
 #[derive(Debug)]

@@ -34,6 +34,12 @@ struct Owner {
     address: IpAddr,
 }
 
+impl Owner {
+    fn new(connection: &ConnectionHandle, client: &ClientInfo) -> Owner {
+        Owner { connection: connection.id(), address: client.address }
+    }
+}
+
 /// The private pools of all clients that have used such a scheme.
 #[derive(Debug, Default)]
 pub(super) struct PrivatePools {
@@ -50,13 +56,11 @@ impl PrivatePools {
         connection: &ConnectionHandle,
         client: &ClientInfo,
     ) -> Option<Arc<PrivatePool>> {
-        let owner = Owner { connection: connection.id(), address: client.address };
         if !authenticates_connection(headers) {
-            if !self.has_pools.load(Ordering::Relaxed) {
-                return None;
-            }
-            return lock(&self.pools).get(&owner).cloned();
+            return self.existing(connection, client);
         }
+
+        let owner = Owner::new(connection, client);
         let mut pools = lock(&self.pools);
         self.has_pools.store(true, Ordering::Relaxed);
         let new_pool = || PrivatePool {
@@ -65,6 +69,18 @@ impl PrivatePools {
             connection: connection.clone(),
         };
         Some(pools.entry(owner).or_insert_with(|| Arc::new(new_pool())).clone())
+    }
+
+    /// The pool that an earlier request of a client has created.
+    pub(super) fn existing(
+        &self,
+        connection: &ConnectionHandle,
+        client: &ClientInfo,
+    ) -> Option<Arc<PrivatePool>> {
+        if !self.has_pools.load(Ordering::Relaxed) {
+            return None;
+        }
+        lock(&self.pools).get(&Owner::new(connection, client)).cloned()
     }
 
     /// Closes the connections of clients that have left, and those that are idle for long.

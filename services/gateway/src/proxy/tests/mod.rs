@@ -23,8 +23,9 @@ fn start_proxy(proxy: &ReverseProxy, upstreams: Vec<Upstream>) -> SocketAddr {
     start_server(move |request, connection| {
         let (proxy, upstreams) = (proxy.clone(), upstreams.clone());
         async move {
-            let mut response =
-                proxy.forward(request, &upstreams, &connection, &ClientInfo::from(&connection)).await;
+            let mut response = proxy
+                .forward(Box::new(request), &upstreams, &connection, &ClientInfo::from(&connection))
+                .await;
             if let Some(UsedUpstream(index)) = response.extensions().get().copied() {
                 response.headers_mut().insert("used", HeaderValue::from(index));
             }
