@@ -99,6 +99,22 @@ pub(super) async fn connect(upstream: &Upstream, settings: &ProxySettings) -> Re
     connected.unwrap_or_else(|late| Err(late.into())).map_err(UpstreamError::from)
 }
 
+/// Moves this task behind the other ready ones of its thread, so that all of them read before any writes. Working in such
+/// batches serves more requests, as `bench gateway` shows. tokio's `yield_now` would add a system call to each batch.
+async fn let_others_catch_up() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if has_yielded {
+            return Poll::Ready(());
+        }
+
+        has_yielded = true;
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
 impl Connection {
     /// Opens a connection, which becomes idle in `home` after each request.
     pub(super) async fn open(
@@ -136,6 +152,8 @@ impl Connection {
         limit: Duration,
         open: Option<OpenRequest>,
     ) -> Result<Response<Received>, SendError> {
+        let_others_catch_up().await;
+
         self.progress = request.body().progress();
         // Only the driver completes the response, and wakes this task for it. So the response needs no waker, and must not
         // wait for tokio's budget.
@@ -164,6 +182,7 @@ impl Connection {
 
         match answered.await {
             Some(Ok(response)) => {
+                let_others_catch_up().await;
                 Ok(response.map(|incoming| Received::Http1 { incoming, connection: self, open }))
             }
             Some(Err(error)) => Err(error.into()),
