@@ -18,7 +18,7 @@ const ULIMITS: Shape = Named(&Before(short::ulimit, &Unchecked(&ULIMIT)));
 
 const UNUSED: &str = "Docker Compose doesn't use it either";
 const NOT_FOR_JOBS: &str = "a note for a job";
-const NO_SWAP: &str = "containers never swap";
+const NO_SWAP: &str = "containers with a memory limit never swap";
 const NO_IPV6: &str = "networks have only IPv4";
 const NO_GPU_OPTIONS: &str = "the agent's CDI spec decides what comes with a GPU";
 
