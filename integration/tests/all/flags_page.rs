@@ -53,6 +53,13 @@ fn table(text: &mut String, flags: &[&Flag]) {
     }
 }
 
+/// The usage line in a command's help, and its positional arguments.
+fn usage(help: &str) -> String {
+    let is_usage = |paragraph: &&str| paragraph.starts_with("Usage:") || paragraph.starts_with("Arguments:");
+    let paragraphs: Vec<&str> = help.split("\n\n").filter(is_usage).collect();
+    format!("\n```text\n{}\n```\n", paragraphs.join("\n\n"))
+}
+
 fn page() -> String {
     let commands: Vec<(&str, Vec<Flag>)> = COMMANDS.iter().map(|name| (*name, flags_of(name))).collect();
     let mut count: BTreeMap<&Flag, usize> = BTreeMap::new();
@@ -70,6 +77,7 @@ fn page() -> String {
         let help = help(name, &[]).or_fail(format!("the help of {name}"));
         let summary = help.lines().next().unwrap_or_default().trim_end_matches('.');
         let _ = write!(text, "\n## tepui {name}\n\n{summary}.\n");
+        text.push_str(&usage(&help));
         if !command_flags.is_empty() {
             table(&mut text, &command_flags);
         }
