@@ -16,7 +16,7 @@ use catalog::{DERIVED, Derived, FROM_MESOS_VARIABLES, IMPORTANT, PARTS, Part, SH
 
 /// Whether `name` is in a whitespace-separated list.
 fn has(list: &str, name: &str) -> bool {
-    list.split_whitespace().any(|listed| listed == name)
+    list.split_ascii_whitespace().any(|listed| listed == name)
 }
 
 impl Part {
