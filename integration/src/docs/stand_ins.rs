@@ -17,7 +17,8 @@ impl StandIn {
     pub(super) fn is_named_in(&self, command: &str) -> bool {
         command
             .split(|c: char| !c.is_ascii_alphanumeric() && !":/._-".contains(c))
-            .any(|word| word == self.name)
+            // `--image_volume` takes IMAGE:/PATH.
+            .any(|word| word.split(":/").next() == Some(self.name))
     }
 }
 
