@@ -19,19 +19,14 @@ fn seven_commands_make_a_cluster_that_survives_the_loss_of_all_servers() {
     let site = Site::new();
     let start = Instant::now();
     let mut first = site.host(1);
-    let notifications = Notifications::listen(&site);
-    let printed = start_first_server(&mut first, &Notifications::server_command("tepui server"));
-    let server_line = Notifications::server_command(&printed.server);
-    let mut servers = vec![first, site.host_with(2, &server_line), site.host_with(3, &server_line)];
+    let printed = start_first_server(&mut first, "tepui server");
+    let mut servers = vec![first, site.host_with(2, &printed.server), site.host_with(3, &printed.server)];
     let local_images = format!("--local_image_dirs={}", site.user.path("").display());
     let agent_line = stoppable(&format!("{} --hostname=$(hostname) {local_images}", printed.agent));
     let mut agents = [4, 5, 6].map(|number| site.host_with(number, &agent_line));
     site.user.run(&printed.login);
     site.wait_until_healthy(Size { servers: 3, agents: 3 });
     println!("ready after {:.1?}", start.elapsed());
-
-    notifications.assert_outages_are_reported(&mut servers, &mut agents[0], &agent_line);
-    site.wait_until_healthy(Size { servers: 3, agents: 3 });
 
     assert_separation_holds(&site, &mut servers, &mut agents, &agent_line);
 
@@ -54,6 +49,24 @@ fn seven_commands_make_a_cluster_that_survives_the_loss_of_all_servers() {
     assert!(metrics.contains("\nmesos_ensemble_servers_serving 3\n"), "{metrics}");
     shop.assert_undisturbed(&others[0]);
     shop.assert_restarts_with_its_data(&others[0]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn outages_of_agents_servers_and_the_quorum_are_announced() {
+    let site = Site::new();
+    let mut first = site.host(1);
+    let notifications = Notifications::listen(&site);
+    let printed = start_first_server(&mut first, &Notifications::server_command("tepui server"));
+    let server_line = Notifications::server_command(&printed.server);
+    let mut servers = [first, site.host_with(2, &server_line), site.host_with(3, &server_line)];
+    let agent_line = stoppable(&format!("{} --hostname=$(hostname)", printed.agent));
+    let mut agent = site.host_with(4, &agent_line);
+    site.user.run(&printed.login);
+    site.wait_until_healthy(Size { servers: 3, agents: 1 });
+
+    notifications.assert_outages_are_reported(&mut servers, &mut agent, &agent_line);
+    site.wait_until_healthy(Size { servers: 3, agents: 1 });
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::fs;
 use integration::images::busybox;
 use integration::{FreshHost, OrFail, eventually, within};
 
-use crate::server::notifications::{Notifications, kill};
+use crate::server::notifications::kill;
 use crate::server::site::{CHANGE_TIMEOUT, Site, Size};
 use crate::server::traffic::Https;
 
@@ -179,7 +179,7 @@ fn fail_over(site: &Site, servers: &mut [FreshHost]) {
     let leader = leader.or_fail("the leader among the servers");
     kill(leader);
     site.wait_for(query, |output| output.code == 0 && output.stdout != address);
-    leader.start(&Notifications::server_command("tepui server"));
+    leader.start("tepui server");
 }
 
 /// Deploys the stacks, disturbs the cluster, and removes them. The agents are h4 to h6, and may read the user's images.
