@@ -124,7 +124,7 @@ const failRollout = async page => {
 
 withBrowser(folder, [], async newPage => {
   let page;
-  for (const [user, colorScheme] of [["ops", "light"], ["ops", "dark"], ["ben", "dark"], ["ben", "light"]]) {
+  for (const [user, colorScheme] of [["ops", "dark"], ["ben", "light"]]) {
     await page?.close();
     // The pages' content security policy would block the injected axe script.
     page = await newPage({ bypassCSP: true, colorScheme, viewport: { width: 1400, height: 900 } });

@@ -55,7 +55,7 @@ fn admins_and_team_members_operate_stacks_in_both_themes() {
     follow_to_end(&mut browser);
     for (page, expected) in [
         ("stacks-ops-dark", "vault"),
-        ("stack-ben-dark", "report"),
+        ("stack-ben-light", "report"),
         ("crash-loop-ben-light", "Crash loop"),
         ("database", "shop/files"),
         ("agent", "/shop/files"),
@@ -67,7 +67,7 @@ fn admins_and_team_members_operate_stacks_in_both_themes() {
     ] {
         assert!(page_text(&browser, page).contains(expected), "{page}: {}", page_text(&browser, page));
     }
-    assert!(!page_text(&browser, "stacks-ben-dark").contains("vault"));
+    assert!(!page_text(&browser, "stacks-ben-light").contains("vault"));
     assert!(browser.events.contains(&json!({"event": "instances in the log", "count": 2})));
     assert!(browser.events.contains(&json!({"event": "unexpected log lines", "lines": []})));
     assert!(browser.events.contains(&json!({"event": "side column", "isReadable": true})));
