@@ -6,8 +6,13 @@ export STARTED
 
 STEPS=()
 
-# The longest comparisons with Docker, which `make test-applications` runs instead of `make test-system`.
-LONG_COMPARISONS='package(integration) and test(/^system::docker::(shop::|networks_and_mounts::|crashes_edits_)/)'
+# The system tests that don't fit into CI's hour. `make test-applications` and the nightly `make soak` run them.
+LONG_TESTS='package(integration) and (
+    test(/^system::docker::(shop::|networks_and_mounts::|crashes_edits_)/)
+    or test(/^system::three_servers::outages_of_/)
+    or test(/^system::volume_backups::databases::busy_/)
+    or test(=system::whole_system::data_and_traffic_survive_the_second_plan)
+    or test(/^released_server::(a_server_restores_the_backup|the_target)_of_each_release/))'
 
 # The idle time of all processors since boot, in seconds.
 idle_seconds() {

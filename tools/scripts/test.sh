@@ -107,13 +107,13 @@ run_system() {
         nice -n 19 cargo deny --log-level error check bans licenses sources
         # By now nextest no longer needs the lock of the build directory.
         nice -n 19 cargo test --workspace --locked --doc --quiet
-        nice -n 19 cargo check --locked --quiet --package tepui --no-default-features \
-            --config profile.dev.package.ring.opt-level=0
+        # The client-only build. As a test of the workspace it reuses the libraries, and doesn't replace the tested binary.
+        nice -n 19 cargo test --workspace --locked --quiet --no-run --bin tepui --no-default-features
         nice -n 19 tools/scripts/fuzz.sh check
     } >"$logs/checks.log" 2>&1 &
     local checking=$!
     share_ensemble
-    RUN_IGNORED=only tools/scripts/nextest.sh system "not ($MAIN_PATH) and not ($LONG_COMPARISONS)" || die "tests failed"
+    RUN_IGNORED=only tools/scripts/nextest.sh system "not ($MAIN_PATH) and not ($LONG_TESTS)" || die "tests failed"
 
     step "lints of scripts, the manual, licences, examples in doc comments, the client-only build and the fuzzer"
     wait "$checking" || die "$(cat "$logs/checks.log")"

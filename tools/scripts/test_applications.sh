@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs real applications from Compose files, on tepui and on Docker. See integration/applications/README.md.
-# Usage: test_applications.sh [NAME]…     if none is named, all of them and the longest comparisons with Docker
+# Usage: test_applications.sh [NAME]…     if none is named, all of them and the longest system tests
 #   ENGINE=tepui|docker   uses only this engine
 #   BINARY=path           tests this tepui instead of building one
 set -euo pipefail
@@ -64,8 +64,8 @@ for name; do
     done
 done
 if [ "$named" -eq 0 ] && [ -z "${ENGINE:-}" ]; then
-    step "the longest comparisons with Docker"
-    TEPUI_BIN=$BINARY ONLY=$LONG_COMPARISONS tools/scripts/test.sh system || failed+=("the comparisons with Docker")
+    step "the longest system tests"
+    TEPUI_BIN=$BINARY ONLY=$LONG_TESTS tools/scripts/test.sh system || failed+=("the longest system tests")
 fi
 seconds_per_step
 if [ "${#failed[@]}" -gt 0 ]; then

@@ -1,6 +1,6 @@
 //! Backups, restores, archives and moves of volumes, with restic and rclone's S3 and REST servers.
 //!
-//! CI restores a busy database twice and interrupts nine transfers; `make soak` does 20 and 30.
+//! A busy database is restored twice, and nine transfers are interrupted; `make soak` does 20 and 30.
 
 mod cluster;
 mod databases;

@@ -3,7 +3,8 @@
 //! operations with faults, and the [`invariants`] are checked after each step. The database must return although
 //! its host is full and its registry refuses it ([`scarcity`]).
 //!
-//! CI runs two short plans, and `tools/scripts/soak.sh system` 20 long ones. Each run prints its steps.
+//! CI runs the first short plan, `make test-applications` the second, and `tools/scripts/soak.sh system` 20 long ones.
+//! Each run prints its steps.
 //!
 //! To add an operation or a fault, give it a [`Step`], an arm in [`Run::execute`] and a place in the [`plan`]. It records
 //! its intended effect in [`Expected`]. To add an invariant, put a function into one of the two lists in [`invariants`].
