@@ -100,7 +100,7 @@ pub(super) async fn connect(upstream: &Upstream, settings: &ProxySettings) -> Re
 }
 
 /// Moves this task behind the other ready ones of its thread, so that all of them read before any writes. Working in such
-/// batches serves more requests, as `bench gateway` shows. tokio's `yield_now` would add a system call to each batch.
+/// batches serves more requests per second. tokio's `yield_now` would add a system call to each batch.
 async fn let_others_catch_up() {
     let mut has_yielded = false;
     poll_fn(|cx| {

@@ -3,7 +3,7 @@
 //!
 //! `attempts` is the loop for both protocols, and `retry` decides what it repeats. `connection` is one HTTP/1.1
 //! connection, `pool` keeps idle ones (`private` those of a single client), `headers` rewrites headers in both directions,
-//! and `upgrade` passes WebSockets through. An HTTP/1.1 request costs no task switch: the task that serves the client also
+//! and `upgrade` passes WebSockets through. An HTTP/1.1 request needs no second task: the task that serves the client also
 //! drives the upstream connection. Requests are boxed, since each nested future would otherwise hold two copies.
 
 mod answer;
