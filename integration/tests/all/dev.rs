@@ -100,10 +100,9 @@ fn several_agents_share_a_machine_and_leave_nothing_behind() {
     needs!("java", "/usr/share/java/zookeeper.jar");
     let task_ports = testkit::PortBlock::reserve();
     let dev = Dev::start(TestEnv::new(), &task_ports);
-    let agents = eventually("three agents", || {
-        let agents = get_json(dev.at("master"), "/slaves")?["slaves"].as_array()?.clone();
-        (agents.len() == 3).then_some(agents)
-    });
+    let listing = get_json(dev.at("master"), "/slaves").or_fail("the agents");
+    let agents = listing["slaves"].as_array().or_fail("a list");
+    assert_eq!(agents.len(), 3, "agents register before the addresses are printed");
     // DC/OS has such a network in every cluster.
     eventually("the network dcos", || {
         let networks = get_json(dev.at("master"), "/networks")?["networks"].take();

@@ -19,7 +19,7 @@ use network::HostAddresses;
 use sdk::http::HttpClient;
 use serde_json::{Value, json};
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 use web_console::Server;
 
 use super::agents::{AgentPlan, PUBLIC_ATTRIBUTE, PUBLIC_ROLE, RANDOM_PORTS};
@@ -31,6 +31,8 @@ use crate::console;
 use crate::history::History;
 use crate::process::{AgentPart, ChronosPart, Config, MarathonPart, MasterPart, Running, StartError};
 
+/// How long the start waits for an agent to register.
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for tasks and agents to exit after Ctrl-C.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long agents wait for disconnected schedulers at shutdown. Connected ones acknowledge at once.
@@ -204,6 +206,12 @@ impl Cluster {
         let gateway = running.gateway.as_ref().expect("it has just started");
         let ingress_address =
             *ingress.get_or_init(|| gateway.ingress_addresses()[0].unwrap_or(gateway.address()));
+
+        // Scripts go on once the addresses are printed. An agent that can't register logs the reason itself.
+        for agent in &running.agents {
+            let mut registered = agent.registered();
+            let _ = timeout(REGISTRATION_TIMEOUT, registered.wait_for(|is_registered| *is_registered)).await;
+        }
 
         let agent_addresses = std::iter::zip(plans, &running.agents)
             .map(|(plan, agent)| AgentAddress { address: agent.address(), is_public: plan.is_public });
