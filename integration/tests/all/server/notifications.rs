@@ -22,7 +22,7 @@ pub struct Notifications<'a> {
 
 /// Kills the process of a [`stoppable`] line.
 pub fn kill(host: &FreshHost) {
-    host.run("kill -KILL $(cat pid); while kill -0 $(cat pid); do sleep 0.1; done");
+    host.run("kill -KILL $(cat pid) && while kill -0 $(cat pid); do sleep 0.1; done");
 }
 
 impl<'a> Notifications<'a> {

@@ -19,8 +19,9 @@ fn seven_commands_make_a_cluster_that_survives_the_loss_of_all_servers() {
     let site = Site::new();
     let start = Instant::now();
     let mut first = site.host(1);
-    let printed = start_first_server(&mut first, "tepui server");
-    let mut servers = vec![first, site.host_with(2, &printed.server), site.host_with(3, &printed.server)];
+    let printed = start_first_server(&mut first, &stoppable("tepui server"));
+    let server_line = stoppable(&printed.server);
+    let mut servers = vec![first, site.host_with(2, &server_line), site.host_with(3, &server_line)];
     let local_images = format!("--local_image_dirs={}", site.user.path("").display());
     let agent_line = stoppable(&format!("{} --hostname=$(hostname) {local_images}", printed.agent));
     let mut agents = [4, 5, 6].map(|number| site.host_with(number, &agent_line));
