@@ -9,7 +9,7 @@ awk '
     /<testcase name=/ { split($0, quoted, "\""); name = quoted[2] }
     /<(failure|rerunFailure|flakyFailure) / {
         printf "\n%s: %s\n", /<flakyFailure / ? "passed at a later try" : "failed", name
-        left = 8
+        left = 14
         sub(/^[^>]*>/, "")
     }
     /^stack backtrace:|<system-out>/ { left = 0 }
