@@ -115,14 +115,17 @@ impl Tunnels {
         let socket = route_socket()?;
         let device = device::restore(&socket, settings);
         let link = device.as_ref().ok();
-        let configured = match (link, private_key) {
-            (Some(_), Some(key)) => self.configure(settings, key),
-            _ => Err(TunnelError::NoTool),
-        };
+
         // Each step runs whatever has failed, since it may be all that keeps traffic from leaving in clear.
         let loosened = reverse_path::loosen(&socket, settings.address);
         let filtered = self.table.maintain(settings, link.map(|device| device.mtu));
         let routed = routing::maintain(&socket, settings, link.map(|device| device.index));
+
+        // The keys come last, or the host would decrypt packets and answer them in clear.
+        let configured = match (link, private_key) {
+            (Some(_), Some(key)) => self.configure(settings, key),
+            _ => Err(TunnelError::NoTool),
+        };
         if let Err(error) = device.and(configured) {
             self.liveness = Liveness::default();
             return Err(error);

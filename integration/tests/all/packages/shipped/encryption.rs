@@ -24,6 +24,10 @@ const FILE_BYTES: usize = 500_000;
 const CONNECTIONS: usize = 8;
 /// A capture filter for WireGuard and tepui's TLS ports.
 const ENCRYPTED: &str = "udp port 51871 or tcp port (4400 or 5050 or 5051 or 5055 or 8000 or 8080)";
+/// Makes `wg` return only after the server's next handshake, so that packets arrive before tepui's next step.
+const DELAY_WG: &str = r#"cd /usr/bin && cp wg wg.real &&
+    printf '%s\n' '#!/bin/sh -e' 'wg.real "$@"' '[ "$1" != syncconf ] || sleep 8' >wg.new &&
+    chmod +x wg.new && mv wg.new wg"#;
 
 struct Lab {
     machine: Machine,
@@ -176,6 +180,7 @@ impl Lab {
             "nft 'table ip outage { chain forward { type filter hook forward priority 0; \
              meta l4proto tcp reject with tcp reset; }; }'",
         );
+        self.machine.run(DELAY_WG);
         self.machine.power_cycle();
         self.wait_for(&format!("busybox ping -q -c 1 -W 2 {}", ADDRESSES[0]));
         self.machine.run("nft list chain ip tepui-encryption leaving && ! grep -s httpd /proc/*/comm");
