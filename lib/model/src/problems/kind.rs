@@ -116,6 +116,7 @@ kinds! {
     ProcessLimitNear = "process_limit_near",
     Rehearsal = "rehearsal",
     RemovedHostMayWrite = "removed_host_may_write",
+    ReplicasShareHost = "replicas_share_host",
     RequestsFailing = "requests_failing",
     RestoredTokens = "restored_tokens",
     RouteClosed = "route_closed",
