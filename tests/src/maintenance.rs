@@ -1,8 +1,8 @@
 //! Simulates operators that schedule maintenance, bring machines down, and drain or deactivate agents, and schedulers that
 //! answer inverse offers. The same calls are commands of scenarios.
 //!
-//! Invariants: a deactivated agent gets no offers and no tasks, and its tasks are killed only after the registry has that
-//! phase of its drain. No task runs on an agent when it becomes drained. Without faults each drain ends.
+//! Invariants: a deactivated agent gets no offers and no tasks but returning replicas, and its tasks are killed only after the
+//! registry has that phase of its drain. No task runs on an agent when it becomes drained. Without faults each drain ends.
 
 use agent::logic::Program;
 use master::logic::{

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use master::logic::{LinkId, OfferOut, RegistryState, SchedulerEvent, State};
+use model::replicas::Replica;
 use model::{AgentId, TaskState};
 use wire::link::from_master::Body;
 use wire::link::{NetworkAssignments, VirtualAddresses};
@@ -42,6 +43,7 @@ impl RegistryChecker {
         }
         match message {
             Body::NetworkAssignments(message) => self.check_assignments(&id, message)?,
+            Body::RunTask(run) if self.is_returning_replica(&id, run.task.as_ref()) => {}
             Body::RunTask(_) | Body::RunTasks(_)
                 if self.contents.maintenance.deactivated.contains_key(&id) =>
             {
@@ -54,6 +56,12 @@ impl RegistryChecker {
             return Ok(());
         }
         Err(format!("agent {id} is treated as registered but the registry hasn't it: {message:?}"))
+    }
+
+    /// Whether a task is of a replica, and no drain has begun to kill on its agent.
+    fn is_returning_replica(&self, agent: &AgentId, task: Option<&wire::v1::TaskInfo>) -> bool {
+        let replica = task.and_then(|task| Replica::from_labels(task.labels.as_ref()));
+        replica.is_some() && !crate::maintenance::is_draining(&self.contents, agent)
     }
 
     /// Checks that an agent has the addresses of a message in the registry.
@@ -95,9 +103,13 @@ impl RegistryChecker {
                 let is_down = |o: &OfferOut| {
                     maintenance.schedule.machine_of(&o.agent).is_some_and(|machine| machine.is_down)
                 };
-                if let Some(of) =
-                    offers.iter().find(|o| maintenance.deactivated.contains_key(&o.offer.agent) || is_down(o))
-                {
+                // An offer without resources only lets a replica return to its hold.
+                let is_closed = |o: &OfferOut| {
+                    crate::maintenance::is_draining(&self.contents, &o.offer.agent)
+                        || (maintenance.deactivated.contains_key(&o.offer.agent)
+                            && !o.offer.resources.is_empty())
+                };
+                if let Some(of) = offers.iter().find(|o| is_closed(o) || is_down(o)) {
                     return Err(format!("{} is offered, but deactivated or down", of.offer.agent));
                 }
                 let known = |agent| self.contents.admitted.contains_key(agent);

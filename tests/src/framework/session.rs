@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use master::logic::{CallId, Event, OfferOut, SchedulerAction, SchedulerEvent, StreamId, Subscription};
+use master::logic::{
+    CallId, Event, InverseOffer, OfferOut, SchedulerAction, SchedulerEvent, StreamId, Subscription,
+};
 use model::replicas::ReplicaUpdate;
 use model::{AgentId, FrameworkId, Instant, OfferId, TaskId};
-use scheduling::{Event as LogicEvent, capabilities, read_offer, read_status};
+use scheduling::{Event as LogicEvent, capabilities, read_inverse_offer, read_offer, read_status};
 use wire::v1;
 use wire::v1::scheduler::Call;
 use wire::v1::scheduler::call::Type;
@@ -167,14 +169,25 @@ pub fn master_event<S, R, C>(event: &SchedulerEvent) -> Option<LogicEvent<S, R, 
         SchedulerEvent::Message(message) => {
             Some(LogicEvent::Replicas(ReplicaUpdate::from_message(message)?.into()))
         }
+        SchedulerEvent::InverseOffers(offers) => {
+            Some(LogicEvent::InverseOffers(offers.iter().filter_map(read_inverse).collect()))
+        }
+        SchedulerEvent::RescindInverseOffer(id) => Some(LogicEvent::InverseOfferRescinded(id.clone())),
         SchedulerEvent::Rescind(_)
         | SchedulerEvent::UpdateOperation(_)
-        | SchedulerEvent::InverseOffers(_)
-        | SchedulerEvent::RescindInverseOffer(_)
         | SchedulerEvent::Failure { .. }
         | SchedulerEvent::Error(_)
         | SchedulerEvent::Heartbeat => None,
     }
+}
+
+fn read_inverse(offer: &InverseOffer) -> Option<scheduling::InverseOffer> {
+    read_inverse_offer(&v1::InverseOffer {
+        id: (&offer.id).into(),
+        agent_id: Some((&offer.agent.id).into()),
+        unavailability: offer.unavailability,
+        ..v1::InverseOffer::default()
+    })
 }
 
 fn message(out: &OfferOut) -> v1::Offer {

@@ -192,7 +192,9 @@ impl Simulation {
             inactive_after_seconds: seconds,
             expunge_after_seconds: seconds,
         };
-        self.one_of(&[after(0), after(0), after(60), UnreachableStrategy::Disabled])
+        // An app that forbids replacements would wait for a dead host for ever.
+        let patient = if self.doomed_host.is_some() { after(300) } else { UnreachableStrategy::Disabled };
+        self.one_of(&[after(0), after(0), after(60), patient])
     }
 
     /// Random dependencies on earlier apps or on their group.

@@ -29,7 +29,8 @@ impl Simulation {
     /// they couldn't be replaced.
     fn limit_count(&self, spec: &Spec, count: u32) -> u32 {
         let replaces_first = spec.upgrade_strategy.minimum_health_capacity.as_f64() >= 1.0;
-        let may_get_stuck = replaces_first || !self.has_spare_capacity() || self.has_broken_host();
+        let lacks_host = self.has_broken_host() || self.doomed_host.is_some();
+        let may_get_stuck = replaces_first || !self.has_spare_capacity() || lacks_host;
         if needs_hosts(spec) && may_get_stuck { count.min(2) } else { count }
     }
 

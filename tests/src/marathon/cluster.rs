@@ -16,6 +16,8 @@ use crate::host::Container;
 use crate::world::{START, SimEvent};
 
 const HOSTS: usize = 6;
+/// Longer than any simulation.
+pub(super) const FOREVER: Duration = Duration::from_secs(365 * 86_400);
 
 /// Whether the leading master has a link to a host's agent, and since when.
 pub(super) struct Contact {
@@ -268,16 +270,35 @@ impl Simulation {
         let kind = self.below(100);
         if kind < 40 {
             self.world.master_fault(kind);
-        } else if self.hosts_fail() {
+        } else if self.hosts_fail() && !self.is_cut_off_for_good(host) {
             self.record_host_fault(host);
             self.world.host_fault(kind, host);
         }
     }
 
-    /// Ends all faults.
+    /// Cuts a host off from the master for good. Its containers run on.
+    pub(super) fn cut_off(&mut self, host: usize) {
+        self.record_host_fault(host);
+        self.world.agents[host].partitioned_until = self.world.now + FOREVER;
+        self.world.break_links(host);
+    }
+
+    pub(super) fn power_off(&mut self, host: usize) {
+        self.cut_off(host);
+        self.world.reboot_host(host);
+    }
+
+    fn is_cut_off_for_good(&self, host: usize) -> bool {
+        self.world.agents[host].partitioned_until > self.world.now + FOREVER / 2
+    }
+
+    /// Ends all faults, apart from the death of the doomed host.
     pub(super) fn end_faults(&mut self) {
         let now = self.world.now;
         self.world.end_faults();
+        if let Some(host) = self.doomed_host {
+            self.world.agents[host].partitioned_until = now + FOREVER;
+        }
         self.calm_since = Some(now);
         self.checker_broken_until = self.checker_broken_until.min(now);
         if !self.processes.contains_key(&self.store.epoch) {

@@ -9,8 +9,8 @@
 //! `mutations` removes one protection at a time; then some seed must break an invariant. `resident` adds
 //! persistent volumes and drained agents to some simulations, `images` pulls, `digests` moving tags, and `ports` updates
 //! that must open a port. `replicas` makes apps Compose services. `convergence` has the deadlines after the last fault.
-//! `restores` restores backups of the cluster. `logic` has all code that depends on the types of the scheduler's
-//! events and effects.
+//! `restores` restores backups of the cluster, and `outages` has faults that last. `logic` has all code that depends on the
+//! types of the scheduler's events and effects.
 
 mod apps;
 mod check;
@@ -22,6 +22,7 @@ mod drains;
 mod images;
 mod logic;
 mod mutations;
+mod outages;
 mod ports;
 mod process;
 mod replicas;
@@ -117,6 +118,8 @@ struct Simulation {
     has_routed_ports: bool,
     /// The number of instances that were launched with a port to await.
     gated_launches: u64,
+    /// The host that dies in the middle of the faults, and never returns.
+    doomed_host: Option<usize>,
 }
 
 impl Simulation {
@@ -145,6 +148,7 @@ impl Simulation {
             drains: drains::Drains::default(),
             has_routed_ports: false,
             gated_launches: 0,
+            doomed_host: None,
         };
         sim.start_cluster();
         for event in [
@@ -177,6 +181,14 @@ impl Simulation {
     fn with_routed_ports(seed: u64) -> Simulation {
         let mut sim = Simulation { has_routed_ports: true, ..Simulation::new(seed, None) };
         sim.schedule(0, MarathonEvent::PollPorts);
+        sim
+    }
+
+    /// A simulation with replicas and spare resources, in which one host dies for good.
+    fn with_dead_host(seed: u64) -> Simulation {
+        let mut sim = Simulation::with_replicas(seed / 4 * 8 + seed % 4, None);
+        // The first host is broken in some seeds.
+        sim.doomed_host = Some(1 + sim.world.pick(sim.hosts.len() - 1));
         sim
     }
 
@@ -232,7 +244,13 @@ impl framework::simulation::Simulation for Simulation {
     /// Runs with faults, then without, and checks that the cluster converges.
     fn run(&mut self) -> Result<(), String> {
         let chaos = Duration::from_millis(60_000 + self.below(900_000));
-        self.run_for(chaos)?;
+        if let Some(host) = self.doomed_host {
+            self.run_for(chaos / 2)?;
+            self.power_off(host);
+            self.run_for(chaos / 2)?;
+        } else {
+            self.run_for(chaos)?;
+        }
         self.end_faults();
         self.converge()
     }

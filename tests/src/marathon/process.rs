@@ -245,7 +245,7 @@ impl Simulation {
         };
         let Some(process) = self.processes.get_mut(&id) else { return };
         (process.connection, process.has_reconciled_all) = (Some(connection), false);
-        self.world.subscribe_framework(connection, "marathon", process.framework.as_ref(), labels);
+        self.world.subscribe_framework(connection, "marathon", process.framework.as_ref(), Some(labels));
     }
 
     /// Handles an event of the master.

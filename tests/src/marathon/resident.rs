@@ -37,7 +37,7 @@ pub(super) struct Residents {
     /// The host that is being drained.
     pub drained: Option<usize>,
     /// Until when apps may have extra instances because of a drain.
-    moving_until: Instant,
+    pub moving_until: Instant,
 }
 
 /// Whether the app or the pod with this path is resident in simulations with volumes.

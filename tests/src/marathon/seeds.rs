@@ -2,6 +2,7 @@
 //! [`crate::framework::seeds`].
 
 use super::Simulation;
+use super::outages::Outages;
 use super::replicas::episodes::Episodes;
 use super::restores::Restores;
 use crate::framework::seeds;
@@ -14,6 +15,8 @@ const DEFAULT_SEEDS_WITH_ROUTED_PORTS: u64 = 4;
 const DEFAULT_SEEDS_WITH_REPLICAS: u64 = 4;
 const DEFAULT_SEEDS_WITH_EPISODES: u64 = 4;
 const DEFAULT_SEEDS_WITH_RESTORES: u64 = 6;
+const DEFAULT_SEEDS_WITH_OUTAGES: u64 = 10;
+const DEFAULT_SEEDS_WITH_DEAD_HOST: u64 = 2;
 
 #[test]
 fn apps_converge_under_random_faults() {
@@ -101,6 +104,24 @@ fn replicas_keep_their_room_and_files_through_each_episode() {
         "{seeds} seeds: {events} events, {failovers} failovers, {holds} launches on holds, {roots} on kept roots"
     );
     assert!(failovers > 0 && holds > 0 && roots > 0, "too little happened");
+}
+
+#[test]
+fn daily_work_goes_on_while_a_fault_lasts() {
+    let Some([seeds, events, operations, failovers, holds]) =
+        seeds::run(DEFAULT_SEEDS_WITH_OUTAGES, Outages::new)
+    else {
+        return;
+    };
+    println!(
+        "{seeds} seeds: {events} events, {operations} operations, {failovers} failovers, {holds} launches on holds"
+    );
+    assert!(failovers > 0 && holds > 0, "too little happened");
+}
+
+#[test]
+fn apps_converge_although_a_host_stays_dead() {
+    seeds::run(DEFAULT_SEEDS_WITH_DEAD_HOST, Simulation::with_dead_host);
 }
 
 /// In this seed a single replica with a kept root is updated start-first, so that two instances have its number.

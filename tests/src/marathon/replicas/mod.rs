@@ -9,7 +9,7 @@ pub(super) mod episodes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ::marathon::logic::{InstanceId, Launch, PathId, Spec};
-use master::logic::{ReplicaId, SchedulerAction, State};
+use master::logic::{MOVES_TASKS_LABEL, ReplicaId, SchedulerAction, State};
 use model::replicas::{KEPT_ROOT_LABEL, REPLICA_LABEL, ROOT_LABEL, Replica, ReplicaKey, WATCH_LABEL};
 use model::services::{STACK_LABEL, label};
 use model::{Milli, Resources, TaskId};
@@ -20,8 +20,8 @@ use super::mutations::Mutation;
 use super::{MarathonEvent, Simulation};
 use crate::framework::simulation::Simulation as _;
 
-const FORMAT_LABEL: &str = "tepui.stack.format";
-const STOPPED_LABEL: &str = "tepui.stack.stopped";
+pub(super) const FORMAT_LABEL: &str = "tepui.stack.format";
+pub(super) const STOPPED_LABEL: &str = "tepui.stack.stopped";
 /// Number of events between two audits of the master. Most holds last only for a few.
 const AUDIT_EVERY: u64 = 3;
 
@@ -40,13 +40,13 @@ pub(super) struct Replicas {
     /// Whether Marathon asks for records. Otherwise it acts like a version that doesn't know them.
     pub are_recorded: bool,
     owners: BTreeMap<String, RootOwner>,
-    roots: BTreeMap<InstanceId, String>,
+    pub roots: BTreeMap<InstanceId, String>,
     pub used_holds: u64,
     pub reused_roots: u64,
 }
 
 /// The same definition as a Compose service.
-fn as_service(mut spec: Spec, keeps_roots: bool) -> Spec {
+pub(super) fn as_service(mut spec: Spec, keeps_roots: bool) -> Spec {
     spec.labels.insert(STACK_LABEL.to_owned(), "shop".to_owned());
     spec.labels.insert(FORMAT_LABEL.to_owned(), "2".to_owned());
     if keeps_roots {
@@ -91,8 +91,8 @@ impl Simulation {
         }
     }
 
-    pub(super) fn framework_labels(&self) -> Option<v1::Labels> {
-        let mut keys = Vec::new();
+    pub(super) fn framework_labels(&self) -> v1::Labels {
+        let mut keys = vec![MOVES_TASKS_LABEL];
         if self.replicas.are_recorded {
             keys.push(WATCH_LABEL);
         }
@@ -101,7 +101,7 @@ impl Simulation {
         }
 
         let flag = |key: &str| v1::Label { key: key.to_owned(), value: Some("true".to_owned()) };
-        (!keys.is_empty()).then(|| v1::Labels { labels: keys.into_iter().map(flag).collect() })
+        v1::Labels { labels: keys.into_iter().map(flag).collect() }
     }
 
     /// Removes the labels that an older Marathon wouldn't send.
