@@ -121,6 +121,10 @@ impl Simulation {
         let stays = |id: &InstanceId| self.store.instances.get(id).is_some_and(|i| !is_stopping(i));
         let others = self.tasks.iter().filter(|(other, _)| *other != id && other.app == *app && stays(other));
         let mut floor = bounds(&goal).0;
+        // A restart stops each replica first, since its successor takes over its root.
+        if goal.roots.is_some() && self.tasks.get(id).is_some_and(|task| task.config != goal.config) {
+            floor = floor.min(count(&goal).saturating_sub(1));
+        }
         // While the health checker is broken, Marathon can't know which running instances serve.
         let checker_broken = self.world.now < self.checker_broken_until + FAULT_DETECTION;
         if checker_broken {
@@ -220,9 +224,11 @@ impl Simulation {
         for app in super::apps::all().into_iter().filter(is_due) {
             self.check_final_app(&app, &mut errors);
         }
-        // An unreachable instance keeps its record until its agent returns or is removed.
-        let reachable =
-            self.store.instances.iter().filter(|(_, instance)| !self.is_partitioned(host_of(instance)));
+        // A lost instance keeps its record until its agent returns or is removed, but the next leader must not count it.
+        let is_given_up = |instance: &Instance| {
+            self.is_partitioned(host_of(instance)) && instance.loss.is_some_and(|loss| loss.is_given_up)
+        };
+        let reachable = self.store.instances.iter().filter(|(_, instance)| !is_given_up(instance));
         let stored: BTreeSet<_> = reachable.map(|(id, _)| id).filter(|id| is_due(&id.app)).collect();
         let running = self.tasks.iter().filter(|(id, task)| is_due(&id.app) && self.runs(task));
         let running: BTreeSet<_> = running.map(|(id, _)| id).collect();
@@ -231,6 +237,11 @@ impl Simulation {
         }
         self.check_final_reservations(&mut errors);
         errors.extend(self.check_final_replicas().err());
+        if let Some((id, _)) =
+            self.store.instances.iter().find(|(id, i)| running.contains(id) && i.loss.is_some())
+        {
+            errors.push(format!("{id:?} runs, but is stored as lost"));
+        }
         let is_used = |(app, _): &(PathId, _)| self.store.apps.contains_key(app);
         if let Some(spec) = self.store.specs.keys().find(|spec| is_due(&spec.0) && !is_used(spec)) {
             errors.push(format!("records hold the definition {spec:?} of an app that is gone"));

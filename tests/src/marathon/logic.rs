@@ -25,9 +25,6 @@ pub(super) fn bounds(goal: &Goal) -> (u32, u32) {
     // Resident instances are replaced in place.
     if goal.spec.is_resident() {
         (floor.min(count(goal).saturating_sub(1)), count(goal))
-    } else if goal.roots.is_some() {
-        // A restart stops each replica first, since its successor takes over its root.
-        (floor.min(count(goal).saturating_sub(1)), ceiling)
     } else {
         (floor, ceiling)
     }

@@ -85,7 +85,7 @@ impl DryRun {
         }
         json!({
             "changes": new.map_or_else(Vec::new, |new| goal_changes(old, new)),
-            "replacesInstances": self.replaces(before, id) && before.instances_of(id).next().is_some(),
+            "replacesInstances": self.replaces(before, id) && before.counted_instances(id).next().is_some(),
             "obstacle": self.after.placement_warning(now, id),
             "warnings": ignored,
         })

@@ -25,8 +25,9 @@ fn gauges(leader: &LeaderHandle, view: &View, now: Moment) -> [(&'static str, f6
     let root = PathId::root();
     let waiting = view.apps.values().filter_map(|app| app.missing);
     let waiting: usize = waiting.map(|(missing, _)| missing as usize).sum();
-    let started = view.instances.values().filter(|instance| instance.has_started()).count();
-    let count_with_health = |alive| view.instances.values().filter(|i| i.is_alive() == Some(alive)).count();
+    let counted = || view.instances.values().filter(|instance| !instance.is_given_up());
+    let started = counted().filter(|instance| instance.has_started()).count();
+    let count_with_health = |alive| counted().filter(|i| i.is_alive() == Some(alive)).count();
     let looping = view.apps.values().filter(|app| app.keeps_failing(now)).count();
     let restarts: usize = view.apps.values().map(|app| app.restarts.count as usize).sum();
 
@@ -40,7 +41,7 @@ fn gauges(leader: &LeaderHandle, view: &View, now: Moment) -> [(&'static str, f6
         ("marathon.instances.launch-waiting.gauge", count(waiting)),
         ("marathon.instances.restarts.gauge", count(restarts)),
         ("marathon.instances.running.gauge", count(started)),
-        ("marathon.instances.staged.gauge", count(view.instances.len() - started)),
+        ("marathon.instances.staged.gauge", count(counted().count() - started)),
         ("marathon.instances.healthy.gauge", count(count_with_health(true))),
         ("marathon.instances.unhealthy.gauge", count(count_with_health(false))),
         ("marathon.leadership.duration.gauge.seconds", now.since(leader.since).as_secs_f64()),
@@ -56,7 +57,7 @@ fn count_unavailable(view: &View) -> usize {
             && instance.is_alive() != Some(false)
     };
     let unavailable = view.run_specs_below(&PathId::root()).filter(|(id, app, _)| {
-        let is_wanted = app.missing.is_some() || view.instances_of(id).next().is_some();
+        let is_wanted = app.missing.is_some() || view.counted_instances(id).next().is_some();
         is_wanted && !view.instances_of(id).any(|(_, instance)| is_available(instance))
     });
     unavailable.count()

@@ -93,6 +93,7 @@ impl State {
             adopted: true,
             is_recognized,
             replica: facts.volumes.iter().find_map(|volume| model::replicas::replica_of(volume)),
+            loss: None,
         };
 
         if goal.spec.is_resident() {

@@ -10,9 +10,10 @@ use model::{AgentId, Moment};
 use super::amounts::{AgentSize, Amounts};
 use super::constraints::Spread;
 use super::event::{Agent, Offer};
+use super::losses::counted_instances;
 use super::place::{Mismatch, accepted_roles, avoids_gpus, has_role};
 use super::spec::Spec;
-use super::state::{Goal, LastOffer, Settings, State, instances_of};
+use super::state::{Goal, LastOffer, Settings, State};
 use super::unfit::Unfit;
 
 impl State {
@@ -62,10 +63,10 @@ impl State {
     /// The number of agents for an app that has an instance on each. Lost and drained agents don't count.
     pub(super) fn matching_agents(&self, now: Moment, app: &PathId, goal: &Goal) -> u32 {
         let fits = |last: &LastOffer| last.unfit(now, &self.settings, &goal.spec).is_none();
-        let instances = instances_of(&self.instances, app).map(|(_, instance)| instance);
-        let reachable = instances.filter(|instance| !instance.is_leaving && !instance.is_unreachable());
+        let instances = counted_instances(&self.instances, app).map(|(_, instance)| instance);
+        let staying = instances.filter(|instance| !instance.is_leaving);
         // An agent where the app runs already has enough resources for it. A full agent sends no offers.
-        let remaining = reachable.filter(|instance| {
+        let remaining = staying.filter(|instance| {
             let last = self.last_offers.get(&instance.record.agent.id);
             instance.record.config == goal.config || last.is_none_or(|last| fits(last))
         });

@@ -1,6 +1,6 @@
 //! Checks placement constraints against an app's instances.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::{InstanceId, PathId};
 use model::CowMap;
@@ -24,6 +24,8 @@ pub(super) struct Spread {
     by_agent: BTreeMap<model::AgentId, u32>,
     /// How many of the instances in `by_agent` have an earlier config.
     outdated: BTreeMap<model::AgentId, u32>,
+    /// The agents on which a lost instance may still run.
+    lost: BTreeSet<model::AgentId>,
 }
 
 impl Spread {
@@ -34,10 +36,11 @@ impl Spread {
             by_constraint,
             by_agent: BTreeMap::new(),
             outdated: BTreeMap::new(),
+            lost: BTreeSet::new(),
         }
     }
 
-    /// Counts the instances that have a record, also stopping and unreachable ones. Marathon: instances of an earlier
+    /// Counts the instances that have a record, also stopping and awaited ones. Marathon: instances of an earlier
     /// config don't count for constraints, so their replacements may run in the same place. Nor do those that leave
     /// their agent. For a resident app its reservations count.
     pub(super) fn new(
@@ -57,6 +60,13 @@ impl Spread {
 
         for (_, instance) in instances_of(instances, id) {
             let record = &instance.record;
+            if instance.is_unreachable() {
+                spread.lost.insert(record.agent.id.clone());
+            }
+            if instance.is_given_up() {
+                continue;
+            }
+
             let is_current = app.any_config || record.config == goal.config;
             if !is_current && !instance.is_leaving {
                 *spread.outdated.entry(record.agent.id.clone()).or_default() += 1;
@@ -112,9 +122,9 @@ impl Spread {
         }
     }
 
-    /// Whether the app runs on all agents and has an instance on this one already.
+    /// Whether an agent has an instance that allows no other: a lost one, or any of an app that runs on all agents.
     pub(super) fn is_taken(&self, agent: &Agent) -> bool {
-        self.wanted.is_none() && self.on_agent(agent) > 0
+        self.lost.contains(&agent.id) || (self.wanted.is_none() && self.on_agent(agent) > 0)
     }
 
     pub(super) fn on_agent(&self, agent: &Agent) -> u32 {
@@ -218,6 +228,7 @@ mod tests {
             by_constraint: Vec::new(),
             by_agent: BTreeMap::new(),
             outdated: BTreeMap::new(),
+            lost: BTreeSet::new(),
         };
         for ([field, operator, value], expected) in CASES {
             let constraint = Constraint::new(field, operator, Some(value)).unwrap();

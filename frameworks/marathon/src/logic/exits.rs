@@ -9,7 +9,8 @@ use model::{Moment, TaskState};
 use serde::{Deserialize, Serialize};
 
 use super::Effect;
-use super::state::{InstanceState, State, instances_of};
+use super::losses::counted_instances;
+use super::state::{InstanceState, State};
 
 /// The stored exits of the instances of an app's active goal.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -72,7 +73,7 @@ impl State {
 
         let Some(app) = self.apps.get_mut(&id.app) else { return false };
         // Exits don't count during an update: a broken one would use up the app's count, and stop the serving instances.
-        let is_replacing = instances_of(&self.instances, &id.app)
+        let is_replacing = counted_instances(&self.instances, &id.app)
             .any(|(_, other)| !app.record.is_up_to_date(other.record.config) && !other.record.is_stopping());
         if is_replacing {
             return false;

@@ -38,8 +38,9 @@ impl InstanceTask {
     /// The tasks of an instance that was launched or read from its record.
     pub(super) fn all(record: &Instance, spec: &Spec, session: u64) -> Vec<InstanceTask> {
         let has_finished = |container: &PodContainer| record.finished.contains(&container.name);
+        let open_state = if record.loss.is_some() { TaskState::Unreachable } else { TaskState::Staging };
         let state = |container: Option<&PodContainer>| {
-            if container.is_some_and(has_finished) { TaskState::Finished } else { TaskState::Staging }
+            if container.is_some_and(has_finished) { TaskState::Finished } else { open_state }
         };
         spec.tasks()
             .map(|container| InstanceTask { state: state(container), confirmed_session: session })

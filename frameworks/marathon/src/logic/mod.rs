@@ -28,6 +28,7 @@ mod instance_tasks;
 mod kill;
 mod late_pins;
 mod launch_delay;
+mod losses;
 mod move_pulls;
 mod moves;
 mod named_volumes;
@@ -80,6 +81,7 @@ pub use event::{
 pub use health::{CheckResponse, CheckState, Health};
 pub use instance_tasks::InstanceTask;
 pub use launch_delay::LaunchDelay;
+pub use losses::Loss;
 pub use named_volumes::VolumeHosts;
 pub use notice::{InstanceInfo, Notice, NoticeKind};
 pub use place::Mismatch;

@@ -132,7 +132,7 @@ impl State {
         // The pull goes on only if it is put back below.
         let pull = self.pulls.moves.remove(id);
         let wanted = app.active.as_ref().and_then(|goal| goal.count.number()).unwrap_or_default();
-        let present = views.iter().filter(|view| !view.stopping && !view.inactive).count();
+        let present = views.iter().filter(|view| !view.stopping && !view.is_given_up).count();
         if present >= wanted as usize || self.destination(now, id).is_none() {
             self.moves.destinations.remove(id);
         }
@@ -291,7 +291,7 @@ impl State {
 /// Whether an app has `count` active instances that are up to date and not stopping, and all serve that aren't `leaving`.
 fn is_steady(views: &[InstanceView], leaving: &[usize], count: u32) -> bool {
     let mut active = 0;
-    for (i, view) in views.iter().enumerate().filter(|(_, view)| !view.inactive) {
+    for (i, view) in views.iter().enumerate().filter(|(_, view)| !view.is_given_up) {
         let is_starting = view.availability != Availability::Serving && !leaving.contains(&i);
         if is_starting || view.stopping || !view.up_to_date {
             return false;

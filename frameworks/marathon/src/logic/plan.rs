@@ -35,8 +35,10 @@ pub struct InstanceView {
     pub is_kept: bool,
     pub stopping: bool,
     pub reachable: bool,
-    /// Unreachable for so long that it is replaced. It no longer counts towards the maximum number of instances.
-    pub inactive: bool,
+    /// It is lost, and no longer counts for its app; see `losses`.
+    pub is_given_up: bool,
+    /// A status has arrived in this session.
+    pub is_confirmed: bool,
     pub launched: Version,
     /// Its replica number if it has files to lose, and otherwise 0. Docker: the highest numbers are removed first.
     pub number: u32,
@@ -158,11 +160,11 @@ impl Budget {
 pub fn plan(goal: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
     let PlanGoal { count, spec, .. } = goal;
     let (floor, ceiling) = goal.capacity_bounds();
-    let replacing = instances.iter().any(|i| (!i.up_to_date || i.moving) && !i.inactive);
+    let replacing = instances.iter().any(|i| (!i.up_to_date || i.moving) && !i.is_given_up);
     let ceiling = if replacing { ceiling } else { count };
 
     let mut keep = current_instances(spec, instances);
-    let surplus = keep.split_off(keep.len().min(count as usize));
+    let surplus = keep.split_off(surplus_start(&keep, count, instances));
     let mut kill = kill_candidates(spec, instances, &keep, surplus);
 
     let mut budget = Budget::new(count, floor, instances);
@@ -177,16 +179,30 @@ pub fn plan(goal: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
     }
     let to_u32 = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
     let kept = to_u32(keep.iter().filter(|i| !is_killed[**i]).count());
-    let present = to_u32(instances.iter().filter(|i| !i.inactive).count());
+    // The agent of an unconfirmed instance may be back.
+    let present = to_u32(instances.iter().filter(|i| !i.is_given_up || !i.is_confirmed).count());
     let launch = count.saturating_sub(kept).min(ceiling.saturating_sub(present));
 
-    let is_gone = |i: &InstanceView| i.inactive || (i.stopping && !i.reachable);
+    let is_gone = |i: &InstanceView| i.is_given_up || (i.stopping && !i.reachable);
     let serves_goal =
         |i: &InstanceView| i.up_to_date && !i.stopping && i.availability == Availability::Serving;
     // A deployment doesn't wait for instances that have no place to move to.
     let is_complete = kept + to_u32(moving.len()) == count;
     let converged = kill.is_empty() && is_complete && instances.iter().all(|i| is_gone(i) || serves_goal(i));
     Plan { kill, launch, converged }
+}
+
+/// The position in `current` from which instances are surplus: after `count` confirmed ones. An unconfirmed instance may be
+/// lost, so no other is killed in its favour.
+fn surplus_start(current: &[usize], count: u32, instances: &[InstanceView]) -> usize {
+    let mut confirmed = 0;
+    for (position, i) in current.iter().enumerate() {
+        if confirmed == count {
+            return position;
+        }
+        confirmed += u32::from(instances[*i].is_confirmed);
+    }
+    current.len()
 }
 
 /// Orders equally available instances by number and `killSelection`: the one with the smallest key is kept longest.
@@ -200,15 +216,17 @@ fn age_key(spec: &Spec, instances: &[InstanceView], i: usize) -> (u32, i64, usiz
 /// The indices of the instances that count towards the goal, those to keep longest first.
 fn current_instances(spec: &Spec, instances: &[InstanceView]) -> Vec<usize> {
     let is_current =
-        |view: &InstanceView| view.up_to_date && !view.moving && !view.stopping && !view.inactive;
+        |view: &InstanceView| view.up_to_date && !view.moving && !view.stopping && !view.is_given_up;
     let mut current: Vec<usize> = (0..instances.len()).filter(|i| is_current(&instances[*i])).collect();
     // The order in which statuses arrive after a failover must not decide which replica loses its files.
     let presumed = |view: &InstanceView| match view.availability {
-        Availability::Unknown if view.number > 0 && view.reachable => Availability::Serving,
+        Availability::Unknown if view.number > 0 => Availability::Serving,
         availability => availability,
     };
     current.sort_by_key(|i| (Reverse(presumed(&instances[*i])), age_key(spec, instances, *i)));
     spread(&mut current, instances);
+    // Marathon: unreachable instances are scaled away first.
+    current.sort_by_key(|i| !instances[*i].reachable);
     current
 }
 
@@ -255,7 +273,7 @@ mod tests {
     use crate::logic::spec::Share;
 
     /// Each letter is an instance: `S` serving, `-` not started, `r` running but not checked yet, `i` unhealthy,
-    /// `?` unknown, `x` stopping, `u` unreachable and replaced, `M` serving and moving. Instances after `|` have an old
+    /// `?` unknown, `x` stopping, `w` lost and awaited, `u` given up, `U` the same but unconfirmed, `M` serving and moving. Instances after `|` have an old
     /// config.
     fn views(instances: &str) -> Vec<InstanceView> {
         let (new, old) = instances.split_once('|').unwrap_or((instances, ""));
@@ -271,8 +289,9 @@ mod tests {
             moving: letter == 'M',
             is_kept: false,
             stopping: letter == 'x',
-            reachable: letter != 'u',
-            inactive: letter == 'u',
+            reachable: !matches!(letter, 'w' | 'u' | 'U'),
+            is_given_up: matches!(letter, 'u' | 'U'),
+            is_confirmed: !matches!(letter, '?' | 'U'),
             launched: Version::from_millis(i64::try_from(n).unwrap()),
             number: 0,
             group: 0,
@@ -367,6 +386,27 @@ mod tests {
         check(4, (100, 100), "????|????", (0, 0));
         check(2, (100, 100), "????", (0, 0));
         check(2, (100, 100), "SS??", (2, 0));
+    }
+
+    #[test]
+    fn only_confirmed_instances_make_others_surplus() {
+        for instances in ["??", "?r", "?-", "US"] {
+            check(1, (0, 0), instances, (0, 0));
+        }
+        check(1, (0, 0), "?SS", (2, 0));
+
+        let goal = PlanGoal { count: 1, spec: &spec(0, 0), in_place: false };
+        let mut replicas = views("?S");
+        replicas.iter_mut().for_each(|replica| replica.number = 1);
+        assert!(plan(goal, &replicas).kill.is_empty());
+        assert_eq!(plan(goal, &views("w-")).kill, [0]);
+    }
+
+    #[test]
+    fn awaited_and_unconfirmed_instances_count_against_launches() {
+        for (instances, launches) in [("?", 0), ("w", 0), ("U", 0), ("u", 1)] {
+            check(1, (0, 0), instances, (0, launches));
+        }
     }
 
     #[test]

@@ -27,6 +27,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Effect;
 use super::health::Health;
+use super::losses::counted_instances;
 use super::plan::InstanceView;
 use super::spec::Spec;
 use super::state::{Failure, Goal, InstanceState, Phase, Settings, State, Timer, instances_of};
@@ -136,7 +137,7 @@ impl State {
         }
         // A plain start replaces nothing, and may listen only after a long recovery or a command of the user.
         if self.port_gate(id).is_none()
-            && instances_of(&self.instances, id).next().is_none()
+            && counted_instances(&self.instances, id).next().is_none()
             && goal.is_some_and(|goal| goal.spec.without_marks() == current.spec.without_marks())
         {
             return;

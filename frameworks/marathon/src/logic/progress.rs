@@ -8,9 +8,10 @@ use api::labels::{STARTED_LABEL, STOPPED_LABEL};
 use api::{DeploymentId, PathId, Version};
 use model::Moment;
 
+use super::losses::counted_instances;
 use super::notice::NoticeKind;
 use super::spec::Count;
-use super::state::{AppState, Deployment, Goal, Phase, State, instances_of};
+use super::state::{AppState, Deployment, Goal, Phase, State};
 use super::{Effect, Health, LaunchDelay};
 
 /// The steps of a deployment, as the API shows them. The logic itself doesn't need steps.
@@ -112,7 +113,7 @@ impl State {
     fn has_started(&self, id: &PathId, needs_health: bool) -> bool {
         let Some(goal) = self.desired(id).filter(|goal| goal.spec.is_compose_service()) else { return false };
         let mut count = 0;
-        let are_ready = instances_of(&self.instances, id).all(|(_, instance)| {
+        let are_ready = counted_instances(&self.instances, id).all(|(_, instance)| {
             count += 1;
             instance.record.config == goal.config
                 && instance.phase == Phase::Running

@@ -187,7 +187,7 @@ impl State {
         views: &mut [InstanceView],
     ) {
         let Some(app) = self.apps.get(id) else { return };
-        let is_current = |view: &InstanceView| view.up_to_date && !view.stopping && !view.inactive;
+        let is_current = |view: &InstanceView| view.up_to_date && !view.stopping && !view.is_given_up;
         let staying = views.iter().filter(|view| is_current(view) && !view.moving).count();
         let has_work = staying < count as usize || views.iter().any(|view| !view.up_to_date);
         let goal = match &app.record.active {

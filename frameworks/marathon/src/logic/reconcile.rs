@@ -10,7 +10,7 @@ use super::constraints::group_value;
 use super::health::Health;
 use super::notice::NoticeKind;
 use super::plan::{Availability, InstanceView, Plan, PlanGoal, plan};
-use super::spec::{Count, Spec, UnreachableStrategy};
+use super::spec::{Count, Spec};
 use super::state::{
     App, AppState, ConfigId, Goal, InstanceState, PendingLaunch, Phase, Rollout, State, Timer, instances_of,
 };
@@ -33,6 +33,7 @@ impl State {
         self.check_reservations(now, id, out);
         self.adopt_roots(id, out);
         self.stop_surplus_replicas(now, id, out);
+        self.give_up_lost_instances(now, id, out);
         self.advance_survey(now, id, out);
 
         let Some(app) = self.apps.get(id).cloned() else {
@@ -103,7 +104,9 @@ impl State {
     fn must_stop_old_first(&self, spec: &Spec, ids: &[InstanceId], views: &[InstanceView]) -> bool {
         // A restart leaves each replica its number, and so its address. An update may start beside the old instances.
         let is_restarted = |(id, view): (&InstanceId, &InstanceView)| {
-            !view.up_to_date && self.instances.get(id).is_some_and(|instance| *instance.spec == *spec)
+            !view.up_to_date
+                && !view.is_given_up
+                && self.instances.get(id).is_some_and(|instance| *instance.spec == *spec)
         };
         let keeps_addresses = spec.has_replica_addresses() && ids.iter().zip(views).any(is_restarted);
         let keeps_roots = ids.iter().zip(views).any(|(id, view)| {
@@ -165,7 +168,6 @@ impl State {
         app: &AppState,
         spec: &Spec,
     ) -> (Vec<InstanceId>, Vec<InstanceView>, Option<Instant>) {
-        let on_all_agents = app.record.active.as_ref().is_some_and(|goal| goal.count == Count::All);
         let in_deployment = app.record.rollout.is_some() || self.moves.apps.contains(id);
         let mut trial = Trial::of(&self.settings, &self.instances, id, app);
 
@@ -175,12 +177,6 @@ impl State {
         let mut groups: BTreeMap<&str, usize> = BTreeMap::new();
         for (id, instance) in instances_of(&self.instances, id) {
             let is_reachable = !instance.is_unreachable();
-            let inactive_from = instance.inactive_from();
-            let is_overdue = inactive_from.is_some_and(|from| from <= now);
-            if !is_overdue && let Some(from) = inactive_from {
-                wakeup = earlier_of(wakeup, from);
-            }
-
             let mut availability = self.availability(now, instance, in_deployment);
             if availability == Availability::Serving
                 && let Some(end) = trial.as_mut().and_then(|trial| trial.end(instance))
@@ -204,8 +200,8 @@ impl State {
                 is_kept: false,
                 stopping: record.is_stopping(),
                 reachable: is_reachable,
-                // For an app on all agents, a lost agent no longer counts. Nor does one with wiped volumes.
-                inactive: is_overdue || (!is_reachable && (on_all_agents || self.is_wiped(id, record))),
+                is_given_up: instance.is_given_up(),
+                is_confirmed: instance.is_confirmed(self.session),
                 launched: record.launched,
                 number: if spec.keeps_roots() { record.replica.unwrap_or_default() } else { 0 },
                 group: group_key.map_or(0, |group_key| *groups.entry(group_key).or_insert(next_group)),
@@ -293,19 +289,5 @@ impl State {
             out.push(Effect::Store(RecordChange::Spec(id.clone(), *config, None)));
         }
         self.publish(now, NoticeKind::AppTerminated(id.clone()), out);
-    }
-}
-
-impl InstanceState {
-    /// When an unreachable instance becomes inactive. `None` if it is reachable, or if the app forbids replacing it,
-    /// since it may still run.
-    fn inactive_from(&self) -> Option<Instant> {
-        match (self.phase, self.spec.unreachable_strategy) {
-            (Phase::Unreachable(since), UnreachableStrategy::Replace { inactive_after_seconds, .. }) => {
-                let seconds = if self.record.is_stopping() { 0 } else { inactive_after_seconds };
-                Some(since + Duration::from_secs(seconds))
-            }
-            _ => None,
-        }
     }
 }

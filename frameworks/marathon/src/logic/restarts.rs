@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Effect;
 use super::event::Agent;
+use super::losses::counted_instances;
 use super::spec::Count;
-use super::state::{AppState, ConfigId, InstanceState, State, instances_of};
+use super::state::{AppState, ConfigId, InstanceState, State};
 use super::task_ends::TaskEnd;
 
 /// A crash loop is over when no instance has failed for this long, not counting the launch delay.
@@ -151,7 +152,7 @@ impl State {
 
     /// Stores the last instance of a suspended or finished app, whose output is all that a later leader can show.
     pub(super) fn store_last_instance(&mut self, id: &InstanceId, out: &mut Vec<Effect>) {
-        let is_last = instances_of(&self.instances, &id.app).next().is_none();
+        let is_last = counted_instances(&self.instances, &id.app).next().is_none();
         if let Some(app) = self
             .apps
             .get_mut(&id.app)

@@ -22,6 +22,7 @@ use super::failing_agents::FailingAgents;
 use super::health::{CheckResponse, CheckState};
 use super::instance_tasks::InstanceTask;
 use super::launch_delay::LaunchDelay;
+use super::losses::Loss;
 use super::moves::Moves;
 use super::named_volumes::NamedVolumes;
 use super::orphans::Orphans;
@@ -287,6 +288,9 @@ pub struct Instance {
     /// Its number among the instances of a Compose service or of an app with named volumes, from 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replica: Option<u32>,
+    /// Set while its agent is lost. Leaders of earlier releases neither read nor clear it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loss: Option<Loss>,
 }
 
 impl Instance {
@@ -448,6 +452,7 @@ impl PendingLaunch {
     }
 }
 
+/// All instances of an app, also those that are [given up](super::losses).
 pub(super) fn instances_of<'a>(
     instances: &'a CowMap<InstanceId, InstanceState>,
     app: &PathId,

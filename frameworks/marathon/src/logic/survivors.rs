@@ -277,7 +277,8 @@ impl State {
         {
             return count;
         }
-        let stays = |view: &InstanceView| view.up_to_date && !view.stopping && !view.moving && !view.inactive;
+        let stays =
+            |view: &InstanceView| view.up_to_date && !view.stopping && !view.moving && !view.is_given_up;
         let earlier = ids.iter().zip(views).filter(|(id, view)| self.precedes_restore(id) && stays(view));
         count.max(u32::try_from(earlier.count()).unwrap_or(u32::MAX))
     }

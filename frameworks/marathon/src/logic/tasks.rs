@@ -151,13 +151,14 @@ impl State {
     }
 
     /// Requests missing statuses before the next sweep, since a new master answers only once an agent has reregistered.
-    /// A deployment waits for those of its instances, no other instance can take the place of a resident one, and many of a
-    /// restored backup are gone.
+    /// A deployment waits for those of its instances, launches for those of lost ones, no other instance can take the place
+    /// of a resident one, and many of a restored backup are gone.
     pub(super) fn reconcile_urgent(&self, out: &mut Vec<Effect>) {
         let unconfirmed = self.instances.iter().filter(|(id, instance)| {
             !instance.is_confirmed(self.session)
                 && (self.rollout(&id.app).is_some()
                     || instance.awaits_ports()
+                    || instance.is_unreachable()
                     || instance.record.reservation.is_some()
                     || self.precedes_restore(id))
         });
@@ -344,12 +345,10 @@ fn update_phase(
             if state == TaskState::Starting && !instance.spec.is_pod() {
                 instance.prepared.get_or_insert(now.instant);
             }
-            // If the instance stayed unreachable, it would never be killed as surplus nor given up.
-            if instance.is_unreachable() {
-                instance.phase = Phase::Launching;
-            }
+            instance.note_presence(id, out);
         }
         Condition::Running => {
+            instance.note_presence(id, out);
             instance.phase = Phase::Running;
             let start = Version::default().next(now.wall);
             if instance.record.started.is_none() && !instance.has_lost_task() {
@@ -367,11 +366,7 @@ fn update_phase(
                 instance.save(id, out);
             }
         }
-        Condition::Unreachable => {
-            if !instance.is_unreachable() {
-                instance.phase = Phase::Unreachable(now.instant);
-            }
-        }
+        Condition::Unreachable => instance.note_loss(now),
         Condition::Gone { .. } => {}
     }
     false
@@ -414,9 +409,9 @@ impl InstanceState {
             kill_at: None,
             last_status: launched_at,
             tasks: InstanceTask::all(&record, &spec, session),
+            phase: record.stored_phase(now),
             record,
             spec,
-            phase: Phase::Launching,
             networks: Vec::new(),
             prepared: None,
             checks: Vec::new(),

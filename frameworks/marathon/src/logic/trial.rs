@@ -10,8 +10,9 @@ use std::time::Duration;
 use api::{InstanceId, PathId};
 use model::{CowMap, Instant};
 
+use super::losses::counted_instances;
 use super::spec::Count;
-use super::state::{AppState, ConfigId, Goal, InstanceState, Phase, Settings, State, instances_of};
+use super::state::{AppState, ConfigId, Goal, InstanceState, Phase, Settings, State};
 
 /// The longest trial of apps with health or readiness checks. Programs that crash after a few seconds pass these, too.
 const MAX_TRIAL_WITH_CHECKS: Duration = Duration::from_secs(5);
@@ -41,7 +42,7 @@ impl<'a> Trial<'a> {
     ) -> Option<Trial<'a>> {
         let rollout = app.record.rollout.as_ref()?;
         // All instances that have ever started count: a new leader doesn't know yet which of them still run.
-        let started = instances_of(instances, id).filter(|(_, instance)| instance.has_started());
+        let started = counted_instances(instances, id).filter(|(_, instance)| instance.has_started());
         let oldest = started.min_by_key(|(_, instance)| instance.record.launched);
         Some(Trial {
             app,
@@ -88,7 +89,7 @@ impl State {
                 && instance.record.healthy.unwrap_or(instance.spec.health_checks.is_empty())
         };
         let staying =
-            || instances_of(&self.instances, id).filter(|(_, instance)| !instance.record.is_stopping());
+            || counted_instances(&self.instances, id).filter(|(_, instance)| !instance.record.is_stopping());
         let count = goal.count.number().unwrap_or(app.agents).max(1);
         if staying().count() >= count as usize
             && staying().all(|(_, instance)| serves(instance))

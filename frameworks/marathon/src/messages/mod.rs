@@ -53,6 +53,7 @@ pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>
         is_recognized: false,
         replica: None,
         reservation: None,
+        loss: None,
     };
 
     // The containers of a pod take their parts from this.

@@ -31,7 +31,7 @@ impl View {
         let is_current = |instance: &InstanceState| {
             instance.record.config == goal.config && instance.has_started() && !instance.record.is_stopping()
         };
-        let current = self.instances_of(id).filter(|(_, instance)| is_current(instance));
+        let current = self.counted_instances(id).filter(|(_, instance)| is_current(instance));
         let (id, instance) = current.min_by_key(|(_, instance)| instance.record.launched)?;
         let ports = instance.spec.served_ports(&instance.record.ports);
         // The containers of a pod share their network, but some may have finished.

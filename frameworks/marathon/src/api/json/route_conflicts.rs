@@ -74,7 +74,7 @@ fn winners<'a>(view: &'a View, id: &'a PathId) -> BTreeMap<Place, Rank<'a>> {
     for (rival_id, rival) in view.apps.iter() {
         let Some(goal) = &rival.record.desired else { continue };
         let shares_routes = group.is_some() && goal.spec.labels.get(DEPLOYMENT_GROUP) == group;
-        if shares_routes || view.instances_of(rival_id).next().is_none() {
+        if shares_routes || view.counted_instances(rival_id).next().is_none() {
             continue;
         }
         for (place, weight) in weights(&goal.spec) {

@@ -551,6 +551,7 @@ impl State {
             is_recognized: false,
             replica,
             reservation,
+            loss: None,
         };
 
         let volume_label = self.use_volumes(now, app, goal, &record, out);

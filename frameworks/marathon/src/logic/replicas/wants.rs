@@ -87,13 +87,11 @@ struct Occupant<'a> {
     instance: &'a InstanceState,
     /// Its index among the app's instances.
     index: usize,
-    /// It is unreachable, and may be replaced.
-    is_lost: bool,
 }
 
 impl Occupant<'_> {
     fn is_active(self) -> bool {
-        !self.is_lost && !self.instance.record.is_stopping()
+        !self.instance.is_given_up() && !self.instance.record.is_stopping()
     }
 }
 
@@ -154,7 +152,7 @@ impl<'a> Planner<'a> {
     }
 
     pub(super) fn plan(mut self, ids: &'a [InstanceId], views: &mut [InstanceView]) -> Wants {
-        let occupants = self.find_occupants(ids, views);
+        let occupants = self.find_occupants(ids);
         let active = || occupants.iter().filter(|(_, occupant)| occupant.is_active());
 
         // An outdated instance beyond the count has no successor, and its room may be what the others wait for.
@@ -170,22 +168,30 @@ impl<'a> Planner<'a> {
         self.wants
     }
 
-    /// The instance of each slot. Of several, the newest that stays counts.
-    fn find_occupants(&self, ids: &'a [InstanceId], views: &[InstanceView]) -> BTreeMap<Slot, Occupant<'a>> {
+    /// The instance of each slot. Of several, the newest that stays counts. One that is given up has left its slot once the
+    /// record is on another agent.
+    fn find_occupants(&self, ids: &'a [InstanceId]) -> BTreeMap<Slot, Occupant<'a>> {
         let mut occupants = Vec::new();
         for (index, id) in ids.iter().enumerate() {
-            if let Some(instance) = self.state.instances.get(id) {
-                occupants.push(Occupant { id, instance, index, is_lost: views[index].inactive });
+            let Some(instance) = self.state.instances.get(id) else { continue };
+            if !instance.is_given_up() || self.has_record_on_its_agent(instance) {
+                occupants.push(Occupant { id, instance, index });
             }
         }
-        occupants
-            .sort_by_key(|occupant| (occupant.is_active(), !occupant.is_lost, occupant.instance.launched_at));
+        occupants.sort_by_key(|occupant| {
+            (occupant.is_active(), !occupant.instance.is_given_up(), occupant.instance.launched_at)
+        });
 
         let mut by_slot = BTreeMap::new();
         for occupant in occupants {
             by_slot.insert(occupant.instance.record.slot(), occupant);
         }
         by_slot
+    }
+
+    fn has_record_on_its_agent(&self, instance: &InstanceState) -> bool {
+        let known = self.state.replicas.get(self.id, &instance.record.slot());
+        known.is_some_and(|known| known.state.record.agent == instance.record.agent.id)
     }
 
     /// Makes the record follow an instance, and keeps a tied one running until its successor has room.
@@ -275,7 +281,7 @@ impl<'a> Planner<'a> {
             let is_wanted = rank < limit || self.goal.spec.has_replica_volumes();
             match occupant {
                 // It is stopping, and keeps what it has until then.
-                Some(occupant) if !occupant.is_lost => {}
+                Some(occupant) if !occupant.instance.is_given_up() => {}
                 _ if !is_wanted => self.wants.release(state, self.id, known),
                 Some(_) => self.plan_lost(known),
                 None => self.plan_vacancy(known),

@@ -72,7 +72,6 @@ impl InstanceState {
     /// Whether it runs, and nothing keeps requests from it.
     pub fn can_serve(&self) -> bool {
         self.shown_state() == TaskState::Running
-            && !self.is_unreachable()
             && self.was_healthy()
             && !self.awaits_ports()
             && self.is_alive() != Some(false)

@@ -202,14 +202,14 @@ impl View {
             let failed = instance.checks.iter().find(|check| check.has_result() && !check.is_alive());
             failed.and_then(|check| check.last_failure_cause.clone()).unwrap_or_default()
         };
-        let failing = self.instances_of(id).filter(|(_, instance)| instance.is_alive() == Some(false));
+        let failing = self.counted_instances(id).filter(|(_, instance)| instance.is_alive() == Some(false));
         let rows = failing.take(MAX_INSTANCES).map(|(_, instance)| row(instance, cause(instance)));
         with_table(Explanation::new(headline), ["Instance", "Last failure"], rows).with_remedy(logs(id))
     }
 
     fn starting(&self, id: &PathId, count: u32) -> Explanation {
         let headline = instances(count, "is being started", "are being started");
-        let starting = self.instances_of(id).filter(|(_, instance)| !instance.has_started());
+        let starting = self.counted_instances(id).filter(|(_, instance)| !instance.has_started());
         let state = |instance: &InstanceState| instance.shown_state().name().to_owned();
         let rows = starting.take(MAX_INSTANCES).map(|(_, instance)| row(instance, state(instance)));
         with_table(Explanation::new(headline), ["Instance", "State"], rows)

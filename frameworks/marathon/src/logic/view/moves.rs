@@ -75,7 +75,7 @@ impl View {
         } else if app_state.missing.is_some() {
             let why = self.cause(now, app, app_state, false);
             (WAITING, format!("{why}; `tepui app explain {app}` says more"))
-        } else if self.instances_of(app).count() > count as usize {
+        } else if self.counted_instances(app).count() > count as usize {
             (MOVING, "its replacement is starting, and it stops once that is ready".to_owned())
         } else if let Some(limit) = self.quota_obstacle(app, spec) {
             (
@@ -90,7 +90,7 @@ impl View {
 
     /// Explains why a drain doesn't move an app that lacks no instance; `None` if no move waits.
     pub(super) fn explain_move(&self, now: Moment, app: &PathId) -> Option<Explanation> {
-        let (id, instance) = self.instances_of(app).find(|(_, instance)| instance.is_leaving)?;
+        let (id, instance) = self.counted_instances(app).find(|(_, instance)| instance.is_leaving)?;
         let (state, reason) = self.move_of(now, id, instance);
         let host = &instance.record.agent.host;
         (state == WAITING).then(|| Explanation::new(format!("an instance waits to leave {host}: {reason}")))

@@ -46,7 +46,7 @@ impl View {
         let mut trial = Trial::of(&self.settings, &self.instances, id, app);
         let mut watched_until = now.instant;
         let mut is_unhealthy = false;
-        for (_, instance) in self.instances_of(id) {
+        for (_, instance) in self.counted_instances(id) {
             let record = &instance.record;
             let Some(started) = instance.started_at else { continue };
             if record.config != goal.config || record.is_stopping() {
@@ -61,7 +61,7 @@ impl View {
         let last = app
             .ended_instances()
             .find(|ended| exits.finished() > 0 && ended.is_failure == (exits.failed() > 0));
-        let awaiting_ports = self.instances_of(id).filter(|(_, instance)| instance.awaits_ports());
+        let awaiting_ports = self.counted_instances(id).filter(|(_, instance)| instance.awaits_ports());
         Some(Progress {
             state: self.app_state(now, id, app, goal, &self.task_counts(now, id)),
             is_held,

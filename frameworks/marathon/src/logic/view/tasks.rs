@@ -49,11 +49,6 @@ impl InstanceState {
         }
     }
 
-    /// Whether its agent is lost.
-    pub fn is_unreachable(&self) -> bool {
-        matches!(self.phase, Phase::Unreachable(_))
-    }
-
     /// The state of the instance as the API shows it.
     pub fn shown_state(&self) -> TaskState {
         self.shown(self.state())

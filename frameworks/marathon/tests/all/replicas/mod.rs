@@ -1,6 +1,7 @@
 //! Tests that replicas keep their room and their files, and when they give them up.
 
 mod fixture;
+mod losses;
 mod moves;
 mod quota;
 mod restores;
