@@ -188,11 +188,14 @@ impl State {
         }
     }
 
-    /// Checks that each offer agrees with its agent, which is active, and that its framework is connected.
+    /// Checks that each offer agrees with its agent, which is active, and that its framework is connected. An offer
+    /// without resources lets a replica return, also to a deactivated agent.
     fn check_offers(&self) -> Result<(), String> {
         for (id, offer) in self.offers.iter() {
             let agent = self.agents.get(&offer.agent).ok_or_else(|| format!("offer {id} has no agent"))?;
-            if agent.offers.get(id) != Some(&offer.resources) || !agent.is_active() {
+            let is_for_return =
+                offer.resources.is_empty() && agent.link.is_some() && !self.is_draining(&offer.agent);
+            if agent.offers.get(id) != Some(&offer.resources) || !(agent.is_active() || is_for_return) {
                 return Err(format!("offer {id} disagrees with agent {}", offer.agent));
             }
             if self.frameworks.get(&offer.framework).is_none_or(|row| row.stream.is_none()) {

@@ -150,6 +150,9 @@ pub struct ReplicaState {
     pub has_room: bool,
     /// The standing of its agent.
     pub standing: AgentStanding,
+    /// Whether its agent is closed, but still lets it return to its hold. Earlier releases never do.
+    #[serde(default)]
+    pub may_return: bool,
 }
 
 /// Changes of a framework's records. The first updates of a subscription have all of them.

@@ -16,7 +16,7 @@ use crate::logic::state::State;
 use crate::logic::tables::{
     Deactivation, Drain, DrainPhase, ExecutorKey, Framework, Task, TaskKey, operations_on,
 };
-use crate::logic::{agent_removal, offers, tasks};
+use crate::logic::{agent_removal, offers, replicas, tasks};
 
 /// Label of frameworks that move their tasks away from an agent when they get an inverse offer for it.
 pub use api::labels::MOVES_TASKS_LABEL;
@@ -196,7 +196,7 @@ pub(super) fn review(state: &mut State, agent: &AgentId) -> bool {
     drain_of(state, agent).is_some_and(|drain| drain.phase != DrainPhase::Drained)
 }
 
-/// Whether the tasks are gone that the current phase waits for. An agent that is disconnected may have more than the
+/// Whether the tasks and replicas are gone that this phase waits for. An agent that is disconnected may have more than the
 /// master knows.
 fn is_phase_over(state: &State, agent: &AgentId) -> bool {
     let Some(drain) = drain_of(state, agent) else { return false };
@@ -210,7 +210,7 @@ fn is_phase_over(state: &State, agent: &AgentId) -> bool {
     };
     let has_stale_tasks = || state.tasks.stale_on(agent).any(|(_, resources)| !resources.is_empty());
     match drain.phase {
-        DrainPhase::Moving => !tasks.any(is_to_move),
+        DrainPhase::Moving => !tasks.any(is_to_move) && replicas::staying_on(state, agent).next().is_none(),
         DrainPhase::Draining => {
             // Mesos: operations count until their status is acknowledged, as tasks do.
             let has_operations = operations_on(&state.operations, agent).next().is_some();

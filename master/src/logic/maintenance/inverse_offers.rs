@@ -76,7 +76,9 @@ pub(super) fn send<'a>(state: &mut State, agents: impl IntoIterator<Item = &'a A
         let Some(row) = state.agents.get(agent).cloned() else { continue };
         let Some(unavailability) = requested_absence(state, agent) else { continue };
         let offered = state.offers.on(&row).map(|offer| &offer.framework);
-        let frameworks: BTreeSet<FrameworkId> = row.used.keys().chain(offered).cloned().collect();
+        let holding = row.holds.keys().map(|replica| &replica.framework);
+        let frameworks: BTreeSet<FrameworkId> =
+            row.used.keys().chain(offered).chain(holding).cloned().collect();
         for framework in frameworks {
             let key = (framework.clone(), agent.clone());
             let Some(generation) = generation_if_due(state, &key) else { continue };

@@ -56,7 +56,7 @@ pub enum MaintenanceAction {
         /// Whether frameworks with [`MOVES_TASKS_LABEL`] move their tasks away before the others are killed.
         moves_first: bool,
     },
-    /// Stop offers of an agent. Its tasks go on.
+    /// Stop offers of an agent. Its tasks go on, and its replicas may restart.
     Deactivate(AgentId),
     /// Offer an agent again.
     Reactivate(AgentId),

@@ -3,11 +3,12 @@
 //! A replica's room is its base, the resources of its last task, and the growth that its scheduler has declared. Each is
 //! held whole or not at all. No offer contains a hold: the replica's launch adds it to any offer of its agent.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use model::replicas::{AgentStanding, Need};
 use model::{AgentId, FrameworkId, Resources, Role};
 
+use super::standing::{may_return, standing_of};
 use super::table::{self, Row};
 use super::{growth, has_live_task, keeps_replicas};
 use crate::allocator::{Grant, Quantities};
@@ -140,7 +141,7 @@ fn rest_of_limit(state: &State, agent: &AgentId, role: &Role) -> Quantities {
 }
 
 /// Whether a framework can use holds, or may still return after a failover.
-fn may_hold(state: &State, framework: &FrameworkId) -> bool {
+pub(super) fn may_hold(state: &State, framework: &FrameworkId) -> bool {
     match state.frameworks.get(framework) {
         Some(row) => row.recovered || keeps_replicas(state, row),
         None => state.now.since(state.elected) < state.settings.agent_reregister_timeout,
@@ -180,30 +181,6 @@ fn share_out(budget: &mut Budget<'_>) -> Vec<(ReplicaId, Share)> {
     shares
 }
 
-fn standing_of(state: &State, id: &AgentId) -> AgentStanding {
-    let Some(agent) = state.agents.get(id) else {
-        return if state.agents.recovered().contains(id) {
-            AgentStanding::Away
-        } else {
-            AgentStanding::Unreachable
-        };
-    };
-
-    // A full disk still has the files of its replicas, so it is no reason to leave.
-    let has_problem = agent.reported_problem.is_some() && !state.has_full_disk(id);
-    if agent.deactivation.is_some() {
-        AgentStanding::Closed
-    } else if agent.link.is_none()
-        || agent.silent_since.is_some()
-        || has_problem
-        || state.writes.is_changing(id)
-    {
-        AgentStanding::Away
-    } else {
-        AgentStanding::Open
-    }
-}
-
 /// Brings the holds of an agent up to date.
 pub(super) fn settle(state: &mut State, agent: &AgentId) {
     state.replicas.short_of_quota.remove(agent);
@@ -236,16 +213,22 @@ pub(super) fn settle(state: &mut State, agent: &AgentId) {
 }
 
 fn apply(state: &mut State, id: ReplicaId, share: Share, standing: AgentStanding) {
+    let may_return =
+        state.replicas.get(&id).is_some_and(|replica| may_return(state, &replica.record.agent, &id));
     let Some(row) = state.replicas.rows.get_mut(&id) else { return };
-    let is_idle = !share.is_live && !share.held.is_empty() && standing == AgentStanding::Open;
+    let is_idle = !share.is_live && !share.held.is_empty() && (standing == AgentStanding::Open || may_return);
     let has_grown = !row.state.held.contains(&share.held);
 
-    if row.state.has_room != share.has_room || row.state.standing != standing {
+    if row.state.has_room != share.has_room
+        || row.state.standing != standing
+        || row.state.may_return != may_return
+    {
         state.replicas.unpublished.insert(id.clone());
     }
     row.has_base = share.has_base;
     row.state.has_room = share.has_room;
     row.state.standing = standing;
+    row.state.may_return = may_return;
     table::set_held(state, &id, share.held);
 
     // The round offers the agent to the replica's scheduler, and rescinds offers that now exceed a limit.
@@ -287,15 +270,18 @@ pub(super) fn retry_before_round(state: &mut State) {
 }
 
 /// Adds a grant without resources for each idle replica whose scheduler wants offers, and has none of its agent. A launch
-/// needs an offer, and a full agent would never have one.
+/// needs an offer, and a full or closed agent would never have one.
 pub(in crate::logic) fn add_empty_grants(state: &mut State, grants: &mut Vec<Grant>) {
-    let mut wanted = BTreeSet::new();
+    // Whether the agent can be offered now. If not, the timer tries again.
+    let mut wanted: BTreeMap<_, bool> = BTreeMap::new();
     for id in &state.replicas.idle {
         let replica = &state.replicas.rows[id].state;
+        let agent = &replica.record.agent;
         if let Some(role) = replica.held.allocated_role()
             && state.allocator.wants_offers(&id.framework, role)
         {
-            wanted.insert((replica.record.agent.clone(), id.framework.clone(), role.clone()));
+            let is_admitted = may_return(state, agent, id) || state.available_on(agent).is_ok();
+            *wanted.entry((agent.clone(), id.framework.clone(), role.clone())).or_default() |= is_admitted;
         }
     }
     if wanted.is_empty() {
@@ -305,10 +291,10 @@ pub(in crate::logic) fn add_empty_grants(state: &mut State, grants: &mut Vec<Gra
     for grant in &*grants {
         wanted.remove(&(grant.agent.clone(), grant.framework.clone(), grant.role.clone()));
     }
-    for (agent, framework, role) in wanted {
+    for ((agent, framework, role), is_admitted) in wanted {
         let Some(row) = state.agents.get(&agent) else { continue };
         let has_offer = state.offers.on(row).any(|offer| offer.framework == framework && offer.role == role);
-        if !has_offer && state.available_on(&agent).is_ok() {
+        if is_admitted && !has_offer {
             grants.push(Grant { agent, framework, role, resources: Resources::none() });
         }
     }

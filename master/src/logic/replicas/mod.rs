@@ -8,6 +8,7 @@ mod growth;
 mod holds;
 mod launch;
 mod moves;
+mod standing;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -31,6 +32,7 @@ use super::tables::{Framework, ReplicaId, Task, TaskKey, tasks_of};
 pub(super) use holds::{add_empty_grants, on_timer};
 pub(super) use launch::{ReplicaLaunch, on_plain_launch, on_tasks_reported, remove_root_labels};
 pub(super) use moves::follow_volume;
+pub(super) use standing::staying_on;
 pub use table::{ReplicaChanges, Replicas, StoredReplica};
 
 /// Whether a framework has asked for records. A team's own can't have any, since a hold comes before all offers.

@@ -42,7 +42,7 @@ pub struct Replicas {
     pub(super) finished_writes: u64,
     pub(super) unpublished: BTreeSet<ReplicaId>,
 
-    /// Replicas that have a hold on an open agent, and no live task.
+    /// Replicas that have no live task, and a hold to which they can return.
     pub(super) idle: BTreeSet<ReplicaId>,
     /// The holds on agents that aren't registered. They still count against quota.
     pub(crate) absent_holds: CowMap<AgentId, BTreeMap<ReplicaId, Resources>>,
@@ -103,8 +103,13 @@ impl Replicas {
         self.by_agent.entry(record.agent.clone()).or_default().insert(number, id.clone());
 
         let has_base = record.need.is_some();
-        let state =
-            ReplicaState { record, held: Resources::none(), has_room: false, standing: AgentStanding::Away };
+        let state = ReplicaState {
+            record,
+            held: Resources::none(),
+            has_room: false,
+            standing: AgentStanding::Away,
+            may_return: false,
+        };
         self.rows.insert(id, Row { number, state, has_base });
     }
 

@@ -17,9 +17,9 @@ use wire::v1::offer::{Operation, operation};
 
 use super::{follow_volume, growth, used_root};
 use crate::logic::{
-    AgentRegistration, AgentReport, CallId, Caller, Effect, Event, LinkId, OperatorAction, RegistryState,
-    ReportedTask, RoleAction, RoleQuota, SchedulerAction, SchedulerEvent, State, StreamId, Subscription,
-    TaskKey, TeamRequest, fixture,
+    AgentRegistration, AgentReport, CallId, Caller, DrainPhase, Effect, Event, LinkId, MaintenanceAction,
+    OperatorAction, RegistryState, ReportedTask, RoleAction, RoleQuota, SchedulerAction, SchedulerEvent,
+    State, StreamId, Subscription, TaskKey, TeamRequest, fixture,
 };
 use crate::view::{ClientView, View};
 
@@ -239,6 +239,23 @@ impl Cluster {
         self.call(MARATHON, SchedulerAction::Message { agent: AGENT.into(), executor: CHANNEL.into(), data });
     }
 
+    fn drain(&mut self, moves_first: bool) {
+        let config = v1::DrainConfig::default();
+        self.operate(OperatorAction::Maintenance(MaintenanceAction::Drain {
+            agent: AGENT.into(),
+            config,
+            moves_first,
+        }));
+    }
+
+    fn drain_phase(&self) -> DrainPhase {
+        self.state.agents.get(AGENT).unwrap().drain().unwrap().phase
+    }
+
+    fn has_offer(&self, framework: &str) -> bool {
+        !self.state.offers.ids_of(&framework.into()).is_empty()
+    }
+
     fn limit_memory(&mut self, megabytes: f64) {
         let quota = RoleQuota { limits: [("mem".to_owned(), megabytes)].into(), ..RoleQuota::default() };
         let configs = vec![quota.to_wire(&Role::new(MARATHON).unwrap())];
@@ -449,6 +466,71 @@ fn older_scheduler_has_no_holds_and_its_launch_retires_the_root() {
     cluster.crash(MARATHON, "db2");
     assert_eq!(cluster.held(), parse(DB));
     assert_eq!(cluster.db().record.root, None);
+}
+
+#[test]
+fn only_the_replica_starts_on_its_deactivated_agent() {
+    let mut cluster = Cluster::new();
+    cluster.operate(OperatorAction::Maintenance(MaintenanceAction::Deactivate(AGENT.into())));
+    cluster.wait(1);
+    assert!(!cluster.has_offer(MARATHON));
+
+    cluster.crash(MARATHON, "db1");
+    assert!(cluster.db().may_return && !cluster.has_offer(RIVAL));
+    assert!(!cluster.launch(MARATHON, "other", DB, replica(2, "v1")));
+    assert!(cluster.launch(MARATHON, "db2", DB, replica(1, "v1")));
+}
+
+#[test]
+fn crashed_replica_holds_a_drain_back_until_it_gives_up_its_room() {
+    let mut cluster = Cluster::new();
+    cluster.crash(MARATHON, "db1");
+    cluster.drain(true);
+    cluster.wait(60);
+    assert_eq!(cluster.drain_phase(), DrainPhase::Moving);
+    assert!(cluster.launch(MARATHON, "db2", DB, replica(1, "v1")));
+
+    cluster.crash(MARATHON, "db2");
+    let registry = cluster.registry.clone();
+    let mut cluster = cluster.fail_over(&registry, TOTAL);
+    cluster.wait(60);
+    assert_eq!(cluster.drain_phase(), DrainPhase::Moving);
+
+    cluster.subscribe(MARATHON, true);
+    cluster.declare("db2", Want::Files);
+    cluster.wait(1);
+    assert_eq!(cluster.drain_phase(), DrainPhase::Drained);
+
+    cluster.declare("db2", Want::Room(Need::default()));
+    assert!(!cluster.db().may_return && !cluster.has_offer(MARATHON));
+}
+
+#[test]
+fn replica_does_not_return_once_the_drain_kills() {
+    let mut cluster = Cluster::new();
+    cluster.drain(true);
+    cluster.crash(MARATHON, "db1");
+    assert!(cluster.has_offer(MARATHON));
+
+    cluster.drain(false);
+    cluster.wait(1);
+    assert!(!cluster.db().may_return && !cluster.has_offer(MARATHON));
+}
+
+#[test]
+fn replica_of_an_app_on_all_agents_neither_returns_to_a_draining_agent_nor_holds_it_back() {
+    let mut cluster = Cluster::new();
+    let key = ReplicaKey { slot: Slot::Agent(AGENT.into()), ..key(1) };
+    cluster.declare("db1", Want::Released);
+    cluster.crash(MARATHON, "db1");
+    cluster.call(RIVAL, SchedulerAction::Teardown);
+    assert!(cluster.launch(MARATHON, "log", DB, Replica { key: key.clone(), definition: None }.to_label()));
+    cluster.crash(MARATHON, "log");
+
+    cluster.drain(true);
+    assert!(!cluster.known[&key].may_return);
+    cluster.wait(1);
+    assert_ne!(cluster.drain_phase(), DrainPhase::Moving);
 }
 
 #[test]

@@ -82,6 +82,10 @@ impl State {
         let record = &known.state.record;
         let mut offer = candidate.offer.clone();
         offer.resources.add(held);
+        // An agent that is being vacated takes back its numbered replicas. That of an app on all agents only stops.
+        if vacancy.number().is_some() {
+            offer.maintenance = None;
+        }
 
         let places = self.volumes.places_of(&self.settings, id, &launch.goal, vacancy.number().unwrap_or(1));
         if candidate.is_full(spec)

@@ -4,6 +4,9 @@
 //! which counts against its quota. Its files stay until it does run elsewhere, since the agent may recover first. A replica
 //! that is *tied*, because no other agent would do, always keeps its room. So does one that was stopped for a move: the
 //! master takes its room along with its volumes, and in a drain the launch on the destination ends the hold.
+//!
+//! An agent that is deactivated or being vacated takes no new instances, but its replicas may return. One that isn't tied
+//! keeps its room there while it looks for another agent, and returns if it finds none.
 
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +32,8 @@ use crate::logic::state::{App, Goal, InstanceState, Phase, State};
 const AWAY_TIMEOUT: Duration = Duration::from_secs(90);
 /// Launches that fail before the program starts, after which a replica leaves its files. Crashes never count.
 const MAX_FAILED_LAUNCHES: u32 = 3;
+/// How long a replica looks for another agent before it returns to one that takes no new instances.
+const SEARCH_TIME: Duration = Duration::from_secs(5);
 /// How often a replica that was stopped for a drain checks whether it still has a destination.
 const DESTINATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -266,8 +271,9 @@ impl<'a> Planner<'a> {
             return;
         }
 
-        let staying =
-            || occupants.values().filter(|occupant| occupant.is_active() && !occupant.instance.is_leaving);
+        let active = || occupants.values().filter(|occupant| occupant.is_active());
+        let staying = || active().filter(|occupant| !occupant.instance.is_leaving);
+        let missing = self.wanted_count().saturating_sub(active().count());
         let gaps = self.wanted_count().saturating_sub(staying().count());
         // During a start-first update the app has more replicas than its count, and a new one may crash.
         let outdated = staying().filter(|occupant| !self.is_current(occupant.instance)).count();
@@ -284,7 +290,7 @@ impl<'a> Planner<'a> {
                 Some(occupant) if !occupant.instance.is_given_up() => {}
                 _ if !is_wanted => self.wants.release(state, self.id, known),
                 Some(_) => self.plan_lost(known),
-                None => self.plan_vacancy(known),
+                None => self.plan_vacancy(known, rank < missing),
             }
         }
     }
@@ -305,7 +311,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn plan_vacancy(&mut self, known: &KnownReplica) {
+    /// `is_missing` tells whether the app lacks the instance, and doesn't only replace one that is still running.
+    fn plan_vacancy(&mut self, known: &KnownReplica, is_missing: bool) {
         let record = &known.state.record;
         let places = self.places(record);
         let has_files = self.goal.reuses_root(record);
@@ -314,6 +321,7 @@ impl<'a> Planner<'a> {
 
         // Numbers above the count are left over from a start-first update. They go if nothing depends on the agent.
         let is_renumbered = number_in(&record.key.slot) > self.goal.count.number()
+            && self.is_open(known)
             && !has_files
             && self.goal.spec.constraints.is_empty()
             && !places.is_bound();
@@ -321,21 +329,24 @@ impl<'a> Planner<'a> {
         let is_usable =
             places.admits(record, has_files) && self.takes_instance(record) && self.awaits_agent(known);
 
-        let route = if !self.may_stay(record, &places)
+        let must_leave = !self.may_stay(record, &places)
             || is_renumbered
+            || (!is_missing && self.state.moves.is_leaving(&record.agent))
             || (!has_files && self.blocks_successor(record, &places))
-            || (!is_tied && self.keeps_failing(known))
-        {
+            || (!is_tied && self.keeps_failing(known));
+        let has_fallback = is_missing && !must_leave && self.may_return(known);
+
+        let route = if must_leave {
             Route::Anywhere
         } else if is_usable && !is_full {
             Route::Returns
-        } else if is_tied || (is_usable && has_files) {
+        } else if is_tied || (is_usable && has_files) || (has_fallback && self.is_search_over()) {
             Route::PrefersAgent
         } else {
             Route::Anywhere
         };
 
-        let keeps_room = route != Route::Anywhere || self.is_in_transit(&places);
+        let keeps_room = self.is_in_transit(&places) || has_fallback || route != Route::Anywhere;
         if keeps_room {
             self.wants.declare(record, Want::Room(need));
         } else {
@@ -344,6 +355,24 @@ impl<'a> Planner<'a> {
         if keeps_room || has_files {
             self.wants.add_vacancy(record, route);
         }
+    }
+
+    /// Whether a replica's agent takes no new instances, but would take this one back.
+    fn may_return(&self, known: &KnownReplica) -> bool {
+        let is_leaving = self.state.moves.is_leaving(&known.state.record.agent);
+        known.state.may_return || (is_leaving && known.state.standing == AgentStanding::Open)
+    }
+
+    /// Whether other agents have had their time to take the app's missing instances. Sets the wakeup to the end of it.
+    fn is_search_over(&mut self) -> bool {
+        let Some(app) = self.state.apps.get(self.id) else { return false };
+        let missing_since = app.missing.map_or(self.now.instant, |(_, since)| since.instant);
+        let end = missing_since.max(app.backoff.until) + SEARCH_TIME;
+
+        if self.now < end {
+            self.wants.wake_at(end);
+        }
+        self.now >= end && self.state.destination(self.now, self.id).is_none()
     }
 
     /// Whether an outdated root must go with its record, because a full disk may never allow the launch that replaces it.

@@ -10,11 +10,15 @@ use model::{AgentId, Moment};
 use crate::logic::moves::stops_first;
 use crate::logic::plan::update_bounds;
 use crate::logic::spec::{Constraint, Spec};
-use crate::logic::state::{InstanceState, View};
+use crate::logic::state::{Goal, InstanceState, View};
 
 const MOVING: &str = "moving";
 const WAITING: &str = "waiting";
 const STUCK: &str = "stuck";
+
+fn stop_hint(app: &PathId) -> String {
+    format!("`tepui app scale {app} 0` stops the app")
+}
 
 impl View {
     pub fn moves(&self, now: Moment, agent: &AgentId) -> AgentMoves {
@@ -24,6 +28,7 @@ impl View {
             InstanceMove { app: id.app.to_string(), task: self.shown_id(id), state: state.to_owned(), reason }
         });
         let mut instances: Vec<_> = instances.collect();
+        instances.extend(self.returning_replicas(agent));
         for (app, tasks) in self.survivors.tasks.iter() {
             instances.extend(tasks.iter().filter(|(_, survivor)| survivor.agent == *agent).map(|(task, _)| InstanceMove {
                 app: app.to_string(),
@@ -37,6 +42,50 @@ impl View {
         AgentMoves { instances }
     }
 
+    /// The replicas without an instance that hold the drain back, since they may return to the agent.
+    fn returning_replicas(&self, agent: &AgentId) -> Vec<InstanceMove> {
+        let mut moves = Vec::new();
+        for replica in self.replicas.holds_on(agent).filter(|replica| replica.may_return) {
+            let record = &replica.record;
+            let app = PathId::new(&record.key.app);
+            let is_vacant =
+                self.replicas.vacancies_of(&app).iter().any(|vacancy| vacancy.slot == record.key.slot);
+            let goal = self.apps.get(&app).and_then(|app| app.record.active.as_ref());
+            if is_vacant && let Some(goal) = goal {
+                let (state, reason) = match self.tie_to(&app, goal, agent, &record.host) {
+                    Some(tie) => (STUCK, tie),
+                    None => {
+                        (WAITING, "it has ended, and restarts here unless another agent has room".to_owned())
+                    }
+                };
+                moves.push(InstanceMove {
+                    app: app.to_string(),
+                    task: record.task.to_string(),
+                    state: state.to_owned(),
+                    reason,
+                });
+            }
+        }
+        moves
+    }
+
+    /// The constraint or the named volumes that keep an app on an agent, with the remedy.
+    fn tie_to(&self, app: &PathId, goal: &Goal, agent: &AgentId, host: &str) -> Option<String> {
+        let count = goal.count.number()?;
+        let stop_hint = stop_hint(app);
+        if let Some(constraint) = self.pinning_constraint(&goal.spec, agent, host) {
+            return Some(format!(
+                "only this agent meets its constraint {constraint}; change that, or {stop_hint}"
+            ));
+        }
+
+        let places = self.volumes.places(&self.settings, &self.apps, &self.instances, app, goal);
+        let how = "`tepui volume move` moves it with them";
+        places
+            .has_at_most(count as usize)
+            .then(|| format!("its named volumes are on this agent; {how}, or {stop_hint}"))
+    }
+
     /// The drain state of one instance (moving, waiting or stuck), with the reason.
     fn move_of(&self, now: Moment, id: &InstanceId, instance: &InstanceState) -> (&'static str, String) {
         let app = &id.app;
@@ -47,7 +96,9 @@ impl View {
             _ => return (MOVING, "it is being stopped".to_owned()),
         };
 
-        let (spec, stop_hint) = (&*goal.spec, format!("`tepui app scale {app} 0` stops the app"));
+        let spec = &*goal.spec;
+        let agent = &instance.record.agent;
+        let stop_hint = stop_hint(app);
         let Some(count) = goal.count.number() else {
             return (MOVING, "its app runs on all agents, so it stops without a replacement".to_owned());
         };
@@ -56,15 +107,8 @@ impl View {
         if instance.record.reservation.is_some() {
             let why = "its persistent volumes are on this agent; `tepui volume move` moves it with them. If it is stopped, it waits until the agent is active again";
             (STUCK, why.to_owned())
-        } else if let Some(constraint) = self.pinning_constraint(spec, instance) {
-            (STUCK, format!("only this agent meets its constraint {constraint}; change that, or {stop_hint}"))
-        } else if self
-            .volumes
-            .places(&self.settings, &self.apps, &self.instances, app, goal)
-            .has_at_most(count as usize)
-        {
-            let how = "`tepui volume move` moves it with them";
-            (STUCK, format!("its named volumes are on this agent; {how}, or {stop_hint}"))
+        } else if let Some(tie) = self.tie_to(app, goal, &agent.id, &agent.host) {
+            (STUCK, tie)
         } else if stops_first(spec, count) && floor >= count {
             let why = "it must stop before its replacement starts, which minimumHealthCapacity forbids";
             (STUCK, format!("{why}; lower that, or {stop_hint}"))
@@ -121,17 +165,12 @@ impl View {
     }
 
     /// A constraint on the host name that no other known agent meets.
-    fn pinning_constraint<'a>(&self, spec: &'a Spec, instance: &InstanceState) -> Option<&'a Constraint> {
-        let host = &instance.record.agent.host;
-        let others = || {
-            self.last_offers
-                .values()
-                .map(|last| &last.offer.agent)
-                .filter(|agent| agent.id != instance.record.agent.id)
-        };
+    fn pinning_constraint<'a>(&self, spec: &'a Spec, id: &AgentId, host: &str) -> Option<&'a Constraint> {
+        let others =
+            || self.last_offers.values().map(|last| &last.offer.agent).filter(|agent| agent.id != *id);
         let mut on_hosts = spec.constraints.iter().filter(|constraint| is_hostname(&constraint.field));
         on_hosts.find(|constraint| match &constraint.rule {
-            Rule::Is(pinned) => pinned == host && !others().any(|agent| agent.host == *host),
+            Rule::Is(pinned) => pinned == host && !others().any(|agent| agent.host == host),
             rule @ Rule::Like(_) => {
                 others().next().is_some() && !others().any(|agent| rule.allows(Some(&agent.host)))
             }

@@ -95,7 +95,7 @@ impl View {
 
         let idle = self.replicas.vacancies_of(id).iter().filter(|vacancy| vacancy.route != Route::Anywhere);
         let mut closed: Vec<_> = idle.filter_map(|vacancy| self.replicas.get(id, &vacancy.slot)).collect();
-        closed.retain(|known| known.state.standing == AgentStanding::Closed);
+        closed.retain(|known| known.state.standing == AgentStanding::Closed && !known.state.may_return);
         if closed.len() >= waiting as usize {
             let rows = closed.iter().take(MAX_INSTANCES).map(|known| {
                 row(

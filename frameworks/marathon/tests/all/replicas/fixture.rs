@@ -169,8 +169,13 @@ impl Fixture {
             resources: launch.resources.clone(),
             need: Some(Need::default()),
         };
-        let state =
-            ReplicaState { record, held: Resources::none(), has_room: true, standing: AgentStanding::Open };
+        let state = ReplicaState {
+            record,
+            held: Resources::none(),
+            has_room: true,
+            standing: AgentStanding::Open,
+            may_return: false,
+        };
         self.records.insert(replica.key, state);
     }
 }

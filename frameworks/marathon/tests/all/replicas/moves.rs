@@ -58,7 +58,7 @@ fn moved_replica_keeps_its_room_until_its_host_pin_follows() {
 }
 
 #[test]
-fn drained_replica_keeps_its_room_while_it_has_a_destination() {
+fn drained_replica_keeps_its_room_and_returns_if_its_destination_is_gone() {
     for is_offered in [true, false] {
         let (mut fixture, launches) = Fixture::running(&stop_first_service());
         let effects = drain(&mut fixture.scheduler, 0);
@@ -70,8 +70,9 @@ fn drained_replica_keeps_its_room_while_it_has_a_destination() {
         if is_offered {
             assert_eq!(fixture.offer(1, PLENTY)[0].replica, launches[0].replica);
         } else {
+            assert!(fixture.offer(0, "").is_empty());
             fixture.wait(10);
-            assert_eq!(fixture.first().need, None);
+            assert_eq!(fixture.offer(0, "")[0].replica, launches[0].replica);
         }
     }
 }
