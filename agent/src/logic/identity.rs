@@ -13,7 +13,7 @@ use super::status::StatusDraft;
 pub(super) enum Identity {
     /// Unchanged, or registering for the first time.
     Same,
-    /// The same agent with more resources or attributes.
+    /// The same agent with other resources or attributes.
     Changed(Box<v1::AgentInfo>),
     /// A new agent, with the reason for the log.
     Another(String),
@@ -46,6 +46,9 @@ impl State {
         }
         if self.settings.has_host_id {
             expected.port = current.port;
+        }
+        if rebooted && self.settings.may_shrink() {
+            expected.resources.clone_from(&current.resources);
         }
 
         match self.settings.reconfiguration.allow(&expected, &current) {

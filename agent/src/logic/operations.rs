@@ -16,6 +16,7 @@ use wire::v1::OperationState;
 use wire::{link, v1};
 
 use super::effect::{Effect, Write};
+use super::reconfiguration::fit_reservations;
 use super::state::{AfterCheckpoint, State};
 
 /// The checkpoint of an agent's resources. It outlives the agent's id.
@@ -43,6 +44,8 @@ pub enum VolumeChange {
 pub(super) struct Operations {
     /// All resources, with the reservations and volumes that are on disk.
     pub(super) total: Arc<Resources>,
+    /// The part of `total` that exists only because volumes were created on a larger disk.
+    missing_disk: Resources,
     /// Terminal operations whose status is not acknowledged yet.
     pub(super) ended: Arc<Vec<v1::Operation>>,
     /// Pending operations, in order.
@@ -73,10 +76,19 @@ pub(super) struct Applied {
 }
 
 impl State {
-    /// Restores the checkpointed reservations and volumes. Fails if the agent's `--resources` don't cover them.
-    pub(super) fn recover_resources(&mut self, checkpointed: &Resources) -> Result<(), String> {
-        let configured = &self.settings.total;
-        let total = configured.with_checkpointed(checkpointed).map_err(|missing| {
+    /// Restores the checkpointed reservations and volumes. Fails if the agent's `--resources` don't cover them, unless it
+    /// has registered before and may shrink. Whether it may do so now is decided with its identity.
+    pub(super) fn recover_resources(&mut self, checkpointed: &Resources, has_id: bool) -> Result<(), String> {
+        let mut configured = self.settings.total.clone();
+        let mut kept = checkpointed.clone();
+        if has_id && self.settings.may_shrink() {
+            let remainder = fit_reservations(&configured, checkpointed);
+            configured.add(&remainder.missing_disk);
+            kept = remainder.checkpointed;
+            self.operations.missing_disk = remainder.missing_disk;
+        }
+
+        let total = configured.with_checkpointed(&kept).map_err(|missing| {
             format!(
                 "The resources of this agent ({}) can't cover {}. All its reservations and volumes are: \
                  {checkpointed}. Start it with its earlier --resources, and release them first (tepui \
@@ -87,7 +99,24 @@ impl State {
             )
         })?;
         self.operations.total = total.into();
+
+        let mut lapsed = checkpointed.clone();
+        lapsed.subtract_up_to(&kept);
+        if !lapsed.is_empty() {
+            self.warn(format!("This agent has too few resources for its reservations, which lack {lapsed}"));
+        }
         Ok(())
+    }
+
+    /// The agent's info for a registration. The master requires that its resources cover the volumes.
+    pub(super) fn info_for_master(&self) -> v1::AgentInfo {
+        let mut info = self.settings.info.clone();
+        if !self.operations.missing_disk.is_empty() {
+            let mut total = self.settings.total.clone();
+            total.add(&self.operations.missing_disk);
+            info.resources = total.to_wire();
+        }
+        info
     }
 
     /// Restores the checkpointed operations, unless they belong to an earlier agent id.

@@ -2,10 +2,10 @@
 //!
 //! Mesos: with `--reconfiguration_policy=equal` nothing may change; with `additive` it may gain resources and
 //! attributes, its scalars may grow and its ranges and sets may get more, while its hostname, its port and a domain
-//! that it once had stay.
+//! that it once had stay. A host that has joined a server may also shrink across a reboot, and its reservations with it.
 
-use model::Resources;
-use model::resources::Ranges;
+use model::resources::{Amount, Ranges};
+use model::{Resource, Resources};
 use wire::v1;
 
 /// Allowed changes.
@@ -60,6 +60,45 @@ impl Reconfiguration {
             }
         }
     }
+}
+
+/// What an agent that may have shrunk keeps of its reservations and volumes.
+#[derive(Default)]
+pub(super) struct Remainder {
+    pub(super) checkpointed: Resources,
+    /// The disk that the volumes take beyond the agent's.
+    pub(super) missing_disk: Resources,
+}
+
+/// Cuts reservations down to the `configured` amounts. Volumes come first, and keep their size, since they have data.
+/// Ports and further disks are never detected, so they are left as they are.
+pub(super) fn fit_reservations(configured: &Resources, checkpointed: &Resources) -> Remainder {
+    let mut free = configured.clone();
+    let mut remainder = Remainder::default();
+    let reservations = checkpointed.iter().filter(|resource| resource.volume_id().is_none());
+
+    for mut resource in checkpointed.volumes().chain(reservations).cloned() {
+        let part = resource.clone().as_configured();
+        let available = free.filter(|other| other.kind == part.kind).scalar(&part.name);
+        if let Amount::Scalar(size) = part.amount
+            && size > available
+            && part.disk_source().is_none()
+        {
+            if resource.volume_id().is_some() {
+                let amount = Amount::Scalar(size - available);
+                remainder.missing_disk.add_one(&Resource { amount, ..part.clone() });
+            } else if resource.kind.reservations.iter().any(|reservation| reservation.labels.is_some()) {
+                // It belongs to one instance, which a part is of no use to. Marathon reserves what it lacks again.
+                continue;
+            } else {
+                resource.amount = Amount::Scalar(available);
+            }
+        }
+
+        free.subtract_up_to(&Resources::from_iter([part]));
+        remainder.checkpointed.add_one(&resource);
+    }
+    remainder
 }
 
 /// Parses an old attribute as the flag is parsed today: earlier versions kept blanks in texts, and read `-1` as a

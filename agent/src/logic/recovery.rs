@@ -38,7 +38,8 @@ impl State {
 
         self.counts.recovery_errors = recovered.errors;
         self.roots = KeptRoots::recovered(recovered.roots);
-        if let Err(why) = self.recover_resources(&recovered.resources.checkpointed) {
+        if let Err(why) = self.recover_resources(&recovered.resources.checkpointed, recovered.agent.is_some())
+        {
             return self.exit(false, why);
         }
 

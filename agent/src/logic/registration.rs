@@ -212,7 +212,7 @@ impl State {
     fn registration_message(&mut self) -> link::from_agent::Body {
         self.reported_problem.clone_from(&self.problem);
         let settings = &self.settings;
-        let mut info = settings.info.clone();
+        let mut info = self.info_for_master();
 
         let Some(id) = &self.agent else {
             return link::Register {

@@ -76,6 +76,13 @@ pub struct Settings {
     pub max_completed_executors: usize,
 }
 
+impl Settings {
+    /// Whether the agent keeps its id if it has fewer resources after a reboot. A kernel update is enough to cause that.
+    pub(super) fn may_shrink(&self) -> bool {
+        self.has_host_id && self.reconfiguration == Reconfiguration::Additive
+    }
+}
+
 /// Id of one launch of a task. Also the id of the task's container, if it has its own.
 pub type LaunchId = ContainerId;
 

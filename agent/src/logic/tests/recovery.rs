@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use expect_test::expect;
-use model::{ContainerId, FrameworkId, Timestamp};
+use model::{ContainerId, FrameworkId, Resources, Timestamp};
+use wire::link::from_agent::Body;
 use wire::v1;
 
 use super::world::{FINISHED, World, framework, settings, task};
 use crate::logic::{
-    ContainerState, Event, LaunchFailure, LaunchFailureKind, Recovered, RecoveredFramework, RecoveredRun,
-    RecoveredTask, RecoveredUpdate, RunId,
+    ContainerState, Event, LaunchFailure, LaunchFailureKind, Reconfiguration, Recovered, RecoveredFramework,
+    RecoveredRun, RecoveredTask, RecoveredUpdate, RunId, Settings,
 };
 
 fn run(id: &str) -> Arc<RunId> {
@@ -248,7 +249,7 @@ fn added_resources_are_accepted_if_the_policy_allows() {
         "{refused}"
     );
     let mut allowing = settings();
-    allowing.reconfiguration = crate::logic::Reconfiguration::Additive;
+    allowing.reconfiguration = Reconfiguration::Additive;
     let mut world = World::with(allowing, found);
     world.join();
     expect![[r#"
@@ -258,6 +259,79 @@ fn added_resources_are_accepted_if_the_policy_allows() {
         send reregister ["t TASK_RUNNING head -"] of ["F"] epoch 0
     "#]]
     .assert_eq(&world.take_log());
+}
+
+fn joined_settings(resources: &str) -> Settings {
+    let total = model::resources::parse(resources, &model::Role::star()).unwrap();
+    let info = v1::AgentInfo { resources: total.to_wire(), ..settings().info };
+    Settings { info, total, has_host_id: true, reconfiguration: Reconfiguration::Additive, ..settings() }
+}
+
+#[test]
+fn only_a_joined_host_keeps_its_id_when_it_shrinks_across_a_reboot() {
+    let smaller = || joined_settings("cpus:2;mem:1020;ports:[31000-31009]");
+
+    for (settings, rebooted, expected) in [
+        (smaller(), true, "write agent A-S0"),
+        (smaller(), false, "exit clean=false"),
+        (Settings { has_host_id: false, ..smaller() }, true, "warn This agent was A-S0"),
+        (Settings { reconfiguration: Reconfiguration::Equal, ..smaller() }, true, "warn This agent was A-S0"),
+    ] {
+        let found = Recovered { rebooted, ..recovered(Vec::new(), &[]) };
+        let log = World::with(settings, found).take_log();
+        assert!(log.starts_with(expected), "{log}");
+    }
+}
+
+/// A dynamic reservation, which is a volume if it has an id.
+fn reserved(name: &str, amount: u32, role: &str, volume: Option<&str>) -> v1::Resource {
+    let mut resource = serde_json::json!({
+        "name": name, "type": "SCALAR", "scalar": {"value": amount},
+        "reservations": [{"type": "DYNAMIC", "role": role}],
+    });
+    if let Some(id) = volume {
+        resource["disk"] = serde_json::json!({"persistence": {"id": id}, "volume": {"container_path": "data", "mode": "RW"}});
+    }
+    wire::json::from_slice(resource.to_string().as_bytes()).unwrap()
+}
+
+#[test]
+fn shrunk_host_keeps_its_volumes_and_the_reservations_that_fit() {
+    let resources = |list: &[v1::Resource]| Resources::from_wire(list).unwrap();
+    let volumes = [reserved("disk", 40, "db", Some("a")), reserved("disk", 30, "db", Some("b"))];
+    let mut labelled = reserved("mem", 200, "db", None);
+    let label = v1::Label { key: "instance".to_owned(), value: None };
+    labelled.reservations[0].labels = Some(v1::Labels { labels: vec![label] });
+
+    let mut found = recovered(Vec::new(), &[]);
+    found.resources.checkpointed = resources(&[
+        reserved("disk", 20, "web", None),
+        reserved("mem", 400, "db", None),
+        labelled,
+        reserved("mem", 400, "web", None),
+    ]);
+    found.resources.checkpointed.add(&resources(&volumes));
+
+    let mut expected = resources(&[reserved("mem", 400, "db", None), reserved("mem", 112, "web", None)]);
+    expected.add(&resources(&volumes));
+    let smaller = joined_settings("cpus:2;mem:512;disk:50");
+
+    // The second start is an ordinary restart, with the info that the first has written.
+    for rebooted in [true, false] {
+        let mut world = World::with(smaller.clone(), Recovered { rebooted, ..found.clone() });
+        world.join();
+        let Some(Body::Reregister(hello)) = &world.hello else { panic!("{}", world.log()) };
+        let total = resources(&hello.agent.as_ref().unwrap().resources);
+        let kept = resources(&hello.checkpointed_resources);
+
+        assert_eq!(total, joined_settings("cpus:2;mem:512;disk:70").total);
+        assert!(kept.contains(&expected) && expected.contains(&kept), "{kept}");
+        assert!(total.with_checkpointed(&kept).is_ok());
+        found.agent.as_mut().unwrap().resources.clone_from(&smaller.info.resources);
+    }
+
+    let log = World::with(Settings { has_host_id: false, ..smaller }, found).take_log();
+    assert!(log.starts_with("exit clean=false") && log.contains("can't cover"), "{log}");
 }
 
 #[test]
