@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use api::PathId;
 use api::definition::Definition;
-use client::Optional as _;
+use client::{Agent, Optional as _};
 use command_line::print::{self, visible};
 use model::overview::VolumeState;
 use model::volumes::operations::{OldCopy, Part, Plan, Source};
@@ -101,8 +101,7 @@ impl<'a> Switch<'a> {
             room::check_quota(&master.get("/roles").await.if_available()?.unwrap_or_default(), &self.old)?;
         }
 
-        let moved: Vec<&Volume> = self.old.iter().filter(|copy| copy.agent_id != self.to.id).collect();
-        if moved.is_empty() {
+        if self.moved().is_empty() {
             return Ok(());
         }
 
@@ -113,10 +112,9 @@ impl<'a> Switch<'a> {
             timeout(ANSWER_TIMEOUT, probe).await.ok().with_context(|| silence(copy))??;
         }
 
-        let agent = master.agents().await?.into_iter().find(|agent| agent.id == self.to.id);
-        let agent = agent.with_context(|| format!("{} has left the cluster", visible(&self.to.name)))?;
+        let agent = self.fetch_destination().await?;
         let apps = self.users.fetch().await?;
-        room::check(&agent, &moved, &apps)?;
+        room::check(&agent, &self.moved(), &apps)?;
 
         let fit = apps.iter().try_for_each(|app| constraints::check(&Definition::of_app(&app.json), &agent));
         match fit.and(self.jobs.check(&agent).await) {
@@ -129,6 +127,16 @@ impl<'a> Switch<'a> {
             }
             checked => checked,
         }
+    }
+
+    async fn fetch_destination(&self) -> anyhow::Result<Agent> {
+        let agent = self.session.master().agents().await?.into_iter().find(|agent| agent.id == self.to.id);
+        agent.with_context(|| format!("{} has left the cluster", visible(&self.to.name)))
+    }
+
+    /// The old copies whose users change their agent.
+    fn moved(&self) -> Vec<&Volume> {
+        self.old.iter().filter(|copy| copy.agent_id != self.to.id).collect()
     }
 
     /// Whether any data is replaced, even data that is missing now.
@@ -194,15 +202,22 @@ impl<'a> Switch<'a> {
         }
         let plan = Plan { id: format!("{:016x}", random()?), agent_id: self.to.id.clone(), parts, handover };
 
+        // Pulls and questions have taken time since the first check, and the master can't tell which host ports are fixed.
+        let apps = self.users.fetch().await?;
+        let changes_agent = !self.moved().is_empty();
+        if changes_agent {
+            let agent = self.fetch_destination().await?;
+            room::check(&agent, &self.moved(), &apps)?;
+        }
+
         let mut pinned = self.jobs.pinned_elsewhere(&self.to.name).await?;
-        for app in self.users.fetch().await? {
+        for app in apps {
             if api::constraints::pinned_host(&app.constraints).is_some_and(|pin| pin != self.to.name) {
                 pinned.push(app.id.clone());
             }
         }
 
         follow::run(self.session, &plan, async || {
-            let changes_agent = self.old.iter().any(|copy| copy.agent_id != self.to.id);
             if changes_agent {
                 for workload in &pinned {
                     constraints::note_pin(workload, &self.to.name);

@@ -38,7 +38,7 @@ impl ClientView<'_> {
         let present = self.agents.iter().map(|(id, agent)| (id, &agent.holds));
         let absent = self.absent_holds.iter().map(|(id, holds)| (id, &**holds));
         for (agent, holds) in present.chain(absent) {
-            for (replica, held) in holds {
+            for (replica, held) in holds.iter().filter(|(_, held)| held.allocated_role().is_some()) {
                 let path = Path::of(&replica.key.app);
                 if self.rights.may(Action::ViewApp, &Object::at(path.clone())) {
                     add(&path, agent, held);

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use model::replicas::{AgentStanding, Need};
 use model::{AgentId, FrameworkId, Resources, Role};
 
+use super::moves::{self, Rooms};
 use super::standing::{may_return, standing_of};
 use super::table::{self, Row};
 use super::{growth, has_live_task, keeps_replicas};
@@ -148,8 +149,9 @@ pub(super) fn may_hold(state: &State, framework: &FrameworkId) -> bool {
     }
 }
 
-/// The shares of an agent's replicas. Each first keeps what it had; within a pass the oldest comes first.
-fn share_out(budget: &mut Budget<'_>) -> Vec<(ReplicaId, Share)> {
+/// The shares of an agent's replicas, and the rooms of its followers. Each replica first keeps what it had; within a pass
+/// the oldest comes first.
+fn share_out(budget: &mut Budget<'_>) -> (Vec<(ReplicaId, Share)>, Rooms) {
     let state = budget.state;
     let mut frameworks = BTreeMap::new();
     let mut shares = Vec::new();
@@ -171,6 +173,7 @@ fn share_out(budget: &mut Budget<'_>) -> Vec<(ReplicaId, Share)> {
     for (_, row, share) in claimants.iter_mut().filter(|(_, row, _)| row.state.has_room) {
         budget.add_growth(row, share, Tenure::Kept);
     }
+    let rooms = moves::choose_rooms(state, budget.agent, budget.unused.as_mut());
     for (id, row, mut share) in claimants {
         if !share.has_room {
             budget.add_base(row, &mut share, Tenure::New);
@@ -178,19 +181,22 @@ fn share_out(budget: &mut Budget<'_>) -> Vec<(ReplicaId, Share)> {
         }
         shares.push((id.clone(), share));
     }
-    shares
+    (shares, rooms)
 }
 
 /// Brings the holds of an agent up to date.
 pub(super) fn settle(state: &mut State, agent: &AgentId) {
     state.replicas.short_of_quota.remove(agent);
-    if state.replicas.by_agent.contains_key(agent) {
+    if state.replicas.by_agent.contains_key(agent) || state.replicas.followers.contains_key(agent) {
         let unused = state.agents.get(agent).map(|row| row.unused());
         let mut budget = Budget { state, agent, unused, limits: BTreeMap::new(), is_short_of_quota: false };
-        let shares = share_out(&mut budget);
+        let (shares, rooms) = share_out(&mut budget);
         if budget.is_short_of_quota {
             state.replicas.short_of_quota.insert(agent.clone());
             set_timer(state);
+        }
+        if let Some(followers) = state.replicas.followers.get_mut(agent) {
+            *followers = rooms;
         }
 
         let standing = standing_of(state, agent);
@@ -243,8 +249,12 @@ fn apply(state: &mut State, id: ReplicaId, share: Share, standing: AgentStanding
 }
 
 pub(super) fn holds_on(state: &State, agent: &AgentId) -> BTreeMap<ReplicaId, Resources> {
-    let holding = state.replicas.on(agent).filter(|(_, row)| !row.state.held.is_empty());
-    holding.map(|(id, row)| (id.clone(), row.state.held.clone())).collect()
+    let shares = state.replicas.on(agent).map(|(id, row)| (id, &row.state.held));
+    let followers = state.replicas.followers.get(agent).into_iter().flatten();
+    let rooms = followers.filter_map(|(id, room)| Some((id, room.as_ref()?)));
+
+    let holds = shares.chain(rooms).filter(|(_, held)| !held.is_empty());
+    holds.map(|(id, held)| (id.clone(), held.clone())).collect()
 }
 
 /// Rescinds the offers of an agent that don't fit beside its holds.

@@ -31,7 +31,9 @@ use super::tables::{Framework, ReplicaId, Task, TaskKey, tasks_of};
 
 pub(super) use holds::{add_empty_grants, on_timer};
 pub(super) use launch::{ReplicaLaunch, on_plain_launch, on_tasks_reported, remove_root_labels};
-pub(super) use moves::follow_volume;
+pub(super) use moves::{
+    equivalent_room, find_followers, has_own_room, has_room_on, move_followers, set_followers,
+};
 pub(super) use standing::staying_on;
 pub use table::{ReplicaChanges, Replicas, StoredReplica};
 
@@ -49,6 +51,14 @@ fn is_watching(state: &State, framework: &FrameworkId) -> bool {
 fn has_live_task(state: &State, framework: &FrameworkId, record: &ReplicaRecord) -> bool {
     let task = state.tasks.get(&TaskKey::new(framework, record.task.clone()));
     task.is_some_and(|task| task.agent == record.agent && !task.latest_state.is_terminal())
+}
+
+/// Whether a task is the last one of a replica.
+pub(super) fn is_recorded(state: &State, task: &Task) -> bool {
+    state
+        .replicas
+        .on(&task.agent)
+        .any(|(id, row)| id.framework == task.framework && row.state.record.task == task.id)
 }
 
 /// The root of a task that is not terminal.

@@ -8,6 +8,7 @@ use model::replicas::{AgentStanding, ReplicaKey, ReplicaRecord, ReplicaState, Sl
 use model::{AgentId, CowMap, FrameworkId, Resources};
 use serde::{Deserialize, Serialize};
 
+use super::moves::Rooms;
 use crate::logic::state::State;
 use crate::logic::tables::ReplicaId;
 
@@ -46,6 +47,8 @@ pub struct Replicas {
     pub(super) idle: BTreeSet<ReplicaId>,
     /// The holds on agents that aren't registered. They still count against quota.
     pub(crate) absent_holds: CowMap<AgentId, BTreeMap<ReplicaId, Resources>>,
+    /// The replicas that will follow their volumes, by destination.
+    pub(super) followers: BTreeMap<AgentId, Rooms>,
     /// Agents on which only quota keeps a replica from its room.
     pub(super) short_of_quota: BTreeSet<AgentId>,
     pub(super) is_timer_set: bool,

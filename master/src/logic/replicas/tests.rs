@@ -15,7 +15,7 @@ use wire::link::from_master::Body;
 use wire::v1;
 use wire::v1::offer::{Operation, operation};
 
-use super::{follow_volume, growth, used_root};
+use super::{find_followers, growth, move_followers, set_followers, used_root};
 use crate::logic::{
     AgentRegistration, AgentReport, CallId, Caller, DrainPhase, Effect, Event, LinkId, MaintenanceAction,
     OperatorAction, RegistryState, ReportedTask, RoleAction, RoleQuota, SchedulerAction, SchedulerEvent,
@@ -366,7 +366,12 @@ fn waiting_replica_takes_its_share_of_the_quota_to_the_new_agent_of_its_volume()
                 workloads: [app.to_owned()].into(),
                 ..VolumeRecord::default()
             };
-            follow_volume(&mut cluster.state, &copy, &"m-S1".into());
+            let followers = find_followers(&cluster.state, &copy, &AGENT.into()).into_iter().collect();
+            let wanted = BTreeMap::from([("m-S1".into(), followers)]);
+            set_followers(&mut cluster.state, &wanted);
+            assert_eq!(cluster.shares(MARATHON, "/shop"), [128.0], "it counts once");
+
+            wanted.iter().for_each(|(agent, followers)| move_followers(&mut cluster.state, followers, agent));
             cluster.wait(1);
             cluster.state.agents.get("m-S1").unwrap().held().allocated_to(None)
         };

@@ -52,7 +52,8 @@ pub struct Agent {
     /// Resources used by tasks and executors, by framework, allocated to their roles.
     pub used: BTreeMap<FrameworkId, Resources>,
     pub offers: BTreeMap<OfferId, Resources>,
-    /// Resources that are kept for replicas, allocated to their roles. They are neither used nor offered.
+    /// Resources that are kept for replicas, and are neither used nor offered. They are allocated to their roles, except for
+    /// replicas that are still on another agent, and count there.
     pub holds: BTreeMap<ReplicaId, Resources>,
     /// Its link while the agent is connected.
     pub link: Option<LinkId>,

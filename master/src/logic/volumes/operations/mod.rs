@@ -35,10 +35,12 @@
 //! Data that has replaced a volume's in place is not reverted, so a failure says [what it has left](Operation::remains).
 //! Agents answer a repeated Install truly, also after a restart.
 //!
-//! No app is edited. Its tasks are killed, and its scheduler waits for the held volume as for a missing one.
+//! No app is edited. Its tasks are killed, and its scheduler waits for the held volume as for a missing one. Their room on the
+//! destination is held from the start (`room`), since nothing returns to an old copy after the switch.
 
 mod admission;
 mod orders;
+mod room;
 mod users;
 
 use std::collections::BTreeMap;
@@ -54,7 +56,6 @@ use security::access::Path;
 use super::backups::{self, unix_secs};
 use super::entries::{BackupEntry, put, remove};
 use super::{is_up, plan_review, replacements};
-use crate::logic::replicas;
 use crate::logic::state::State;
 use crate::logic::tasks::request_kill;
 pub(super) use admission::silence;
@@ -246,9 +247,11 @@ pub(super) fn on_result(state: &mut State, order: &OperationOrder, result: StepR
 
 /// Advances the operations whose records are written.
 pub(super) fn finish_step(state: &mut State) {
+    room::hold(state);
     if state.volume_work.operations.is_empty() {
         return;
     }
+
     plan_review(state);
     for (id, watch) in state.volume_work.operations.clone() {
         if watch.write > state.volume_work.finished || state.now < watch.next_check {
@@ -290,10 +293,20 @@ fn examine(state: &mut State, operation: &Operation) -> Next {
     {
         return Next::Fail(why);
     }
+    if (operation.phase < Phase::Install || operation.phase == Phase::Switch)
+        && let Err(why) = room::check(state, operation)
+    {
+        return Next::Fail(why);
+    }
 
     match operation.phase {
         Phase::Stop => stop_users(state, operation, elapsed),
         Phase::Switch => switch(state, operation, elapsed),
+        Phase::Retire => {
+            // The last leader may have stored the switch, but not the replicas' records.
+            room::hand_over(state, operation);
+            order_step(state, operation)
+        }
         Phase::Start => {
             let has_users = !operation.stopped.is_empty() || operation.plan.handover.is_some();
             if let Some(watch) = state.volume_work.operations.get_mut(&operation.plan.id) {
@@ -420,6 +433,12 @@ fn stop_users(state: &mut State, operation: &Operation, elapsed: Duration) -> Ne
 /// Makes all replacements or none, in the same write as the next phase.
 fn switch(state: &mut State, operation: &Operation, elapsed: Duration) -> Next {
     let plan = &operation.plan;
+    if !room::dependents(state, operation).is_empty()
+        && let Some(next) = await_agents(state, operation, &[plan.agent_id.as_str()])
+    {
+        return next;
+    }
+
     let parts = || plan.parts.iter().zip(&operation.states);
     let named_parts = || parts().filter(|(part, _)| part.successor.is_none());
     let replaced_copies: Vec<Replacement> =
@@ -440,11 +459,8 @@ fn switch(state: &mut State, operation: &Operation, elapsed: Duration) -> Next {
         return if elapsed > REPORT_TIMEOUT { Next::Fail(why) } else { Next::Wait };
     }
 
+    room::hand_over(state, operation);
     for replacement in &replaced_copies {
-        let copies = state.volumes.map.copies(&replacement.path);
-        if let Some(old) = copies.iter().find(|copy| copy.id == replacement.old).cloned() {
-            replicas::follow_volume(state, &old, &AgentId::from(plan.agent_id.as_str()));
-        }
         replacements::apply(state, replacement);
     }
     for (part, part_state) in named_parts().filter(|(part, _)| part.source != Source::OldCopy) {
