@@ -12,6 +12,8 @@ use wire::v1;
 
 /// The start of a writer's task id.
 pub(super) const WRITER: &str = "writer";
+/// The start of the id of a task without volumes, which never exits.
+pub(super) const FILLER: &str = "filler";
 
 #[derive(Default)]
 struct Directory {
@@ -43,7 +45,10 @@ pub(super) struct Host {
     pub is_downgraded: bool,
     /// A defect: launches don't check marks.
     pub ignores_marks: bool,
+    /// The memory that it registers with, in MB.
+    pub memory: u32,
     writers: Vec<v1::Task>,
+    fillers: Vec<v1::Task>,
     frameworks: Vec<v1::FrameworkInfo>,
     name: String,
     address: String,
@@ -62,6 +67,7 @@ impl Host {
         Host {
             name: "debian".to_owned(),
             address: format!("10.0.0.{}:5051", index + 1),
+            memory: 64_000,
             checks_ids,
             ..Host::default()
         }
@@ -83,7 +89,7 @@ impl Host {
         let agent = Some(v1::AgentInfo {
             id: self.id.as_ref().map(Into::into),
             hostname: self.name.clone(),
-            resources: resources::parse("cpus:64;mem:64000", &Role::star())
+            resources: resources::parse(&format!("cpus:64;mem:{}", self.memory), &Role::star())
                 .expect("valid resources")
                 .to_wire(),
             ..Default::default()
@@ -93,7 +99,7 @@ impl Host {
         let incarnation = self.incarnation.to_string();
         self.outbox.push_back(match self.id {
             Some(_) => {
-                let tasks = self.writers.clone();
+                let tasks = [&self.writers[..], &self.fillers].concat();
                 let frameworks = if tasks.is_empty() { Vec::new() } else { self.frameworks.clone() };
                 link::Reregister {
                     version,
@@ -270,10 +276,16 @@ impl Host {
             }
             Some(from_master::Body::RunTask(launch)) => {
                 let task = launch.task.as_ref().expect("a launch has a task");
+                if task.task_id.value.starts_with(FILLER) {
+                    self.frameworks = Vec::from_iter(launch.framework.clone());
+                    self.fillers.push(running(task));
+                    return Ok(());
+                }
+
                 let has_started = self.append(task, lines)?;
                 if has_started && task.task_id.value.starts_with(WRITER) {
                     self.frameworks = Vec::from_iter(launch.framework.clone());
-                    self.keep_running(task);
+                    self.writers.push(running(task));
                     self.report();
                 } else {
                     self.report();
@@ -323,24 +335,6 @@ impl Host {
         Ok(true)
     }
 
-    fn keep_running(&mut self, task: &v1::TaskInfo) {
-        let v1::TaskInfo { name, task_id, agent_id, resources, labels, container, .. } = task.clone();
-        let framework_id = v1::FrameworkId { value: super::FRAMEWORK.to_owned() };
-        let state = v1::TaskState::TaskRunning.into();
-        let task = v1::Task {
-            name,
-            task_id,
-            framework_id,
-            agent_id,
-            state,
-            resources,
-            labels,
-            container: container.map(Box::new),
-            ..Default::default()
-        };
-        self.writers.push(task);
-    }
-
     fn finish(&mut self, task: &str) {
         let state = v1::TaskState::TaskFinished.into();
         let status = Some(v1::TaskStatus {
@@ -354,5 +348,20 @@ impl Host {
         self.outbox.push_back(
             link::Status { framework_id, status, latest_state: state, ..Default::default() }.into(),
         );
+    }
+}
+
+fn running(task: &v1::TaskInfo) -> v1::Task {
+    let v1::TaskInfo { name, task_id, agent_id, resources, labels, container, .. } = task.clone();
+    v1::Task {
+        name,
+        task_id,
+        framework_id: v1::FrameworkId { value: super::FRAMEWORK.to_owned() },
+        agent_id,
+        state: v1::TaskState::TaskRunning.into(),
+        resources,
+        labels,
+        container: container.map(Box::new),
+        ..Default::default()
     }
 }

@@ -13,6 +13,7 @@ mod protection;
 mod replacements;
 mod restores;
 mod reverts;
+mod room;
 mod unmounted;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -25,8 +26,9 @@ use master::logic::{
 };
 use model::named_volumes::NamedVolume;
 use model::random::SeededRng;
+use model::replicas::{self, ReplicaUpdate};
 use model::volumes::{Terms, VolumeUpdate, WATCH_LABEL};
-use model::{FrameworkId, Instant, Moment, Role, resources};
+use model::{FrameworkId, Instant, Moment, OfferId, Role, resources};
 use scheduling::{Agent, KnownVolumes};
 use security::access::PATH_LABEL;
 use wire::v1;
@@ -57,6 +59,8 @@ struct Cluster {
     lines: BTreeMap<String, u64>,
     /// Whether the next leader is one of `tepui server`.
     is_server: bool,
+    /// Whether the tasks with volumes are one replica, which the master records.
+    has_replica: bool,
 }
 
 impl Cluster {
@@ -74,6 +78,7 @@ impl Cluster {
             hosts: (0..HOSTS).map(|index| Host::new(index, checks_ids)).collect(),
             lines: BTreeMap::new(),
             is_server: false,
+            has_replica: false,
         }
     }
 
@@ -106,7 +111,9 @@ impl Cluster {
                         self.disconnect(index);
                     }
                 }
-                Effect::ToFramework { event: SchedulerEvent::Message(message), .. } => {
+                Effect::ToFramework { event: SchedulerEvent::Message(message), .. }
+                    if ReplicaUpdate::from_message(&message).is_none() =>
+                {
                     self.known.apply(VolumeUpdate::from_message(&message).expect("there are no executors"));
                 }
                 _ => {}
@@ -127,20 +134,30 @@ impl Cluster {
             ..master_node::settings(term, term)
         };
         self.master = State::new(settings, self.random.next_u64(), self.clocks());
-        self.known = KnownVolumes::default();
         self.step(Event::Elected(self.registry.clone().into()));
+        self.subscribe(StreamId(term));
+    }
+
+    /// Starts a new scheduler.
+    fn subscribe(&mut self, stream: StreamId) {
+        self.known = KnownVolumes::default();
+        let mut labels = vec![(WATCH_LABEL, "*"), (MOVES_TASKS_LABEL, "true")];
+        if self.has_replica {
+            labels.push((replicas::WATCH_LABEL, "true"));
+        }
+
         let info = v1::FrameworkInfo {
             id: Some((&FrameworkId::from(FRAMEWORK)).into()),
             name: FRAMEWORK.to_owned(),
             user: "u".to_owned(),
             checkpoint: Some(true),
-            labels: sdk::launch::labels([(WATCH_LABEL, "*"), (MOVES_TASKS_LABEL, "true")]),
+            labels: sdk::launch::labels(labels),
             ..Default::default()
         };
         let subscription =
             Subscription { info: info.into(), suppressed_roles: Vec::new(), constraints: None };
         self.step(Event::Subscribe {
-            stream: StreamId(term),
+            stream,
             stream_token: "t".into(),
             caller: Default::default(),
             subscription,
@@ -205,7 +222,7 @@ impl Cluster {
     }
 
     fn launch_task(&mut self, volume: usize, follows_rule: bool, keeps_running: bool) {
-        let workload = format!("/app{}", self.pick(2));
+        let workload = if self.has_replica { room::APP.to_owned() } else { format!("/app{}", self.pick(2)) };
         self.launch_workload(workload, volume, follows_rule, keeps_running);
     }
 
@@ -223,7 +240,7 @@ impl Cluster {
         if follows_rule {
             self.known.assume(self.now, &demand, &Agent::new(agent.clone(), String::new()));
         }
-        let task = v1::TaskInfo {
+        let mut task = v1::TaskInfo {
             name: format!("/v{volume}"),
             task_id: v1::TaskId {
                 value: format!("{}{}", if keeps_running { host::WRITER } else { "t" }, self.next()),
@@ -241,12 +258,17 @@ impl Cluster {
             ),
             ..Default::default()
         };
+        if self.has_replica {
+            task.labels.get_or_insert_default().labels.push(room::replica_label());
+        }
+
+        offers.retain(|offer| offer.agent == agent);
+        self.accept(offers.iter().map(|offer| offer.id.clone()).collect(), task);
+    }
+
+    fn accept(&mut self, offers: Vec<OfferId>, task: v1::TaskInfo) {
         let action = SchedulerAction::Accept {
-            offers: offers
-                .iter()
-                .filter(|offer| offer.agent == agent)
-                .map(|offer| offer.id.clone())
-                .collect(),
+            offers,
             operations: vec![sdk::launch::launch_tasks(vec![task])],
             refuse_seconds: Some(0.0),
         };

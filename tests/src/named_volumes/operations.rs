@@ -1,15 +1,17 @@
 //! Moves and restores of a volume under an app that keeps writing, with a fault in each of their phases. There are never
-//! two writers, no write is lost, the app ends up running on exactly one copy, and the result is true.
+//! two writers, no write is lost, the app ends up running on exactly one copy, and the result is true. In every fifth seed
+//! the app is a replica, and other work takes all room that is offered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use master::logic::{
-    AgentJob, BackupChange, Extent, OperationOrder, OperatorAction, RegistryOperation, StepResult, Work,
+    AgentJob, BackupChange, Extent, OperationOrder, OperatorAction, RegistryOperation, StepResult, StreamId,
+    Work,
 };
 use model::volumes::operations::{OldCopy, Operation, Part, Phase, Plan, Remains, Source};
 use model::volumes::transfers::{Step, VolumeRef};
 
-use super::host::Host;
+use super::host::{FILLER, Host};
 use super::{Cluster, HOSTS, seeds};
 
 pub(super) const PATH: &str = "/v0";
@@ -19,15 +21,16 @@ const RESTORED: u64 = 1_000_000;
 const MAX_STEPS: usize = 5000;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-enum Kind {
+pub(super) enum Kind {
     Move,
     RestoreElsewhere,
     RestoreInPlace,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Fault {
+pub(super) enum Fault {
     Failover,
+    SchedulerRestart,
     Cancellation,
     /// The agent is cut off for longer than an operation waits. Its tasks go on.
     LostSource,
@@ -55,14 +58,14 @@ struct Jobs {
     results: BTreeMap<(String, String), StepResult>,
 }
 
-struct Run {
-    cluster: Cluster,
+pub(super) struct Run {
+    pub cluster: Cluster,
     kind: Kind,
     mutation: Option<Mutation>,
     /// Whether the agents can't copy ahead, and keep no receipts of installs.
     are_agents_old: bool,
-    from: usize,
-    to: usize,
+    pub from: usize,
+    pub to: usize,
     jobs: Jobs,
     /// A result on its way to the leader.
     result: Option<(OperationOrder, StepResult)>,
@@ -79,7 +82,11 @@ fn failed(why: &str) -> StepResult {
 impl Cluster {
     /// Replaces the app's task once the master and all hosts agree that it has none. Some launches ignore the records.
     pub(super) fn keep_app_running(&mut self) {
-        let is_known = self.master.tasks.values().any(|task| !task.latest_state.is_terminal());
+        let is_known = self
+            .master
+            .tasks
+            .values()
+            .any(|task| !task.latest_state.is_terminal() && task.info.name != FILLER);
         if !is_known && self.hosts.iter().all(|host| host.writers().is_empty() && host.inbox.is_empty()) {
             let follows_rule = self.pick(3) > 0;
             self.launch_task(0, follows_rule, true);
@@ -87,10 +94,17 @@ impl Cluster {
     }
 
     pub(super) fn with_app(seed: u64) -> Cluster {
-        let mut cluster = Cluster::new(seed, true);
-        cluster.elect();
-        cluster.start_app().unwrap();
-        cluster
+        Cluster::new(seed, true).started()
+    }
+
+    pub(super) fn with_replica(seed: u64) -> Cluster {
+        Cluster { has_replica: true, ..Cluster::new(seed, true) }.started()
+    }
+
+    fn started(mut self) -> Cluster {
+        self.elect();
+        self.start_app().unwrap();
+        self
     }
 
     fn start_app(&mut self) -> Result<(), String> {
@@ -108,7 +122,11 @@ impl Cluster {
 
 impl Run {
     fn begin(seed: u64, kind: Kind, mutation: Option<Mutation>) -> Run {
-        let mut cluster = Cluster::with_app(seed);
+        let cluster = if seed % 5 == 2 { Cluster::with_replica(seed) } else { Cluster::with_app(seed) };
+        Run { mutation, are_agents_old: seed % 4 == 3, ..Run::begin_on(cluster, kind) }
+    }
+
+    pub(super) fn begin_on(mut cluster: Cluster, kind: Kind) -> Run {
         let from = cluster.holder();
         let to = if kind == Kind::RestoreInPlace { from } else { (from + 1) % HOSTS };
         let record = &cluster.master.volumes.map.copies(PATH)[0];
@@ -122,11 +140,19 @@ impl Run {
         let parts = vec![Part { volume, source, old, successor: None }];
         let plan = Plan { id: ID.to_owned(), agent_id, parts, handover: None };
         cluster.change_backups(BackupChange::Begin { plan, author: "anna".to_owned() });
-        let are_agents_old = seed % 4 == 3;
-        Run { cluster, kind, mutation, are_agents_old, from, to, jobs: Jobs::default(), result: None }
+        Run {
+            cluster,
+            kind,
+            mutation: None,
+            are_agents_old: false,
+            from,
+            to,
+            jobs: Jobs::default(),
+            result: None,
+        }
     }
 
-    fn operation(&self) -> &Operation {
+    pub(super) fn operation(&self) -> &Operation {
         self.cluster.master.volumes.operation(ID).expect("the record is kept")
     }
 
@@ -247,24 +273,35 @@ impl Run {
         self.cluster.store();
     }
 
-    fn take_random_step(&mut self) -> Result<(), String> {
+    pub(super) fn take_random_step(&mut self) -> Result<(), String> {
         let index = self.cluster.pick(HOSTS);
         match self.cluster.pick(12) {
             0 => self.cluster.connect(index),
             1 | 2 => self.store(),
             3 | 4 => self.serve(),
             5 => self.cluster.keep_app_running(),
-            6 => self.cluster.pass(1),
+            6 => {
+                self.cluster.pass(1);
+                if self.cluster.has_replica {
+                    self.cluster.fill_hosts();
+                    self.cluster.master.check_invariants()?;
+                }
+            }
             _ => self.cluster.deliver(index)?,
         }
         self.write()
     }
 
-    fn inject(&mut self, fault: Fault) -> Result<(), String> {
+    pub(super) fn inject(&mut self, fault: Fault) -> Result<(), String> {
         let lost = match fault {
             Fault::Failover => {
                 self.result = None;
                 self.cluster.elect();
+                return Ok(());
+            }
+            Fault::SchedulerRestart => {
+                let stream = StreamId(self.cluster.next());
+                self.cluster.subscribe(stream);
                 return Ok(());
             }
             Fault::Cancellation => {
@@ -292,7 +329,7 @@ impl Run {
     }
 
     /// Injects a fault in a phase, or in the undo of a cancelled one. Returns whether the phase was reached.
-    fn finish(&mut self, phase: Phase, fault: Fault) -> Result<bool, String> {
+    pub(super) fn finish(&mut self, phase: Phase, fault: Fault) -> Result<bool, String> {
         let mut is_injected = false;
         for _ in 0..MAX_STEPS {
             let current = self.operation().phase;
@@ -319,6 +356,11 @@ impl Run {
     }
 
     fn check_end(&mut self) -> Result<(), String> {
+        let agents = self.cluster.master.agents.values();
+        if agents.flat_map(|agent| agent.holds.values()).any(|held| held.allocated_role().is_none()) {
+            return Err("the destination's room is still held".to_owned());
+        }
+
         // What counts is what the registry has, and where the app goes after its next restart.
         self.cluster.hosts.iter_mut().for_each(Host::stop_writers);
         self.cluster.elect();
@@ -344,7 +386,7 @@ impl Run {
     }
 }
 
-fn phases(kind: Kind) -> &'static [Phase] {
+pub(super) fn phases(kind: Kind) -> &'static [Phase] {
     use Phase::{Copy, CopyRest, Install, Retire, Seal, Start, Stop, Switch, Undo, Verify};
     match kind {
         Kind::Move => &[Copy, Stop, Seal, CopyRest, Verify, Install, Switch, Retire, Start, Undo],
