@@ -94,22 +94,50 @@ fn stuck_drain(state: &State, agent: &Agent) -> Option<Problem> {
     let host = &agent.facts.info.hostname;
     let remedy = match drain.phase {
         DrainPhase::Drained => return None,
-        DrainPhase::Moving => format!(
-            "make room on other agents, kill the tasks with `tepui agents drain {host} --force`, or cancel with \
-             `tepui agents reactivate {host}`"
-        ),
+        DrainPhase::Moving => {
+            let first = match find_used_volume(state, agent) {
+                Some(volume) => {
+                    format!("the volume {volume} is on this agent, so run `tepui volume move {volume} AGENT`")
+                }
+                None => "make room on other agents".to_owned(),
+            };
+            format!(
+                "{first}, kill the tasks with `tepui agents drain {host} --force`, or cancel with \
+                 `tepui agents reactivate {host}`"
+            )
+        }
         DrainPhase::Draining => {
             "wait for their grace periods, and check with `tepui frameworks` that their schedulers run"
                 .to_owned()
         }
     };
-    let names: BTreeSet<String> = state.tasks.on(id).map(|task| workload_of(state, task).1).collect();
+    let mut names: BTreeSet<String> = state.tasks.on(id).map(|task| workload_of(state, task).1).collect();
+    if drain.phase == DrainPhase::Moving {
+        names.extend(super::replicas::staying_on(state, id).map(|replica| replica.key.app.clone()));
+    }
     let mut listed: Vec<&str> = names.iter().take(MAX_NAMES).map(String::as_str).collect();
     if names.is_empty() || names.len() > MAX_NAMES {
         listed.push("other tasks");
     }
     let cause = format!("its drain has been waiting since {} for {}", drain.since, listed.join(", "));
     Some(Problem::warning(ProblemKind::DrainStuck, Subject::new("agent", host), cause, remedy).on_agent(id))
+}
+
+/// A named or persistent volume that ties a task or a held replica to an agent.
+fn find_used_volume(state: &State, agent: &Agent) -> Option<String> {
+    let id = &agent.facts.id;
+    let running = state.tasks.on(id).map(|task| workload_of(state, task).0.to_string());
+    let workloads: BTreeSet<String> =
+        running.chain(agent.holds.keys().map(|held| held.key.app.clone())).collect();
+
+    let paths = state.volume_work.paths_on(id).into_iter().flatten();
+    let mut copies = paths.flat_map(|path| state.volumes.map.copies(path));
+    let named = copies.find(|copy| {
+        copy.agent_id == id.as_str() && copy.tied_workloads().any(|workload| workloads.contains(workload))
+    });
+    let mut persistent = state.tasks.on(id).flat_map(|task| task.resources.volumes());
+
+    named.map(|copy| copy.path.as_str()).or_else(|| persistent.next()?.volume_id()).map(str::to_owned)
 }
 
 /// Workloads with a task on an agent that doesn't answer. Their schedulers learn of it only when the agent is marked

@@ -91,7 +91,9 @@ impl View {
     pub fn volume_obstacle(&self, name: &JobName, spec: &Spec) -> Option<String> {
         match self.volumes.place(&demand(&self.volumes, self.settings.role_of(spec), name, spec)) {
             Ok(placement) if placement.only.is_none() => None,
-            Ok(placement) => Some(format!("it needs room on {placement}, which has its named volumes")),
+            Ok(placement) => Some(format!(
+                "it waits for {placement}, which has its named volumes, but is down, deactivated or full"
+            )),
             Err(obstacle) => Some(obstacle.to_string()),
         }
     }

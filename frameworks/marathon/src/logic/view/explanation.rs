@@ -5,7 +5,7 @@ use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{Milli, Moment};
+use model::{AgentId, Milli, Moment};
 use sdk::explanation::{Explanation, ExplanationRow, Mismatch};
 
 use super::queue::CheckedOffer;
@@ -176,7 +176,10 @@ impl View {
             return Explanation::new(format!("{waits} for quota: {why}")).with_remedy(remedy);
         }
 
-        let mut explained = Explanation::new(format!("{waits} for an agent that fits"));
+        let mut explained = Explanation::new(match self.absent_holders(id, app) {
+            Some(hosts) => format!("{waits} for {hosts}, where its named volumes are"),
+            None => format!("{waits} for an agent that fits"),
+        });
         if with_offers {
             explained = self.add_agents(now, id, spec, explained);
         }
@@ -193,6 +196,20 @@ impl View {
                 explained.with_remedy(format!("`tepui explain {role}` says why it gets no resources."));
         }
         explained
+    }
+
+    /// The hosts with an app's named volumes, if none of them is known from an offer, as after its loss.
+    fn absent_holders(&self, id: &PathId, app: &AppState) -> Option<String> {
+        let goal = app.record.active.as_ref()?;
+        let placement =
+            self.volumes.places(&self.settings, &self.apps, &self.instances, id, goal).placement.ok()?;
+
+        let is_known = placement
+            .only
+            .as_ref()?
+            .keys()
+            .any(|agent| self.last_offers.contains(&AgentId::new(agent.as_str())));
+        (!is_known).then(|| placement.to_string())
     }
 
     fn unhealthy(&self, id: &PathId, count: u32) -> Explanation {
