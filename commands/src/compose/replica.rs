@@ -10,6 +10,7 @@ use command_line::print::visible;
 use model::replicas::{REPLICA_LABEL, Replica, Slot};
 
 use super::project::Scope;
+use crate::task::find::is_replaced;
 
 pub(super) fn index_argument() -> Arg {
     let index =
@@ -28,13 +29,13 @@ fn kept_replica(task: &Task) -> Option<(u32, String)> {
     Some((number, replica.definition?))
 }
 
-/// The tasks of a service that have not terminated, by index.
+/// The tasks of a service that have neither terminated nor been replaced on a lost agent, by index.
 ///
 /// Docker: a container keeps its index while another is down, and indexes begin at 1 after an update. Marathon's numbers
 /// have gaps after a start-first update, so only the gaps of a definition that still runs are kept.
 pub(super) fn replicas<'a>(tasks: &[&'a Task]) -> BTreeMap<usize, &'a Task> {
     let (ended, mut active): (Vec<&Task>, Vec<&Task>) =
-        tasks.iter().copied().partition(|task| task.is_terminal());
+        tasks.iter().copied().partition(|task| task.is_terminal() || is_replaced(task, tasks));
     active.sort_by_cached_key(|task| (kept_replica(task), task.id.clone()));
 
     let (numbers, definitions): (BTreeSet<u32>, BTreeSet<String>) =
@@ -121,6 +122,16 @@ mod tests {
             let indexed = replicas(&[&ended, &ended, &high, &low]);
             assert_eq!(expected.map(|index| indexed[&index].id.as_str()), ["2new", "4new"], "{}", ended.id);
         }
+    }
+
+    #[test]
+    fn a_replacement_takes_the_index_of_a_lost_replica() {
+        let id = |last: u8| format!("web.2c2ab1f{last}-5d4e-4f6b-9a3c-0d9f1e6b7a58");
+        let lost = Task { id: id(1), ..task(1, "new", "TASK_UNREACHABLE") };
+        let replacement = Task { id: id(2), ..task(1, "new", "TASK_RUNNING") };
+
+        let indexed = replicas(&[&lost, &replacement]);
+        assert_eq!((indexed.len(), &indexed[&1].id), (1, &id(2)));
     }
 
     #[test]

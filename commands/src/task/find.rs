@@ -60,7 +60,8 @@ pub fn find_all<'a>(all_tasks: &'a [Task], target: &str) -> anyhow::Result<Vec<&
     };
     let named = named(all_tasks, target);
     if let Some(&newest) = named.last() {
-        let active_tasks = active(&named);
+        let mut active_tasks = active(&named);
+        active_tasks.retain(|task| !is_replaced(task, &named));
         return Ok(if active_tasks.is_empty() { vec![newest] } else { active_tasks });
     }
     let prefix_matches: Vec<&Task> = all_tasks.iter().filter(|task| task.id.starts_with(target)).collect();
@@ -69,6 +70,15 @@ pub fn find_all<'a>(all_tasks: &'a [Task], target: &str) -> anyhow::Result<Vec<&
     }
     let active_tasks = active(&prefix_matches);
     Ok(if active_tasks.is_empty() { prefix_matches } else { active_tasks })
+}
+
+/// Whether an app's task is on a lost agent, and a newer one of its `siblings` isn't. They end with the newest. The master
+/// lists such a task for as long as the agent is away.
+pub fn is_replaced(task: &Task, siblings: &[&Task]) -> bool {
+    let is_lost = |task: &Task| task.state == "TASK_UNREACHABLE";
+    let mut newer = siblings.iter().skip_while(|sibling| sibling.id != task.id);
+
+    is_lost(task) && app_of(task).is_some() && newer.any(|sibling| !is_lost(sibling))
 }
 
 /// Whether a task has exactly this id or name.
@@ -149,6 +159,18 @@ mod tests {
         assert_eq!(picked("/shop/pod").unwrap(), "shop_pod.2c2ab1f5.a");
         assert_eq!(picked("shop_pod.2c2ab1f5.b").unwrap(), "shop_pod.2c2ab1f5.b");
         assert_eq!(picked("shop_"), None, "tasks of two apps");
+    }
+
+    #[test]
+    fn a_lost_instance_is_found_only_until_it_is_replaced() {
+        let id = |last: u8| format!("web.2c2ab1f{last}-5d4e-4f6b-9a3c-0d9f1e6b7a58");
+        let task = |last: u8, state: &str| json!({"id": id(last), "name": "web", "state": state});
+        let mut tasks = vec![task(1, "TASK_FAILED"), task(2, "TASK_UNREACHABLE")];
+        assert_eq!(found(&json!({"tasks": tasks}), "web"), id(2));
+
+        tasks.push(task(3, "TASK_RUNNING"));
+        assert_eq!(found(&json!({"tasks": tasks}), "web"), id(3));
+        assert_eq!(found(&json!({"tasks": tasks}), &id(2)), id(2));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 mod attach;
 pub(crate) mod cp;
 pub(crate) mod exec;
-mod find;
+pub(crate) mod find;
 pub(crate) mod kill;
 mod list;
 pub(crate) mod logs;

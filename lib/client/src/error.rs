@@ -53,6 +53,10 @@ pub enum Error {
     NoApp(PathId),
     #[error("agent {0}, which has the task, is not registered at the moment")]
     AgentNotRegistered(String),
+    #[error(
+        "the agent {host} doesn't answer ({problem}); bring it back, or see `tepui status` for what else can be done"
+    )]
+    AgentDown { host: String, problem: String },
     #[error("the master has no address for agent {0}")]
     NoAgentAddress(String),
 }

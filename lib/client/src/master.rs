@@ -196,10 +196,17 @@ impl Master {
 
     pub async fn agent(&self, id: &str) -> Result<AgentClient> {
         let list: AgentList = self.get(&format!("/slaves?slave_id={}", escape(id))).await?;
-        match list.slaves.iter().find(|agent| agent.id == id) {
-            Some(agent) => self.client_for(agent),
-            None => Err(Error::AgentNotRegistered(id.to_owned())),
+        if let Some(agent) = list.slaves.iter().find(|agent| agent.id == id) {
+            return self.client_for(agent);
         }
+
+        let mut absent = list.recovered_slaves.iter().chain(&list.lost_slaves);
+        Err(match absent.find(|agent| agent.id == id && !agent.hostname.is_empty()) {
+            Some(agent) => {
+                Error::AgentDown { host: visible(&agent.hostname), problem: visible(&agent.problem) }
+            }
+            None => Error::AgentNotRegistered(id.to_owned()),
+        })
     }
 
     /// The agent with a terminated task's sandbox: the one with this id, or else the one on its host. An agent that has
