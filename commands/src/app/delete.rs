@@ -1,7 +1,8 @@
 //! `tepui app delete`: deletes an app, or all apps of a group.
 
+use api::PathId;
 use clap::{ArgMatches, Command};
-use client::{app_path, group_path};
+use client::{app_path, decoration, group_path};
 use command_line::connection::{self, Connection, MarathonFlag};
 use command_line::flags::{FlagSet, Flags};
 use command_line::invocation::{CommandResult, run_async};
@@ -12,6 +13,7 @@ use serde_json::{Value, json};
 use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::update::DryRunFlag;
 use super::{app_argument, app_of};
+use crate::stack::read::outages::Unconfirmed;
 
 model::flags! {
     pub struct DeleteFlags {
@@ -61,6 +63,15 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             print::note(format_args!(
                 "{id}: destroying {name}; `tepui volume restore` gets it back from the trash"
             ));
+        }
+
+        // The deletion waits for silent agents, and leaves the instances on lost ones behind.
+        if let Some(registration) = decoration(Box::pin(marathon.registration(None)).await)
+            && let Some(unconfirmed) =
+                decoration(Box::pin(Unconfirmed::fetch(&marathon, &registration.master)).await)
+        {
+            let is_deleted = |app: &&str| app.starts_with('/') && id.contains(&PathId::new(app));
+            unconfirmed.ids().filter(is_deleted).for_each(|app| unconfirmed.note(app));
         }
 
         if Change::of(answer).finish(&marathon, options).await? {

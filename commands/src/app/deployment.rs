@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::bail;
 use api::PathId;
+use api::definition::Definition;
 use client::{Accepted, App, Deployment, Marathon, Master, Outage, Queue, decoration};
 use command_line::flags::Flags;
 use command_line::invocation::CommandError;
@@ -19,7 +20,9 @@ use super::{failed_output, offers, status};
 use crate::stack::logic::requests::Trigger;
 use crate::stack::logic::verdict::{Demand, Evidence, Verdict, judge};
 use crate::stack::read::evidence::{may_serve_routes, watch_requests};
+use crate::stack::read::outages::Unconfirmed;
 use crate::stack::warn;
+use crate::unknown::warn_if_unknown;
 
 model::flags! {
     /// Flags of the commands that start a deployment.
@@ -155,6 +158,13 @@ impl Change {
         let deadline = Instant::now() + PORT_WAIT;
         let mut problems = Vec::new();
         for (id, app) in apps.iter().zip(&found) {
+            if let Some(app) = app.as_ref().filter(|app| app.instances == 0)
+                && let Err(error) = Box::pin(check_stop(marathon, &Definition::of_app(&app.json))).await
+            {
+                problems.push(format!("{error:#}"));
+                continue;
+            }
+
             match (status::outcome(app.as_deref(), &self.version), app) {
                 (Ok(outcome), Some(app)) if !options.json => {
                     print::line(&format!("{id}: {}", visible(&outcome)))?;
@@ -310,6 +320,13 @@ impl Change {
 
         Ok(Some(apps))
     }
+}
+
+/// Fails if an app that was scaled to 0 may still write to its data. The user may have no access to the master.
+async fn check_stop(marathon: &Marathon, app: &Definition) -> anyhow::Result<()> {
+    let read = async { Unconfirmed::fetch(marathon, &marathon.registration(None).await?.master).await };
+    let unconfirmed = warn_if_unknown("the instances on unreachable agents", Box::pin(read).await);
+    unconfirmed.unwrap_or_default().check_stop(app)
 }
 
 /// Prints where an app is reached, after waiting until `deadline` for the ports of its routes.

@@ -8,12 +8,14 @@ use api::PathId;
 use api::labels::DEPLOYMENT_TIMEOUT_LABEL;
 use api::labels::{DEPLOYMENT_FAILURES_LABEL, IN_PLACE_LABEL};
 use client::{App, Failure, Marathon, app_path, decoration};
-use command_line::print::visible;
+use command_line::print::{self, visible};
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::failed_output::print_failed;
 use super::status;
+use crate::stack::logic::outages::{Absence, Blocker, Outages};
+use crate::stack::read::outages;
 
 /// Number of failed launches without progress that makes a change count as stuck.
 const MAX_FAILURES: usize = 3;
@@ -21,6 +23,10 @@ const MAX_FAILURES: usize = 3;
 const SLOW_AFTER: Duration = Duration::from_secs(60);
 /// Interval of dry runs. Marathon has received offers of all agents after this time.
 const DRY_RUN_INTERVAL: Duration = Duration::from_secs(10);
+/// How often the master is asked for absent agents.
+const OUTAGE_INTERVAL: Duration = Duration::from_secs(2);
+/// A replica that may return to a deactivated agent has been launched there after this time.
+const RETURN_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// Failures of the apps of a change so far.
 #[derive(Debug)]
@@ -30,6 +36,12 @@ pub struct StuckApps {
     last_dry_run: Instant,
     /// Whether errors say how to roll back the app.
     advises_rollback: bool,
+    outages: Outages,
+    outages_read: Instant,
+    /// Since when each app has lacked an instance that isn't launched.
+    unlaunched: BTreeMap<PathId, Instant>,
+    /// The apps whose wait for a silent agent has been mentioned.
+    noted: BTreeSet<PathId>,
 }
 
 #[derive(Debug)]
@@ -64,7 +76,15 @@ impl AppProgress {
 
 impl StuckApps {
     pub fn new() -> StuckApps {
-        StuckApps { apps: BTreeMap::new(), last_dry_run: Instant::now(), advises_rollback: true }
+        StuckApps {
+            apps: BTreeMap::new(),
+            last_dry_run: Instant::now(),
+            advises_rollback: true,
+            outages: Outages::default(),
+            outages_read: Instant::now(),
+            unlaunched: BTreeMap::new(),
+            noted: BTreeSet::new(),
+        }
     }
 
     /// For the apps of a stack, which is rolled back as a whole, and for restarts.
@@ -80,6 +100,8 @@ impl StuckApps {
         app: &App,
         version: &str,
     ) -> anyhow::Result<()> {
+        Box::pin(self.check_agents(marathon, id, app)).await?;
+
         // Marathon itself rolls back a change with these limits.
         let limits = [DEPLOYMENT_FAILURES_LABEL, DEPLOYMENT_TIMEOUT_LABEL];
         if limits.iter().any(|label| app.labels.contains_key(*label))
@@ -127,6 +149,40 @@ impl StuckApps {
         Ok(())
     }
 
+    /// Fails if an app can't start without an agent that is lost or deactivated, and mentions a wait for a silent one.
+    async fn check_agents(&mut self, marathon: &Marathon, id: &PathId, app: &App) -> anyhow::Result<()> {
+        if has_unlaunched(app) {
+            self.unlaunched.entry(id.clone()).or_insert_with(Instant::now);
+        } else {
+            self.unlaunched.remove(id);
+        }
+
+        if self.outages_read.elapsed() > OUTAGE_INTERVAL {
+            let with_closed = self.unlaunched.values().any(|since| since.elapsed() > RETURN_TIMEOUT);
+            self.outages = outages::fetch_for_wait(marathon, with_closed).await.unwrap_or_default();
+            self.outages_read = Instant::now();
+        }
+
+        if let Some(since) = self.unlaunched.get(id)
+            && let Some(blocker) = self.outages.find_required(app)
+        {
+            if is_final(blocker.absence, app, since.elapsed()) {
+                bail!("{id}: {blocker}");
+            }
+            self.note_silence(id, &blocker);
+        }
+        if let Some(blocker) = self.outages.find_silent_instance(app) {
+            self.note_silence(id, &blocker);
+        }
+        Ok(())
+    }
+
+    fn note_silence(&mut self, id: &PathId, blocker: &Blocker) {
+        if blocker.absence == Absence::Silent && self.noted.insert(id.clone()) {
+            print::note(format_args!("{id}: {}; waiting until it is back or lost", blocker.cause));
+        }
+    }
+
     /// The sentences that follow an error: which instances still run, and how to undo the change.
     fn describe_rollback(&self, id: &PathId, old_count: usize) -> String {
         let mut text = String::new();
@@ -137,6 +193,22 @@ impl StuckApps {
             text.push_str(&format!(". `tepui app rollback {id}` undoes the change"));
         }
         text
+    }
+}
+
+/// Whether an instance of the current definition has yet to be launched on an agent that isn't lost.
+fn has_unlaunched(app: &App) -> bool {
+    let launched = app.new_instances().filter(|task| task.state != "TASK_UNREACHABLE");
+    launched.count() as u64 + app.progress.finished < app.instances
+}
+
+/// Whether an app that has `waited` for its absent agent won't start unless somebody acts.
+fn is_final(absence: Absence, app: &App, waited: Duration) -> bool {
+    match absence {
+        Absence::Lost => true,
+        // The master soon decides whether it is lost.
+        Absence::Silent => false,
+        Absence::Closed => waited > RETURN_TIMEOUT && app.old_count() == 0 && app.progress.state != "delayed",
     }
 }
 
@@ -162,6 +234,17 @@ fn describe_failure(id: &PathId, failure: &Failure) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_lost_or_lastingly_closed_agent_ends_the_wait() {
+        let mut app: App = client::view(&json!({"instances": 1, "versionInfo": {"lastConfigChangeAt": "2"}}));
+        let long = 2 * RETURN_TIMEOUT;
+        assert!(is_final(Absence::Lost, &app, Duration::ZERO) && !is_final(Absence::Silent, &app, long));
+        assert!(is_final(Absence::Closed, &app, long) && !is_final(Absence::Closed, &app, Duration::ZERO));
+
+        app.tasks = client::view(&json!([{"state": "TASK_KILLING", "version": "1"}]));
+        assert!(has_unlaunched(&app) && !is_final(Absence::Closed, &app, long), "it gets that room next");
+    }
 
     #[test]
     fn deployment_is_reported_as_slow_only_without_progress() {

@@ -16,6 +16,7 @@ use super::project::Scope;
 use super::replica::replicas;
 use super::services::{self, Change, Services};
 use super::{services_argument, with_clients};
+use crate::stack::read::outages::Unconfirmed;
 use crate::stack::rollout::watch;
 use crate::stack::{Clients, MAX_PARALLEL};
 use crate::task::find_launched;
@@ -67,8 +68,14 @@ pub(super) async fn stop(
         }
     }
     services::stop_jobs(clients, services).await?;
-    check_delivery(failures)?;
-    watch::stopped(&clients.marathon, &scope.stack, stopping).await
+
+    // A replica that didn't get the signal may take its whole grace period.
+    if failures == 0 {
+        watch::stopped(&clients.marathon, &scope.stack, stopping).await?;
+    }
+    let unconfirmed = Box::pin(Unconfirmed::fetch(&clients.marathon, &clients.master)).await?;
+    let checks = services.definitions().map(|workload| unconfirmed.check_stop(&workload));
+    services::fail_with(checks.chain([check_delivery(failures)]).filter_map(Result::err).collect())
 }
 
 /// Sends the signal to each replica, and returns the number of those that didn't get it.

@@ -13,6 +13,7 @@ use command_line::flags::{FlagSet, Flags, all_values, repeatable};
 use command_line::invocation::{CommandResult, finish};
 use command_line::print::{self, TextTable, visible};
 use compose::Options;
+use compose::translate::ids;
 use serde::Serialize;
 use serde_json::json;
 
@@ -20,8 +21,10 @@ use super::project::Scope;
 use super::services::{Services, job_name};
 use super::{format_argument, is_json, redundant, services_argument, switch, with_clients};
 use crate::run::outcome::parse_code;
+use crate::stack::read::outages::Unconfirmed;
 use crate::stack::{Clients, ServerFlags, silent_agents};
 use crate::task::table::rounded_duration;
+use crate::unknown::warn_if_unknown;
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<ServerFlags>();
 
@@ -250,7 +253,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     let mut rows = with_clients(flags, async |clients| {
         scope.check_origin(&clients.master).await?;
         let mut rows = rows(clients, &scope).await?;
-        mark_unreachable(clients, &mut rows).await;
+        Box::pin(mark_unreachable(clients, &scope, &mut rows)).await;
         Ok(rows)
     })?;
     if rows.is_empty() && scope.selected.is_empty() && std::io::stderr().is_terminal() {
@@ -268,16 +271,24 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches, options: &Options) -> Com
     print_rows(rows, matches)
 }
 
-/// Marks the instances on agents that don't respond. Their scheduler learns of that only after the master's timeout.
-async fn mark_unreachable(clients: &Clients, rows: &mut [Row]) {
-    let silent =
-        crate::unknown::warn_if_unknown("the states of the agents", silent_agents(&clients.master).await)
-            .unwrap_or_default();
+/// Marks the instances on agents that don't respond, and the services that lack an instance which may still run on one.
+/// Their scheduler learns of that only after the master's timeout, and then hides them.
+async fn mark_unreachable(clients: &Clients, scope: &Scope, rows: &mut [Row]) {
+    let silent = warn_if_unknown("the states of the agents", silent_agents(&clients.master).await);
+    let Some(silent) = silent.filter(|agents| !agents.is_empty()) else { return };
+    let unconfirmed = Box::pin(Unconfirmed::fetch(&clients.marathon, &clients.master)).await;
+    let unconfirmed = warn_if_unknown("the instances on unreachable agents", unconfirmed).unwrap_or_default();
+
     for row in rows {
         if let Some(agent) = silent.get(&row.agent) {
             row.state = "dead";
             row.health = "";
             row.status = format!("Unreachable ({})", agent.problem);
+        } else if row.id.is_empty() {
+            let [app, _] = ids(&scope.stack, &row.service);
+            for holder in unconfirmed.holders(&app) {
+                row.status.push_str(&format!(", may still run on {}", holder.host));
+            }
         }
     }
 }

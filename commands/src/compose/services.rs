@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{anyhow, ensure};
 use api::definition::{AppDefinition, Definition};
 use api::labels::STARTED_LABEL;
 use api::{JobName, PathId};
@@ -23,12 +23,14 @@ use tokio::time::{Instant, timeout_at};
 use super::project::Scope;
 use super::start_order::{StartOrder, Step};
 use crate::job::run::run_once;
+use crate::stack::logic::outages::{Blocker, Outages};
 use crate::stack::logic::target::{Target, Wait};
 use crate::stack::read::feed::Feed;
+use crate::stack::read::outages::{self, Unconfirmed};
 use crate::stack::rollout::edited_files;
 use crate::stack::rollout::record::Lease;
 use crate::stack::rollout::watch;
-use crate::stack::{Clients, RestartRelease, ServerFlags, require_responsive};
+use crate::stack::{Clients, RestartRelease, ServerFlags};
 
 model::flags! {
     pub struct ChangeFlags {
@@ -96,6 +98,11 @@ impl Services {
     pub fn names(&self, scope: &Scope) -> BTreeSet<String> {
         let ids = self.apps.iter().map(|app| app.id.as_str()).chain(self.jobs.iter().map(job_name));
         ids.map(|id| scope.name_of(id)).collect()
+    }
+
+    pub fn definitions(&self) -> impl Iterator<Item = Definition> {
+        let apps = self.apps.iter().map(|app| Definition::of_app(&app.json));
+        apps.chain(self.jobs.iter().map(Definition::of_job))
     }
 
     /// Whether an app depends on another selected one, and so may exit until that accepts connections.
@@ -237,9 +244,16 @@ async fn check_access(clients: &Clients, stack: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Stops or starts the scheduled services.
-async fn change_schedules(clients: &Clients, services: &Services, stops: bool) -> anyhow::Result<()> {
-    for change in services.jobs.iter().filter_map(|job| schedule_change(job, stops)) {
+/// Fails with a line for each error, if there are any.
+pub(super) fn fail_with(errors: Vec<anyhow::Error>) -> anyhow::Result<()> {
+    let lines: Vec<String> = errors.into_iter().map(|error| format!("{error:#}")).collect();
+    ensure!(lines.is_empty(), "{}", lines.join("\n"));
+    Ok(())
+}
+
+/// Stops or starts the scheduled services among these jobs.
+async fn change_schedules(clients: &Clients, jobs: &[Value], stops: bool) -> anyhow::Result<()> {
+    for change in jobs.iter().filter_map(|job| schedule_change(job, stops)) {
         clients.chronos.send(Method::POST, "/iso8601", Some(&change)).await?;
         let state = if stops { "stopped" } else { "runs on its schedule again" };
         print::note(format_args!("{}: {state}", visible(job_name(&change))));
@@ -249,34 +263,53 @@ async fn change_schedules(clients: &Clients, services: &Services, stops: bool) -
 
 /// Stops the schedules, so that no new run starts, and then kills the runs of all jobs.
 pub(super) async fn stop_jobs(clients: &Clients, services: &Services) -> anyhow::Result<()> {
-    change_schedules(clients, services, true).await?;
+    change_schedules(clients, &services.jobs, true).await?;
     for job in &services.jobs {
         clients.chronos.send(Method::DELETE, &format!("/task/kill/{}", escape(job_name(job))), None).await?;
     }
     Ok(())
 }
 
-/// Stops the jobs, then stops the apps in reverse dependency order, waiting for each tier.
+/// Stops the jobs, then stops the apps in reverse dependency order, waiting for each tier. Fails at the end if one of
+/// them may still write to its data.
 async fn stop(clients: &Clients, scope: &Scope, services: &Services) -> anyhow::Result<()> {
     // Having nothing to stop is not an error, as in Docker Compose.
     if services.names(scope).is_empty() {
         print::note(format_args!("{}: nothing to stop", scope.stack));
     }
+
     stop_jobs(clients, services).await?;
+    let mut errors = Vec::new();
+    if !services.jobs.is_empty() {
+        let unconfirmed = Box::pin(Unconfirmed::fetch(&clients.marathon, &clients.master)).await?;
+        errors.extend(
+            services.jobs.iter().filter_map(|job| unconfirmed.check_stop(&Definition::of_job(job)).err()),
+        );
+    }
+
     for tier in tiers(&services.apps).into_iter().rev() {
         let mut stopping = Vec::new();
-        for app in tier {
+        for app in &tier {
             if let Some(change) = stop_change(app) {
                 put(&clients.marathon, app, &change).await?;
                 stopping.push(app.id.as_str());
             }
         }
         watch::stopped(&clients.marathon, &scope.stack, stopping.clone()).await?;
-        for id in stopping {
-            print::note(format_args!("{}: stopped", visible(id)));
+
+        // The apps that an earlier `stop` has scaled to 0 are checked too.
+        let unconfirmed = Box::pin(Unconfirmed::fetch(&clients.marathon, &clients.master)).await?;
+        for app in tier {
+            match unconfirmed.check_stop(&Definition::of_app(&app.json)) {
+                Ok(()) if stopping.contains(&app.id.as_str()) => {
+                    print::note(format_args!("{}: stopped", visible(&app.id)));
+                }
+                Ok(()) => {}
+                Err(error) => errors.push(error),
+            }
         }
     }
-    Ok(())
+    fail_with(errors)
 }
 
 /// The change that gives an app that was scaled to 0 the count in the files, or else one instance if it is named.
@@ -327,65 +360,92 @@ fn launch_of(scope: &Scope, app: &App, edited: Option<&BTreeMap<String, Value>>)
     None
 }
 
-/// Launches apps in dependency order. A failed health check holds back only the apps that depend on it. Returns the
-/// versions of the changes, by app id.
+/// The result of [`launch_in_order`].
+#[derive(Default)]
+struct Launched {
+    /// The versions of the changes, by app id.
+    versions: BTreeMap<String, String>,
+    /// The apps that haven't started, and those that were held back.
+    failed: BTreeSet<String>,
+    errors: Vec<anyhow::Error>,
+}
+
+impl Launched {
+    /// Records the `error` of the app `id`, and which of its `dependents` would have been launched.
+    fn hold_back(
+        &mut self,
+        id: &str,
+        error: anyhow::Error,
+        dependents: &[&App],
+        launches: &BTreeMap<&str, Launch>,
+    ) {
+        self.failed.insert(id.to_owned());
+        self.errors.push(error);
+
+        for dependent in dependents.iter().filter(|app| launches.contains_key(app.id.as_str())) {
+            let text = visible(&format!("{}: left as it was, since it waits for {id}", dependent.id));
+            self.errors.push(anyhow!(text));
+            self.failed.insert(dependent.id.clone());
+        }
+    }
+}
+
+/// Launches apps in dependency order. An app that is `blocked`, doesn't start or is unhealthy holds back only the apps
+/// that depend on it.
 async fn launch_in_order(
     marathon: &Marathon,
     scope: &Scope,
     services: &Services,
     mut order: StartOrder<'_>,
     launches: BTreeMap<&str, Launch>,
-) -> anyhow::Result<BTreeMap<String, String>> {
-    let mut versions: BTreeMap<String, String> = BTreeMap::new();
+    blocked: BTreeMap<String, Blocker>,
+) -> anyhow::Result<Launched> {
+    let mut launched = Launched::default();
     let target = |id: &str, version: Option<String>| {
         (id.to_owned(), Target::new(version, services.has_dependencies(id)))
     };
-    let mut errors = Vec::new();
 
     while let Some(step) = order.next_step() {
         match step {
             Step::Start(apps) => {
                 let mut targets: BTreeMap<String, Target> = BTreeMap::new();
-                for app in apps {
+                for app in &apps {
                     let Some(launch) = launches.get(app.id.as_str()) else { continue };
                     let accepted = launch.send(marathon, app).await.inspect_err(|_| {
                         for id in targets.keys() {
                             print::note(visible(&format!("{id}: is being started nevertheless")));
                         }
                     })?;
-                    versions.insert(app.id.clone(), accepted.version.clone());
+                    launched.versions.insert(app.id.clone(), accepted.version.clone());
                     targets.extend([target(&app.id, Some(accepted.version))]);
                 }
 
-                let started: Vec<String> = targets.keys().cloned().collect();
-                Box::pin(watch::apps(marathon, &scope.stack, targets, Wait::Replaced)).await?;
-                for id in started {
-                    print::note(format_args!("{}: started", visible(&id)));
+                targets.retain(|id, _| !blocked.contains_key(id));
+                let mut feed = Feed::new(marathon, &scope.stack);
+                let mut failures =
+                    Box::pin(watch::follow_each(&mut feed, targets, Wait::Replaced, None)).await?.failures;
+
+                for App { id, .. } in apps {
+                    let blockage = blocked.get(id).map(|blocker| format!("{}: {blocker}", visible(id)));
+                    if let Some(error) = blockage.or(failures.remove(id)) {
+                        launched.hold_back(id, anyhow!(error), &order.on_failed(id), &launches);
+                    } else if launched.versions.contains_key(id) {
+                        print::note(format_args!("{}: started", visible(id)));
+                    }
                 }
+                // The rest are dependencies that this command hasn't selected.
+                launched.errors.extend(failures.into_values().map(anyhow::Error::msg));
             }
             Step::AwaitHealth(id) => {
-                let targets = BTreeMap::from([target(&id, versions.get(&id).cloned())]);
-                let Err(error) = Box::pin(watch::apps(marathon, &scope.stack, targets, Wait::Healthy)).await
-                else {
-                    order.on_healthy(&id);
-                    continue;
-                };
-
-                errors.push(format!("{error:#}"));
-                for dependent in order.on_unhealthy(&id) {
-                    if launches.contains_key(dependent.id.as_str()) {
-                        errors.push(visible(&format!(
-                            "{}: left as it was, since it waits for {id}",
-                            dependent.id
-                        )));
-                    }
+                let targets = BTreeMap::from([target(&id, launched.versions.get(&id).cloned())]);
+                match Box::pin(watch::apps(marathon, &scope.stack, targets, Wait::Healthy)).await {
+                    Ok(_) => order.on_healthy(&id),
+                    Err(error) => launched.hold_back(&id, error, &order.on_unhealthy(&id), &launches),
                 }
             }
         }
     }
-
-    ensure!(errors.is_empty(), "{}", errors.join("\n"));
-    Ok(versions)
+    Ok(launched)
 }
 
 /// Whether an app is down or rolled back because it has failed after the change `version`. An `is_early` app may exit
@@ -403,7 +463,7 @@ async fn check_outcome(
     clients: &Clients,
     scope: &Scope,
     services: &Services,
-    versions: &BTreeMap<String, String>,
+    Launched { versions, failed, .. }: &Launched,
 ) -> anyhow::Result<()> {
     let is_crashed = |app: &App| {
         versions
@@ -422,7 +482,9 @@ async fn check_outcome(
         apps = status?.apps;
     }
 
-    apps.retain(|app| services.apps.iter().any(|selected| selected.id == app.id));
+    apps.retain(|app| {
+        !failed.contains(&app.id) && services.apps.iter().any(|selected| selected.id == app.id)
+    });
     let mut errors = Vec::new();
     for app in &apps {
         let text = visible(&format!("{0}: it has exited again; see `tepui app logs {0}`", app.id));
@@ -436,7 +498,7 @@ async fn check_outcome(
     }
 
     ensure!(errors.is_empty(), "{}", errors.join("\n"));
-    Box::pin(require_responsive(&clients.master, &apps, &[])).await
+    Box::pin(outages::require_responsive(&clients.master, &apps)).await
 }
 
 /// Starts the services that are stopped or have finished. For a restart, `edited` holds the changes by app id, and
@@ -471,17 +533,41 @@ async fn start(
         order.add(&app.typed, awaited);
     }
 
-    // Otherwise a service whose agent is lost would wait for a minute, and then blame its constraints.
-    let apps: Vec<App> = services.apps.iter().map(|app| app.typed.clone()).collect();
-    let launched = services.apps.iter().filter(|app| launches.contains_key(app.id.as_str()));
-    let starting: Vec<Definition> = launched.map(|app| Definition::of_app(&app.json)).collect();
-    Box::pin(require_responsive(&clients.master, &apps, &starting)).await?;
+    let find = |outages: &Outages| {
+        let blockers = services.apps.iter().filter_map(|app| {
+            let required =
+                if launches.contains_key(app.id.as_str()) { outages.find_required(app) } else { None };
+            Some((app.id.clone(), outages.find_silent_instance(app).or(required)?))
+        });
+        blockers.collect()
+    };
+    let blocked = Box::pin(outages::find_blocked(&clients.master, &find)).await?;
+    // After a start, a blocked app runs as soon as its agent is back. A restart at that time would be a surprise.
+    if restarts {
+        launches.retain(|id, _| !blocked.contains_key(*id));
+    }
 
-    let versions = Box::pin(launch_in_order(marathon, scope, services, order, launches)).await?;
-    change_schedules(clients, services, false).await?;
-    Box::pin(check_outcome(clients, scope, services, &versions)).await?;
+    let mut launched = Box::pin(launch_in_order(marathon, scope, services, order, launches, blocked)).await?;
+    let mut jobs = Vec::new();
+    for job in &services.jobs {
+        let name = job_name(job);
+        match scope.dependencies_of(name).intersection(&launched.failed).next() {
+            None => jobs.push(job.clone()),
+            Some(id) if schedule_change(job, false).is_some() => {
+                launched
+                    .errors
+                    .push(anyhow!(visible(&format!("{name}: left as it was, since it waits for {id}"))));
+            }
+            Some(_) => {}
+        }
+    }
+    change_schedules(clients, &jobs, false).await?;
+
+    let outcome = Box::pin(check_outcome(clients, scope, services, &launched)).await;
+    launched.errors.extend(outcome.err());
+    fail_with(launched.errors)?;
     if !scope.selected.is_empty() {
-        for job in &services.jobs {
+        for job in &jobs {
             let name = JobName::new(job_name(job)).map_err(anyhow::Error::msg)?;
             if Definition::of_job(job).is_scheduled_service() {
                 print::note(format_args!("{name}: to run it now, use `tepui job run {name}`"));

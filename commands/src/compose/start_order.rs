@@ -55,11 +55,22 @@ impl<'a> StartOrder<'a> {
 
     /// Gives up the apps that need this one's health, and their dependents. Returns them.
     pub fn on_unhealthy(&mut self, id: &str) -> Vec<&'a App> {
+        self.give_up(&|entry| entry.awaited.contains(id))
+    }
+
+    /// Gives up all dependents of an app that doesn't start. Returns them.
+    pub fn on_failed(&mut self, id: &str) -> Vec<&'a App> {
+        self.give_up(&|entry| {
+            entry.awaited.contains(id) || entry.app.dependencies.iter().any(|other| other == id)
+        })
+    }
+
+    fn give_up(&mut self, is_affected: &dyn Fn(&Waiting<'a>) -> bool) -> Vec<&'a App> {
         // One pass also finds indirect dependents, because each app was added after its dependencies.
         let mut given_up: Vec<&App> = Vec::new();
         self.waiting.retain(|entry| {
-            let is_blocked = entry.awaited.contains(id)
-                || given_up.iter().any(|app| entry.app.dependencies.contains(&app.id));
+            let is_blocked =
+                is_affected(entry) || given_up.iter().any(|app| entry.app.dependencies.contains(&app.id));
             if is_blocked {
                 given_up.push(entry.app);
             }
@@ -115,6 +126,28 @@ mod tests {
         ];
         let expected = ["start cache db", "start admin", "give up api proxy", "await cache", "start worker"];
         assert_eq!(steps(&services), expected);
+    }
+
+    #[test]
+    fn app_that_does_not_start_holds_back_only_its_dependents() {
+        let apps: Vec<App> = client::view(&json!([
+            {"id": "cache"},
+            {"id": "db"},
+            {"id": "api", "dependencies": ["db"]},
+            {"id": "web", "dependencies": ["cache"]},
+            {"id": "proxy", "dependencies": ["api"]},
+        ]));
+        let mut order = StartOrder::default();
+        for app in &apps {
+            order.add(app, BTreeSet::new());
+        }
+        let names = |apps: Vec<&App>| apps.iter().map(|app| app.id.as_str()).collect::<Vec<_>>().join(" ");
+
+        order.next_step();
+        assert_eq!(names(order.on_failed("db")), "api proxy");
+        let Some(Step::Start(rest)) = order.next_step() else { panic!("nothing else starts") };
+        assert_eq!(names(rest), "web");
+        assert!(order.next_step().is_none());
     }
 
     #[test]

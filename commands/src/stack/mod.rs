@@ -32,7 +32,7 @@ use routing::warning::RouteWarning;
 
 use crate::cluster_images::registry::Registry;
 
-pub(crate) use read::agents::{require_responsive, silent_agents};
+pub(crate) use read::agents::silent_agents;
 pub use rollout::build::{BuildFlags, BuilderFlags};
 pub(crate) use rollout::restart::RestartRelease;
 

@@ -2,11 +2,8 @@
 
 use std::path::Path;
 
-use api::definition::Definition;
-use client::{Agent, AgentSettings, App};
-use command_line::print::visible;
+use client::{Agent, AgentSettings};
 use model::services::PortReport;
-use model::volumes::VolumeList;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AgentState {
@@ -70,67 +67,5 @@ impl AgentState {
     pub fn has_dns(&self) -> Option<bool> {
         let settings = self.settings.as_ref()?;
         Some(!settings.dns.is_empty() || !settings.default_container_dns.is_empty())
-    }
-}
-
-/// Names the first app that depends on an agent that is down, and that agent.
-pub(crate) fn find_silent_agent(
-    apps: &[App],
-    starting: &[Definition],
-    agents: &[Agent],
-    volumes: &VolumeList,
-) -> Option<String> {
-    let describe = |id: &str, host: &str| visible(&format!("{id}: its agent {host} doesn't answer"));
-    for app in apps {
-        if let Some(task) =
-            app.tasks.iter().find(|task| task.is_running() && volumes.down.contains(&task.slave_id))
-        {
-            return Some(describe(&app.id, &task.host));
-        }
-    }
-
-    for app in starting {
-        if let Some(host) = app.pinned_host() {
-            // A host that has registered again is also listed under its former id.
-            let host_agents: Vec<&Agent> = agents.iter().filter(|agent| agent.hostname == host).collect();
-            if !host_agents.is_empty() && host_agents.iter().all(|agent| volumes.down.contains(&agent.id)) {
-                return Some(describe(app.id(), host));
-            }
-        }
-
-        for path in app.named_volumes() {
-            let records = volumes.volumes.iter().map(|listed| &listed.record);
-            let copies: Vec<_> = records.filter(|copy| copy.path == path && !copy.is_lost()).collect();
-            if let Some(first) = copies.first()
-                && copies.iter().all(|copy| volumes.down.contains(&copy.agent_id))
-            {
-                return Some(describe(app.id(), &first.host));
-            }
-        }
-    }
-    None
-}
-
-#[cfg(test)]
-mod tests {
-    use client::view;
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn silent_agent_is_named_for_running_and_pinned_apps() {
-        let volumes = VolumeList { down: ["lost".to_owned()].into(), ..VolumeList::default() };
-        let agents: Vec<Agent> =
-            view(&json!([{"id": "lost", "hostname": "a1"}, {"id": "new", "hostname": "a1"}]));
-        let expected = Some("/web: its agent a1 doesn't answer".to_owned());
-        let app = |state: &str| -> [App; 1] {
-            [view(&json!({"id": "/web", "tasks": [{"slaveId": "lost", "host": "a1", "state": state}]}))]
-        };
-        assert_eq!(find_silent_agent(&app("TASK_RUNNING"), &[], &agents, &volumes), expected);
-        assert_eq!(find_silent_agent(&app("TASK_UNREACHABLE"), &[], &agents, &volumes), None);
-        let pinned = [Definition::of_app(&json!({"id": "/web", "constraints": [["hostname", "IS", "a1"]]}))];
-        assert_eq!(find_silent_agent(&[], &pinned, &agents[..1], &volumes), expected);
-        assert_eq!(find_silent_agent(&[], &pinned, &agents, &volumes), None);
     }
 }

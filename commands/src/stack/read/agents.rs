@@ -4,21 +4,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use api::definition::Definition;
-use client::{Agent, AgentClient, AgentFlags, AgentList, App, Master, Optional as _, decoration};
+use client::{Agent, AgentClient, AgentFlags, AgentList, Master, Optional as _, decoration};
 use command_line::print::{self, visible};
 use futures_util::future::{join, join_all};
 use model::services::PortReport;
 use model::volumes::VolumeList;
 
-use crate::stack::logic::agents::{AgentState, find_silent_agent};
+use crate::stack::logic::agents::AgentState;
 use crate::stack::{MAX_PARALLEL, warn};
 use crate::volume::named::Records;
 
 /// How often the master is asked about an agent that doesn't respond.
 const SILENCE_INTERVAL: Duration = Duration::from_secs(3);
-/// After how many such intervals its instances count as down.
-const MAX_SILENT_INTERVALS: usize = 3;
 
 /// All agents, including unreachable ones.
 pub(crate) async fn fetch(master: &Master, records: &Records) -> anyhow::Result<Vec<AgentState>> {
@@ -107,7 +104,7 @@ async fn list_all(master: &Master) -> client::Result<Vec<Agent>> {
 }
 
 /// The ids of the agents that the master doesn't hear from. Empty if the master is too old to report them.
-async fn list_down(master: &Master) -> client::Result<Vec<String>> {
+pub(super) async fn list_down(master: &Master) -> client::Result<Vec<String>> {
     let list = master.get::<VolumeList>("/volumes?path=/").await.if_available()?;
     Ok(list.into_iter().flat_map(|list| list.down).collect())
 }
@@ -131,28 +128,4 @@ async fn wait_until_down(master: &Master, agent: &Agent) {
     while !decoration(list_down(master).await).is_some_and(|down| down.contains(&agent.id)) {
         tokio::time::sleep(SILENCE_INTERVAL).await;
     }
-}
-
-/// Fails if an instance is on an agent that stays silent, or if one of the apps that are `starting` can run only there.
-/// Marathon lists such an instance as running until the agent is declared lost.
-pub(crate) async fn require_responsive(
-    master: &Master,
-    apps: &[App],
-    starting: &[Definition],
-) -> anyhow::Result<()> {
-    for round in 0.. {
-        if list_down(master).await?.is_empty() {
-            break;
-        }
-
-        let volumes: VolumeList = master.get("/volumes").await?;
-        let agents = list_all(master).await?;
-        let Some(text) = find_silent_agent(apps, starting, &agents, &volumes) else { break };
-        anyhow::ensure!(round < MAX_SILENT_INTERVALS, "{text}; see `tepui status`");
-        if round == 0 {
-            print::note(format_args!("{text}; waiting"));
-        }
-        tokio::time::sleep(SILENCE_INTERVAL).await;
-    }
-    Ok(())
 }

@@ -9,17 +9,20 @@ use api::PathId;
 use api::definition::{AppDefinition, PodDefinition, Scalars};
 use api::labels::INSTANCES_LABEL;
 use client::stack_apps::STOPPED_LABEL;
-use client::{Accepted, Marathon, app_path, escape, pod_path};
+use client::{Accepted, Marathon, Master, app_path, escape, pod_path};
 use command_line::print::{self, visible};
 use compose::stack::Kind;
 use futures_util::future::join_all;
 use http::Method;
+use model::overview::Networks;
 use tokio::time::Instant;
 
 use super::watch;
+use crate::stack::logic::outages::{Blocker, Outages};
 use crate::stack::logic::removal::{Removal, Stop};
 use crate::stack::logic::snapshot::Key;
 use crate::stack::read::feed::Feed;
+use crate::stack::read::outages;
 use crate::stack::{Clients, MAX_PARALLEL};
 use crate::volume;
 
@@ -95,18 +98,14 @@ pub(crate) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
     }
     watch::stopped(marathon, name, removal.stopped.iter().map(|app| app.key.id.as_str()).collect()).await?;
 
-    for key in removal.deleted.iter().filter(|key| key.kind == Kind::Network) {
-        let first_attempt = master.remove_network(&key.id).await;
-        if first_attempt.is_err() {
-            print::note(format_args!("{key}: waits until the agents have released its addresses"));
-            let silent = client::decoration(crate::stack::silent_agents(master).await).unwrap_or_default();
-            for client::Agent { hostname, problem, .. } in silent.values() {
-                print::note(visible(&format!("{key}: may wait for {hostname} ({problem})")));
-            }
-            retry(async || Ok(master.remove_network(&key.id).await?))
-                .await
-                .with_context(|| format!("failed to delete {key}"))?;
-        }
+    let (networks, mut workloads): (Vec<&Key>, Vec<&Key>) =
+        removal.deleted.iter().partition(|key| key.kind == Kind::Network);
+    workloads.extend(removal.stopped.iter().map(|app| &app.key));
+    let ids: Vec<&str> = workloads.iter().map(|key| key.id.as_str()).collect();
+    Box::pin(outages::note_deleted(marathon, master, &ids)).await;
+
+    for key in networks {
+        Box::pin(delete_network(master, key)).await.with_context(|| format!("failed to delete {key}"))?;
     }
 
     for placed in &removal.volumes {
@@ -130,6 +129,31 @@ pub(crate) async fn run(clients: &Clients, name: &str, removal: &Removal) -> any
         ));
     }
     Ok(())
+}
+
+/// Deletes a network, unless an agent that is down has addresses in it. The next `apply` then uses it again.
+async fn delete_network(master: &Master, key: &Key) -> anyhow::Result<()> {
+    if master.remove_network(&key.id).await.is_ok() {
+        return Ok(());
+    }
+
+    let Networks { networks, .. } = master.networks().await?;
+    let find = |outages: &Outages| {
+        let network = networks.iter().filter(|network| network.name == key.id);
+        network.filter_map(|network| Some((key.to_string(), outages.find_address_holder(network)?))).collect()
+    };
+    if let Some((_, Blocker { host, .. })) = Box::pin(outages::find_blocked(master, &find)).await?.pop_first()
+    {
+        print::note(format_args!(
+            "{key} stays, because {host} doesn't answer and has addresses in it; once that agent is back or removed, \
+             `tepui network delete {}` deletes it",
+            visible(&key.id)
+        ));
+        return Ok(());
+    }
+
+    print::note(format_args!("{key}: waits until the agents have released its addresses"));
+    retry(async || Ok(master.remove_network(&key.id).await?)).await
 }
 
 /// Scales an app or a pod to 0, and records its number of instances for the next `apply`.
