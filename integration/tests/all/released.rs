@@ -14,6 +14,9 @@ use integration::{
 };
 use serde_json::{Value, json};
 
+/// The releases, oldest first.
+const RELEASES: [&str; 8] =
+    ["7b555a1", "2fd1542", "ebd2c3d5", "ecad3002", "d35e3099", "644b0bac", "95cf2696", "4c2d514bd"];
 /// An agent keeps its id only if its port stays the same.
 const AGENT_PORT: u16 = 57_749;
 const ZK_PATH: &str = "/mesos";
@@ -54,12 +57,29 @@ fn options() -> Options {
 }
 
 fn archives() -> Vec<PathBuf> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("released");
-    let entries = fs::read_dir(&directory).or_fail(directory.display()).flatten().map(|entry| entry.path());
-    let found: Vec<PathBuf> =
+    archives_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("released"))
+}
+
+/// The archives in a directory, oldest first.
+pub(crate) fn archives_in(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).or_fail(directory.display()).flatten().map(|entry| entry.path());
+    let mut found: Vec<PathBuf> =
         entries.filter(|path| path.extension().is_some_and(|kind| kind == "gz")).collect();
     assert!(!found.is_empty(), "no archives in {}", directory.display());
+
+    found.sort_by_key(|archive| {
+        let position = RELEASES.iter().position(|release| archive.ends_with(format!("{release}.tar.gz")));
+        position.or_fail(format!("{} in RELEASES", archive.display()))
+    });
     found
+}
+
+/// Keeps the oldest archives and the newest, for a slow test. `make soak` keeps all.
+pub(crate) fn sample(mut archives: Vec<PathBuf>, oldest: usize) -> Vec<PathBuf> {
+    if !testkit::is_soak() {
+        archives.drain(oldest..archives.len() - 1);
+    }
+    archives
 }
 
 /// Unpacks an archive into a directory and returns its `stored.json`.
@@ -121,7 +141,8 @@ fn master_and_agent_read_data_from_earlier_releases() {
 #[ignore = "needs root"]
 fn master_reads_zookeeper_data_from_earlier_releases() {
     needs!("tar", "java");
-    for archive in archives() {
+    // The second is the oldest with Marathon and Chronos.
+    for archive in sample(archives(), 2) {
         let mut ensemble = Ensemble::start(1);
         let mut cluster = Cluster::empty(options().master(&format!("--zk={}", ensemble.url(ZK_PATH))));
         let stored = unpack(&archive, &cluster.path(""));

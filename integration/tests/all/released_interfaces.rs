@@ -195,8 +195,8 @@ fn refused_flags(command: &str, flags: &[String]) -> Vec<String> {
     } else if flags.len() > 1 {
         let (first, second) = flags.split_at(flags.len() / 2);
         [refused_flags(command, first), refused_flags(command, second)].concat()
-    } else if ["", "=json", "=always", "=running", "=tcp"].into_iter().any(accepts) {
-        // Some flags take no value, and `--format`, `--pull`, `--status` and `--protocol` take only certain ones.
+    } else if ["", "=json", "=always", "=running", "=tcp", "=local"].into_iter().any(accepts) {
+        // Some flags take no value, and `--format`, `--pull`, `--rmi`, `--status` and `--protocol` take only certain ones.
         Vec::new()
     } else {
         flags.to_vec()

@@ -8,7 +8,7 @@ use integration::images::{Image, Layer};
 use integration::{FreshHost, HostClock, OrFail, Registry, eventually, needs};
 use serde_json::Value;
 
-use crate::released::compile;
+use crate::released::{archives_in, compile, sample};
 use crate::released_cluster::contains;
 use crate::server::settings::agent_flags;
 use crate::server::site::{Site, Size, start_first_server};
@@ -39,8 +39,14 @@ const HISTORIES: [(&str, &str); 2] = [
 ];
 /// The same for a stack with two releases.
 const RELEASES: (&str, &str) = ("releases", "tepui compose -p news history --format=json");
+/// The same for the jobs, which include a scheduled service.
+const JOBS: (&str, &str) = ("jobs", "tepui job list --json");
 /// Prints the ids of the backups of the cluster's state in the target.
 const LIST_CLUSTER_BACKUPS: &str = "ls /var/lib/tepui/target/cluster/snapshots";
+/// The directory of the stack `diary`, which runs in place.
+const DIARY: &str = "/var/lib/tepui/diary";
+/// The replicas of that stack. Each has its name in the file `/mark` of its root.
+const REPLICAS: [(&str, usize); 3] = [("web", 1), ("web", 2), ("idle", 1)];
 /// An image in the servers' registry. The agent has never pulled it.
 const TOOL_IMAGE: &str = "tepui.internal/tool:1";
 
@@ -59,15 +65,17 @@ fn has_releases(archive: &Path) -> bool {
     has_operations(archive) && !archive.ends_with("644b0bac.tar.gz")
 }
 
+/// Whether an archive has replicas with kept roots, a scheduled service and a stack that runs in place.
+fn has_replicas(archive: &Path) -> bool {
+    has_releases(archive) && !archive.ends_with("95cf2696.tar.gz")
+}
+
 fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("released/servers")
 }
 
 fn archives() -> Vec<PathBuf> {
-    let entries = fs::read_dir(directory()).or_fail(directory().display());
-    let found: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
-    assert!(!found.is_empty(), "no archives in {}", directory().display());
-    found
+    archives_in(&directory())
 }
 
 /// Puts the user's files on the user's machine, and returns a host with the server's work directory and backup target.
@@ -98,10 +106,16 @@ fn set_clock(site: &Site, host: &FreshHost) {
     host.run(&format!("cp {} /etc/", site.user.path("clock/etc/ld.so.preload").display()));
 }
 
-fn wait_for_starts(server: &FreshHost, count: usize) {
-    eventually(format!("the service has started {count} times, on its volume and with its secret"), || {
-        (server.try_run(&format!("cat {STARTS}")).stdout == "example-value\n".repeat(count)).then_some(())
+fn wait_for_starts(server: &FreshHost, file: &str, count: usize) {
+    eventually(format!("{file} has {count} starts, each with the secret"), || {
+        (server.try_run(&format!("cat {file}")).stdout == "example-value\n".repeat(count)).then_some(())
     });
+}
+
+/// Runs a command of the user in the directory of the stack `diary`.
+#[track_caller]
+fn run_in_diary(site: &Site, server: &FreshHost, line: &str) -> String {
+    server.run(&format!("cd {DIARY} && export HOME={} && {line}", site.user.path("").display()))
 }
 
 /// Leaves out the last use of each credential, and the volume that the unfinished operation changes.
@@ -129,7 +143,7 @@ fn wait_for_same_output(site: &Site, name: &str, command: &str) {
 fn assert_complete(site: &Site, server: &mut FreshHost, archive: &Path) {
     server.start(SERVER);
     site.wait_until_healthy(Size { servers: 1, agents: 1 });
-    wait_for_starts(server, 2);
+    wait_for_starts(server, STARTS, 2);
     for command in LISTS {
         wait_for_same_output(site, command, &format!("tepui {command} list --json"));
     }
@@ -159,6 +173,29 @@ fn assert_complete(site: &Site, server: &mut FreshHost, archive: &Path) {
         assert_stack_rolls_back(site);
         site.wait_for("tepui network encryption", |output| output.stdout.starts_with("encryption is on"));
     }
+    if has_replicas(archive) {
+        assert_replicas_continue(site, server);
+    }
+}
+
+fn assert_replicas_continue(site: &Site, server: &FreshHost) {
+    let run = |line: &str| run_in_diary(site, server, line);
+    wait_for_starts(server, &format!("{DIARY}/data/starts"), 4);
+    assert_eq!(run("tepui compose ps --quiet idle"), "");
+
+    run("tepui compose start");
+    for (service, index) in REPLICAS {
+        let mark = run(&format!("tepui compose cp --index={index} {service}:/mark ../mark && cat ../mark"));
+        assert_eq!(mark, format!("{service}-{index}"));
+    }
+
+    assert_eq!(run("tepui apply"), "diary: up to date");
+    let refusal = run("! tepui apply --no-in_place 2>&1");
+    assert!(refusal.contains("never switches to a copy"), "{refusal}");
+
+    wait_for_same_output(site, JOBS.0, JOBS.1);
+    run("tepui job run diary-report");
+    assert_eq!(run("tepui job logs diary-report"), "released");
 }
 
 fn assert_stack_rolls_back(site: &Site) {
@@ -237,7 +274,7 @@ fn assert_volumes_are_restored(site: &Site) {
 #[ignore = "needs root, x86-64"]
 fn a_server_opens_the_work_directory_of_each_release() {
     needs!("restic");
-    for archive in archives() {
+    for archive in sample(archives(), 1) {
         let site = Site::new();
         let mut server = unpack(&site, &archive);
         assert_complete(&site, &mut server, &archive);
@@ -369,6 +406,14 @@ secrets:
     const NEWS_FILE: &str = "services:
   web: {image: 'IMAGE', command: [/program], scale: 0, environment: [EDITION], volumes: ['/srv:/srv:ro']}
 ";
+    const DIARY_FILE: &str = "services:
+  web: {image: 'IMAGE', command: [/program], scale: 2, volumes: ['./data:/data'], secrets: [password]}
+  idle: {image: 'IMAGE', command: [/program]}
+  report: {image: 'IMAGE', command: [/report], x-tepui-schedule: {cron: '30 2 29 2 *', time_zone: Europe/Berlin}}
+secrets:
+  password: {file: password.txt}
+";
+    const REPORT: &str = r#"call(1, 1, (long)"released\n", 9);"#;
     const SET_TARGET: &str = "tepui volume target set /var/lib/tepui/target --passphrase_file=passphrase";
     /// Runs in place of restic, and never finishes a restore.
     const STALLING_RESTIC: &str = r#"#!/bin/sh
@@ -432,6 +477,23 @@ exec /usr/bin/restic "$@"
         user.run("EDITION=first tepui apply -f news && EDITION=second tepui apply -f news");
     }
 
+    /// Deploys a stack in place, writes to the root of each replica, and stops one of them.
+    fn add_replicas(site: &Site, server: &FreshHost, image: &str) {
+        let run = |line: &str| run_in_diary(site, server, line);
+        server.run(&format!("mkdir -p {DIARY}/data && echo example-value >{DIARY}/password.txt"));
+        fs::write(server.state_dir().join("diary/compose.yaml"), DIARY_FILE.replace("IMAGE", image))
+            .or_fail("compose.yaml");
+        run("tepui apply --in_place");
+        wait_for_starts(server, &format!("{DIARY}/data/starts"), 2);
+
+        for (service, index) in REPLICAS {
+            run(&format!(
+                "echo {service}-{index} >../mark && tepui compose cp --index={index} ../mark {service}:/mark"
+            ));
+        }
+        run("tepui compose stop idle");
+    }
+
     fn add_encryption(user: &FreshHost, server: &FreshHost) {
         user.run("tepui network encryption on");
         fs::write(user.path("tunnel.key"), server.run("wg show wg-tepui public-key")).or_fail("tunnel.key");
@@ -457,7 +519,7 @@ exec /usr/bin/restic "$@"
 
     /// Pushes images to the servers' registry, and waits until the backup target has them.
     fn add_images(site: &Site, server: &FreshHost) {
-        let program = compile(r#"call(1, 1, (long)"released\n", 9);"#, &server.path("tool"));
+        let program = compile(REPORT, &server.path("tool"));
         let layout = server.path("image");
         Image::of(Layer::new().owned("program", 0o755, 0, program)).write(&layout);
         site.user.run("tepui image quota /shop 20GB");
@@ -482,7 +544,9 @@ exec /usr/bin/restic "$@"
         let program = compile(SERVICE, &server.path("program"));
         server.network.enter();
         let registry = Registry::start();
-        let image = registry.push("notes", &Image::of(Layer::new().owned("program", 0o755, 0, program))).name;
+        let report = compile(REPORT, &server.path("report"));
+        let layer = Layer::new().owned("program", 0o755, 0, program).owned("report", 0o755, 0, report);
+        let image = registry.push("notes", &Image::of(layer)).name;
         fs::write(server.path("restic"), STALLING_RESTIC).or_fail("restic");
         server.run("install -D restic bin/restic");
         let printed =
@@ -512,14 +576,15 @@ exec /usr/bin/restic "$@"
         add_images(&site, &server);
         add_history(user);
         add_releases(user);
+        add_replicas(&site, &server, &image);
         add_encryption(user, &server);
         add_unfinished_restore(&site, &server);
         user.run("tepui backup cluster.backup --passphrase_file=passphrase");
-        wait_for_starts(&server, 1);
+        wait_for_starts(&server, STARTS, 1);
         for command in LISTS {
             user.run(&format!("tepui {command} list --json >{command}.json"));
         }
-        for (name, command) in RECORDS.into_iter().chain(LOGINS).chain(HISTORIES).chain([RELEASES]) {
+        for (name, command) in RECORDS.into_iter().chain(LOGINS).chain(HISTORIES).chain([RELEASES, JOBS]) {
             user.run(&format!("{command} >{name}.json"));
         }
 
@@ -530,7 +595,7 @@ exec /usr/bin/restic "$@"
             Ok(release) => directory().join(format!("{release}.tar.gz")),
             Err(_) => server.path("release.tar.gz"),
         };
-        let files = format!("-C /var/lib/tepui state target -C {} home", user.path("..").display());
+        let files = format!("-C /var/lib/tepui state target diary -C {} home", user.path("..").display());
         // The ballast files hold no data, and a server creates them again.
         server.run(&format!("{TAR} --sparse --exclude=state/reserve -czf {} {files}", archive.display()));
     }

@@ -32,6 +32,7 @@ const FEATURES: &[Feature] = &[
     Feature { set_up: deploy_and_delete_blog, check: check_host_names },
     Feature { set_up: deploy_first_edition, check: check_rollback },
     Feature { set_up: |_| {}, check: check_traffic },
+    Feature { set_up: deploy_replicas, check: check_replicas },
 ];
 
 pub fn set_up_all(cluster: &Cluster<'_>) {
@@ -87,7 +88,8 @@ fn check_jobs(cluster: &Cluster<'_>) {
     ));
     cluster.run(&format!("tepui job run {name}"));
     assert_eq!(cluster.run(&format!("tepui job logs {name}")), name);
-    assert_eq!(cluster.run("tepui job list --json | jq length"), cluster.step.to_string());
+    let count = r#"tepui job list --json | jq 'map(select(.name | startswith("step-"))) | length'"#;
+    assert_eq!(cluster.run(count), cluster.step.to_string());
 }
 
 fn set_backup_target(cluster: &Cluster<'_>) {
@@ -221,4 +223,29 @@ fn check_rollback(cluster: &Cluster<'_>) {
     cluster.run("tepui rollback -p news");
     assert_eq!(edition(), "first");
     cluster.run("tepui diff -f news");
+}
+
+fn deploy_replicas(cluster: &Cluster<'_>) {
+    let compose_file = "services:
+  app: {image: 'IMAGE', command: sleep 9999, stop_grace_period: 1s, scale: 2}
+  report: {image: 'IMAGE', command: echo report, x-tepui-schedule: '30 2 29 2 *'}";
+    apply_stack(cluster, "drafts", compose_file);
+}
+
+/// Each replica keeps its own files through a stop and a start, which the two CLIs share. The scheduled service runs.
+fn check_replicas(cluster: &Cluster<'_>) {
+    let exec = |index: usize, line: &str| {
+        cluster.run(&format!("tepui compose -f drafts exec -T --index={index} app sh -c '{line}'"))
+    };
+    for index in [1, 2] {
+        exec(index, &format!("echo {index} >>/lines"));
+    }
+
+    cluster.run(&format!("{} compose -f drafts stop", integration::cluster::binary().display()));
+    cluster.run("tepui compose -f drafts start");
+
+    for index in [1, 2] {
+        assert_eq!(exec(index, "cat /lines"), vec![index.to_string(); cluster.step].join("\n"));
+    }
+    cluster.run("tepui job run drafts-report && tepui diff -f drafts");
 }

@@ -104,6 +104,7 @@ impl<'a> Workloads<'a> {
         cluster.run(
             "tepui exec /earlier/worker sh -c 'for dir in spool data inner; do echo $dir >/$dir/file; done'",
         );
+        cluster.run("tepui exec /earlier/worker sh -c 'echo root >/file'");
         let shop = Shop::deploy(cluster.site, &cluster.servers[0]);
         for port in [3000, 3001] {
             let agents = cluster.agents.iter().map(|agent| agent.network.socket(port));
@@ -156,13 +157,16 @@ impl<'a> Workloads<'a> {
         cluster.run("tepui diff -f ledger && tepui diff -f earlier && tepui apply -f earlier");
         assert_eq!(steady_tasks(&cluster.run("tepui ps --quiet")), self.tasks, "a task has restarted");
         assert_eq!(seen(), "600\n172.28.0.9");
-        let propagation = "tepui app show /earlier/tool --json | grep tepui.propagation";
-        cluster.run(&format!("! {propagation}"));
+
+        // The release has created this root.
+        cluster.run("tepui compose -f earlier restart worker");
+        assert_eq!(cluster.run("tepui exec /earlier/worker cat /file"), "root");
 
         cluster.run("EDIT=0 tepui apply -f earlier && EDIT=0 tepui diff -f earlier");
-        // The update makes the host path private, and each mount keeps its mode and data.
-        cluster.run(propagation);
-        cluster.run("tepui exec /earlier/tool test ! -e /.dockerenv");
+        // The update discards the root, and each mount keeps its mode and data.
+        cluster.run("tepui exec /earlier/worker test ! -e /file");
+        cluster.run("tepui app show /earlier/tool --json | grep tepui.propagation");
+        cluster.run("tepui exec /earlier/tool test -e /.dockerenv");
         let refusal = cluster.run("! tepui exec /earlier/worker touch /scratch/file 2>&1");
         assert!(refusal.contains("Read-only file system"), "{refusal}");
         let files = cluster.run("tepui exec /earlier/worker cat /spool/file /data/file /inner/file");
